@@ -33,7 +33,7 @@ use crate::lineage::card::Card;
 use crate::lineage::knowledge::Knowledge;
 use crate::lineage::knowledge::tests::card;
 use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
-use crate::node::messages::NodeReport;
+use crate::messages::NodeReport;
 use crate::testing::log_id;
 
 /// Asserts that `bytes` equal the golden file.
@@ -373,7 +373,7 @@ fn a_forwarded_batch_keeps_its_encoding() {
 
 #[test]
 fn sku_lookups_keep_their_encoding() {
-    use crate::node::messages::ShardRequest;
+    use crate::messages::ShardRequest;
     use crate::{SkuLookup, SkuSelection};
 
     let current = SkuSelection::Current {

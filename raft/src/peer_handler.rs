@@ -19,20 +19,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::across_nodes::backfill::{local_entries, log_ranges};
 use crate::commands::messages::ForwardResponse;
+use crate::control::log_comparison::{check_snapshot_sender, last_committed};
+use crate::discovery::messages::DiscoveryRequest;
+use crate::discovery::transport::response_body;
 use crate::flows::compactor::disk_need;
 use crate::flows::reader::ScanLimit;
 use crate::group::messages::{Append, SnapshotChunk, SnapshotInstall};
 use crate::lease::liveness::NodeHeartbeat;
 use crate::log::types::TypeConfig;
+use crate::messages::{Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest};
 use crate::node::Node;
-use crate::node::messages::{
-    Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest,
-};
 use crate::peer::rpc::{GroupMessage, MessageKind, encode_response};
 use crate::peer::{Handler, Incoming, Responder, TrafficClass};
 use crate::runtime::{blocking, in_background, random_u64};
 use crate::snapshot::SnapshotFile;
+use crate::status::survey::local_members;
 
 /// The subdirectory of the data directory for snapshots that are being received.
 pub const INCOMING: &str = "incoming";
@@ -99,16 +102,20 @@ impl Handler for PeerHandler {
         let from = from.from;
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
-            MessageKind::Report => to.respond(&reply(&Ok(node.report_in(node.protocol_version())))),
-            MessageKind::Introduce => to.respond(&reply::<Introduction>(&Ok(node.introduction()))),
+            MessageKind::Report => to.respond(&reply(&Ok(node
+                .status()
+                .report_in(node.protocol_version())))),
+            MessageKind::Introduce => {
+                to.respond(&reply::<Introduction>(&Ok(node.status().introduction())))
+            }
             MessageKind::Number => {
                 to.respond_with(async move { reply(&number(&node, &payload).await) });
             }
             MessageKind::Discover => {
-                to.respond_with(async move { node.handle_discovery(&payload).await });
+                to.respond_with(async move { discover(&node, &payload).await });
             }
             MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
-            MessageKind::Upgrade => to.respond(&reply(&Ok(node.upgrade_readiness()))),
+            MessageKind::Upgrade => to.respond(&reply(&Ok(node.upgrade().readiness()))),
             MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),
             MessageKind::Append => {
                 to.respond_with(async move { reply(&append(&node, &payload).await) });
@@ -224,7 +231,7 @@ async fn receive_chunk(
 ) -> Result<(), String> {
     let GroupMessage { group, what } = decode::<GroupMessage<SnapshotChunk>>(payload)?;
     if what.offset == 0 {
-        node.check_snapshot_sender(GroupId(group), from).await?;
+        check_snapshot_sender(node.groups(), GroupId(group), from).await?;
     }
     let groups = node.groups().clone();
     let take = move || {
@@ -358,10 +365,11 @@ async fn install(
 
 fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, String> {
     let heartbeat: NodeHeartbeat = decode(payload)?;
-    node.record_heartbeat(from, &heartbeat, Instant::now());
+    let heartbeats = &node.inner.control.heartbeats;
+    heartbeats.record_heartbeat(from, &heartbeat, Instant::now());
     match node.store().fault() {
         Some(fault) => Err(fault),
-        None => Ok(node.own_heartbeat()),
+        None => Ok(heartbeats.own_heartbeat()),
     }
 }
 
@@ -370,7 +378,7 @@ fn heartbeat(node: &Node, from: u64, payload: &[u8]) -> Result<NodeHeartbeat, St
 /// commands alone, and no other node would have them.
 fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     match decode(payload) {
-        Ok(_) if !node.has_member(from) => {
+        Ok(_) if !is_member(node, from) => {
             to.respond(&reply(&Ok(ForwardResponse::NotLeader { leader: None })));
         }
         Ok(forwarded) => node.router().handle_forwarded(forwarded, to),
@@ -378,16 +386,41 @@ fn forwarded(node: &Node, from: u64, payload: &[u8], to: Responder) {
     }
 }
 
+/// Whether this node knows `other` as a member of the cluster.
+fn is_member(node: &Node, other: u64) -> bool {
+    node.groups().peers.credentials().is_member(other)
+}
+
 async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaResponse, String> {
     let request: MetaRequest = decode(payload)?;
-    if !node.has_member(from) {
+    if !is_member(node, from) {
         return Ok(MetaResponse::NotLeader { leader: None });
     }
-    Ok(node.handle_meta_from(from, request).await)
+    Ok(node.inner.control.meta.handle_from(from, request).await)
 }
 
 async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
-    node.number_for(decode(payload)?).await
+    node.inner.control.meta.number_for(decode(payload)?).await
+}
+
+async fn discover(node: &Node, payload: &[u8]) -> Bytes {
+    let control = &node.inner.control;
+    let execute = |request| async {
+        match request {
+            DiscoveryRequest::Hello { .. } => response_body(&Ok(control.discovery.greeting())),
+            DiscoveryRequest::Admit(candidate) => {
+                response_body(&control.admitter.admit(candidate).await)
+            }
+            DiscoveryRequest::Meet(card) => {
+                response_body(&Ok(control.generations.respond_to_card(&card).await))
+            }
+            DiscoveryRequest::Prepare { .. } | DiscoveryRequest::Accept { .. } => {
+                response_body::<()>(&Err("it has a cluster now".to_owned()))
+            }
+        }
+    };
+    let transport = &control.discovery.transport;
+    transport.respond(payload, execute).await
 }
 
 async fn shard(node: &Node, payload: &[u8]) -> Bytes {
@@ -395,34 +428,49 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
         Ok(request) => request,
         Err(error) => return reply::<()>(&Err(error)),
     };
+    let is_draining = || node.status().is_draining();
     match request {
-        ShardRequest::Members { group } => reply(&node.members(GroupId(group))),
-        ShardRequest::RedisAddress => reply(&Ok(node.inner.redis_address.get())),
-        ShardRequest::LastCommitted { group, index_max } => {
-            reply(&Ok(node.last_committed(GroupId(group), index_max)))
-        }
+        ShardRequest::Members { group } => reply(&local_members(node.groups(), GroupId(group))),
+        ShardRequest::RedisAddress => reply(&Ok(node.redis_addresses().own())),
+        ShardRequest::LastCommitted { group, index_max } => reply(&Ok(last_committed(
+            node.groups(),
+            GroupId(group),
+            index_max,
+        ))),
         ShardRequest::Flows { query } => {
-            let page = node.local_flows(query, ScanLimit::Continue).await;
+            let page = node
+                .flows()
+                .local_flows(query, ScanLimit::Continue, is_draining)
+                .await;
             reply(&Ok(page.map(|page| page.flows)))
         }
         ShardRequest::PartialFlows { query } => {
-            let page = node.local_flows(query, ScanLimit::Stop).await;
+            let page = node
+                .flows()
+                .local_flows(query, ScanLimit::Stop, is_draining)
+                .await;
             reply(&Ok(page.map(|page| (page.flows, page.scanned_to))))
         }
-        ShardRequest::LogRanges { group } => reply(&node.log_ranges(GroupId(group)).await),
+        ShardRequest::LogRanges { group } => {
+            reply(&log_ranges(node.groups(), GroupId(group)).await)
+        }
         ShardRequest::Entries { group, range } => {
-            reply(&node.local_entries(GroupId(group), range).await)
+            reply(&local_entries(node.groups(), GroupId(group), range).await)
         }
         ShardRequest::StaleRead { promotion_id } => {
-            reply(&Ok(node.local_stale_read(&promotion_id)))
+            reply(&Ok(node.replica().local_stale_read(&promotion_id)))
         }
         ShardRequest::States => states(node).await,
-        ShardRequest::StatesPage { after } => reply(&Ok(node.local_states_page(after).await)),
-        ShardRequest::Timeline { request } => reply(&Ok(node.local_timeline(request).await)),
+        ShardRequest::StatesPage { after } => {
+            reply(&Ok(node.replica().local_states_page(after).await))
+        }
+        ShardRequest::Timeline { request } => {
+            reply(&Ok(node.timelines().local_timeline(request).await))
+        }
         ShardRequest::SkuLookup(lookup) => {
             reply(&Ok(node.leader_reads().find_as_leader(&lookup).await))
         }
-        ShardRequest::ContinueAlone(by) => reply(&Ok(node.inner.confirmation.give(by))),
+        ShardRequest::ContinueAlone(by) => reply(&Ok(node.inner.control.confirmation.give(by))),
         ShardRequest::Liveness { node: other } => reply(&Ok(node.groups().liveness.report(other))),
     }
 }
@@ -430,7 +478,7 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
 /// For nodes before protocol 15. The response lists all open promotions, so it is encoded on the
 /// blocking pool.
 async fn states(node: &Node) -> Bytes {
-    let states = node.local_states().await;
+    let states = node.replica().local_states().await;
     let encoded = blocking(move || reply(&Ok(states))).await;
     encoded.unwrap_or_else(|error| reply::<()>(&Err(error_text(error))))
 }
@@ -440,13 +488,16 @@ async fn recover(node: &Node, payload: &[u8]) -> Bytes {
         Ok(request) => request,
         Err(error) => return reply::<()>(&Err(error)),
     };
+    let survivor = &node.inner.control.survivor;
     match request {
-        RecoverRequest::State => reply(&node.survivor_state().await),
+        RecoverRequest::State => reply(&survivor.state().await),
         RecoverRequest::Fence {
             incarnation,
             attempt,
             history,
-        } => reply(&node.fence(incarnation, attempt, history).await),
-        RecoverRequest::Resume { attempt, groups } => reply(&node.resume(attempt, groups).await),
+        } => reply(&survivor.fence(incarnation, attempt, history).await),
+        RecoverRequest::Resume { attempt, groups } => {
+            reply(&survivor.resume(attempt, groups).await)
+        }
     }
 }

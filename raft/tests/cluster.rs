@@ -175,6 +175,7 @@ impl Cluster {
 
     async fn add(&self, by: u64, id: u64) {
         let added = self.nodes[&by]
+            .admin()
             .add_node(id, &self.addresses[&id], dc(id), false)
             .await;
         assert!(added.is_ok(), "{added:?}");
@@ -194,7 +195,7 @@ impl Cluster {
                     continue;
                 }
                 let (wanted, leader) = (cluster.voters(), cluster.placement.leader);
-                for group in node.group_statuses() {
+                for group in node.status().group_statuses() {
                     let led = group.group == "meta" || group.leader == leader;
                     if group.voters != wanted || !led || !group.has_quorum {
                         return Err(format!(
@@ -241,7 +242,9 @@ impl Cluster {
     /// The first page of promotion states that node 2 gets from node 1.
     async fn first_states_page(&self) -> (Vec<(PromotionId, PromotionState)>, Option<PromotionId>) {
         until("node 1 sends a page", async || {
-            let page = self.nodes[&2].remote_states_page(self.nodes[&1].node_id(), None);
+            let page = self.nodes[&2]
+                .replica()
+                .remote_states_page(self.nodes[&1].node_id(), None);
             page.await.ok_or_else(|| "the request timed out".to_owned())
         })
         .await
@@ -269,7 +272,7 @@ impl Cluster {
     async fn agree(&self, id: &str, remaining: u64) {
         for node in self.nodes.values() {
             until("every replica shows the same", async || {
-                let stale = node.stale_promotion(&promotion(id)).await;
+                let stale = node.replica().stale_promotion(&promotion(id)).await;
                 let shown = stale
                     .and_then(|stale| stale.promotion)
                     .map(|shown| shown.counters.remaining);
@@ -334,13 +337,14 @@ async fn every_node_returns_the_states_of_all_promotions() {
     expected.insert(promotion("P7"), PromotionState::SoldOut);
     for node in cluster.nodes.values() {
         until("every node returns all states", async || {
-            let states = BTreeMap::from_iter(node.promotion_states().await.unwrap_or_default());
+            let states =
+                BTreeMap::from_iter(node.replica().promotion_states().await.unwrap_or_default());
             let told = format!("node {}: {states:?}", node.node_id());
             (states == expected).then_some(()).ok_or(told)
         })
         .await;
     }
-    let statuses = cluster.nodes[&5].group_statuses();
+    let statuses = cluster.nodes[&5].status().group_statuses();
     let listens = |group: &GroupStatus| {
         let learners = group.learners.iter().copied().map(node_number);
         group.hosted && learners.eq([5])
@@ -353,7 +357,7 @@ async fn a_restarted_follower_does_not_depose_the_leader() {
     // A loaded machine may stall for as long as a normal election timeout.
     let mut cluster = Cluster::electing_after(2_000, 4).await;
     let terms = |cluster: &Cluster| {
-        let statuses = cluster.nodes[&3].group_statuses().into_iter();
+        let statuses = cluster.nodes[&3].status().group_statuses().into_iter();
         statuses.map(|group| group.term).collect::<Vec<u64>>()
     };
     // A longer stall can still cause an election, so one is tolerated.
@@ -384,6 +388,7 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
             .expect("a grab");
     }
     let early = cluster.nodes[&3]
+        .admin()
         .recover("b", &[], false)
         .await
         .expect_err("a quorum is alive");
@@ -392,7 +397,7 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     cluster.stop(1).await;
     cluster.stop(2).await;
     // For a moment the survivors still consider the lost nodes alive and the quorum intact.
-    let recovered = cluster.nodes[&3].recover("b", &[], false).await;
+    let recovered = cluster.nodes[&3].admin().recover("b", &[], false).await;
     let recovered = recovered.expect("recovery waits for that");
     assert_eq!(
         (recovered.incarnation, recovered.survivors),
@@ -415,6 +420,7 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     let abandoned = cluster.nodes[&1].clone();
     until("the abandoned node learns that it is fenced", async || {
         abandoned
+            .status()
             .report()
             .fenced
             .map(drop)
@@ -438,14 +444,14 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     until(
         "recovery is refused because a node knows a newer incarnation",
         async || {
-            let refused = cluster.nodes[&2].recover("a", &[], false).await;
+            let refused = cluster.nodes[&2].admin().recover("a", &[], false).await;
             let refused = refused.expect_err("a newer incarnation exists").to_string();
             let names_it = refused.contains("incarnation 2");
             names_it.then_some(()).ok_or(refused)
         },
     )
     .await;
-    let forced = cluster.nodes[&2].recover("a", &[], true).await;
+    let forced = cluster.nodes[&2].admin().recover("a", &[], true).await;
     let begun = forced.map(|recovered| recovered.incarnation);
     assert_eq!(begun, Ok(3), "above the newest known incarnation");
     let of_what_is_left = cluster.nodes[&1].history();
@@ -499,7 +505,9 @@ async fn a_node_that_lost_its_disk_does_not_vote_whichever_node_it_joins_through
         assert!(again.expect("a replay").replayed);
     }
     until("the old node 2 counts as gone", async || {
-        let added = cluster.nodes[&3].add_node(2, &cluster.addresses[&2], dc(2), false);
+        let added = cluster.nodes[&3]
+            .admin()
+            .add_node(2, &cluster.addresses[&2], dc(2), false);
         added.await.map_err(|answer| format!("{answer:?}"))
     })
     .await;
@@ -556,7 +564,9 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
     );
     let by = cluster.addresses[&1].clone();
     cluster.start(4, StartMode::Join(vec![by])).await;
-    let added = cluster.nodes[&1].add_node(4, &cluster.addresses[&4], dc(4), false);
+    let added = cluster.nodes[&1]
+        .admin()
+        .add_node(4, &cluster.addresses[&4], dc(4), false);
     let refused = format!("{:?}", added.await.expect_err("it is an older binary"));
     assert!(refused.contains("speaks protocol"), "{refused}");
     cluster.protocols = newer;
@@ -583,9 +593,9 @@ async fn a_recovery_interrupted_after_the_fence_can_be_resumed() {
     cluster.stop(1).await;
     cluster.stop(2).await;
     let first = cluster.nodes[&3].clone();
-    let first = tokio::spawn(async move { first.recover("b", &[], false).await });
+    let first = tokio::spawn(async move { first.admin().recover("b", &[], false).await });
     until("both survivors are fenced", async || {
-        let reports = [3, 4].map(|id| cluster.nodes[&id].report());
+        let reports = [3, 4].map(|id| cluster.nodes[&id].status().report());
         let mut groups = reports.iter().flat_map(|report| &report.groups);
         let hosted = groups.find(|group| group.hosted);
         hosted.map_or(Ok(()), |group| Err(format!("{group:?}")))
@@ -594,7 +604,7 @@ async fn a_recovery_interrupted_after_the_fence_can_be_resumed() {
     first.abort();
     let ended = first.await;
     assert!(ended.is_err_and(|error| error.is_cancelled()), "too late");
-    let recovered = cluster.nodes[&4].recover("b", &[], false).await;
+    let recovered = cluster.nodes[&4].admin().recover("b", &[], false).await;
     let survivors = recovered.map(|recovered| recovered.survivors);
     assert_eq!(survivors, Ok(vec![3, 4]));
     cluster.settle().await;
@@ -624,7 +634,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     until(
         "recovery is refused because node 7 is missing",
         async || {
-            let refused = cluster.nodes[&3].recover("b", &[], false).await;
+            let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
             let refused = refused.expect_err("it is needed").to_string();
             let names_it = refused.contains("node 7 of data centre \"b\" does not answer");
             names_it.then_some(()).ok_or(refused)
@@ -633,7 +643,7 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     .await;
     cluster.start(7, StartMode::Existing).await;
     let recovered = until("the recovery is accepted", async || {
-        let recovered = cluster.nodes[&3].recover("b", &[], false).await;
+        let recovered = cluster.nodes[&3].admin().recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     })
     .await;
@@ -656,9 +666,11 @@ async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation
         cluster.stop(id).await;
     }
     let node = &cluster.nodes[&3];
-    let adding = node.add_node(7, &cluster.addresses[&7], dc(7), false);
+    let adding = node
+        .admin()
+        .add_node(7, &cluster.addresses[&7], dc(7), false);
     let recovering = until("the recovery is accepted", async || {
-        let recovered = node.recover("b", &[], false).await;
+        let recovered = node.admin().recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     });
     let (added, recovered) = tokio::join!(adding, recovering);
@@ -671,7 +683,10 @@ async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation
     let has_recovered = recovered.survivors.contains(&7);
     assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");
     if !has_recovered {
-        let again = node.add_node(7, &cluster.addresses[&7], dc(7), false).await;
+        let again = node
+            .admin()
+            .add_node(7, &cluster.addresses[&7], dc(7), false)
+            .await;
         let told = format!("{again:?}");
         assert!(told.contains("empty its data directory"), "{told}");
     }
@@ -689,16 +704,19 @@ async fn the_last_node_can_be_recovered_alone_with_force() {
     for id in [1, 2, 4] {
         cluster.stop(id).await;
     }
-    let refused = cluster.nodes[&3].recover("b", &[], false).await;
+    let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
     let refused = refused.expect_err("node 4 may be there").to_string();
     assert!(refused.contains("node 4"), "{refused}");
-    let unnamed = cluster.nodes[&3].recover("b", &[], true).await;
+    let unnamed = cluster.nodes[&3].admin().recover("b", &[], true).await;
     assert!(
         unnamed.is_err(),
         "force alone does not abandon a node that may return"
     );
     let recovered = until("the recovery is accepted", async || {
-        let recovered = cluster.nodes[&3].recover("b", &[1, 2, 4], true).await;
+        let recovered = cluster.nodes[&3]
+            .admin()
+            .recover("b", &[1, 2, 4], true)
+            .await;
         recovered.map_err(|error| error.to_string())
     })
     .await;
@@ -731,7 +749,13 @@ async fn a_node_that_waits_to_be_added_does_not_bootstrap_its_own_cluster() {
     cluster.stop(2).await;
     cluster.start(2, StartMode::Bootstrap).await;
     let leads = |group: &GroupStatus| group.leads;
-    assert!(!cluster.nodes[&2].group_statuses().iter().any(leads));
+    assert!(
+        !cluster.nodes[&2]
+            .status()
+            .group_statuses()
+            .iter()
+            .any(leads)
+    );
     cluster.add(1, 2).await;
     cluster.settle().await;
 }
@@ -781,7 +805,7 @@ async fn a_node_that_was_removed_while_offline_cannot_run_a_recovery() {
     cluster.stop(3).await;
     let (node_id, force) = (3, false);
     let removed = ClusterChange::Remove { node_id, force };
-    let removed = cluster.nodes[&1].change_cluster(removed).await;
+    let removed = cluster.nodes[&1].admin().change_cluster(removed).await;
     assert!(removed.is_ok(), "{removed:?}");
     until("node 4 knows that node 3 is removed", async || {
         let cluster = cluster.nodes[&4].cluster();
@@ -795,11 +819,11 @@ async fn a_node_that_was_removed_while_offline_cannot_run_a_recovery() {
         cluster.stop(id).await;
     }
     cluster.start(3, StartMode::Existing).await;
-    let refused = cluster.nodes[&3].recover("b", &[], false).await;
+    let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
     let refused = refused.expect_err("it is out").to_string();
     assert!(refused.contains("node 3 was removed"), "{refused}");
     let recovered = until("the recovery is accepted", async || {
-        let recovered = cluster.nodes[&4].recover("b", &[], false).await;
+        let recovered = cluster.nodes[&4].admin().recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
     })
     .await;
@@ -840,7 +864,7 @@ async fn entries_that_only_the_witness_has_survive_the_loss_of_a_data_centre() {
     let refused = until(
         "recovery is refused because a majority is lost",
         async || {
-            let refused = cluster.nodes[&3].recover("b", &[], false).await;
+            let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
             let refused = refused.expect_err("a majority is lost").to_string();
             let is_why = refused.contains("nodes 1, 2, 9, a majority");
             is_why.then_some(refused.clone()).ok_or(refused)
@@ -855,7 +879,7 @@ async fn entries_that_only_the_witness_has_survive_the_loss_of_a_data_centre() {
         assert!(again.expect("a replay").replayed);
     }
     until("the others lead", async || {
-        let led = cluster.nodes[&4].group_statuses();
+        let led = cluster.nodes[&4].status().group_statuses();
         let leader = |group: &GroupStatus| group.leader.map(node_number);
         let leaders: Vec<Option<u64>> = led.iter().map(leader).collect();
         let is_led = leaders.iter().all(|leader| matches!(leader, Some(3 | 4)));
@@ -870,7 +894,7 @@ async fn a_forced_recovery_continues_without_the_entries_of_a_lost_majority() {
     let mut cluster = grabs_that_b_lacks().await;
     let history = cluster.nodes[&3].history();
     let recovered = until("the recovery is accepted", async || {
-        let recovered = cluster.nodes[&4].recover("b", &[], true).await;
+        let recovered = cluster.nodes[&4].admin().recover("b", &[], true).await;
         recovered.map_err(|error| error.to_string())
     })
     .await;
@@ -895,6 +919,7 @@ async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     cluster.start(3, StartMode::Join(vec![by])).await;
     let (listener, is_learner) = (&cluster.addresses[&3], true);
     let added = cluster.nodes[&1]
+        .admin()
         .add_node(3, listener, dc(3), is_learner)
         .await;
     assert!(added.is_ok(), "{added:?}");
@@ -904,7 +929,7 @@ async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     })
     .await;
     cluster.stop(3).await;
-    let refused = cluster.nodes[&2].recover("a", &[], false).await;
+    let refused = cluster.nodes[&2].admin().recover("a", &[], false).await;
     let refused = refused.expect_err("nothing is lost").to_string();
     assert!(refused.contains("remove-node"), "{refused}");
     cluster.create(2, "A", 1).await;
@@ -965,7 +990,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
     for (id, node) in &cluster.nodes {
         // Followers learn of the last commit a little later.
         all = until("the node has applied everything", async || {
-            let all = node.flows(query(0, usize::MAX, None), || true).await;
+            let all = node.flows().read(query(0, usize::MAX, None), || true).await;
             let all = all.expect("flows");
             let last = all.iter().rev().find_map(granted);
             if last.as_ref() == orders.last() {
@@ -983,7 +1008,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
             let after = paged.last().map_or(0, |flow| flow.cursor);
             // Other nodes may have served flows that this node has not applied yet.
             let page = until("there is a next page", async || {
-                let page = node.flows(query(after, 500, None), || true).await;
+                let page = node.flows().read(query(after, 500, None), || true).await;
                 let page = page.expect("a page");
                 let lacking = || format!("node {id} has nothing after {after}");
                 (!page.is_empty()).then_some(page).ok_or_else(lacking)
@@ -994,7 +1019,10 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
 
         for order in orders.iter().step_by(400) {
             let order_id = OrderId::new(order).expect("an id");
-            let of_order = node.flows(query(0, 10, Some(order_id)), || true).await;
+            let of_order = node
+                .flows()
+                .read(query(0, 10, Some(order_id)), || true)
+                .await;
             assert_eq!(of_order.expect("flows").len(), 1, "node {id}, {order}");
         }
     }
@@ -1004,10 +1032,13 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
         let forgotten = log(&cluster.nodes[&id]).delete_below(5);
         forgotten.expect("they are below the floor");
     }
-    let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
+    let page = cluster.nodes[&2]
+        .flows()
+        .read(query(1, 5, None), || true)
+        .await;
     assert_eq!(page.expect("node 1 has them"), all[..5]);
     let feed = async |node: &Node, after: u64| {
-        let chunk = node.feed_chunk(after).await?;
+        let chunk = node.feed().chunk(after).await?;
         let flows = chunk
             .entries
             .iter()
@@ -1016,13 +1047,19 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
     };
     assert_eq!(feed(&cluster.nodes[&2], 1).await, Ok(all[..5].to_vec()));
     cluster.stop(1).await;
-    let page = cluster.nodes[&2].flows(query(1, 5, None), || true).await;
+    let page = cluster.nodes[&2]
+        .flows()
+        .read(query(1, 5, None), || true)
+        .await;
     let unasked = matches!(&page, Err(FlowError::NodeUnreachable { node: 1, .. }));
     assert!(
         unasked,
         "the flows must not be reported as deleted: {page:?}"
     );
-    let page = cluster.nodes[&2].flows(query(0, 5, None), || true).await;
+    let page = cluster.nodes[&2]
+        .flows()
+        .read(query(0, 5, None), || true)
+        .await;
     let left: Vec<Flow> = all.into_iter().filter(|flow| flow.index >= 5).collect();
     assert_eq!(page.expect("what is left"), left[..5]);
     let unasked = FlowError::NodeUnreachable {
@@ -1089,7 +1126,7 @@ async fn flows_survive_the_replacement_of_every_node() {
         promotion_id: None,
         order_id: None,
     };
-    let was = cluster.nodes[&1].flows(whole(0), || true).await;
+    let was = cluster.nodes[&1].flows().read(whole(0), || true).await;
     let was = was.expect("flows");
     let by = cluster.addresses[&1].clone();
     for id in 5..=8 {
@@ -1101,7 +1138,7 @@ async fn flows_survive_the_replacement_of_every_node() {
             node_id: id,
             force: false,
         };
-        let removed = cluster.nodes[&8].change_cluster(remove).await;
+        let removed = cluster.nodes[&8].admin().change_cluster(remove).await;
         removed.expect("it may leave");
         until("the node has left", async || {
             let seen = cluster.nodes[&8].cluster();
@@ -1113,7 +1150,7 @@ async fn flows_survive_the_replacement_of_every_node() {
     }
     cluster.settle().await;
     for (id, node) in &cluster.nodes {
-        let now = node.flows(whole(0), || true).await.expect("flows");
+        let now = node.flows().read(whole(0), || true).await.expect("flows");
         assert!(now.starts_with(&was), "node {id} has {} flows", now.len());
         has_all(&node.store().log(group).expect("its log"), 1).expect("all of them are here");
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,10 +18,10 @@ use tokio::time::Instant;
 
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::Duty;
+use crate::group::groups::Groups;
 use crate::legacy::old_logs::{flow_groups, gaps_of};
 use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use crate::messages::ShardRequest;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{blocking, capacity};
@@ -62,49 +63,54 @@ pub struct LogRanges {
     pub gaps: Vec<Range<u64>>,
 }
 
-/// Fills the gaps in the node's logs until the task is dropped.
-pub async fn run_backfill(node: Node) {
-    // For each group: the gaps that no node could fill, and the time of that attempt.
-    let mut missing: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        // A node that has not been added to the cluster does not need flows yet.
-        if !node.groups().shards.is_alive() {
-            continue;
-        }
-        for group in flow_groups(node.store()) {
-            let Ok(log) = node.store().log(group) else {
-                continue;
-            };
-            let gaps = gaps_of(node.store(), &log);
-            let was_asked = |(known, at): &(Vec<Range<u64>>, Instant)| {
-                *known == gaps && at.elapsed() < RETRY_INTERVAL
-            };
-            if gaps.is_empty() || missing.get(&group).is_some_and(was_asked) {
-                continue;
-            }
-            if let Err(error) = node.fill_gaps(group, &log).await {
-                let group = name(group);
-                tracing::debug!(
-                    group,
-                    error,
-                    "backfill of older flows failed; it will be retried"
-                );
-            }
-            let gaps = gaps_of(node.store(), &log);
-            missing.insert(group, (gaps, Instant::now()));
-        }
-    }
+/// The task that fills the gaps in this node's logs.
+pub struct Backfill {
+    pub groups: Arc<Groups>,
 }
 
-impl Node {
+impl Backfill {
+    /// Runs until the task is dropped.
+    pub async fn run(self) {
+        // For each group: the gaps that no node could fill, and the time of that attempt.
+        let mut missing: BTreeMap<GroupId, (Vec<Range<u64>>, Instant)> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // A node that has not been added to the cluster does not need flows yet.
+            if !self.groups.shards.is_alive() {
+                continue;
+            }
+            for group in flow_groups(&self.groups.store) {
+                let Ok(log) = self.groups.store.log(group) else {
+                    continue;
+                };
+                let gaps = gaps_of(&self.groups.store, &log);
+                let was_asked = |(known, at): &(Vec<Range<u64>>, Instant)| {
+                    *known == gaps && at.elapsed() < RETRY_INTERVAL
+                };
+                if gaps.is_empty() || missing.get(&group).is_some_and(was_asked) {
+                    continue;
+                }
+                if let Err(error) = self.fill_gaps(group, &log).await {
+                    let group = name(group);
+                    tracing::debug!(
+                        group,
+                        error,
+                        "backfill of older flows failed; it will be retried"
+                    );
+                }
+                let gaps = gaps_of(&self.groups.store, &log);
+                missing.insert(group, (gaps, Instant::now()));
+            }
+        }
+    }
+
     /// Fills the gaps in a group's log with entries from any other node.
     async fn fill_gaps(&self, group: GroupId, log: &GroupLog) -> Result<(), String> {
-        for gap in gaps_of(self.store(), log) {
+        for gap in gaps_of(&self.groups.store, log) {
             let mut missing = gap;
             while !missing.is_empty() {
                 let begun = Instant::now();
-                let Some(found) = self.find_entries(group, missing.clone()).await else {
+                let Some(found) = find_entries(&self.groups, group, missing.clone()).await else {
                     break;
                 };
                 missing.start = found.first_index + found.values.len() as u64;
@@ -120,161 +126,179 @@ impl Node {
         }
         Ok(())
     }
+}
 
-    /// Fetches the earliest entries in `missing` that any other node has.
-    pub(crate) async fn find_entries(
-        &self,
-        group: GroupId,
-        missing: Range<u64>,
-    ) -> Option<EntryPage> {
-        let request = ShardRequest::Entries {
-            group: group.0,
-            range: missing.clone(),
+/// The other nodes that may have flows: the voters in the desired state and the members of the
+/// Raft group. Both lists are needed. The group may not have caught up with the desired state,
+/// and this node's copy of the desired state may be outdated.
+pub(crate) fn candidate_nodes(groups: &Groups) -> BTreeSet<u64> {
+    let cluster = groups.cluster();
+    let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();
+    groups.shards.with_metrics(|metrics| {
+        let members = metrics.membership_config.nodes();
+        nodes.extend(members.map(|(id, _)| *id));
+    });
+    nodes.remove(&groups.node_id);
+    nodes
+}
+
+/// Fetches the earliest entries in `missing` that any other node has.
+pub(crate) async fn find_entries(
+    groups: &Groups,
+    group: GroupId,
+    missing: Range<u64>,
+) -> Option<EntryPage> {
+    let request = ShardRequest::Entries {
+        group: group.0,
+        range: missing.clone(),
+    };
+    let mut first: Option<EntryPage> = None;
+    for node in candidate_nodes(groups) {
+        let response = call_bulk::<Option<EntryPage>>(groups, node, &request, ENTRIES_TIMEOUT);
+        let Ok(Some(found)) = response.await else {
+            continue;
         };
-        let mut first: Option<EntryPage> = None;
-        for node in self.candidate_nodes() {
-            let response = self.call_bulk::<Option<EntryPage>>(node, &request, ENTRIES_TIMEOUT);
-            let Ok(Some(found)) = response.await else {
-                continue;
-            };
-            let lies_within = |found: &EntryPage| {
-                let end = found.first_index + found.values.len() as u64;
-                missing.start <= found.first_index && end <= missing.end && !found.values.is_empty()
-            };
-            let is_earlier = |found: &EntryPage| {
-                let known = first.as_ref();
-                known.is_none_or(|known| found.first_index < known.first_index)
-            };
-            if lies_within(&found) && is_earlier(&found) {
-                let is_first = found.first_index == missing.start;
-                first = Some(found);
-                if is_first {
-                    break;
-                }
-            }
-        }
-        first
-    }
-
-    /// Reads the first committed entries in `range` from the local log, for a peer's backfill.
-    pub(crate) async fn local_entries(
-        &self,
-        group: GroupId,
-        range: Range<u64>,
-    ) -> Result<Option<EntryPage>, String> {
-        // Backfill would copy entries that the cluster's log does not have.
-        if self.groups().divergence(SALES_GROUP).is_diverged() {
-            return Err("this node's log has diverged".to_owned());
-        }
-        let log = self.store().log(group).map_err(error_text)?;
-        let shards = self.groups().shard_group(group);
-        let committed = match shards {
-            // Also limit by the log's committed index: the applied index may be outdated if the log
-            // was cleared.
-            Some(shards) => {
-                let committed = log.committed().map_or(0, |(index, _)| index);
-                committed.min(*shards.applied.borrow())
-            }
-            None => u64::MAX,
+        let lies_within = |found: &EntryPage| {
+            let end = found.first_index + found.values.len() as u64;
+            missing.start <= found.first_index && end <= missing.end && !found.values.is_empty()
         };
-        let read = move || first_committed(&log, committed, range);
-        blocking(read).await.map_err(error_text)?
-    }
-
-    /// The ranges that the local log of a group has and lacks.
-    pub(crate) async fn log_ranges(&self, group: GroupId) -> Result<LogRanges, String> {
-        let log = self.store().log(group).map_err(error_text)?;
-        let store = self.store().clone();
-        let inspect = move || {
-            // List the gaps first, then sync. An entry that is backfilled after the sync may not be
-            // durable, so it must still be reported as missing.
-            let gaps = gaps_of(&store, &log);
-            log.durable_gaps().map_err(error_text)?;
-            let runs = log.runs();
-            Ok(LogRanges { runs, gaps })
+        let is_earlier = |found: &EntryPage| {
+            let known = first.as_ref();
+            known.is_none_or(|known| found.first_index < known.first_index)
         };
-        blocking(inspect).await.map_err(error_text)?
-    }
-
-    /// Returns the nodes in `leaving` that can leave the group now. A node must stay while it has
-    /// flows that a remaining voter lacks. No node can leave unless a majority of the remaining
-    /// voters respond.
-    pub(crate) async fn removable_nodes(
-        &self,
-        cluster: &Cluster,
-        group: GroupId,
-        leaving: BTreeSet<u64>,
-    ) -> BTreeSet<u64> {
-        if group == META_GROUP {
-            return leaving;
-        }
-        let mut free = leaving;
-        for group in flow_groups(self.store()) {
-            free = self.removable_for_log(cluster, group, free).await;
-        }
-        free
-    }
-
-    /// Like [`Node::removable_nodes`], for a single log.
-    async fn removable_for_log(
-        &self,
-        cluster: &Cluster,
-        group: GroupId,
-        leaving: BTreeSet<u64>,
-    ) -> BTreeSet<u64> {
-        let staying = cluster.voters();
-        let (mut answered, mut missing) = (0, Vec::new());
-        for node in staying {
-            // A voter that does not respond can backfill from the others later.
-            if let Some(log_ranges) = self.fetch_log_ranges(*node, group).await {
-                answered += 1;
-                missing.extend(log_ranges.gaps);
+        if lies_within(&found) && is_earlier(&found) {
+            let is_first = found.first_index == missing.start;
+            first = Some(found);
+            if is_first {
+                break;
             }
         }
-        if 2 * answered <= staying.len() {
-            return BTreeSet::new();
-        }
-        let mut free = BTreeSet::new();
-        for node in leaving {
-            let can_go = match self.fetch_log_ranges(node, group).await {
-                Some(log_ranges) => !overlap(&log_ranges.runs, &missing),
-                None => self.is_lost(cluster, node),
-            };
-            if can_go {
-                free.insert(node);
-            }
-        }
-        free
     }
+    first
+}
 
-    /// Whether a leaving node has been unreachable for so long that its flows are abandoned.
-    fn is_lost(&self, cluster: &Cluster, node: u64) -> bool {
-        let member = cluster.nodes.get(&node);
-        let leaves = member.is_none_or(|member| member.duty == Duty::Leaving);
-        leaves && self.groups().liveness.silent_for(node) >= LOST_AFTER
+/// Reads the first committed entries in `range` from the local log, for a peer's backfill.
+pub(crate) async fn local_entries(
+    groups: &Groups,
+    group: GroupId,
+    range: Range<u64>,
+) -> Result<Option<EntryPage>, String> {
+    // Backfill would copy entries that the cluster's log does not have.
+    if groups.divergence(SALES_GROUP).is_diverged() {
+        return Err("this node's log has diverged".to_owned());
     }
-
-    pub(super) async fn fetch_log_ranges(&self, node: u64, group: GroupId) -> Option<LogRanges> {
-        if node == self.node_id() {
-            return self.log_ranges(group).await.ok();
+    let log = groups.store.log(group).map_err(error_text)?;
+    let shards = groups.shard_group(group);
+    let committed = match shards {
+        // Also limit by the log's committed index: the applied index may be outdated if the log
+        // was cleared.
+        Some(shards) => {
+            let committed = log.committed().map_or(0, |(index, _)| index);
+            committed.min(*shards.applied.borrow())
         }
-        let request = ShardRequest::LogRanges { group: group.0 };
-        self.call_bulk(node, &request, LOG_RANGES_TIMEOUT)
-            .await
-            .ok()
-    }
+        None => u64::MAX,
+    };
+    let read = move || first_committed(&log, committed, range);
+    blocking(read).await.map_err(error_text)?
+}
 
-    async fn call_bulk<T: DeserializeOwned>(
-        &self,
-        node: u64,
-        request: &ShardRequest,
-        timeout: Duration,
-    ) -> Result<T, rpc::RpcError> {
-        let payload = codec::encode(request);
-        let peers = &self.groups().peers;
-        let call = peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
-        rpc::decode_response(call.with_timeout(timeout).await)
+/// The ranges that the local log of a group has and lacks.
+pub(crate) async fn log_ranges(groups: &Groups, group: GroupId) -> Result<LogRanges, String> {
+    let log = groups.store.log(group).map_err(error_text)?;
+    let store = groups.store.clone();
+    let inspect = move || {
+        // List the gaps first, then sync. An entry that is backfilled after the sync may not be
+        // durable, so it must still be reported as missing.
+        let gaps = gaps_of(&store, &log);
+        log.durable_gaps().map_err(error_text)?;
+        let runs = log.runs();
+        Ok(LogRanges { runs, gaps })
+    };
+    blocking(inspect).await.map_err(error_text)?
+}
+
+/// Returns the nodes in `leaving` that can leave the group now. A node must stay while it has
+/// flows that a remaining voter lacks. No node can leave unless a majority of the remaining
+/// voters respond.
+pub(crate) async fn removable_nodes(
+    groups: &Groups,
+    cluster: &Cluster,
+    group: GroupId,
+    leaving: BTreeSet<u64>,
+) -> BTreeSet<u64> {
+    if group == META_GROUP {
+        return leaving;
     }
+    let mut free = leaving;
+    for group in flow_groups(&groups.store) {
+        free = removable_for_log(groups, cluster, group, free).await;
+    }
+    free
+}
+
+/// Like [`removable_nodes`], for a single log.
+async fn removable_for_log(
+    groups: &Groups,
+    cluster: &Cluster,
+    group: GroupId,
+    leaving: BTreeSet<u64>,
+) -> BTreeSet<u64> {
+    let staying = cluster.voters();
+    let (mut answered, mut missing) = (0, Vec::new());
+    for node in staying {
+        // A voter that does not respond can backfill from the others later.
+        if let Some(log_ranges) = fetch_log_ranges(groups, *node, group).await {
+            answered += 1;
+            missing.extend(log_ranges.gaps);
+        }
+    }
+    if 2 * answered <= staying.len() {
+        return BTreeSet::new();
+    }
+    let mut free = BTreeSet::new();
+    for node in leaving {
+        let can_go = match fetch_log_ranges(groups, node, group).await {
+            Some(log_ranges) => !overlap(&log_ranges.runs, &missing),
+            None => is_lost(groups, cluster, node),
+        };
+        if can_go {
+            free.insert(node);
+        }
+    }
+    free
+}
+
+/// Whether a leaving node has been unreachable for so long that its flows are abandoned.
+fn is_lost(groups: &Groups, cluster: &Cluster, node: u64) -> bool {
+    let member = cluster.nodes.get(&node);
+    let leaves = member.is_none_or(|member| member.duty == Duty::Leaving);
+    leaves && groups.liveness.silent_for(node) >= LOST_AFTER
+}
+
+pub(super) async fn fetch_log_ranges(
+    groups: &Groups,
+    node: u64,
+    group: GroupId,
+) -> Option<LogRanges> {
+    if node == groups.node_id {
+        return log_ranges(groups, group).await.ok();
+    }
+    let request = ShardRequest::LogRanges { group: group.0 };
+    call_bulk(groups, node, &request, LOG_RANGES_TIMEOUT)
+        .await
+        .ok()
+}
+
+async fn call_bulk<T: DeserializeOwned>(
+    groups: &Groups,
+    node: u64,
+    request: &ShardRequest,
+    timeout: Duration,
+) -> Result<T, rpc::RpcError> {
+    let payload = codec::encode(request);
+    let peers = &groups.peers;
+    let call = peers.call(node, TrafficClass::Bulk, MessageKind::Shard as u8, &payload);
+    rpc::decode_response(call.with_timeout(timeout).await)
 }
 
 /// Reads the first entries that `log` has in `range`, up to the index `committed`.

@@ -3,9 +3,10 @@
 
 use std::ops::Range;
 
+use crate::across_nodes::backfill::{candidate_nodes, fetch_log_ranges, find_entries};
 use crate::flows::committed::{CommittedEntry, CommittedLog};
 use crate::flows::error::FlowError;
-use crate::node::Node;
+use crate::group::groups::Groups;
 use crate::runtime::blocking;
 
 /// Why no node has sent an entry.
@@ -27,55 +28,48 @@ impl From<FlowError> for ReadFailure {
     }
 }
 
-impl Node {
-    /// The sales log, as far as this node has applied it now.
-    pub(crate) fn committed_log(&self) -> CommittedLog {
-        self.inner.flows[0].committed()
+/// Reads about `bytes_max` of consecutive entries, and at least the entry `from`.
+pub(crate) async fn read_entries(
+    groups: &Groups,
+    log: &CommittedLog,
+    from: u64,
+    bytes_max: usize,
+) -> Result<Vec<CommittedEntry>, ReadFailure> {
+    let local = log.clone();
+    let entries = blocking(move || local.read(from, bytes_max)).await;
+    let entries = entries.map_err(|error| FlowError::in_entry(from, error))??;
+    if !entries.is_empty() {
+        return Ok(entries);
     }
-
-    /// Reads about `bytes_max` of consecutive entries, and at least the entry `from`.
-    pub(crate) async fn read_entries(
-        &self,
-        log: &CommittedLog,
-        from: u64,
-        bytes_max: usize,
-    ) -> Result<Vec<CommittedEntry>, ReadFailure> {
-        let local = log.clone();
-        let entries = blocking(move || local.read(from, bytes_max)).await;
-        let entries = entries.map_err(|error| FlowError::in_entry(from, error))??;
-        if !entries.is_empty() {
-            return Ok(entries);
-        }
-        if let Some(found) = self.find_entries(log.log.group(), from..log.end).await
-            && found.first_index == from
-        {
-            return Ok(log.decode(from, found.values)?);
-        }
-        let missing = self.missing(log, from).await;
-        log.check_not_reset()?;
-        Err(ReadFailure::Missing(missing))
+    if let Some(found) = find_entries(groups, log.log.group(), from..log.end).await
+        && found.first_index == from
+    {
+        return Ok(log.decode(from, found.values)?);
     }
+    let missing = why_missing(groups, log, from).await;
+    log.check_not_reset()?;
+    Err(ReadFailure::Missing(missing))
+}
 
-    /// Finds out why no other node sent the entry `from`, and where their logs continue.
-    async fn missing(&self, log: &CommittedLog, from: u64) -> MissingEntry {
-        let (mut resumes_at, mut unreachable) = (log.resumes_after(from), None);
-        for node in self.candidate_nodes() {
-            let ranges = self.fetch_log_ranges(node, log.log.group()).await;
-            let runs = ranges.map(|ranges| ranges.runs);
-            // A node that has the entry but did not send it counts as unreachable. It may have just
-            // started, and not applied the entry yet.
-            let lacks_it = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));
-            match runs.filter(lacks_it) {
-                Some(runs) => {
-                    let later = runs.iter().map(|run| run.start).filter(|at| *at > from);
-                    resumes_at = later.fold(resumes_at, u64::min);
-                }
-                None => unreachable = Some(node),
+/// Finds out why no other node sent the entry `from`, and where their logs continue.
+async fn why_missing(groups: &Groups, log: &CommittedLog, from: u64) -> MissingEntry {
+    let (mut resumes_at, mut unreachable) = (log.resumes_after(from), None);
+    for node in candidate_nodes(groups) {
+        let ranges = fetch_log_ranges(groups, node, log.log.group()).await;
+        let runs = ranges.map(|ranges| ranges.runs);
+        // A node that has the entry but did not send it counts as unreachable. It may have just
+        // started, and not applied the entry yet.
+        let lacks_it = |runs: &Vec<_>| !runs.iter().any(|run: &Range<u64>| run.contains(&from));
+        match runs.filter(lacks_it) {
+            Some(runs) => {
+                let later = runs.iter().map(|run| run.start).filter(|at| *at > from);
+                resumes_at = later.fold(resumes_at, u64::min);
             }
+            None => unreachable = Some(node),
         }
-        MissingEntry {
-            resumes_at,
-            unreachable,
-        }
+    }
+    MissingEntry {
+        resumes_at,
+        unreachable,
     }
 }

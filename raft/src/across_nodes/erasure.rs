@@ -11,8 +11,10 @@ use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::erasure::PinHash;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::feed::ChangeFeed;
 use crate::flows::error::FlowError;
-use crate::node::Node;
+use crate::group::groups::Groups;
+use crate::status::survey::fetch_report;
 
 /// How long a read waits for the replay at start-up before it fails.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,24 +25,24 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often another node's progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl Node {
-    /// Waits until this node has applied the entries that were committed when its group started.
-    pub(crate) async fn wait_for_replay(&self) -> Result<(), FlowError> {
-        let shards = &self.groups().shards;
-        let is_done = || *shards.applied.borrow() >= shards.replay_end.load(Ordering::Acquire);
-        if !is_done() {
-            let mut applied = shards.applied.subscribe();
-            let wait = async { while !is_done() && applied.next().await {} };
-            let _ = timeout(REPLAY_TIMEOUT, wait).await;
-        }
-        is_done().then_some(()).ok_or(FlowError::Unavailable)
+/// Waits until this node has applied the entries that were committed when its group started.
+pub(crate) async fn wait_for_replay(groups: &Groups) -> Result<(), FlowError> {
+    let shards = &groups.shards;
+    let is_done = || *shards.applied.borrow() >= shards.replay_end.load(Ordering::Acquire);
+    if !is_done() {
+        let mut applied = shards.applied.subscribe();
+        let wait = async { while !is_done() && applied.next().await {} };
+        let _ = timeout(REPLAY_TIMEOUT, wait).await;
     }
+    is_done().then_some(()).ok_or(FlowError::Unavailable)
+}
 
+impl ChangeFeed {
     /// Waits until this node redacts the account `hash` in all entries up to the index `through`.
     /// Then waits briefly for the other reachable nodes. Returns false if this node has not applied
     /// the erasure by the deadline.
     pub async fn wait_for_erasure(&self, hash: PinHash, through: u64, deadline: Instant) -> bool {
-        let shards = &self.groups().shards;
+        let shards = &self.groups.shards;
         let mut applied = shards.applied.subscribe();
         let is_done = || shards.erased_pins().through(hash) >= Some(through);
         let wait = async { while !is_done() && applied.next().await {} };
@@ -51,7 +53,7 @@ impl Node {
         // The list of erased accounts is published before the applied index, so that index may not
         // include the erasure yet. The erasure's own index is at least `through + 1`.
         let index = (through + 1).max(*shards.applied.borrow());
-        let others = self.other_nodes().into_iter();
+        let others = self.groups.other_nodes().into_iter();
         let others = join_all(others.map(|node| self.wait_for_node(node, index)));
         let _ = timeout_at(deadline.min(Instant::now() + PROPAGATION_TIMEOUT), others).await;
         true
@@ -59,7 +61,7 @@ impl Node {
 
     /// Waits until another node has applied the entry at `index`, or does not respond.
     async fn wait_for_node(&self, node: u64, index: u64) {
-        while let Some(report) = self.fetch_report(node).await
+        while let Some(report) = fetch_report(&self.groups.peers, node).await
             && let Some(shard) = report.groups.first()
             && shard.applied_index < index
         {

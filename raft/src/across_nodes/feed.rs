@@ -3,6 +3,8 @@
 //! Invariant: no entry with flows is skipped silently. If no reachable node has such an entry, the
 //! read fails. The exception is a read from cursor 0, which skips the entry.
 
+use std::sync::Arc;
+
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::ShardId;
 use qiang_engine::routing::{LogLayout, SHARDS};
@@ -11,12 +13,15 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::entries::ReadFailure;
+use crate::across_nodes::entries::read_entries;
+use crate::across_nodes::erasure::wait_for_replay;
 use crate::flows::committed::CommittedLog;
 use crate::flows::cursor::{before, next_entry};
 use crate::flows::error::FlowError;
 use crate::flows::feed_entry::FeedEntry;
+use crate::flows::reader::FlowReader;
+use crate::group::groups::Groups;
 use crate::legacy::old_logs::log_layout_of;
-use crate::node::Node;
 
 /// Bytes of entries read at once: a few thousand events.
 const READ_BYTES: usize = 256 << 10;
@@ -30,11 +35,23 @@ pub struct FeedChunk {
     pub next: u64,
 }
 
-impl Node {
+/// Reads the entries of the sales log for the change feed, wherever they are stored.
+pub struct ChangeFeed {
+    pub(crate) groups: Arc<Groups>,
+    /// A reader of any shard. All shards share one log.
+    pub(crate) reader: FlowReader,
+}
+
+impl ChangeFeed {
+    /// The sales log, as far as this node has applied it now.
+    pub(crate) fn committed_log(&self) -> CommittedLog {
+        self.reader.committed()
+    }
+
     /// The cursor at the end of the change feed, as far as this node has applied the log.
-    pub fn feed_end(&self) -> Result<u64, FlowError> {
-        let groups = self.groups();
-        if !self.is_log_readable() || !groups.shards.is_alive() {
+    pub fn end(&self) -> Result<u64, FlowError> {
+        let groups = &self.groups;
+        if !groups.is_log_readable() || !groups.shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
         match *groups.shards.applied.borrow() {
@@ -45,8 +62,8 @@ impl Node {
     }
 
     /// Waits until the feed goes beyond `cursor`, or until the deadline.
-    pub async fn wait_for_feed(&self, cursor: u64, deadline: Instant) {
-        let mut applied = self.groups().shards.applied.subscribe();
+    pub async fn wait(&self, cursor: u64, deadline: Instant) {
+        let mut applied = self.groups.shards.applied.subscribe();
         let wait =
             async { while *applied.borrow() < next_entry(cursor) && applied.next().await {} };
         let _ = timeout_at(deadline, wait).await;
@@ -55,10 +72,10 @@ impl Node {
     /// Reads the next entries for a reader at the cursor `after`. If the reader has read only part
     /// of an entry, the chunk starts with that entry. Cursor 0 starts at the oldest entry that any
     /// reachable node has.
-    pub async fn feed_chunk(&self, after: u64) -> Result<FeedChunk, FlowError> {
-        self.feed_end()?;
+    pub async fn chunk(&self, after: u64) -> Result<FeedChunk, FlowError> {
+        self.end()?;
         let current = self.committed_log();
-        self.wait_for_replay().await?;
+        wait_for_replay(&self.groups).await?;
         let (mut from, mut has_lost_entries) = (next_entry(after), false);
         let mut chunk = loop {
             if from >= current.end {
@@ -105,11 +122,11 @@ impl Node {
         let (mut read, mut end) = (Vec::new(), u64::MAX);
         for mut log in logs.iter().cloned() {
             log.end = log.end.min(end);
-            let entries = self.read_entries(&log, from, READ_BYTES).await?;
+            let entries = read_entries(&self.groups, &log, from, READ_BYTES).await?;
             end = from + entries.len() as u64;
             read.push((log.log.group().0, entries.into_iter()));
         }
-        let (mut entries, erased_pins) = (Vec::new(), self.groups().shards.erased_pins());
+        let (mut entries, erased_pins) = (Vec::new(), self.groups.shards.erased_pins());
         for index in from..end {
             let change_sets: SmallVec<_> = read
                 .iter_mut()
@@ -136,14 +153,14 @@ impl Node {
         current: &CommittedLog,
     ) -> Result<(LogLayout, Vec<CommittedLog>), FlowError> {
         let layout_of = |logs| log_layout_of(logs).map_err(|why| FlowError::in_entry(index, why));
-        let old = self.store().identity().old_logs;
+        let old = self.groups.store.identity().old_logs;
         let Some(old) = old.filter(|old| index <= old.last_index()) else {
             return Ok((layout_of(1)?, vec![current.clone()]));
         };
         let mut logs = Vec::new();
         for (number, end) in (0..).zip(&old.logs) {
             if index <= end.last_index {
-                let log = self.store().log(GroupId(number));
+                let log = self.groups.store.log(GroupId(number));
                 let log = log.map_err(|error| FlowError::in_entry(index, error))?;
                 logs.push(current.legacy(log, end.last_index, &end.skipped_entries));
             }
@@ -157,7 +174,7 @@ impl Node {
         if log.is_legacy() {
             return None;
         }
-        let (next, deleted) = (log.resumes_after(from), self.groups().shards.deleted());
+        let (next, deleted) = (log.resumes_after(from), self.groups.shards.deleted());
         let had_no_flows = |shard| deleted.had_no_flows(ShardId(shard), from, next);
         (0..SHARDS).all(had_no_flows).then_some(next)
     }

@@ -4,17 +4,19 @@
 //! limit. A node serves a peer's request only if its own log has the first requested entry, so
 //! every request between nodes makes progress.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use qiang_engine::{Flow, protocol};
+use qiang_engine::{Flow, ShardId, protocol};
 use serde::de::DeserializeOwned;
 
+use crate::across_nodes::backfill::candidate_nodes;
+use crate::across_nodes::erasure::wait_for_replay;
 use crate::flows::cursor::{FIRST_ENTRY, before};
 use crate::flows::error::FlowError;
-use crate::flows::reader::{FlowQuery, Page, ScanLimit, redact};
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use crate::flows::reader::{FlowQuery, FlowReader, Page, ScanLimit, redact};
+use crate::group::groups::Groups;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 
 /// The timeout of a request to another node. The query's long-poll time is added to it.
@@ -30,29 +32,31 @@ pub struct FlowPage {
     pub scanned_to: Option<u64>,
 }
 
-impl Node {
-    /// The id of the change feed. While it stays the same, a cursor always names the same flow.
-    pub fn history(&self) -> String {
-        self.store().identity().history().to_owned()
-    }
+/// Reads the flows of a shard, wherever they are stored.
+pub struct FlowReads {
+    pub(crate) groups: Arc<Groups>,
+    /// For each shard, the reader of the local log.
+    pub(crate) readers: Vec<FlowReader>,
+}
 
+impl FlowReads {
     /// Reads a shard's flows. Cursor 0 starts at the oldest flow that any reachable node has.
     /// `known` is the history id that the client expects. The read fails if the current id differs.
-    pub async fn flow_page(
+    pub async fn page(
         &self,
         known: Option<&str>,
         query: FlowQuery,
         scan_limit: ScanLimit,
         stop: impl Fn() -> bool,
     ) -> Result<FlowPage, FlowError> {
-        let history = self.history();
+        let history = self.groups.history();
         if known.is_some_and(|known| known != history) {
             return Err(FlowError::OtherHistory { history });
         }
         let page = self.read_flows(query, scan_limit, stop).await?;
         // If a recovery started a new history during the read, these flows could belong to the old
         // history or the new one.
-        if self.history() != history {
+        if self.groups.history() != history {
             return Err(FlowError::Unavailable);
         }
         Ok(FlowPage {
@@ -62,8 +66,8 @@ impl Node {
         })
     }
 
-    /// Like [`Node::flow_page`], in any history and without a scan limit.
-    pub async fn flows(
+    /// Like [`FlowReads::page`], in any history and without a scan limit.
+    pub async fn read(
         &self,
         query: FlowQuery,
         stop: impl Fn() -> bool,
@@ -78,7 +82,7 @@ impl Node {
         scan_limit: ScanLimit,
         stop: impl Fn() -> bool,
     ) -> Result<Page, FlowError> {
-        if !self.is_log_readable() {
+        if !self.groups.is_log_readable() {
             return Err(FlowError::Unavailable);
         }
         let read_after = |after| {
@@ -98,8 +102,13 @@ impl Node {
             ) if query.after == 0 => read_after(oldest).await?,
             page => page?,
         };
-        redact(&mut page.flows, &self.groups().shards.erased_pins());
+        redact(&mut page.flows, &self.groups.shards.erased_pins());
         Ok(page)
+    }
+
+    fn reader(&self, shard: ShardId) -> Result<&FlowReader, FlowError> {
+        let reader = self.readers.get(usize::from(shard.0));
+        reader.ok_or(FlowError::Unavailable)
     }
 
     /// Reads from the local log as far as it goes, and from another node after a gap.
@@ -109,11 +118,11 @@ impl Node {
         scan_limit: ScanLimit,
         stop: impl Fn() -> bool,
     ) -> Result<Page, FlowError> {
-        let reader = self.flow_reader(query.shard)?;
-        if !self.groups().shards.is_alive() {
+        let reader = self.reader(query.shard)?;
+        if !self.groups.shards.is_alive() {
             return self.remote_flows(query, scan_limit).await;
         }
-        self.wait_for_replay().await?;
+        wait_for_replay(&self.groups).await?;
         let mut page = match reader.query(&query, scan_limit, stop).await {
             Err(own @ FlowError::Forgotten { .. }) => {
                 let elsewhere = self.remote_flows(query, scan_limit).await;
@@ -152,36 +161,21 @@ impl Node {
         &self,
         query: FlowQuery,
         scan_limit: ScanLimit,
+        stop: impl Fn() -> bool,
     ) -> Result<Page, FlowError> {
-        let reader = self.flow_reader(query.shard)?;
-        let hosted = self.groups().shards.is_alive() && self.is_log_readable();
+        let reader = self.reader(query.shard)?;
+        let hosted = self.groups.shards.is_alive() && self.groups.is_log_readable();
         if hosted && reader.has_entry_after(query.after)? {
-            return self
-                .read_flows(query, scan_limit, || self.is_draining())
-                .await;
+            return self.read_flows(query, scan_limit, stop).await;
         }
         // A node that has just started may have entries that it has not applied yet. The peer must
         // not conclude that they were deleted.
         Err(if reader.may_have_after(query.after) {
-            let (node, oldest) = (self.node_id(), None);
+            let (node, oldest) = (self.groups.node_id, None);
             FlowError::NodeUnreachable { node, oldest }
         } else {
             FlowError::Unavailable
         })
-    }
-
-    /// The other nodes that may have flows: the voters in the desired state and the members of the
-    /// Raft group. Both lists are needed. The group may not have caught up with the desired state,
-    /// and this node's copy of the desired state may be outdated.
-    pub(crate) fn candidate_nodes(&self) -> BTreeSet<u64> {
-        let cluster = self.cluster();
-        let mut nodes: BTreeSet<u64> = cluster.voters().iter().copied().collect();
-        self.groups().shards.with_metrics(|metrics| {
-            let members = metrics.membership_config.nodes();
-            nodes.extend(members.map(|(id, _)| *id));
-        });
-        nodes.remove(&self.node_id());
-        nodes
     }
 
     /// Reads a shard's flows from other nodes, because the local log lacks the next entry.
@@ -191,7 +185,8 @@ impl Node {
         scan_limit: ScanLimit,
     ) -> Result<Page, FlowError> {
         let timeout = query.wait + REQUEST_TIMEOUT;
-        if scan_limit == ScanLimit::Stop && self.protocol_version() >= protocol::SCAN_LIMITS {
+        if scan_limit == ScanLimit::Stop && self.groups.protocol_version() >= protocol::SCAN_LIMITS
+        {
             let request = ShardRequest::PartialFlows { query };
             let (flows, scanned_to) = self.call_candidates(&request, timeout).await?;
             return Ok(Page::remote(flows, scanned_to));
@@ -208,9 +203,10 @@ impl Node {
         timeout: Duration,
     ) -> Result<T, FlowError> {
         let mut failure = FlowError::Unavailable;
-        for node in self.candidate_nodes() {
-            let response = self
-                .call_node::<Result<T, FlowError>>(node, MessageKind::Shard, request, timeout)
+        for node in candidate_nodes(&self.groups) {
+            let peers = &self.groups.peers;
+            let response = peers
+                .request::<Result<T, FlowError>>(node, MessageKind::Shard, request, timeout)
                 .await;
             let oldest = None;
             failure = match response {

@@ -4,29 +4,24 @@
 //! Invariant: the leader finds promotions by SKU only under its lease, and only in a read view that
 //! has every entry that a client may have seen. So the result is linearizable.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use qiang_engine::{PromotionId, protocol};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::sku_index::SkuSelection;
+use crate::commands::read_view::ReadView;
+use crate::commands::router::Router;
+use crate::group::groups::Groups;
 use crate::log::group_id::SALES_GROUP;
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
-use crate::node::survey::REPORT_TIMEOUT;
+use crate::messages::{ShardRequest, SkuLookup};
 use crate::peer::rpc::MessageKind;
+use crate::status::Reporter;
+use crate::status::survey::{REPORT_TIMEOUT, fetch_report};
 
 /// How often the leader checks whether its read view has reached a committed entry.
 const READ_VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// A request for the promotions of some SKUs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SkuLookup {
-    pub sku_ids: Vec<String>,
-    pub selection: SkuSelection,
-}
 
 /// The promotions of each SKU of a [`SkuLookup`], in the same order.
 pub type SkuMatches = Vec<Vec<PromotionId>>;
@@ -43,30 +38,27 @@ pub enum LeaderContact {
 }
 
 /// Reads from the leader of the sales log.
-#[derive(Clone, Copy)]
-pub struct LeaderReads<'a>(&'a Node);
-
-impl Node {
-    /// The reads from the leader of the sales log.
-    pub fn leader_reads(&self) -> LeaderReads<'_> {
-        LeaderReads(self)
-    }
+pub struct LeaderReads {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) read_view: ReadView,
+    pub(crate) status: Arc<Reporter>,
 }
 
-impl LeaderReads<'_> {
+impl LeaderReads {
     /// Whether the leader is reachable, judged by the latest heartbeats.
-    pub fn contact(self) -> LeaderContact {
-        let groups = self.0.groups();
+    pub fn contact(&self) -> LeaderContact {
+        let groups = &self.groups;
         let voters = groups.shards.with_metrics(|metrics| {
             let voters = metrics.membership_config.membership().voter_ids();
             voters.collect::<Vec<u64>>()
         });
         let voters = voters.filter(|voters| !voters.is_empty());
         let since_contact = groups.since_leader_contact(SALES_GROUP);
-        let follows = since_contact.is_some_and(|it| it < self.0.timing().quorum_timeout());
-        if voters.is_some_and(|voters| !self.0.reaches_majority_of(&voters)) {
+        let follows = since_contact.is_some_and(|it| it < groups.timing.quorum_timeout());
+        if voters.is_some_and(|voters| !groups.reaches_majority_of(&voters)) {
             LeaderContact::Lost
-        } else if follows || self.0.leader() == Some(self.0.node_id()) {
+        } else if follows || groups.shards.leader() == Some(groups.node_id) {
             LeaderContact::Direct
         } else {
             LeaderContact::Uncertain
@@ -74,18 +66,18 @@ impl LeaderReads<'_> {
     }
 
     /// Whether this node leads under a lease. Its read view then has every acknowledged change.
-    pub fn is_local(self) -> bool {
-        let term = self.0.groups().shards.leader_term();
-        term.is_some_and(|term| self.0.router().is_confirmed_leader(term))
+    pub fn is_local(&self) -> bool {
+        let term = self.groups.shards.leader_term();
+        term.is_some_and(|term| self.router.is_confirmed_leader(term))
     }
 
     /// The commit index, if a leader with a quorum responds.
-    pub async fn commit_index(self) -> Option<u64> {
-        let leader = self.0.leader()?;
-        let report = if leader == self.0.node_id() {
-            self.0.report()
+    pub async fn commit_index(&self) -> Option<u64> {
+        let leader = self.groups.shards.leader()?;
+        let report = if leader == self.groups.node_id {
+            self.status.report()
         } else {
-            self.0.fetch_report(leader).await?
+            fetch_report(&self.groups.peers, leader).await?
         };
         // All shards share one log, so the first shard stands for all.
         let sales = report.groups.first().filter(|_| report.fenced.is_none())?;
@@ -95,22 +87,23 @@ impl LeaderReads<'_> {
 
     /// Looks up SKUs in the leader's index. `None` if no leader responds, or if the cluster's
     /// protocol has no such request yet.
-    pub async fn find_by_sku(self, lookup: SkuLookup) -> Option<SkuMatches> {
-        let leader = self.0.leader()?;
-        if leader == self.0.node_id() {
+    pub async fn find_by_sku(&self, lookup: SkuLookup) -> Option<SkuMatches> {
+        let leader = self.groups.shards.leader()?;
+        if leader == self.groups.node_id {
             return self.find_as_leader(&lookup).await;
         }
-        if self.0.protocol_version() < protocol::SKU_LOOKUPS {
+        if self.groups.protocol_version() < protocol::SKU_LOOKUPS {
             return None;
         }
         let request = ShardRequest::SkuLookup(lookup);
-        let response = (self.0).call_node(leader, MessageKind::Shard, &request, REPORT_TIMEOUT);
+        let peers = &self.groups.peers;
+        let response = peers.request(leader, MessageKind::Shard, &request, REPORT_TIMEOUT);
         response.await.ok()?
     }
 
     /// Looks up SKUs in this node's index. `None` unless this node is the leader.
-    pub(crate) async fn find_as_leader(self, lookup: &SkuLookup) -> Option<SkuMatches> {
-        let group = &self.0.groups().shards;
+    pub(crate) async fn find_as_leader(&self, lookup: &SkuLookup) -> Option<SkuMatches> {
+        let group = &self.groups.shards;
         let term = group.leader_term()?;
         let revealed_index = group.revealed_index.load(Ordering::Acquire);
         let deadline = Instant::now() + REPORT_TIMEOUT;
@@ -122,12 +115,12 @@ impl LeaderReads<'_> {
         }
         let find = |sku_id: &String| {
             let mut ids = Vec::new();
-            let read_view = self.0.read_view();
+            let read_view = &self.read_view;
             read_view.find_by_sku(sku_id, &lookup.selection, |id| ids.push(id.clone()));
             ids
         };
         let matches = lookup.sku_ids.iter().map(find).collect();
         // The lease is checked last, to prove that no other node was the leader during the read.
-        self.0.router().is_confirmed_leader(term).then_some(matches)
+        self.router.is_confirmed_leader(term).then_some(matches)
     }
 }

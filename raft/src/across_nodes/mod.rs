@@ -1,4 +1,5 @@
 //! Reads that may involve several nodes: the change feed, flows, promotion states and timelines.
+//! Each kind of read is a type that lists the state it can touch.
 
 pub mod backfill;
 pub mod entries;
@@ -7,6 +8,6 @@ pub mod feed;
 pub mod flows;
 pub mod leader_reads;
 pub mod promotion_states;
-mod redis_addresses;
+pub mod redis_addresses;
 pub mod stale_reads;
 pub mod timeline;

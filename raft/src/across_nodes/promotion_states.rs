@@ -9,8 +9,8 @@ use qiang_engine::promotion::{Promotion, PromotionState};
 use qiang_engine::{PromotionId, protocol};
 use serde::de::DeserializeOwned;
 
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use super::stale_reads::ReplicaReads;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::blocking;
 
@@ -27,14 +27,14 @@ pub type States = Vec<(PromotionId, PromotionState)>;
 /// lists the recently closed promotions.
 pub type Page = (States, Option<PromotionId>);
 
-impl Node {
+impl ReplicaReads {
     /// The promotion states from the local replica, or from another node if there is no local
     /// replica. `None` if no node responds.
     pub async fn promotion_states(&self) -> Option<States> {
         if let Some(states) = self.local_states().await {
             return Some(states);
         }
-        for node in self.cluster().voters().to_vec() {
+        for node in self.groups.cluster().voters().to_vec() {
             if let Some(states) = self.remote_states(node).await {
                 return Some(states);
             }
@@ -55,9 +55,10 @@ impl Node {
         }
     }
 
-    /// One page of [`Node::remote_states`]. Older protocols have all states on the first page.
+    /// One page of [`ReplicaReads::remote_states`]. Older protocols have all states on the first
+    /// page.
     pub async fn remote_states_page(&self, node: u64, after: Option<PromotionId>) -> Option<Page> {
-        if self.protocol_version() < protocol::SCAN_LIMITS {
+        if self.groups.protocol_version() < protocol::SCAN_LIMITS {
             let states = self.call_for_states(node, ShardRequest::States).await?;
             return Some((states, None));
         }
@@ -71,7 +72,8 @@ impl Node {
         node: u64,
         request: ShardRequest,
     ) -> Option<T> {
-        let response = self.call_node(node, MessageKind::Shard, &request, REQUEST_TIMEOUT);
+        let peers = &self.groups.peers;
+        let response = peers.request(node, MessageKind::Shard, &request, REQUEST_TIMEOUT);
         response.await.ok()?
     }
 
@@ -80,17 +82,17 @@ impl Node {
         Some(self.read_states(None, usize::MAX).await?.0)
     }
 
-    /// One page of [`Node::local_states`].
+    /// One page of [`ReplicaReads::local_states`].
     pub(crate) async fn local_states_page(&self, after: Option<PromotionId>) -> Option<Page> {
         self.read_states(after, PAGE_PROMOTIONS).await
     }
 
     async fn read_states(&self, after: Option<PromotionId>, open_max: usize) -> Option<Page> {
-        let shards = &self.groups().shards;
+        let shards = &self.groups.shards;
         if !shards.is_alive() || shards.permit.is_refused() {
             return None;
         }
-        let (read_view, now) = (self.read_view().clone(), self.now());
+        let (read_view, now) = (self.read_view.clone(), self.clock.now());
         let read = move || {
             let state_of = |promotion: Promotion| {
                 let state = promotion.state_with_pools(read_view.pool_remaining(&promotion), now);

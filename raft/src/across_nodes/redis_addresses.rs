@@ -1,35 +1,53 @@
 //! The addresses at which the nodes serve Redis clients. They are not part of the cluster's state,
 //! so a node asks the others for theirs.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_engine::protocol;
 
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use crate::group::groups::Groups;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
-impl Node {
+/// Where this node serves Redis clients, and the way to ask the others.
+pub struct RedisAddresses {
+    groups: Arc<Groups>,
+    own: OnceLock<String>,
+}
+
+impl RedisAddresses {
+    pub(crate) fn new(groups: Arc<Groups>) -> Self {
+        let own = OnceLock::new();
+        RedisAddresses { groups, own }
+    }
+
+    /// This node's address, if it serves Redis clients.
+    pub(crate) fn own(&self) -> Option<&String> {
+        self.own.get()
+    }
+
     /// Sets the address that this node reports to the others. Later calls have no effect.
-    pub fn set_redis_address(&self, address: String) {
-        self.inner.redis_address.get_or_init(|| address);
+    pub fn set_own(&self, address: String) {
+        self.own.get_or_init(|| address);
     }
 
     /// Asks all other nodes concurrently. Returns each node's id, with its address if it responded
     /// in time and serves Redis clients.
-    pub async fn query_redis_addresses(&self) -> Vec<(u64, Option<String>)> {
+    pub async fn query(&self) -> Vec<(u64, Option<String>)> {
         let ask = |node| async move {
-            if self.protocol_version() < protocol::REDIS_ADDRESSES {
+            if self.groups.protocol_version() < protocol::REDIS_ADDRESSES {
                 return (node, None);
             }
             let request = &ShardRequest::RedisAddress;
-            let response = self.call_node(node, MessageKind::Shard, request, REQUEST_TIMEOUT);
+            let peers = &self.groups.peers;
+            let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT);
             (node, response.await.unwrap_or(None))
         };
-        join_all(self.other_nodes().into_iter().map(ask)).await
+        join_all(self.groups.other_nodes().into_iter().map(ask)).await
     }
 }

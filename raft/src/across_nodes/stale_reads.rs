@@ -2,21 +2,22 @@
 //!
 //! Invariant: a replica that has diverged from the leader's log serves no reads.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use qiang_engine::PromotionId;
 use qiang_engine::codec::Since;
 use qiang_engine::promotion::Promotion;
-use qiang_engine::protocol;
 use qiang_engine::waiting_list::Kept;
+use qiang_engine::{PromotionId, protocol};
 use serde::{Deserialize, Serialize};
 
+use crate::clock::agreed_time::AgreedTime;
 use crate::commands::read_view::ReadView;
+use crate::group::groups::Groups;
 use crate::log::group_id::SALES_GROUP;
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
-use crate::node::survey::REPORT_TIMEOUT;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
+use crate::status::survey::REPORT_TIMEOUT;
 
 /// A promotion read from a replica, and how far that replica may lag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,19 +39,27 @@ pub struct StaleRead {
     pub kept: Since<16, Kept>,
 }
 
-impl Node {
+/// Reads promotions from the read view of a replica. The sequencer is not involved.
+pub struct ReplicaReads {
+    pub(crate) groups: Arc<Groups>,
+    pub(crate) read_view: ReadView,
+    pub(crate) clock: AgreedTime,
+}
+
+impl ReplicaReads {
     /// Reads a promotion from the local replica, or from another node if there is no local replica.
     pub async fn stale_promotion(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         if self.has_usable_replica() {
             return self.local_stale_read(promotion_id);
         }
-        let voters = self.cluster().voters().to_vec();
+        let voters = self.groups.cluster().voters().to_vec();
+        let peers = &self.groups.peers;
         for node in voters {
             let request = ShardRequest::StaleRead {
                 promotion_id: promotion_id.clone(),
             };
-            if let Ok(Some(stale)) = self
-                .call_node(node, MessageKind::Shard, &request, REPORT_TIMEOUT)
+            if let Ok(Some(stale)) = peers
+                .request(node, MessageKind::Shard, &request, REPORT_TIMEOUT)
                 .await
             {
                 return Some(stale);
@@ -62,27 +71,27 @@ impl Node {
     /// Calls `read` with the local read view, and never contacts another node. Also returns a log
     /// index. The read has seen at least all changes up to that index. `None` if there is no local
     /// replica.
-    pub fn read_replica<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<(T, u64)> {
-        let group = &self.groups().shards;
+    pub fn read<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<(T, u64)> {
+        let group = &self.groups.shards;
         let before = group.read_view_index.load(Ordering::Acquire);
-        let result = read(self.read_view());
+        let result = read(&self.read_view);
         // The index decreases if the group is reset during the read.
         let after = group.read_view_index.load(Ordering::Acquire);
         self.has_usable_replica()
             .then_some((result, before.min(after)))
     }
 
-    /// Like [`Node::read_replica`], but only if the replica has caught up with a leader at some
+    /// Like [`ReplicaReads::read`], but only if the replica has caught up with a leader at some
     /// time since the node started. It may have fallen behind since.
-    pub fn read_complete_replica<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<T> {
-        let caught_up_index = self.groups().caught_up_index(SALES_GROUP)?;
-        let (result, index) = self.read_replica(read)?;
-        (index >= caught_up_index && self.is_log_readable()).then_some(result)
+    pub fn read_complete<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<T> {
+        let caught_up_index = self.groups.caught_up_index(SALES_GROUP)?;
+        let (result, index) = self.read(read)?;
+        (index >= caught_up_index && self.groups.is_log_readable()).then_some(result)
     }
 
     /// Reads a promotion from the local replica. `None` if there is no local replica.
     pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
-        let group = &self.groups().shards;
+        let group = &self.groups.shards;
         let raft = group.raft().filter(|_| self.has_usable_replica())?;
         let applied_index = *group.applied.borrow();
         let committed = raft.with_metrics(|metrics| {
@@ -91,19 +100,19 @@ impl Node {
                 .map_or(0, |committed| committed.index)
         });
         let since_contact = self
-            .groups()
+            .groups
             .since_leader_contact(SALES_GROUP)
             .filter(|_| !raft.is_leader());
         let since_contact = since_contact
             .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
-        let view = self.read_view().view(promotion_id);
+        let view = self.read_view.view(promotion_id);
         Some(StaleRead {
             waiting: Since(view.as_ref().and_then(|view| view.waiting.0)),
             pool_remaining: Since(view.as_ref().and_then(|view| view.pool_remaining.0)),
             kept: Since(
                 view.as_ref()
                     .and_then(|view| view.kept.0.clone())
-                    .filter(|_| self.protocol_version() >= protocol::STOCK_DETAILS),
+                    .filter(|_| self.groups.protocol_version() >= protocol::STOCK_DETAILS),
             ),
             promotion: view.map(|view| view.promotion),
             applied_index,
@@ -113,7 +122,7 @@ impl Node {
     }
 
     fn has_usable_replica(&self) -> bool {
-        let groups = self.groups();
+        let groups = &self.groups;
         let is_current = groups.shards.is_alive() && !groups.shards.permit.is_refused();
         is_current && !groups.divergence(SALES_GROUP).is_diverged()
     }

@@ -2,15 +2,18 @@
 //! nodes for their counts. The server defines the requests and responses. They are opaque bytes
 //! here.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use qiang_engine::{UnixMs, protocol};
+use qiang_engine::protocol;
 
+use crate::across_nodes::backfill::candidate_nodes;
 use crate::flows::error::FlowError;
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use crate::flows::reader::FlowReader;
+use crate::group::groups::Groups;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::blocking;
 
@@ -41,20 +44,34 @@ pub enum LogChunk {
     End,
 }
 
-impl Node {
-    /// A clock that reads like [`Node::now`] but does not keep the node alive.
-    pub fn clock(&self) -> Box<dyn Fn() -> UnixMs + Send + Sync> {
-        let time = self.inner.clock.clone();
-        Box::new(move || time.now())
+/// Handles another node's timeline request. It may block.
+type Handler = Box<dyn Fn(&[u8]) -> Option<Bytes> + Send + Sync>;
+
+/// The sources of a timeline: the local log, and the counts of the other nodes.
+pub struct Timelines {
+    groups: Arc<Groups>,
+    /// A reader of any shard. All shards share one log.
+    reader: FlowReader,
+    /// Serves this node's counts to other nodes.
+    handler: Arc<OnceLock<Handler>>,
+}
+
+impl Timelines {
+    pub(crate) fn new(groups: Arc<Groups>, reader: FlowReader) -> Self {
+        Timelines {
+            groups,
+            reader,
+            handler: Arc::default(),
+        }
     }
 
     /// Reads the local sales log from entry `index`. Blocks on the disk.
     pub fn read_log(&self, index: u64) -> Result<LogChunk, FlowError> {
-        let log = self.committed_log();
+        let log = self.reader.committed();
         if index >= log.end {
             return Ok(LogChunk::End);
         }
-        let legacy = self.inner.flows[0].old.as_ref();
+        let legacy = self.reader.old.as_ref();
         if let Some(old) = legacy.filter(|old| index < old.next_index) {
             let (may_fill, next) = (false, old.next_index);
             return Ok(LogChunk::Gap { may_fill, next });
@@ -67,7 +84,7 @@ impl Node {
             entries => entries?,
         };
         if entries.is_empty() {
-            let may_fill = is_asked_for && !self.candidate_nodes().is_empty();
+            let may_fill = is_asked_for && !candidate_nodes(&self.groups).is_empty();
             let next = log.resumes_after(index);
             return Ok(LogChunk::Gap { may_fill, next });
         }
@@ -77,32 +94,33 @@ impl Node {
         Ok(LogChunk::Entries { change_sets, next })
     }
 
-    /// Registers the handler for other nodes' [`Node::query_timelines`]. Later calls have no
+    /// Registers the handler for other nodes' [`Timelines::query`]. Later calls have no
     /// effect.
-    pub fn serve_timeline(&self, answer: impl Fn(&[u8]) -> Option<Bytes> + Send + Sync + 'static) {
-        self.inner.timeline.get_or_init(|| Box::new(answer));
+    pub fn serve(&self, answer: impl Fn(&[u8]) -> Option<Bytes> + Send + Sync + 'static) {
+        self.handler.get_or_init(|| Box::new(answer));
     }
 
     /// Sends `request` to all other nodes concurrently. Returns each node's id, with its response
     /// if that arrived in time.
-    pub async fn query_timelines(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
+    pub async fn query(&self, request: Bytes) -> Vec<(u64, Option<Bytes>)> {
         let request = &ShardRequest::Timeline { request };
         let ask = |node| async move {
-            if self.protocol_version() < protocol::TIMELINE {
+            if self.groups.protocol_version() < protocol::TIMELINE {
                 return (node, None);
             }
-            let response = self
-                .call_node(node, MessageKind::Shard, request, REQUEST_TIMEOUT)
+            let peers = &self.groups.peers;
+            let response = peers
+                .request(node, MessageKind::Shard, request, REQUEST_TIMEOUT)
                 .await;
             (node, response.unwrap_or(None))
         };
-        join_all(self.other_nodes().into_iter().map(ask)).await
+        join_all(self.groups.other_nodes().into_iter().map(ask)).await
     }
 
     /// Handles another node's timeline request.
     pub(crate) async fn local_timeline(&self, request: Bytes) -> Option<Bytes> {
-        let node = self.clone();
-        let answer = move || node.inner.timeline.get()?(&request);
+        let handler = self.handler.clone();
+        let answer = move || handler.get()?(&request);
         blocking(answer).await.ok()?
     }
 }

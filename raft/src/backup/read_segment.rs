@@ -11,13 +11,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::segment::{LogPosition, Segment, SegmentEntry};
-use crate::across_nodes::entries::ReadFailure;
+use crate::across_nodes::entries::{ReadFailure, read_entries};
 use crate::flows::committed::CommittedLog;
 use crate::flows::cursor::before;
 use crate::flows::error::FlowError;
 use crate::log::group_id::{GROUPS, META_GROUP};
 use crate::log::types::decode_log_id;
 use crate::node::Node;
+use crate::status::survey::fetch_report;
 
 /// A segment ends after this many bytes of entries, because it is built in memory.
 const SEGMENT_BYTES: usize = 4 << 20;
@@ -39,7 +40,7 @@ impl Node {
         history: &str,
         after: LogPosition,
     ) -> Result<Segment, FlowError> {
-        if !self.is_log_readable() || !self.groups().shards.is_alive() {
+        if !self.groups().is_log_readable() || !self.groups().shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
         let now = self.now();
@@ -54,7 +55,7 @@ impl Node {
                 FlowError::Unavailable
             });
         }
-        let log = self.committed_log();
+        let log = self.feed().committed_log();
         let applied = log.end - 1;
         let mut entries = Vec::new();
         if after.index < applied {
@@ -93,7 +94,7 @@ impl Node {
         log: &CommittedLog,
         from: u64,
     ) -> Result<Vec<SegmentEntry>, FlowError> {
-        let entries = self.read_entries(log, from, SEGMENT_BYTES).await;
+        let entries = read_entries(self.groups(), log, from, SEGMENT_BYTES).await;
         let entries = entries.map_err(|failure| match failure {
             ReadFailure::Failed(error) => error,
             ReadFailure::Missing(missing) => match missing.unreachable {
@@ -120,7 +121,7 @@ impl Node {
     /// Fetches the last log index of each group's leader, including uncommitted entries. Waits
     /// until this node has applied those entries, and returns whether it succeeded.
     async fn reach_leaders(&self) -> bool {
-        let statuses = self.group_statuses();
+        let statuses = self.status().group_statuses();
         for group in GROUPS {
             // A report has one status for each shard, then one for the meta group. Every shard's
             // status describes the sales log.
@@ -130,8 +131,8 @@ impl Node {
                 0
             };
             let report = match statuses[position].leader {
-                Some(leader) if leader == self.node_id() => Some(self.report()),
-                Some(leader) => self.fetch_report(leader).await,
+                Some(leader) if leader == self.node_id() => Some(self.status().report()),
+                Some(leader) => fetch_report(&self.groups().peers, leader).await,
                 None => None,
             };
             let led = report
@@ -141,7 +142,7 @@ impl Node {
                 return false;
             };
             let deadline = Instant::now() + CATCH_UP_WAIT;
-            while self.group_statuses()[position].applied_index < led.last_index {
+            while self.status().group_statuses()[position].applied_index < led.last_index {
                 if Instant::now() >= deadline {
                     return false;
                 }

@@ -213,7 +213,7 @@ impl Node {
         until: Instant,
     ) -> Result<BTreeMap<GroupId, u64>, TakeError> {
         loop {
-            let survey = self.survey().await;
+            let survey = self.status().survey().await;
             let mut led: BTreeMap<GroupId, u64> = BTreeMap::new();
             for report in survey.into_values().filter_map(|(_, report)| report) {
                 for (group, status) in by_group(&report.groups) {

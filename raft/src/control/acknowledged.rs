@@ -9,17 +9,17 @@
 //! node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use openraft::RaftMetrics;
 use qiang_engine::protocol;
 use tokio::time::Instant;
 
+use crate::group::groups::Groups;
 use crate::log::types::TypeConfig;
-use crate::node::Node;
 use crate::runtime::{blocking, sleep_to_tick};
 
 /// The file in the data directory. It has one line of space-separated fields: the format,
@@ -79,12 +79,11 @@ impl Acknowledged {
 }
 
 /// Keeps the file up to date until the task is dropped.
-pub async fn run_acknowledgement_recorder(node: Node) {
+pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
     let (mut saved, mut saved_lagging) = (Acknowledged::default(), BTreeSet::new());
     let (mut saved_at, mut committed_before) = (Instant::now(), 0);
     loop {
         sleep_to_tick(CHECK_INTERVAL).await;
-        let groups = node.groups();
         let Some((current, committed)) = groups.shards.with_metrics(Acknowledged::of).flatten()
         else {
             continue;
@@ -102,12 +101,12 @@ pub async fn run_acknowledgement_recorder(node: Node) {
         let lagging: BTreeSet<u64> = current.0.keys().copied().filter(lags).collect();
         committed_before = committed;
         let is_due = !lagging.is_subset(&saved_lagging) || saved_at.elapsed() >= WRITE_INTERVAL;
-        let is_allowed = node.protocol_version() >= protocol::LOG_COMPARISON;
+        let is_allowed = groups.protocol_version() >= protocol::LOG_COMPARISON;
         if lagging.is_empty() || current == saved || !is_due || !is_allowed {
             continue;
         }
         (saved, saved_lagging, saved_at) = (current.clone(), lagging, Instant::now());
-        let dir = node.store().dir().to_owned();
+        let dir = groups.store.dir().to_owned();
         if let Ok(Err(error)) = blocking(move || current.save(&dir)).await {
             tracing::debug!(%error, "cannot write the file `acknowledged`");
         }

@@ -11,15 +11,15 @@ use qiang_storage::{new_node_id, node_number};
 
 use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::member::NodeInfo;
-use crate::node::Node;
-use crate::node::messages::{Introduction, MetaResponse};
+use crate::control::admin::Admin;
+use crate::messages::{Introduction, MetaResponse};
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
 
 /// Timeout of a request to a joining node.
 const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Node {
+impl Admin {
     /// Adds the node at `address`, after verifying its identity. If an unreachable member has the
     /// same `number`, the new node replaces it. Repeating a request succeeds and changes nothing.
     pub async fn add_node(
@@ -36,7 +36,7 @@ impl Node {
             ..NodeInfo::default()
         };
         // Validate the request before contacting the new node.
-        let (known, alive) = (self.cluster(), self.alive().await);
+        let (known, alive) = (self.groups.cluster(), self.status.alive().await);
         let there = known.find(number).ok().filter(|id| alive.contains(id));
         let change = ClusterChange::Add {
             node_id: there
@@ -51,7 +51,7 @@ impl Node {
         {
             return refused(refusal.to_string());
         }
-        let peers = &self.groups().peers;
+        let peers = &self.groups.peers;
         let response = peers
             .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
             .await;
@@ -102,7 +102,7 @@ impl Node {
                 "node {number} advertises the address {own}, where it does not answer: correct its peer.advertise or peer.listen"
             ));
         }
-        let is_known = self.cluster().nodes.contains_key(&node_id);
+        let is_known = self.groups.cluster().nodes.contains_key(&node_id);
         if !introduction.fresh && !is_known {
             return refused(format!(
                 "node {number} holds data from an earlier membership: delete its data directory, then start it with --join"
@@ -117,7 +117,7 @@ impl Node {
             info,
             learner,
         };
-        self.change_cluster_in(who.incarnation, change).await
+        self.meta.change_cluster_in(who.incarnation, change).await
     }
 
     /// Whether `change` repeats an earlier `Add`: the node is already a member with the requested
@@ -126,12 +126,13 @@ impl Node {
         let ClusterChange::Add { node_id, info, .. } = change else {
             return false;
         };
-        self.cluster().has_added(change) && self.is_reachable_at(*node_id, &info.peer_address).await
+        self.groups.cluster().has_added(change)
+            && self.is_reachable_at(*node_id, &info.peer_address).await
     }
 
     /// Whether the node `node_id` responds at `address`. The node need not be a member.
     async fn is_reachable_at(&self, node_id: u64, address: &str) -> bool {
-        let peers = &self.groups().peers;
+        let peers = &self.groups.peers;
         let response =
             peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT);
         let introduction = match response.await {

@@ -8,50 +8,63 @@
 //! entries to the other log. Until then, this node may have the only good copy.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_storage::{FIRST_INCARNATION, GroupId, node_number};
 
 use crate::control::acknowledged::Acknowledged;
+use crate::control::log_comparison::find_contradiction;
+use crate::control::new_history::HistoryKeeper;
 use crate::group::divergence_state::Contradiction;
+use crate::group::groups::Groups;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::{GROUPS, SALES_GROUP, name};
-use crate::node::Node;
-use crate::node::survey::REPORT_TIMEOUT;
 use crate::runtime::{blocking, sleep_to_tick};
+use crate::status::survey::{REPORT_TIMEOUT, fetch_members};
 
 /// The time between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// State that the monitor keeps between rounds.
-#[derive(Default)]
-struct DivergenceMonitor {
+/// The task that reviews contradicting logs.
+pub struct DivergenceMonitor {
+    groups: Arc<Groups>,
+    history: HistoryKeeper,
     /// The numbers of the nodes that have lost entries which they had acknowledged.
     old_copies: BTreeSet<u64>,
     /// The messages that have been logged.
     logged: BTreeSet<String>,
 }
 
-/// Runs the monitor until the task is dropped.
-pub async fn run_divergence_monitor(node: Node) {
-    let mut monitor = DivergenceMonitor::default();
-    loop {
-        sleep_to_tick(ROUND_INTERVAL).await;
-        for group in GROUPS {
-            if let Some(found) = node.groups().divergence(group).contradiction() {
-                monitor.review(&node, group, found).await;
-            }
-        }
-        node.start_history_if_entries_are_lost().await;
-        node.adopt_history().await;
-    }
-}
-
 impl DivergenceMonitor {
-    async fn review(&mut self, node: &Node, group: GroupId, found: Contradiction) {
-        let state = node.groups().divergence(group);
+    pub(super) fn new(groups: Arc<Groups>, history: HistoryKeeper) -> Self {
+        DivergenceMonitor {
+            groups,
+            history,
+            old_copies: BTreeSet::new(),
+            logged: BTreeSet::new(),
+        }
+    }
+
+    /// Runs until the task is dropped.
+    pub async fn run(mut self) {
+        loop {
+            sleep_to_tick(ROUND_INTERVAL).await;
+            for group in GROUPS {
+                if let Some(found) = self.groups.divergence(group).contradiction() {
+                    self.review(group, found).await;
+                }
+            }
+            self.history.start_history_if_entries_are_lost().await;
+            self.history.adopt_history().await;
+        }
+    }
+
+    async fn review(&mut self, group: GroupId, found: Contradiction) {
+        let groups = self.groups.clone();
+        let state = groups.divergence(group);
         let leader = node_number(found.leader.node_id);
-        if let Some(own_leader) = node.leader_with_this_log(group, &found).await {
+        if let Some(own_leader) = leader_with_this_log(&self.groups, group, &found).await {
             if found.is_current() && own_leader != found.leader.node_id {
                 self.log(&other_has_diverged(group, leader));
             }
@@ -62,17 +75,17 @@ impl DivergenceMonitor {
         }
         let is_superseded = found.has_committed
             && found.is_current()
-            && node.leads_with_quorum(found.leader.node_id, group).await;
+            && leads_with_quorum(&self.groups, found.leader.node_id, group).await;
         // The other side may just be electing a new leader, so keep the earlier advice.
         if !is_superseded && found.is_current() && state.is_diverged() {
             return;
         }
-        let own = node_number(node.node_id());
+        let own = node_number(self.groups.node_id);
         let description = if is_superseded {
             if group == SALES_GROUP {
-                self.find_old_copies(node).await;
+                self.find_old_copies().await;
             }
-            let is_recovered = node.store().identity().incarnation > FIRST_INCARNATION;
+            let is_recovered = self.groups.store.identity().incarnation > FIRST_INCARNATION;
             entries_are_lost(group, own, leader, &cause(&self.old_copies, is_recovered))
         } else {
             neither_has_a_quorum(group, own, leader)
@@ -83,14 +96,14 @@ impl DivergenceMonitor {
 
     /// Finds the voters that were started on an old copy of their data. Such a voter once
     /// acknowledged an entry of this log, but now has a different entry at that index.
-    async fn find_old_copies(&mut self, node: &Node) {
+    async fn find_old_copies(&mut self) {
         if !self.old_copies.is_empty() {
             return;
         }
-        let dir = node.store().dir().to_owned();
+        let dir = self.groups.store.dir().to_owned();
         let acknowledged = blocking(move || Acknowledged::load(&dir)).await;
         for (voter, index) in acknowledged.unwrap_or_default().0 {
-            let found = node.find_contradiction(voter, SALES_GROUP, index, REPORT_TIMEOUT);
+            let found = find_contradiction(&self.groups, voter, SALES_GROUP, index, REPORT_TIMEOUT);
             if matches!(found.await, Ok(Some(_))) {
                 self.old_copies.insert(node_number(voter));
             }
@@ -104,24 +117,25 @@ impl DivergenceMonitor {
     }
 }
 
-impl Node {
-    /// The current leader, if it has a quorum and this replica has caught up with the leader's log.
-    async fn leader_with_this_log(&self, group: GroupId, found: &Contradiction) -> Option<u64> {
-        let leader = self.groups().raft(group)?.with_metrics(|metrics| {
-            let is_rejected = found.is_current() && metrics.vote.leader_id == found.leader;
-            // Heartbeats give a leader a quorum even if no follower accepts its entries.
-            let is_stuck = metrics.state.is_leader() && !Leadership(metrics).is_caught_up();
-            metrics.current_leader.filter(|_| !is_rejected && !is_stuck)
-        })?;
-        let agrees =
-            self.groups().has_caught_up(group) && self.leads_with_quorum(leader, group).await;
-        agrees.then_some(leader)
-    }
+/// The current leader, if it has a quorum and this replica has caught up with the leader's log.
+async fn leader_with_this_log(
+    groups: &Groups,
+    group: GroupId,
+    found: &Contradiction,
+) -> Option<u64> {
+    let leader = groups.raft(group)?.with_metrics(|metrics| {
+        let is_rejected = found.is_current() && metrics.vote.leader_id == found.leader;
+        // Heartbeats give a leader a quorum even if no follower accepts its entries.
+        let is_stuck = metrics.state.is_leader() && !Leadership(metrics).is_caught_up();
+        metrics.current_leader.filter(|_| !is_rejected && !is_stuck)
+    })?;
+    let agrees = groups.has_caught_up(group) && leads_with_quorum(groups, leader, group).await;
+    agrees.then_some(leader)
+}
 
-    async fn leads_with_quorum(&self, node: u64, group: GroupId) -> bool {
-        let members = self.fetch_members(node, group).await;
-        members.is_some_and(|members| members.leads)
-    }
+async fn leads_with_quorum(groups: &Groups, node: u64, group: GroupId) -> bool {
+    let members = fetch_members(groups, node, group).await;
+    members.is_some_and(|members| members.leads)
 }
 
 fn entries_are_lost(group: GroupId, own: u64, leader: u64, cause: &str) -> String {

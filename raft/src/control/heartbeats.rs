@@ -1,122 +1,136 @@
 //! The periodic task that sends node heartbeats, compares clocks, and checks for groups that
 //! lack a leader or a quorum.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, codec, protocol};
 use tokio::time::Instant;
 
-use crate::control::quorum_loss::QuorumTimes;
-use crate::control::witness::Leaderless;
+use crate::clock::agreed_time::AgreedTime;
+use crate::clock::uptime::Uptime;
+use crate::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
+use crate::control::witness::{Leaderless, campaign_if_leaderless};
+use crate::group::groups::Groups;
 use crate::lease::liveness::NodeHeartbeat;
-use crate::node::Node;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::{sleep_to_tick, spawn};
+use crate::status::Reporter;
 
 /// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends heartbeats to all nodes with a higher id. Their responses count as their heartbeats. Runs
-/// until the task is dropped. If the store fails, the task ends, so that other nodes consider this
-/// node down.
-pub async fn run_heartbeats(node: Node) {
-    let interval = node.options().timing.node_heartbeat_interval();
-    let mut leaderless = Leaderless::new();
-    let mut quorum_times = QuorumTimes::new();
-    for number in 0.. {
-        sleep_to_tick(interval).await;
-        compare_clocks(&node, number);
-        if node.store().fault().is_some() {
-            return;
-        }
-        let groups = node.groups();
-        let heartbeat = codec::encode(&node.own_heartbeat());
-        node.campaign_if_leaderless(&mut leaderless);
-        node.pause_heartbeats_without_quorum(&mut quorum_times);
-        node.check_for_full_nodes();
-        follow_older_leader(&node);
-        let others = node.other_nodes().into_iter();
-        for other in others.filter(|other| *other > node.node_id()) {
-            let requested_at = Instant::now();
-            let kind = MessageKind::NodeHeartbeat as u8;
-            let call = groups
-                .peers
-                .call(other, TrafficClass::Control, kind, &heartbeat);
-            let node = node.clone();
-            let timeout = 2 * interval;
-            spawn(async move {
-                if let Ok(heartbeat) =
-                    rpc::decode_response::<NodeHeartbeat>(call.with_timeout(timeout).await)
-                {
-                    node.record_heartbeat(other, &heartbeat, requested_at);
-                }
-            });
-        }
-    }
+/// Exchanges heartbeats and clock readings with the other nodes.
+#[derive(Clone)]
+pub struct Heartbeats {
+    pub(super) groups: Arc<Groups>,
+    pub(super) clock: AgreedTime,
+    pub(super) uptime: Uptime,
+    pub(super) status: Arc<Reporter>,
 }
 
-impl Node {
+impl Heartbeats {
+    /// Sends heartbeats to all nodes with a higher id. Their responses count as their heartbeats.
+    /// Runs until the task is dropped. If the store fails, the task ends, so that other nodes
+    /// consider this node down.
+    pub async fn run(self) {
+        let interval = self.groups.timing.node_heartbeat_interval();
+        let mut leaderless = Leaderless::new();
+        let mut quorum_times = QuorumTimes::new();
+        for number in 0.. {
+            sleep_to_tick(interval).await;
+            self.compare_clocks(number);
+            if self.groups.store.fault().is_some() {
+                return;
+            }
+            let groups = &self.groups;
+            let heartbeat = codec::encode(&self.own_heartbeat());
+            campaign_if_leaderless(groups, &mut leaderless);
+            pause_heartbeats_without_quorum(groups, &mut quorum_times);
+            groups.check_for_full_nodes();
+            self.follow_older_leader();
+            let others = groups.other_nodes().into_iter();
+            for other in others.filter(|other| *other > groups.node_id) {
+                let requested_at = Instant::now();
+                let kind = MessageKind::NodeHeartbeat as u8;
+                let call = groups
+                    .peers
+                    .call(other, TrafficClass::Control, kind, &heartbeat);
+                let heartbeats = self.clone();
+                let timeout = 2 * interval;
+                spawn(async move {
+                    if let Ok(heartbeat) =
+                        rpc::decode_response::<NodeHeartbeat>(call.with_timeout(timeout).await)
+                    {
+                        heartbeats.record_heartbeat(other, &heartbeat, requested_at);
+                    }
+                });
+            }
+        }
+    }
+
     /// The heartbeat that this node sends.
     pub(crate) fn own_heartbeat(&self) -> NodeHeartbeat {
         let reports_full =
-            self.protocol_version() >= protocol::MEMORY_FULL && self.is_memory_full();
-        let reports_full_disk =
-            self.protocol_version() >= protocol::DISK_FULL && self.groups().shards.disk.is_full();
-        let reports_uptime = self.protocol_version() >= protocol::EXPIRY_HOLD;
+            self.groups.protocol_version() >= protocol::MEMORY_FULL && self.groups.is_memory_full();
+        let reports_full_disk = self.groups.protocol_version() >= protocol::DISK_FULL
+            && self.groups.shards.disk.is_full();
+        let reports_uptime = self.groups.protocol_version() >= protocol::EXPIRY_HOLD;
         NodeHeartbeat {
-            lease_ms: self.timing().election_ms_min,
+            lease_ms: self.groups.timing.election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
             source_member: Since(None),
-            uptime: Since(self.inner.uptime.record().filter(|_| reports_uptime)),
+            uptime: Since(self.uptime.record().filter(|_| reports_uptime)),
             is_disk_full: Since(reports_full_disk.then_some(true)),
         }
     }
 
     /// Records a heartbeat that shows that node `from` was alive at `at` or later.
     pub(crate) fn record_heartbeat(&self, from: u64, heartbeat: &NodeHeartbeat, at: Instant) {
-        self.groups().liveness.record(from, heartbeat, at);
+        self.groups.liveness.record(from, heartbeat, at);
         if let Some(record) = heartbeat.uptime.0 {
-            self.inner.uptime.merge(record, self.now());
+            self.uptime.merge(record, self.clock.now());
         }
     }
-}
 
-/// Before its protocol, heartbeats have no uptime record. A follower then relies on its own contact
-/// with the leader, so that a failover during a rolling upgrade does not look like an outage.
-fn follow_older_leader(node: &Node) {
-    if node.protocol_version() >= protocol::EXPIRY_HOLD {
-        return;
-    }
-    let sales = &node.readiness_statuses()[0];
-    if sales.has_quorum && !sales.leads {
-        node.inner.uptime.record_following(node.now());
-    }
-}
-
-/// Requests the clock of one other node, in rotation. Also requests every clock that has no reading
-/// yet.
-fn compare_clocks(node: &Node, heartbeat: usize) {
-    let clock = &node.inner.clock;
-    clock.compare();
-    if node.protocol_version() < protocol::CLOCK_READINGS {
-        return;
-    }
-    let others = node.other_nodes();
-    for (place, &other) in others.iter().enumerate() {
-        if place != heartbeat % others.len() && clock.has_reading(other) {
-            continue;
+    /// Before its protocol, heartbeats have no uptime record. A follower then relies on its own
+    /// contact with the leader, so that a failover during a rolling upgrade does not look like an
+    /// outage.
+    fn follow_older_leader(&self) {
+        if self.groups.protocol_version() >= protocol::EXPIRY_HOLD {
+            return;
         }
-        let (clock, requested_at) = (clock.clone(), Instant::now());
-        let peers = &node.groups().peers;
-        let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
-        spawn(async move {
-            if let Ok(reported) =
-                rpc::decode_response::<UnixMs>(call.with_timeout(CLOCK_TIMEOUT).await)
-            {
-                clock.record(other, reported, requested_at);
+        let sales = &self.status.readiness_statuses()[0];
+        if sales.has_quorum && !sales.leads {
+            self.uptime.record_following(self.clock.now());
+        }
+    }
+
+    /// Requests the clock of one other node, in rotation. Also requests every clock that has no
+    /// reading yet.
+    fn compare_clocks(&self, heartbeat: usize) {
+        let clock = &self.clock;
+        clock.compare();
+        if self.groups.protocol_version() < protocol::CLOCK_READINGS {
+            return;
+        }
+        let others = self.groups.other_nodes();
+        for (place, &other) in others.iter().enumerate() {
+            if place != heartbeat % others.len() && clock.has_reading(other) {
+                continue;
             }
-        });
+            let (clock, requested_at) = (clock.clone(), Instant::now());
+            let peers = &self.groups.peers;
+            let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
+            spawn(async move {
+                if let Ok(reported) =
+                    rpc::decode_response::<UnixMs>(call.with_timeout(CLOCK_TIMEOUT).await)
+                {
+                    clock.record(other, reported, requested_at);
+                }
+            });
+        }
     }
 }

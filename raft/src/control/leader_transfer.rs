@@ -5,6 +5,7 @@
 //! has become leader or the transfer has failed. So the sequencer decides nothing that the next
 //! leader could lack. This node also revokes its lease for the current term.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::member::Member;
+use crate::control::group_changes::GroupChanges;
+use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, name};
-use crate::node::Node;
 use crate::runtime::spawn;
+use crate::status::survey::fetch_report;
 
 /// How long the target may take to replicate the existing log. This node still accepts writes
 /// meanwhile. If the target needs longer, the transfer is abandoned, because a slow target would
@@ -37,17 +40,24 @@ const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Poll interval during a transfer.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-impl Node {
+/// Transfers the leaderships of this node.
+#[derive(Clone)]
+pub struct LeaderTransfer {
+    pub(super) groups: Arc<Groups>,
+    pub(super) changes: GroupChanges,
+}
+
+impl LeaderTransfer {
     /// Transfers leadership, in the background, to the first node in `planned` that can take it.
     pub(crate) fn transfer_as_planned(&self, group: GroupId, planned: Vec<u64>) {
-        if !self.begin_change(group) {
+        if !self.changes.begin(group) {
             return;
         }
-        let node = self.clone();
+        let transfer = self.clone();
         spawn(async move {
             for to in planned {
-                let handed = if node.can_take_over(group, to).await {
-                    node.transfer_leadership(group, to).await
+                let handed = if transfer.can_take_over(group, to).await {
+                    transfer.transfer_leadership(group, to).await
                 } else {
                     Err("the target is shutting down, cannot commit or is behind".to_owned())
                 };
@@ -56,7 +66,7 @@ impl Node {
                 };
                 tracing::debug!(group = name(group), to, error, "leadership transfer failed");
             }
-            node.end_change(group);
+            transfer.changes.end(group);
         });
     }
 
@@ -64,10 +74,10 @@ impl Node {
     /// would transfer the leadership again. It must also apply the log promptly, because a new
     /// leader decides nothing until it has applied its log.
     async fn can_take_over(&self, group: GroupId, node: u64) -> bool {
-        let shards = self.groups().shard_group(group);
+        let shards = self.groups.shard_group(group);
         let applied = shards.map_or(0, |shards| *shards.applied.borrow());
         let until = Instant::now() + APPLY_TIMEOUT;
-        while let Some(report) = self.fetch_report(node).await {
+        while let Some(report) = fetch_report(&self.groups.peers, node).await {
             if report.draining || !report.can_commit() {
                 break;
             }
@@ -86,15 +96,15 @@ impl Node {
     /// Transfers the leadership of a group to the node `to`. Pauses the sequencer, waits until the
     /// pending entries are committed and replicated to the target, and then triggers the transfer.
     /// Commands are queued during the pause, and are then routed to the new leader.
-    pub(crate) async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
+    async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
         let raft = self
-            .groups()
+            .groups
             .raft(group)
             .ok_or("the group does not run here")?;
         if !raft.is_leader() {
             return Err("this node is not the leader".to_owned());
         }
-        if to == self.node_id() {
+        if to == self.groups.node_id {
             return Ok(());
         }
         let votes = raft.with_metrics(|metrics| {
@@ -114,7 +124,7 @@ impl Node {
             }
             sleep(POLL_INTERVAL).await;
         }
-        let shard = self.groups().shard_group(group);
+        let shard = self.groups.shard_group(group);
         if let Some(shard) = shard {
             shard.paused.store(true, Ordering::Release);
             shard.deciding.store(false, Ordering::Release);
@@ -145,7 +155,7 @@ impl Node {
         }
         // Revoke the lease first: the transfer request may reach the target even after this node
         // has timed out.
-        if let Some(shard) = self.groups().shard_group(group) {
+        if let Some(shard) = self.groups.shard_group(group) {
             shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }
         let triggered = raft.trigger().transfer_leader(to).await;
@@ -168,7 +178,7 @@ impl Node {
     /// Whether nothing is pending and the target has the whole log.
     fn is_settled(&self, group: GroupId, raft: &GroupRaft, to: u64) -> bool {
         let pending = self
-            .groups()
+            .groups
             .shard_group(group)
             .is_some_and(|shard| shard.pending.load(Ordering::Acquire) > 0);
         !pending && matched(raft, to) == raft.with_metrics(|metrics| metrics.last_log_index)
@@ -177,16 +187,18 @@ impl Node {
     /// Transfers all leaderships to other nodes, for a graceful shutdown.
     pub async fn transfer_all(&self) {
         let led = GROUPS.into_iter().filter_map(|group| {
-            let raft = self.groups().raft(group).filter(|raft| raft.is_leader())?;
+            let raft = self.groups.raft(group).filter(|raft| raft.is_leader())?;
             let voters = raft.with_metrics(|metrics| {
                 metrics.membership_config.voter_ids().collect::<Vec<u64>>()
             });
-            let cluster = self.cluster();
+            let cluster = self.groups.cluster();
             let can_lead = |id: &u64| cluster.nodes.get(id).is_some_and(Member::leads);
-            let own_dc = &self.groups().info.dc;
+            let own_dc = &self.groups.info.dc;
             let mut candidates: Vec<u64> = voters
                 .into_iter()
-                .filter(|id| *id != self.node_id() && can_lead(id) && self.is_healthy(group, *id))
+                .filter(|id| {
+                    *id != self.groups.node_id && can_lead(id) && self.groups.is_healthy(group, *id)
+                })
                 .collect();
             candidates.sort_by_key(|id| (cluster.nodes[id].info.dc != *own_dc, *id));
             Some((group, candidates))

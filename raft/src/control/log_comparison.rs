@@ -6,9 +6,9 @@ use std::time::Duration;
 use qiang_engine::protocol;
 use qiang_storage::GroupId;
 
+use crate::group::groups::Groups;
 use crate::log::group_id::META_GROUP;
-use crate::node::Node;
-use crate::node::messages::{LastCommitted, ShardRequest};
+use crate::messages::{LastCommitted, ShardRequest};
 use crate::peer::CallError;
 use crate::peer::rpc::{MessageKind, RpcError};
 
@@ -16,60 +16,59 @@ use crate::peer::rpc::{MessageKind, RpcError};
 /// snapshot chunk.
 const SNAPSHOT_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Node {
-    /// Responds to [`ShardRequest::LastCommitted`].
-    pub(crate) fn last_committed(&self, group: GroupId, index_max: u64) -> LastCommitted {
-        LastCommitted {
-            log_id: self.groups().last_committed(group, index_max),
-            history: self.history(),
-        }
+/// Responds to [`ShardRequest::LastCommitted`].
+pub(crate) fn last_committed(groups: &Groups, group: GroupId, index_max: u64) -> LastCommitted {
+    LastCommitted {
+        log_id: groups.last_committed(group, index_max),
+        history: groups.history(),
     }
+}
 
-    /// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
-    /// entry contradicts the entries committed on this node. Older nodes do not support the
-    /// request, so before protocol 14 the result is always `None`.
-    pub(super) async fn find_contradiction(
-        &self,
-        node: u64,
-        group: GroupId,
-        index_max: u64,
-        timeout: Duration,
-    ) -> Result<Option<LastCommitted>, RpcError> {
-        if self.protocol_version() < protocol::LOG_COMPARISON {
-            return Ok(None);
-        }
-        let Some(own) = self.groups().last_committed(group, u64::MAX) else {
-            return Ok(None);
-        };
-        let request = ShardRequest::LastCommitted {
-            group: group.0,
-            index_max: index_max.min(own.index),
-        };
-        let response = self.call_node(node, MessageKind::Shard, &request, timeout);
-        let theirs: LastCommitted = response.await?;
-        let differs = theirs
-            .log_id
-            .is_some_and(|log_id| self.groups().contradicts(group, &log_id));
-        Ok(differs.then_some(theirs))
+/// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
+/// entry contradicts the entries committed on this node. Older nodes do not support the
+/// request, so before protocol 14 the result is always `None`.
+pub(super) async fn find_contradiction(
+    groups: &Groups,
+    node: u64,
+    group: GroupId,
+    index_max: u64,
+    timeout: Duration,
+) -> Result<Option<LastCommitted>, RpcError> {
+    if groups.protocol_version() < protocol::LOG_COMPARISON {
+        return Ok(None);
     }
+    let Some(own) = groups.last_committed(group, u64::MAX) else {
+        return Ok(None);
+    };
+    let request = ShardRequest::LastCommitted {
+        group: group.0,
+        index_max: index_max.min(own.index),
+    };
+    let peers = &groups.peers;
+    let response = peers.request(node, MessageKind::Shard, &request, timeout);
+    let theirs: LastCommitted = response.await?;
+    let differs = theirs
+        .log_id
+        .is_some_and(|log_id| groups.contradicts(group, &log_id));
+    Ok(differs.then_some(theirs))
+}
 
-    /// Rejects a snapshot if the log of `sender` lacks entries that are committed on this node. The
-    /// snapshot alone does not reveal such a loss, and installing it would hide the loss. If the
-    /// logs cannot be compared, the snapshot is rejected too, and the sender retries.
-    pub(crate) async fn check_snapshot_sender(
-        &self,
-        group: GroupId,
-        sender: u64,
-    ) -> Result<(), String> {
-        let found = self.find_contradiction(sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT);
-        match found.await {
-            Ok(Some(_)) => Err(self.groups().reject_snapshot_sender(group, sender)),
-            Ok(None) => Ok(()),
-            Err(error) if may_skip_comparison(group, &error) => Ok(()),
-            Err(error) => Err(format!(
-                "cannot compare the logs before the snapshot: {error}"
-            )),
-        }
+/// Rejects a snapshot if the log of `sender` lacks entries that are committed on this node. The
+/// snapshot alone does not reveal such a loss, and installing it would hide the loss. If the
+/// logs cannot be compared, the snapshot is rejected too, and the sender retries.
+pub(crate) async fn check_snapshot_sender(
+    groups: &Groups,
+    group: GroupId,
+    sender: u64,
+) -> Result<(), String> {
+    let found = find_contradiction(groups, sender, group, u64::MAX, SNAPSHOT_CHECK_TIMEOUT);
+    match found.await {
+        Ok(Some(_)) => Err(groups.reject_snapshot_sender(group, sender)),
+        Ok(None) => Ok(()),
+        Err(error) if may_skip_comparison(group, &error) => Ok(()),
+        Err(error) => Err(format!(
+            "cannot compare the logs before the snapshot: {error}"
+        )),
     }
 }
 

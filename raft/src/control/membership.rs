@@ -9,13 +9,14 @@ use openraft::{ChangeMembers, RaftMetrics};
 use qiang_engine::sites::SiteMode;
 use qiang_storage::GroupId;
 
+use crate::across_nodes::backfill::removable_nodes;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member, NodeInfo};
+use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::{META_GROUP, name};
 use crate::log::types::TypeConfig;
-use crate::node::Node;
 
 /// One change of a group's membership.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,52 +31,43 @@ pub(super) enum MembershipStep {
     RemoveLearners(BTreeSet<u64>),
 }
 
-impl Node {
-    /// The next step that can be taken now. A leaving node stays a learner until the remaining
-    /// nodes have its flows.
-    pub(super) async fn due_step(
-        &self,
-        cluster: &Cluster,
-        group: GroupId,
-        raft: &GroupRaft,
-    ) -> Option<MembershipStep> {
-        match next_step(cluster, group, raft, self.node_id())? {
-            MembershipStep::RemoveLearners(leaving) => {
-                let free = self.removable_nodes(cluster, group, leaving).await;
-                (!free.is_empty()).then_some(MembershipStep::RemoveLearners(free))
-            }
-            MembershipStep::SetVoters(_) if !self.may_change_voters(cluster, group, raft) => None,
-            // Without a healthy majority of the new voters, the change would never complete.
-            MembershipStep::SetVoters(wanted) => {
-                let is_there = |id: &&u64| **id == self.node_id() || self.is_healthy(group, **id);
-                let there = wanted.iter().filter(is_there).count();
-                // Never promote an unhealthy node: one more failure would stop the sale.
-                let votes = |metrics: &RaftMetrics<TypeConfig>| {
-                    metrics.membership_config.voter_ids().collect()
-                };
-                let voters: BTreeSet<u64> = raft.with_metrics(votes);
-                let come = wanted.difference(&voters).all(|id| is_there(&id));
-                (come && there > wanted.len() / 2).then_some(MembershipStep::SetVoters(wanted))
-            }
-            step => Some(step),
+/// The next step that can be taken now. A leaving node stays a learner until the remaining
+/// nodes have its flows.
+pub(super) async fn due_step(
+    groups: &Groups,
+    cluster: &Cluster,
+    group: GroupId,
+    raft: &GroupRaft,
+) -> Option<MembershipStep> {
+    match next_step(cluster, group, raft, groups.node_id)? {
+        MembershipStep::RemoveLearners(leaving) => {
+            let free = removable_nodes(groups, cluster, group, leaving).await;
+            (!free.is_empty()).then_some(MembershipStep::RemoveLearners(free))
         }
+        MembershipStep::SetVoters(_) if !may_change_voters(groups, cluster, group, raft) => None,
+        // Without a healthy majority of the new voters, the change would never complete.
+        MembershipStep::SetVoters(wanted) => {
+            let is_there = |id: &&u64| **id == groups.node_id || groups.is_healthy(group, **id);
+            let there = wanted.iter().filter(is_there).count();
+            // Never promote an unhealthy node: one more failure would stop the sale.
+            let votes =
+                |metrics: &RaftMetrics<TypeConfig>| metrics.membership_config.voter_ids().collect();
+            let voters: BTreeSet<u64> = raft.with_metrics(votes);
+            let come = wanted.difference(&voters).all(|id| is_there(&id));
+            (come && there > wanted.len() / 2).then_some(MembershipStep::SetVoters(wanted))
+        }
+        step => Some(step),
     }
+}
 
-    /// A primary gets its majority in the sales group only after responses have begun to wait for
-    /// both data centres. The leader must have applied all earlier switches to know that.
-    fn may_change_voters(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> bool {
-        let waits_for_sites = || {
-            raft.with_metrics(|metrics| Leadership(metrics).is_caught_up())
-                && self.groups().shards.sites.mode() != SiteMode::Quorum
-        };
-        group == META_GROUP || cluster.primary.0.is_none() || waits_for_sites()
-    }
-
-    /// On the leader of `group`: whether a node is alive and has caught up.
-    pub(crate) fn is_healthy(&self, group: GroupId, node: u64) -> bool {
-        let groups = self.groups();
-        groups.liveness.is_alive(node) && groups.is_follower_current(group, node)
-    }
+/// A primary gets its majority in the sales group only after responses have begun to wait for
+/// both data centres. The leader must have applied all earlier switches to know that.
+fn may_change_voters(groups: &Groups, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> bool {
+    let waits_for_sites = || {
+        raft.with_metrics(|metrics| Leadership(metrics).is_caught_up())
+            && groups.shards.sites.mode() != SiteMode::Quorum
+    };
+    group == META_GROUP || cluster.primary.0.is_none() || waits_for_sites()
 }
 
 /// The next step towards the desired membership. The leader, `own`, remains a voter until it has

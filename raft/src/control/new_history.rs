@@ -8,37 +8,48 @@
 //! Invariant: the history changes only on proof of a loss: two committed entries that cannot both
 //! be in the same log, or a verdict against another generation with the same history.
 
+use std::sync::Arc;
+
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_storage::node_number;
 
 use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::generation::id_in_lineage;
 use crate::cluster::history::HistoryChange;
+use crate::control::log_comparison::find_contradiction;
+use crate::control::meta_leader::MetaLeader;
+use crate::group::groups::Groups;
 use crate::lease::leadership::Leadership;
-use crate::lineage::Standing;
+use crate::lineage::{Lineage, Standing};
 use crate::log::group_id::SALES_GROUP;
 use crate::log::types::LogId;
-use crate::node::Node;
-use crate::node::survey::REPORT_TIMEOUT;
 use crate::runtime::{blocking, random_u64};
+use crate::status::survey::REPORT_TIMEOUT;
 
-impl Node {
+/// Starts and adopts new histories.
+pub(super) struct HistoryKeeper {
+    pub groups: Arc<Groups>,
+    pub lineage: Arc<Lineage>,
+    pub meta: MetaLeader,
+}
+
+impl HistoryKeeper {
     /// On the sales leader: starts a new history if this log lacks entries that a follower has
     /// committed in the current history, or that a defeated generation has.
     pub(super) async fn start_history_if_entries_are_lost(&self) {
-        let groups = self.groups();
+        let groups = &self.groups;
         let committed = groups.shards.with_metrics(|metrics| {
             let leadership = Leadership(metrics);
             let leads =
-                leadership.is_caught_up() && leadership.has_recent_quorum(self.timing().lease());
+                leadership.is_caught_up() && leadership.has_recent_quorum(groups.timing.lease());
             metrics.local_committed.filter(|_| leads)
         });
         let Some(committed) = committed.flatten() else {
             return;
         };
-        let history = self.history();
+        let history = groups.history();
         // After a recovery in both data centres, the readers of the side that has lost move here.
-        let mut others = self.generations().into_iter().flat_map(|it| it.others);
+        let mut others = self.lineage.status().into_iter().flat_map(|it| it.others);
         let twin = others.find(|other| {
             other.standing == Standing::Lost
                 && other.round.is_some()
@@ -53,20 +64,17 @@ impl Node {
             if groups.is_follower_current(SALES_GROUP, node) {
                 continue;
             }
-            let found = self.find_contradiction(node, SALES_GROUP, committed.index, REPORT_TIMEOUT);
+            let found =
+                find_contradiction(groups, node, SALES_GROUP, committed.index, REPORT_TIMEOUT);
             if matches!(found.await, Ok(Some(theirs)) if theirs.history == history) {
                 return self.start_history(history, committed, node).await;
             }
         }
     }
 
-    pub(super) fn new_history_id(&self) -> String {
-        id_in_lineage(&self.store().identity().cluster_id, random_u64())
-    }
-
     async fn start_history(&self, replaced: String, committed: LogId, diverged: u64) {
         let LeaderId { term, node_id } = committed.leader_id;
-        let history = self.new_history_id();
+        let history = new_history_id(&self.groups);
         let change = HistoryChange {
             id: history.clone(),
             replaces: vec![replaced],
@@ -74,7 +82,7 @@ impl Node {
         };
         // After a failure, the next round tries again.
         let change = ClusterChange::NewHistory(change);
-        if self.change_cluster(change).await.is_ok() {
+        if self.meta.change_cluster(change).await.is_ok() {
             tracing::error!(
                 node = node_number(diverged),
                 history,
@@ -86,18 +94,18 @@ impl Node {
 
     /// Takes the history id from the desired state, if it applies to this node's log.
     pub(super) async fn adopt_history(&self) {
-        let change = self.groups().meta_state.borrow().cluster.history.0.clone();
+        let change = self.groups.meta_state.borrow().cluster.history.0.clone();
         let Some(change) = change else {
             return;
         };
-        let identity = self.store().identity();
+        let identity = self.groups.store.identity();
         let (term, node_id, index) = change.entry;
         let entry = LogId::new(LeaderId { term, node_id }, index);
         let is_replaced = change.replaces.iter().any(|id| id == identity.history());
-        if !is_replaced || !self.groups().has_committed(SALES_GROUP, &entry) {
+        if !is_replaced || !self.groups.has_committed(SALES_GROUP, &entry) {
             return;
         }
-        let (store, history) = (self.store().clone(), change.id.clone());
+        let (store, history) = (self.groups.store.clone(), change.id.clone());
         // This write fails if a recovery has started a later incarnation meanwhile. So it cannot
         // overwrite that incarnation's history id.
         let write = move || store.set_incarnation(identity.incarnation, Some(history));
@@ -105,4 +113,8 @@ impl Node {
             tracing::warn!(%error, "cannot record the change feed's new history; it will be retried");
         }
     }
+}
+
+pub(super) fn new_history_id(groups: &Groups) -> String {
+    id_in_lineage(&groups.store.identity().cluster_id, random_u64())
 }

@@ -4,12 +4,12 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_engine::protocol;
 use tokio::time::timeout;
 
-use crate::node::Node;
-use crate::node::messages::{MetaRequest, MetaResponse};
+use crate::control::meta_leader::MetaLeader;
+use crate::messages::{MetaRequest, MetaResponse};
 
 /// Time to wait for the meta leader: several elections, but less than the joining node's timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -17,23 +17,24 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a node that has just started to learn that it is a member.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_millis(1500);
 
-impl Node {
+impl MetaLeader {
     /// The number for the node at this peer address. If there is no meta leader, this node chooses
     /// the number itself, because joining must also work in a cluster without a quorum.
     pub(crate) async fn number_for(&self, address: String) -> Result<u64, String> {
         // Wait until this node is a member. Before that, it may not know all members, and could
         // assign a number that is in use.
-        let mut state = self.meta_state();
-        let is_member = state.wait_until(|state| state.cluster.nodes.contains_key(&self.node_id()));
+        let mut state = self.groups.meta_state.subscribe();
+        let is_member =
+            state.wait_until(|state| state.cluster.nodes.contains_key(&self.groups.node_id));
         let is_member = timeout(MEMBERSHIP_TIMEOUT, is_member).await.is_ok();
-        if !is_member || self.groups().peers.credentials().exclusion().is_some() {
+        if !is_member || self.groups.peers.credentials().exclusion().is_some() {
             return Err(
                 "it is not a member of its cluster: join through a member, or give --node-id"
                     .to_owned(),
             );
         }
-        if self.protocol_version() >= protocol::NODE_NUMBERS {
-            let response = self.call_meta_leader(MetaRequest::Number(address.clone()));
+        if self.groups.protocol_version() >= protocol::NODE_NUMBERS {
+            let response = self.call(MetaRequest::Number(address.clone()));
             if let Ok(MetaResponse::Done(number)) = timeout(LEADER_TIMEOUT, response).await {
                 return Ok(number);
             }
@@ -43,9 +44,9 @@ impl Node {
 
     /// Assigns a number from this node's own view of the cluster.
     pub(crate) fn assign_number_locally(&self, address: &str) -> u64 {
-        let cluster = self.cluster();
-        let number_reservations = self.inner.number_reservations.lock();
+        let cluster = self.groups.cluster();
+        let number_reservations = self.number_reservations.lock();
         let mut number_reservations = number_reservations.unwrap_or_else(PoisonError::into_inner);
-        number_reservations.number_for(address, &cluster, self.node_id())
+        number_reservations.number_for(address, &cluster, self.groups.node_id)
     }
 }

@@ -7,39 +7,38 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_storage::node_number;
 
+use crate::group::groups::Groups;
 use crate::lease::liveness::LivenessReport;
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
-use crate::node::survey::REPORT_TIMEOUT;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
+use crate::status::survey::{REPORT_TIMEOUT, fetch_report};
 
 /// How long a node must be unreachable from all others before it can be replaced.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
-impl Node {
-    /// Why `new_node` cannot replace the member with the same number yet. `None` if there is no
-    /// such member, or if it is gone.
-    pub(super) async fn replacement_blocker(&self, new_node: u64) -> Option<String> {
-        let cluster = self.cluster();
-        let number = node_number(new_node);
-        let former = cluster.find(number).ok().filter(|id| *id != new_node)?;
-        // A node whose store has failed sends no heartbeats, but still responds to requests.
-        if self.fetch_report(former).await.is_some() {
-            return Some(format!("node {number} still answers: stop it first"));
-        }
-        let others = self.other_nodes().into_iter().filter(|id| *id != former);
-        let request = ShardRequest::Liveness { node: former };
-        let ask =
-            |id| self.call_node::<LivenessReport>(id, MessageKind::Shard, &request, REPORT_TIMEOUT);
-        let answers = join_all(others.map(ask)).await;
-        let own = self.groups().liveness.report(former);
-        let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
-        Some(format!(
-            "node {number} may come back: it can be replaced only after it has been unreachable for {} s. If its data is lost, try again in {} s",
-            GONE_AFTER.as_secs(),
-            left.as_secs() + 1
-        ))
+/// Why `new_node` cannot replace the member with the same number yet. `None` if there is no
+/// such member, or if it is gone.
+pub(super) async fn replacement_blocker(groups: &Groups, new_node: u64) -> Option<String> {
+    let cluster = groups.cluster();
+    let number = node_number(new_node);
+    let former = cluster.find(number).ok().filter(|id| *id != new_node)?;
+    // A node whose store has failed sends no heartbeats, but still responds to requests.
+    if fetch_report(&groups.peers, former).await.is_some() {
+        return Some(format!("node {number} still answers: stop it first"));
     }
+    let others = groups.other_nodes().into_iter().filter(|id| *id != former);
+    let request = ShardRequest::Liveness { node: former };
+    let peers = &groups.peers;
+    let ask =
+        |id| peers.request::<LivenessReport>(id, MessageKind::Shard, &request, REPORT_TIMEOUT);
+    let answers = join_all(others.map(ask)).await;
+    let own = groups.liveness.report(former);
+    let left = remaining_wait(answers.into_iter().flatten().chain([own]))?;
+    Some(format!(
+        "node {number} may come back: it can be replaced only after it has been unreachable for {} s. If its data is lost, try again in {} s",
+        GONE_AFTER.as_secs(),
+        left.as_secs() + 1
+    ))
 }
 
 /// The time until the node counts as gone, based on these reports. `None` if it already does.

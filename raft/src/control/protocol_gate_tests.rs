@@ -5,10 +5,16 @@ use std::time::Duration;
 use qiang_engine::protocol;
 
 use crate::cluster::state::MetaCommand;
+use crate::control::log_comparison::find_contradiction;
+use crate::lease::liveness::NodeHeartbeat;
 use crate::log::group_id::META_GROUP;
-use crate::node::messages::MetaRequest;
+use crate::messages::MetaRequest;
 use crate::testing::start_node;
 use crate::{MemoryReading, Node};
+
+fn heartbeat_of(node: &Node) -> NodeHeartbeat {
+    node.inner.control.heartbeats.own_heartbeat()
+}
 
 /// Asserts that `uses_it` is false with protocol 13 and true with protocol 14.
 async fn assert_needs_14(uses_it: impl AsyncFn(&Node) -> bool) {
@@ -28,7 +34,7 @@ async fn a_heartbeat_reports_a_full_memory_only_after_the_switch() {
             used_bytes: 2 << 30,
             budget_bytes: 1 << 30,
         });
-        node.own_heartbeat().is_memory_full.0.is_some()
+        heartbeat_of(node).is_memory_full.0.is_some()
     })
     .await;
 }
@@ -37,7 +43,8 @@ async fn a_heartbeat_reports_a_full_memory_only_after_the_switch() {
 async fn a_request_to_the_meta_leader_names_its_token_only_after_the_switch() {
     assert_needs_14(async |node| {
         let request = MetaRequest::Number("other:1".to_owned());
-        let request = node.acting_for(Some("admin")).with_requester(request);
+        let meta = node.admin().acting_for(Some("admin")).meta;
+        let request = meta.with_requester(request);
         matches!(request, MetaRequest::Audited(..))
     })
     .await;
@@ -46,9 +53,10 @@ async fn a_request_to_the_meta_leader_names_its_token_only_after_the_switch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_meta_entry_names_its_token_only_after_the_switch() {
     assert_needs_14(async |node| {
-        let (admin, protocol) = (node.acting_for(Some("admin")), protocol::OLDEST);
+        let meta = node.admin().acting_for(Some("admin")).meta;
+        let protocol = protocol::OLDEST;
         let command = MetaCommand::SetProtocol { protocol };
-        let command = node.audited(command, admin.requester.as_deref(), None);
+        let command = meta.audited(command, meta.requester.as_ref(), None);
         matches!(command, MetaCommand::Audited(_))
     })
     .await;
@@ -60,9 +68,12 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
     let node = start_node(&dir, 15).await;
     let (name, at) = ("peer".to_owned(), node.now());
     let expiry = crate::CertificateExpiry { name, at };
-    node.report_certificates(move || vec![expiry.clone()]);
-    node.sinks().record("kafka".to_owned(), None, None, at);
-    let reports = [14, 15].map(|protocol| node.report_in(protocol));
+    node.status()
+        .report_certificates(move || vec![expiry.clone()]);
+    node.status()
+        .sinks()
+        .record("kafka".to_owned(), None, None, at);
+    let reports = [14, 15].map(|protocol| node.status().report_in(protocol));
     let is_named = reports.map(|report| (report.certificate.0.is_some(), report.sinks.0.is_some()));
     node.stop().await;
     assert_eq!(is_named, [(false, false), (true, true)]);
@@ -72,15 +83,17 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
 async fn a_report_names_archivers_memory_and_lags_only_from_protocol_16() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_node(&dir, 16).await;
-    node.archivers()
+    node.status()
+        .archivers()
         .record("a".to_owned(), None, None, node.now());
-    node.sinks()
+    node.status()
+        .sinks()
         .record("s".to_owned(), None, Some(1), node.now());
     node.record_memory(crate::MemoryReading {
         used_bytes: 1,
         budget_bytes: 1 << 40,
     });
-    let reports = [15, 16].map(|protocol| node.report_in(protocol));
+    let reports = [15, 16].map(|protocol| node.status().report_in(protocol));
     let is_named = reports.map(|report| {
         [
             report.archivers.0.is_some(),
@@ -98,7 +111,7 @@ async fn a_heartbeat_has_an_uptime_record_only_from_protocol_16() {
         let dir = tempfile::tempdir().unwrap();
         let node = start_node(&dir, newest).await;
         node.inner.uptime.record_following(node.now());
-        let heartbeat = node.own_heartbeat();
+        let heartbeat = heartbeat_of(&node);
         node.stop().await;
         assert_eq!(heartbeat.uptime.0.is_some(), is_sent, "protocol {newest}");
     }
@@ -117,8 +130,8 @@ async fn a_full_disk_is_reported_only_from_protocol_16() {
                 claimed_bytes: 0,
                 needed_bytes: 1,
             });
-            let in_heartbeat = node.own_heartbeat().is_disk_full.0.is_some();
-            let in_report = node.report_in(newest).disk.0.is_some();
+            let in_heartbeat = heartbeat_of(&node).is_disk_full.0.is_some();
+            let in_report = node.status().report_in(newest).disk.0.is_some();
             // A last reading may have been in progress.
             if node.groups().shards.disk.is_full() {
                 break [in_heartbeat, in_report];
@@ -133,9 +146,10 @@ async fn a_full_disk_is_reported_only_from_protocol_16() {
 async fn logs_are_compared_only_after_the_switch() {
     assert_needs_14(async |node| {
         // A node without committed entries has nothing to compare.
-        node.put_config(0, "{}".to_owned()).await.unwrap();
+        node.admin().put_config(0, "{}".to_owned()).await.unwrap();
         // The other node has no address, so a request fails without being sent.
-        let found = node.find_contradiction(2, META_GROUP, u64::MAX, Duration::from_secs(1));
+        let timeout = Duration::from_secs(1);
+        let found = find_contradiction(node.groups(), 2, META_GROUP, u64::MAX, timeout);
         found.await.is_err()
     })
     .await;
@@ -146,8 +160,8 @@ async fn the_commands_of_a_primary_are_refused_before_protocol_16() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_node(&dir, 15).await;
     let refusals = [
-        node.set_primary(None, None).await.err(),
-        node.continue_alone().await.err(),
+        node.admin().set_primary(None, None).await.err(),
+        node.admin().continue_alone().await.err(),
     ];
     node.stop().await;
     for refusal in refusals.map(|refusal| format!("{refusal:?}")) {

@@ -13,37 +13,35 @@ use std::time::Duration;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
+use crate::group::groups::Groups;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::GROUPS;
-use crate::node::Node;
 use crate::options::Timing;
 
 /// For each group that this node leads: when the node last had a quorum. If it has had none yet,
 /// the time at which its leadership was first observed.
 pub type QuorumTimes = BTreeMap<GroupId, Instant>;
 
-impl Node {
-    /// Turns the heartbeats of each group on or off.
-    pub(crate) fn pause_heartbeats_without_quorum(&self, times: &mut QuorumTimes) {
-        for group in GROUPS {
-            let Some(raft) = self.groups().raft(group) else {
-                times.remove(&group);
-                continue;
-            };
-            let (leads, acked_at) = raft.with_metrics(|metrics| {
-                let acked_at = Leadership(metrics).quorum_acked_at();
-                (metrics.state.is_leader(), acked_at)
-            });
-            if !leads {
-                times.remove(&group);
-                raft.runtime_config().heartbeat(true);
-                continue;
-            }
-            let since = times.entry(group).or_insert_with(Instant::now);
-            *since = acked_at.map_or(*since, |at| at.max(*since));
-            let is_silent = is_silent(since.elapsed(), self.timing());
-            raft.runtime_config().heartbeat(!is_silent);
+/// Turns the heartbeats of each group on or off.
+pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut QuorumTimes) {
+    for group in GROUPS {
+        let Some(raft) = groups.raft(group) else {
+            times.remove(&group);
+            continue;
+        };
+        let (leads, acked_at) = raft.with_metrics(|metrics| {
+            let acked_at = Leadership(metrics).quorum_acked_at();
+            (metrics.state.is_leader(), acked_at)
+        });
+        if !leads {
+            times.remove(&group);
+            raft.runtime_config().heartbeat(true);
+            continue;
         }
+        let since = times.entry(group).or_insert_with(Instant::now);
+        *since = acked_at.map_or(*since, |at| at.max(*since));
+        let is_silent = is_silent(since.elapsed(), groups.timing);
+        raft.runtime_config().heartbeat(!is_silent);
     }
 }
 

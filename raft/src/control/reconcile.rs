@@ -5,21 +5,29 @@
 //! the desired state with the groups' actual state and reduces the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, timeout};
 
+use crate::clock::agreed_time::AgreedTime;
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::{Duty, Member};
-use crate::control::membership::take_step;
+use crate::cluster::state::MetaState;
+use crate::control::first_revision::write_first_revision;
+use crate::control::group_changes::GroupChanges;
+use crate::control::leader_transfer::LeaderTransfer;
+use crate::control::membership::{due_step, take_step};
+use crate::control::meta_leader::MetaLeader;
+use crate::control::upgrade::Upgrade;
+use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
-use crate::node::Node;
-use crate::node::messages::{Members, MetaResponse, ShardRequest};
-use crate::peer::rpc::MessageKind;
+use crate::messages::MetaResponse;
 use crate::runtime::spawn;
+use crate::status::survey::fetch_members;
 
 /// Maximum time between two rounds. A change of the desired state also starts a round.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,9 +43,6 @@ const TRANSFER_BACKOFF_MAX: Duration = Duration::from_mins(2);
 /// Maximum backoff after a successful transfer. It applies if the leadership returns to this node.
 const TRANSFER_BACKOFF_AFTER_SUCCESS: Duration = Duration::from_secs(8);
 
-/// Timeout of a request for another node's view of a group.
-const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// How long a voter may be unreachable before it is replaced. This outlasts a reboot.
 const REPLACED_AFTER: Duration = Duration::from_mins(10);
 
@@ -46,7 +51,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// State that the reconciler keeps between rounds.
 #[derive(Default)]
-pub struct ReconcilerState {
+struct ReconcilerState {
     /// For each group that this node leads, when it became the leader.
     leads_since: BTreeMap<GroupId, Instant>,
     /// The last transfer attempt for each group.
@@ -95,44 +100,71 @@ impl ReconcilerState {
     }
 }
 
-/// Runs the reconciler until the node stops.
-pub async fn run_reconciler(node: Node) {
-    let mut state = node.groups().meta_state.subscribe();
-    let mut reconciler = ReconcilerState::default();
-    loop {
-        // Run a round on a change of the meta state, or after the interval.
-        let _ = timeout(ROUND_INTERVAL, state.changed()).await;
-        if let Some(fault) = node.groups().store.fault() {
-            // This node cannot commit, but its heartbeats would keep it the leader. Stop the groups
-            // so that the others elect a new one.
-            tracing::error!(
-                fault,
-                "the store has failed; stopping every group on this node"
-            );
-            node.groups().stop_all().await;
-            return;
-        }
-        let known = state.borrow_and_update().clone();
-        let credentials = node.groups().peers.credentials();
-        if credentials.upgrade_protocol(known.protocol).await.is_err() {
-            // The store has logged the error, and the next round stops every group.
-            continue;
-        }
-        node.apply_meta_state(&known);
-        node.observe_readiness();
-        let cluster = known.cluster;
-        if cluster.revision == 0 {
-            node.write_first_revision().await;
-            continue;
-        }
-        node.reconcile(&cluster, &mut reconciler).await;
-    }
+/// The task that moves the cluster towards its desired state.
+pub struct Reconciler {
+    pub(super) groups: Arc<Groups>,
+    pub(super) clock: AgreedTime,
+    pub(super) meta: MetaLeader,
+    pub(super) upgrade: Arc<Upgrade>,
+    pub(super) transfer: LeaderTransfer,
+    pub(super) changes: GroupChanges,
 }
 
-impl Node {
+impl Reconciler {
+    /// Runs until the node stops.
+    pub async fn run(self) {
+        let mut state = self.groups.meta_state.subscribe();
+        let mut reconciler = ReconcilerState::default();
+        loop {
+            // Run a round on a change of the meta state, or after the interval.
+            let _ = timeout(ROUND_INTERVAL, state.changed()).await;
+            if let Some(fault) = self.groups.store.fault() {
+                // This node cannot commit, but its heartbeats would keep it the leader. Stop the
+                // groups so that the others elect a new one.
+                tracing::error!(
+                    fault,
+                    "the store has failed; stopping every group on this node"
+                );
+                self.groups.stop_all().await;
+                return;
+            }
+            let known = state.borrow_and_update().clone();
+            let credentials = self.groups.peers.credentials();
+            if credentials.upgrade_protocol(known.protocol).await.is_err() {
+                // The store has logged the error, and the next round stops every group.
+                continue;
+            }
+            self.apply_meta_state(&known);
+            self.upgrade.observe_readiness();
+            let cluster = known.cluster;
+            if cluster.revision == 0 {
+                write_first_revision(&self.groups, &self.meta, &self.upgrade).await;
+                continue;
+            }
+            self.reconcile(&cluster, &mut reconciler).await;
+        }
+    }
+
+    /// Updates the protocol, peer addresses and member lists from the meta state.
+    pub fn apply_meta_state(&self, state: &MetaState) {
+        let groups = &self.groups;
+        let cluster = &state.cluster;
+        groups.shards.upgrade_protocol(groups.protocol_version());
+        for (id, member) in &cluster.nodes {
+            groups.peers.set_address(*id, &member.info.peer_address);
+        }
+        let members = cluster.nodes.keys().copied().collect();
+        let removed = cluster.removed.iter().copied().collect();
+        groups
+            .liveness
+            .retain(|node| !cluster.removed.contains(&node));
+        self.clock.retain(|node| cluster.nodes.contains_key(&node));
+        groups.peers.credentials().set_nodes(members, removed);
+    }
+
     async fn reconcile(&self, cluster: &Cluster, reconciler: &mut ReconcilerState) {
         for group in GROUPS {
-            let Some(raft) = self.groups().raft(group) else {
+            let Some(raft) = self.groups.raft(group) else {
                 continue;
             };
             if !raft.is_leader() {
@@ -148,16 +180,16 @@ impl Node {
             // If this node must stop leading or must leave the group, it transfers leadership
             // first. If it left the group while leading, a successor could be elected before this
             // node's lease has expired.
-            let own = cluster.nodes.get(&self.node_id());
+            let own = cluster.nodes.get(&self.groups.node_id);
             let leads = own.is_some_and(Member::leads);
-            let goes = !leads || !cluster.voters().contains(&self.node_id());
+            let goes = !leads || !cluster.voters().contains(&self.groups.node_id);
             if goes && !planned.is_empty() {
-                self.transfer_as_planned(group, planned);
-            } else if let Some(step) = self.due_step(cluster, group, &raft).await {
-                if !self.begin_change(group) {
+                self.transfer.transfer_as_planned(group, planned);
+            } else if let Some(step) = due_step(&self.groups, cluster, group, &raft).await {
+                if !self.changes.begin(group) {
                     continue;
                 }
-                let node = self.clone();
+                let changes = self.changes.clone();
                 spawn(async move {
                     let taken = timeout(CHANGE_TIMEOUT, take_step(group, &raft, step)).await;
                     if let Ok(Err(error)) = taken {
@@ -167,14 +199,14 @@ impl Node {
                             "membership change failed; it will be retried"
                         );
                     }
-                    node.end_change(group);
+                    changes.end(group);
                 });
             } else if let Some(node) = planned.first()
                 && since.elapsed() >= LEADERSHIP_MIN
-                && !self.is_changing(group)
+                && !self.changes.is_running(group)
                 && reconciler.may_try(group, (*node, cluster.revision), Instant::now())
             {
-                self.transfer_as_planned(group, planned);
+                self.transfer.transfer_as_planned(group, planned);
             }
         }
         if reconciler
@@ -183,29 +215,19 @@ impl Node {
         {
             reconciler.swept_at = Some(Instant::now());
             if self
-                .groups()
+                .groups
                 .raft(META_GROUP)
                 .is_some_and(|raft| raft.is_leader())
             {
                 self.retire_nodes(cluster).await;
                 self.replace_lost_voters(cluster).await;
                 if reconciler.upgrade_check_at <= Some(Instant::now()) {
-                    let wait = self.upgrade_if_due().await;
+                    let wait = self.upgrade.switch_if_due().await;
                     reconciler.upgrade_check_at = Some(Instant::now() + wait);
                 }
             }
             self.readdress(cluster).await;
         }
-    }
-
-    /// The members of a group as `node` knows them, which may be this node.
-    pub(super) async fn fetch_members(&self, node: u64, group: GroupId) -> Option<Members> {
-        if node == self.node_id() {
-            return self.members(group).ok();
-        }
-        let request = ShardRequest::Members { group: group.0 };
-        let response = self.call_node(node, MessageKind::Shard, &request, MEMBERS_TIMEOUT);
-        response.await.ok()
     }
 
     /// On the meta leader: completes the removal of nodes that have left their groups.
@@ -219,7 +241,7 @@ impl Node {
             for group in GROUPS {
                 let mut leader_responded = false;
                 for other in cluster.voters() {
-                    let members = self.fetch_members(*other, group).await;
+                    let members = fetch_members(&self.groups, *other, group).await;
                     if let Some(members) = members.filter(|members| members.leads) {
                         leader_responded = true;
                         gone &= !members.voters.contains(leaving);
@@ -235,7 +257,7 @@ impl Node {
             }
             if gone {
                 let change = ClusterChange::Retire { node_id: *leaving };
-                match self.change_cluster(change).await {
+                match self.meta.change_cluster(change).await {
                     Ok(_) => {
                         let node = node_number(*leaving);
                         tracing::info!(node, "the node has left the cluster");
@@ -255,16 +277,20 @@ impl Node {
     /// On the meta leader: replaces voters that have been unreachable for a long time. Another node
     /// of the same data centre takes over the vote, so every majority still spans both centres.
     async fn replace_lost_voters(&self, cluster: &Cluster) {
-        if !self.is_confirmed_meta_leader() {
+        if !self.groups.is_confirmed_meta_leader() {
             return;
         }
-        let liveness = &self.groups().liveness;
+        let liveness = &self.groups.liveness;
         let alive: BTreeSet<u64> = liveness.alive().into_iter().collect();
-        let voters = cluster.voters().iter().filter(|id| **id != self.node_id());
+        let voters = cluster
+            .voters()
+            .iter()
+            .filter(|id| **id != self.groups.node_id);
         for lost in voters.filter(|id| liveness.silent_for(**id) >= REPLACED_AFTER) {
             let change = ClusterChange::Replace { node_id: *lost };
             // Usually there is no spare node to take over the vote.
-            if cluster.decide(&change, &alive).is_ok() && self.change_cluster(change).await.is_ok()
+            if cluster.decide(&change, &alive).is_ok()
+                && self.meta.change_cluster(change).await.is_ok()
             {
                 tracing::warn!(
                     node = node_number(*lost),
@@ -276,7 +302,7 @@ impl Node {
 
     /// The healthy nodes that should lead a group instead of this node, best first.
     fn planned_leaders(&self, cluster: &Cluster, group: GroupId, raft: &GroupRaft) -> Vec<u64> {
-        let own = self.node_id();
+        let own = self.groups.node_id;
         let dc = |id: u64| cluster.nodes.get(&id).map(|member| member.info.dc.as_str());
         let leads = |id: u64| cluster.nodes.get(&id).is_some_and(Member::leads);
         let is_planned = |id: u64| match group {
@@ -298,7 +324,7 @@ impl Node {
         };
         let can = |id: &u64| {
             let is_witness = cluster.nodes.get(id).is_some_and(Member::is_witness);
-            *id != own && !is_witness && votes(*id) && self.is_healthy(group, *id)
+            *id != own && !is_witness && votes(*id) && self.groups.is_healthy(group, *id)
         };
         // If this node must not lead, any eligible node may take over, not just the planned one. If
         // this node leaves the group, any voter may take over.
@@ -311,11 +337,11 @@ impl Node {
 
     /// Announces this node's addresses if they differ from those in the desired state.
     async fn readdress(&self, cluster: &Cluster) {
-        let own = self.node_id();
-        let info = &self.groups().info;
+        let own = self.groups.node_id;
+        let info = &self.groups.info;
         let known = cluster.nodes.get(&own).map(|member| &member.info);
         if known.is_some_and(|known| known != info)
-            && let MetaResponse::Refused(why) = self.announce_address(info.clone()).await
+            && let MetaResponse::Refused(why) = self.meta.announce_address(info.clone()).await
         {
             tracing::warn!(why, "the cluster rejected this node's new addresses");
         }

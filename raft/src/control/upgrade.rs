@@ -4,6 +4,7 @@
 //! has two more conditions: every node has been ready for [`UPGRADE_DELAY`], and no node has the
 //! setting `upgrade.hold`. An operator can skip both by finalizing the upgrade.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -13,11 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::state::MetaCommand;
+use crate::control::meta_log::{meta_redirect, propose_meta};
+use crate::group::groups::Groups;
 use crate::group::status::GroupStatus;
-use crate::node::Node;
-use crate::node::messages::{MetaRequest, MetaResponse};
-use crate::node::survey::REPORT_TIMEOUT;
+use crate::messages::MetaResponse;
 use crate::peer::rpc::{MessageKind, decode_response};
+use crate::status::Reporter;
+use crate::status::survey::REPORT_TIMEOUT;
 
 /// How long the last upgraded node must be ready before the cluster switches by itself.
 pub const UPGRADE_DELAY: Duration = Duration::from_secs(10);
@@ -31,53 +34,48 @@ pub(crate) struct UpgradeReadiness {
     pub ready_for: Option<Duration>,
 }
 
-impl Node {
+/// A node's part in the switch to a newer protocol.
+pub struct Upgrade {
+    pub(super) groups: Arc<Groups>,
+    pub(super) status: Arc<Reporter>,
+    /// Whether this node has the setting `upgrade.hold`.
+    pub(super) holds: bool,
+    /// When this process first became ready during an upgrade. The upgrade delay starts then.
+    pub(super) ready_since: OnceLock<Instant>,
+}
+
+impl Upgrade {
     /// The newest protocol that this binary supports.
     pub fn newest_protocol(&self) -> u16 {
-        self.groups().peers.credentials().newest_protocol()
+        self.groups.peers.credentials().newest_protocol()
     }
 
     /// Whether the cluster still uses the protocol of an older release, to which it could be rolled
     /// back. The oldest protocol is an exception. A cluster uses it only after an upgrade has
     /// converted the data directory, and no release has it as its newest protocol.
     pub fn is_rollback_possible(&self) -> bool {
-        (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.protocol_version())
-    }
-
-    /// Switches the cluster to the newest protocol now, even if a node has set `upgrade.hold`.
-    /// Returns that protocol. Repeating the call changes nothing.
-    pub async fn finalize_upgrade(&self) -> Result<u16, MetaResponse> {
-        if self.protocol_version() < self.newest_protocol() {
-            // An older leader would not understand the request.
-            let supported = self.survey_upgrade().await;
-            supported.map_err(MetaResponse::Refused)?;
-            let response = self.call_meta_leader(MetaRequest::FinalizeUpgrade).await;
-            if !matches!(response, MetaResponse::Done(_)) {
-                return Err(response);
-            }
-        }
-        Ok(self.newest_protocol())
+        (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.groups.protocol_version())
     }
 
     /// On the meta leader: switches now, if every node supports the newest protocol.
-    pub(super) async fn handle_finalize_upgrade(&self) -> MetaResponse {
-        if let Some(elsewhere) = self.meta_redirect() {
+    pub(super) async fn handle_finalize(&self) -> MetaResponse {
+        if let Some(elsewhere) = meta_redirect(&self.groups) {
             return elsewhere;
         }
-        match self.survey_upgrade().await {
+        match self.survey().await {
             Ok(_) => self.record_protocol(self.newest_protocol()).await,
             Err(why) => MetaResponse::Refused(why),
         }
     }
 
     /// On the meta leader: switches if that is due. Returns the time until the next check.
-    pub(super) async fn upgrade_if_due(&self) -> Duration {
+    pub(super) async fn switch_if_due(&self) -> Duration {
         self.record_active_protocol().await;
-        if self.protocol_version() == self.newest_protocol() {
+        if self.groups.protocol_version() == self.newest_protocol() {
             return UPGRADE_DELAY;
         }
         // Each survey logs a line on the nodes that are too old, so it is not repeated often.
-        let nodes = self.survey_upgrade().await;
+        let nodes = self.survey().await;
         let wait = nodes.map_or(UPGRADE_DELAY, |nodes| time_until_switch(&nodes));
         if wait.is_zero() {
             self.record_protocol(self.newest_protocol()).await;
@@ -88,27 +86,27 @@ impl Node {
     /// On the meta leader: records this node's active protocol in the replicated state. The record
     /// can be behind, because a node also adopts a protocol at the founding or in a handshake.
     pub(super) async fn record_active_protocol(&self) {
-        let recorded = self.meta_state().borrow().protocol;
-        if self.protocol_version() > recorded.max(protocol::OLDEST) {
-            self.record_protocol(self.protocol_version()).await;
+        let recorded = self.groups.meta_state.borrow().protocol;
+        if self.groups.protocol_version() > recorded.max(protocol::OLDEST) {
+            self.record_protocol(self.groups.protocol_version()).await;
         }
     }
 
     async fn record_protocol(&self, protocol: u16) -> MetaResponse {
         let command = MetaCommand::SetProtocol { protocol };
-        let response = self.propose_meta(&command).await;
+        let response = propose_meta(&self.groups, &command).await;
         tracing::info!(protocol, ?response, "all nodes support a newer protocol");
         response
     }
 
     /// The readiness of every node. Fails unless all of them support this node's newest protocol.
-    async fn survey_upgrade(&self) -> Result<Vec<UpgradeReadiness>, String> {
+    pub(super) async fn survey(&self) -> Result<Vec<UpgradeReadiness>, String> {
         // Only a node that supports the protocol accepts these connections.
-        let ahead = &self.groups().peers.with_newest_protocol();
-        let cluster = self.cluster();
+        let ahead = &self.groups.peers.with_newest_protocol();
+        let cluster = self.groups.cluster();
         let calls = cluster.nodes.iter().map(|(id, member)| async move {
-            if *id == self.node_id() {
-                return Ok(self.upgrade_readiness());
+            if *id == self.groups.node_id {
+                return Ok(self.readiness());
             }
             let (address, kind) = (&member.info.peer_address, MessageKind::Upgrade as u8);
             let why = match ahead.call_address(address, kind, &[], REPORT_TIMEOUT).await {
@@ -130,25 +128,25 @@ impl Node {
 
     /// This node's readiness for the switch. The upgrade delay starts with the first call that
     /// finds the node ready.
-    pub(crate) fn upgrade_readiness(&self) -> UpgradeReadiness {
-        let report = self.report();
+    pub(crate) fn readiness(&self) -> UpgradeReadiness {
+        let report = self.status.report();
         let serves = |group: &GroupStatus| group.has_quorum && (group.deciding || !group.leads);
         let is_ready = report.can_commit()
             && report.catching_up.0.is_none()
             && !report.draining
-            && self.readiness_statuses().iter().all(serves);
-        let ready_since = || self.inner.ready_since.get_or_init(Instant::now);
+            && self.status.readiness_statuses().iter().all(serves);
+        let ready_since = || self.ready_since.get_or_init(Instant::now);
         UpgradeReadiness {
-            holds: self.options().holds_upgrade,
+            holds: self.holds,
             ready_for: is_ready.then(|| ready_since().elapsed()),
         }
     }
 
     /// Starts the delay when this node has become ready during an upgrade.
     pub(super) fn observe_readiness(&self) {
-        let is_upgrading = self.protocol_version() < self.newest_protocol();
-        if is_upgrading && self.inner.ready_since.get().is_none() {
-            self.upgrade_readiness();
+        let is_upgrading = self.groups.protocol_version() < self.newest_protocol();
+        if is_upgrading && self.ready_since.get().is_none() {
+            self.readiness();
         }
     }
 }

@@ -11,8 +11,8 @@ use qiang_storage::GroupId;
 use tokio::time::Instant;
 
 use crate::cluster::member::WITNESS_DC;
+use crate::group::groups::Groups;
 use crate::log::group_id::GROUPS;
-use crate::node::Node;
 use crate::runtime::spawn;
 
 /// Time for the other voters to elect a leader, in multiples of the liveness timeout. It allows for
@@ -23,28 +23,26 @@ const ELECTION_GRACE_FACTOR: u32 = 4;
 /// started an election.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
 
-impl Node {
-    /// On a witness: starts an election in each group that has had no leader for too long.
-    pub(crate) fn campaign_if_leaderless(&self, leaderless: &mut Leaderless) {
-        if self.groups().info.dc != WITNESS_DC {
-            return;
+/// On a witness: starts an election in each group that has had no leader for too long.
+pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderless) {
+    if groups.info.dc != WITNESS_DC {
+        return;
+    }
+    let liveness_timeout = groups.timing.liveness_timeout();
+    for group in GROUPS {
+        let raft = groups.raft(group);
+        let since_contact = groups.since_leader_contact(group);
+        let is_led = since_contact.is_some_and(|ago| ago < liveness_timeout);
+        let Some(raft) = raft.filter(|raft| !is_led && !raft.is_leader()) else {
+            leaderless.remove(&group);
+            continue;
+        };
+        let since = leaderless.entry(group).or_insert_with(Instant::now);
+        if since.elapsed() < ELECTION_GRACE_FACTOR * liveness_timeout {
+            continue;
         }
-        let liveness_timeout = self.timing().liveness_timeout();
-        for group in GROUPS {
-            let raft = self.groups().raft(group);
-            let since_contact = self.groups().since_leader_contact(group);
-            let is_led = since_contact.is_some_and(|ago| ago < liveness_timeout);
-            let Some(raft) = raft.filter(|raft| !is_led && !raft.is_leader()) else {
-                leaderless.remove(&group);
-                continue;
-            };
-            let since = leaderless.entry(group).or_insert_with(Instant::now);
-            if since.elapsed() < ELECTION_GRACE_FACTOR * liveness_timeout {
-                continue;
-            }
-            *since = Instant::now();
-            // This fails only if Raft has stopped, which its metrics report.
-            spawn(async move { raft.trigger().elect(true).await });
-        }
+        *since = Instant::now();
+        // This fails only if Raft has stopped, which its metrics report.
+        spawn(async move { raft.trigger().elect(true).await });
     }
 }

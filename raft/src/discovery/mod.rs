@@ -7,7 +7,7 @@
 //! | `waiting` | a node without data, until it has a cluster; start reading here |
 //! | `survey` | greets every known address, and decides which sets of nodes are a quorum |
 //! | `founding`, `acceptor` | the two sides of single-decree Paxos, which chooses one founding |
-//! | `admission_request`, `admission` | a waiting node asks to join, and the meta leader adds it |
+//! | `admission_request` | a waiting node asks to join; `control::admission` adds it |
 //! | `member` | a running node responds to greetings, and looks for members that have moved |
 //! | `messages`, `transport` | the requests, and their authentication |
 //!
@@ -15,18 +15,17 @@
 //! on disk before the cluster exists.
 
 mod acceptor;
-mod admission;
 mod admission_request;
 mod founding;
 mod member;
-mod messages;
+pub(crate) mod messages;
 mod survey;
-mod transport;
+pub(crate) mod transport;
 mod waiting;
 
 pub(crate) use acceptor::take_founding;
 #[cfg(test)]
 pub(crate) use acceptor::{AcceptorState, Ballot};
-pub(crate) use founding::Founding;
-pub(crate) use member::{MemberDiscovery, run_address_finder};
+pub(crate) use founding::{Founding, has_token};
+pub(crate) use member::MemberDiscovery;
 pub use waiting::WaitingNode;

@@ -50,7 +50,7 @@ pub struct Groups {
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
     config: Arc<Config>,
-    timing: Timing,
+    pub timing: Timing,
     times: BTreeMap<GroupId, Mutex<ContactTimes>>,
     meta: RwLock<Option<GroupRaft>>,
     /// The runtime on which groups run, whichever thread starts them.

@@ -16,17 +16,12 @@ impl Node {
         let caches_bytes =
             (storage.block_cache_bytes as u64).saturating_add(storage.memtable_bytes as u64);
         self.groups().shards.memory.record(reading, caches_bytes);
-        self.check_for_full_nodes();
+        self.groups().check_for_full_nodes();
     }
 
     /// This node's memory, if it has been measured.
     pub fn memory_status(&self) -> Option<MemoryStatus> {
         self.groups().shards.memory.status()
-    }
-
-    /// Whether this node has no room for more orders.
-    pub(crate) fn is_memory_full(&self) -> bool {
-        self.memory_status().is_some_and(|status| status.is_full)
     }
 
     /// Whether each node's memory is full, by node number. Another node is omitted if it has sent
@@ -36,17 +31,9 @@ impl Node {
         if self.protocol_version() < protocol::MEMORY_FULL {
             reports.clear();
         }
-        let own = (self.node_id(), self.is_memory_full());
+        let own = (self.node_id(), self.groups().is_memory_full());
         let all = reports.into_iter().chain([own]);
         all.map(|(id, is_full)| (node_number(id), is_full))
             .collect()
-    }
-
-    /// Updates whether any node is full, and logs a change.
-    pub(crate) fn check_for_full_nodes(&self) {
-        let mut full = self.groups().liveness.nodes_with_full_memory();
-        full.extend(self.is_memory_full().then_some(self.node_id()));
-        let full: Vec<u64> = full.into_iter().map(node_number).collect();
-        self.groups().shards.memory.set_full_nodes(&full);
     }
 }

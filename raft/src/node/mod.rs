@@ -1,54 +1,50 @@
-//! The node's API for the rest of the process: commands, flows, the read view, the configuration,
-//! the cluster state and shutdown.
+//! The node's interface to the rest of the process: commands, the read view, the configuration, and
+//! access to its parts.
+//!
+//! Invariant: no part holds the node. Each one has only the state that its struct lists.
 
 mod memory;
-pub mod messages;
-pub(crate) mod readers;
-pub mod redundancy;
-mod report;
-pub mod sites;
-pub mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::{Answer, Command, Refusal, ShardId, UnixMs};
-use qiang_storage::{GroupId, Store, node_number};
+use qiang_storage::{Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
 
+use crate::across_nodes::feed::ChangeFeed;
+use crate::across_nodes::flows::FlowReads;
+use crate::across_nodes::leader_reads::LeaderReads;
+use crate::across_nodes::redis_addresses::RedisAddresses;
+use crate::across_nodes::stale_reads::ReplicaReads;
+use crate::across_nodes::timeline::Timelines;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::uptime::{ExpiryHold, Uptime};
-use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::Cluster;
-use crate::cluster::number_reservations::NumberReservations;
 use crate::cluster::state::MetaState;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
-use crate::discovery::MemberDiscovery;
+use crate::control::ControlPlane;
+use crate::control::admin::Admin;
+use crate::control::audit::{AuditReader, AuditTrails};
+use crate::control::upgrade::Upgrade;
 use crate::flows::compactor::disk_need;
-use crate::flows::error::FlowError;
-use crate::flows::reader::FlowReader;
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
-use crate::lineage::Lineage;
 use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result};
-use crate::options::{NodeOptions, Policy, PolicyCell, Timing};
+use crate::options::{NodeOptions, Policy, PolicyCell};
 use crate::peer::Tls;
 use crate::runtime::watch;
+use crate::status::Reporter;
 
 /// A running node. Clones share it.
 #[derive(Clone)]
 pub struct Node {
     pub(crate) inner: Arc<NodeState>,
-    /// The client that this handle [acts for](Node::acting_for), if any.
-    pub(crate) requester: Option<Arc<Requester>>,
 }
-
-/// Handles another node's timeline request. It may block.
-pub(crate) type TimelineHandler = Box<dyn Fn(&[u8]) -> Option<bytes::Bytes> + Send + Sync>;
 
 /// What the clones of a node share.
 pub(crate) struct NodeState {
@@ -56,32 +52,20 @@ pub(crate) struct NodeState {
     pub clock: AgreedTime,
     pub uptime: Uptime,
     pub tls: Option<Tls>,
-    pub discovery: MemberDiscovery,
     pub groups: Arc<Groups>,
     pub router: Arc<Router>,
-    pub flows: Vec<FlowReader>,
     pub read_view: ReadView,
-    /// Serves this node's timeline counts to other nodes.
-    pub timeline: std::sync::OnceLock<TimelineHandler>,
-    /// Where this node serves Redis clients, if it does.
-    pub redis_address: std::sync::OnceLock<String>,
     pub policy: PolicyCell,
-    /// Groups whose membership or leadership is being changed.
-    pub changing: Mutex<BTreeSet<GroupId>>,
-    /// Numbers that this node has assigned to joining nodes.
-    pub number_reservations: Mutex<NumberReservations>,
-    pub draining: AtomicBool,
-    pub lineage: Lineage,
-    /// Whether an operator has allowed the primary data centre to continue alone.
-    pub confirmation: sites::Confirmation,
+    pub status: Arc<Reporter>,
+    pub flows: FlowReads,
+    pub feed: ChangeFeed,
+    pub replica: ReplicaReads,
+    pub leader_reads: LeaderReads,
+    pub timelines: Timelines,
+    pub redis_addresses: RedisAddresses,
+    pub control: ControlPlane,
     /// Set when this node halts because another cluster has the same stock. Holds the evidence.
     pub second_cluster: watch::Sender<Option<String>>,
-    pub started_at: UnixMs,
-    /// When this process first became ready during an upgrade. The upgrade delay starts then.
-    pub ready_since: std::sync::OnceLock<Instant>,
-    pub certificates: std::sync::OnceLock<redundancy::CertificateSource>,
-    pub sinks: readers::KnownReaders,
-    pub archivers: readers::KnownReaders,
     pub stop: Arc<AtomicBool>,
     pub stopped: watch::Sender<bool>,
     pub sequencer: Mutex<Option<Task<()>>>,
@@ -89,14 +73,58 @@ pub(crate) struct NodeState {
 }
 
 impl Node {
-    /// The sinks that report to this node.
-    pub fn sinks(&self) -> &readers::KnownReaders {
-        &self.inner.sinks
+    /// The status of this node, and of the others.
+    pub fn status(&self) -> &Reporter {
+        &self.inner.status
     }
 
-    /// The archivers that report to this node.
-    pub fn archivers(&self) -> &readers::KnownReaders {
-        &self.inner.archivers
+    /// The operator's commands.
+    pub fn admin(&self) -> &Admin {
+        &self.inner.control.admin
+    }
+
+    /// The switch to a newer protocol.
+    pub fn upgrade(&self) -> &Upgrade {
+        &self.inner.control.upgrade
+    }
+
+    /// Reads the flows of a shard.
+    pub fn flows(&self) -> &FlowReads {
+        &self.inner.flows
+    }
+
+    /// Reads the log for the change feed.
+    pub fn feed(&self) -> &ChangeFeed {
+        &self.inner.feed
+    }
+
+    /// Reads promotions from a replica, which may lag behind the leader.
+    pub fn replica(&self) -> &ReplicaReads {
+        &self.inner.replica
+    }
+
+    /// Reads from the leader of the sales log.
+    pub fn leader_reads(&self) -> &LeaderReads {
+        &self.inner.leader_reads
+    }
+
+    /// Supports the server's timeline.
+    pub fn timelines(&self) -> &Timelines {
+        &self.inner.timelines
+    }
+
+    /// Where the nodes serve Redis clients.
+    pub fn redis_addresses(&self) -> &RedisAddresses {
+        &self.inner.redis_addresses
+    }
+
+    /// Reads the audit trails. `None` if this node has no running replica.
+    pub async fn audit_trails(&self) -> Option<AuditTrails> {
+        let reader = AuditReader {
+            groups: self.groups(),
+            status: self.status(),
+        };
+        reader.read().await
     }
 
     pub(crate) fn add_task(&self, task: Task<()>) {
@@ -194,6 +222,12 @@ impl Node {
         self.inner.clock.now()
     }
 
+    /// A clock that reads like [`Node::now`] but does not keep the node alive.
+    pub fn clock(&self) -> Box<dyn Fn() -> UnixMs + Send + Sync> {
+        let time = self.inner.clock.clone();
+        Box::new(move || time.now())
+    }
+
     /// Clock skew by node number: how many milliseconds each clock is ahead of the agreed time.
     /// Covers this node and the members with a recent reading.
     pub fn clock_offsets_ms(&self) -> BTreeMap<u64, i64> {
@@ -218,21 +252,9 @@ impl Node {
         self.groups().shards.disk.refuses_grabs()
     }
 
-    /// The node's timing settings.
-    pub(crate) fn timing(&self) -> Timing {
-        self.inner.options.timing
-    }
-
     /// The node's id, which contains its number ([`qiang_storage::node_number`]).
     pub fn node_id(&self) -> u64 {
         self.inner.groups.node_id
-    }
-
-    /// Ids of the cluster's other nodes, as far as this node knows, ascending.
-    pub(crate) fn other_nodes(&self) -> Vec<u64> {
-        let state = self.inner.groups.meta_state.borrow();
-        let nodes = state.cluster.nodes.keys().copied();
-        nodes.filter(|id| *id != self.node_id()).collect()
     }
 
     pub(crate) fn groups(&self) -> &Arc<Groups> {
@@ -275,77 +297,17 @@ impl Node {
 
     /// This node's copy of the desired state.
     pub fn cluster(&self) -> Cluster {
-        self.inner
-            .groups
-            .meta_state
-            .borrow()
-            .cluster
-            .as_ref()
-            .clone()
+        self.groups().cluster()
     }
 
-    /// The reader of a shard's flows in the local log.
-    pub(crate) fn flow_reader(&self, shard: ShardId) -> Result<&FlowReader, FlowError> {
-        let reader = self.inner.flows.get(usize::from(shard.0));
-        reader.ok_or(FlowError::Unavailable)
-    }
-
-    /// Marks a group as being changed. Returns false if a change is already running.
-    pub(crate) fn begin_change(&self, group: GroupId) -> bool {
-        let mut changing = self
-            .inner
-            .changing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        changing.insert(group)
-    }
-
-    pub(crate) fn is_changing(&self, group: GroupId) -> bool {
-        let changing = self
-            .inner
-            .changing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        changing.contains(&group)
-    }
-
-    pub(crate) fn end_change(&self, group: GroupId) {
-        let mut changing = self
-            .inner
-            .changing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        changing.remove(&group);
+    /// The id of the change feed. While it stays the same, a cursor always names the same flow.
+    pub fn history(&self) -> String {
+        self.groups().history()
     }
 
     /// The cluster's active protocol. No message of a newer protocol may be sent.
     pub fn protocol_version(&self) -> u16 {
-        self.inner.groups.peers.credentials().active_protocol()
-    }
-
-    /// Updates the protocol, peer addresses and member lists from the meta state.
-    pub(crate) fn apply_meta_state(&self, state: &MetaState) {
-        let (peers, cluster) = (&self.inner.groups.peers, &state.cluster);
-        self.inner
-            .groups
-            .shards
-            .upgrade_protocol(self.protocol_version());
-        for (id, member) in &cluster.nodes {
-            peers.set_address(*id, &member.info.peer_address);
-        }
-        let members = cluster.nodes.keys().copied().collect();
-        let removed = cluster.removed.iter().copied().collect();
-        let liveness = &self.inner.groups.liveness;
-        liveness.retain(|node| !cluster.removed.contains(&node));
-        self.inner
-            .clock
-            .retain(|node| cluster.nodes.contains_key(&node));
-        peers.credentials().set_nodes(members, removed);
-    }
-
-    /// Whether this node knows `node` as a member of the cluster.
-    pub(crate) fn has_member(&self, node: u64) -> bool {
-        self.inner.groups.peers.credentials().is_member(node)
+        self.groups().protocol_version()
     }
 
     /// The options with which the node was started.
@@ -359,12 +321,7 @@ impl Node {
 
     /// Starts a graceful shutdown: reports the node as draining and transfers its leaderships.
     pub async fn drain(&self) {
-        self.inner.draining.store(true, Ordering::Release);
-        self.transfer_all().await;
-    }
-
-    /// Whether the node is shutting down.
-    pub fn is_draining(&self) -> bool {
-        self.inner.draining.load(Ordering::Acquire)
+        self.status().set_draining();
+        self.inner.control.transfer.transfer_all().await;
     }
 }

@@ -1,12 +1,14 @@
 //! The kinds of peer requests, and the encoding of responses. Every payload starts with the codec's
 //! version byte.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use qiang_engine::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::peer::{CallError, fits};
+use crate::peer::{CallError, Peers, TrafficClass, fits};
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +112,21 @@ pub fn decode_response<T: DeserializeOwned>(
     let answer: Result<T, String> =
         codec::decode(&received?).map_err(|error| RpcError::Malformed(error.to_string()))?;
     answer.map_err(RpcError::Refused)
+}
+
+impl Peers {
+    /// Sends a request to another node on the control connection, and decodes the response.
+    pub(crate) async fn request<T: DeserializeOwned>(
+        &self,
+        node: u64,
+        kind: MessageKind,
+        what: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, RpcError> {
+        let payload = codec::encode(what);
+        let call = self.call(node, TrafficClass::Control, kind as u8, &payload);
+        decode_response(call.with_timeout(timeout).await)
+    }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use qiang_storage::{Identity, new_node_id, node_number};
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
+use crate::messages::Introduction;
 use crate::node::Node;
-use crate::node::messages::Introduction;
 use crate::options::{Environment, NodeOptions, StartError, StartMode};
 use crate::peer::rpc::{self, MessageKind};
 use crate::peer::{Credentials, PeerIdentity, ProbeConnection, TrafficClass, within};

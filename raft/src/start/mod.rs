@@ -24,7 +24,13 @@ use tokio::task::JoinHandle;
 use self::first_entry::write_first_entries;
 use self::second_cluster::{has_one_node, run_second_cluster_detector};
 use self::store::{known_founding, known_state, migrate_old_logs, open_store};
-use crate::across_nodes::backfill::run_backfill;
+use crate::across_nodes::backfill::Backfill;
+use crate::across_nodes::feed::ChangeFeed;
+use crate::across_nodes::flows::FlowReads;
+use crate::across_nodes::leader_reads::LeaderReads;
+use crate::across_nodes::redis_addresses::RedisAddresses;
+use crate::across_nodes::stale_reads::ReplicaReads;
+use crate::across_nodes::timeline::Timelines;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTimeUpdater;
 use crate::clock::uptime::{Uptime, UptimeRecord};
@@ -37,12 +43,8 @@ use crate::commands::sequencer_task::{
 };
 use crate::control::acknowledged::run_acknowledgement_recorder;
 use crate::control::disk_monitor::run_disk_monitor;
-use crate::control::divergence_monitor::run_divergence_monitor;
-use crate::control::generations::run_generations;
-use crate::control::heartbeats::run_heartbeats;
-use crate::control::primary::SiteSwitcher;
-use crate::control::reconcile::run_reconciler;
-use crate::discovery::{Founding, MemberDiscovery, run_address_finder};
+use crate::control::{ControlContext, ControlPlane, ControlTasks};
+use crate::discovery::{Founding, MemberDiscovery};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
 use crate::group::catch_up::{run_lag_sampler, wait_for_current_config};
@@ -54,13 +56,13 @@ use crate::legacy::old_logs::LegacyShardLog;
 use crate::lineage::{Lineage, Observation};
 use crate::log::group_id::{GROUPS, SALES_GROUP, name};
 use crate::mailbox::Mailbox;
-use crate::node::readers::KnownReaders;
-use crate::node::sites::Confirmation;
 use crate::node::{Node, NodeState};
 use crate::options::{Environment, NodeOptions, Policy, PolicyCell, StartError, StartMode};
 use crate::peer::{Credentials, Peers};
 use crate::runtime::{blocking, is_simulated, spawn, watch};
 use crate::shard_threads::ShardThreads;
+use crate::status::Reporter;
+use crate::status::sites::Confirmation;
 
 /// Maximum entries in one replication message.
 const PAYLOAD_ENTRIES_MAX: u64 = 1024;
@@ -162,29 +164,61 @@ impl Node {
             clock: clock.clone(),
             lease,
         };
+        let router = Arc::new(Router::new(groups.clone(), early));
+        let lineage = Arc::new(lineage);
+        let confirmation = Arc::new(Confirmation::default());
+        let any_reader = flows[0].clone();
+        let status = Arc::new(Reporter::new(
+            groups.clone(),
+            clock.clone(),
+            lineage.clone(),
+            confirmation.clone(),
+            any_reader.log.clone(),
+            options.version.clone(),
+        ));
+        let discovery = MemberDiscovery::new(groups.clone(), &options, environment.dial, founding);
+        let context = ControlContext {
+            groups: groups.clone(),
+            clock: clock.clone(),
+            uptime: uptime.clone(),
+            lineage,
+            confirmation,
+            status: status.clone(),
+            discovery: Arc::new(discovery),
+        };
+        let (control, control_tasks) = ControlPlane::new(context, &options);
         let inner = NodeState {
-            router: Arc::new(Router::new(groups.clone(), early)),
-            started_at: clock.now(),
-            clock,
-            uptime,
-            discovery: MemberDiscovery::new(&options, environment.dial, founding),
+            flows: FlowReads {
+                groups: groups.clone(),
+                readers: flows,
+            },
+            feed: ChangeFeed {
+                groups: groups.clone(),
+                reader: any_reader.clone(),
+            },
+            replica: ReplicaReads {
+                groups: groups.clone(),
+                read_view: read_view.clone(),
+                clock: clock.clone(),
+            },
+            leader_reads: LeaderReads {
+                groups: groups.clone(),
+                router: router.clone(),
+                read_view: read_view.clone(),
+                status: status.clone(),
+            },
+            timelines: Timelines::new(groups.clone(), any_reader),
+            redis_addresses: RedisAddresses::new(groups.clone()),
             tls: environment.tls,
             options,
+            clock,
+            uptime,
             groups,
-            flows,
+            router,
             read_view,
             policy,
-            timeline: std::sync::OnceLock::new(),
-            redis_address: std::sync::OnceLock::new(),
-            ready_since: std::sync::OnceLock::new(),
-            certificates: std::sync::OnceLock::new(),
-            sinks: KnownReaders::default(),
-            archivers: KnownReaders::default(),
-            changing: Mutex::default(),
-            number_reservations: Mutex::default(),
-            draining: AtomicBool::new(false),
-            lineage,
-            confirmation: Confirmation::default(),
+            status,
+            control,
             second_cluster: watch::Sender::new(None),
             stop,
             stopped: watch::Sender::new(false),
@@ -192,21 +226,23 @@ impl Node {
             tasks: Mutex::new(tasks),
         };
         let node = Node {
-            requester: None,
             inner: Arc::new(inner),
         };
         if !is_restored && has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
-        node.spawn_tasks();
+        node.spawn_tasks(control_tasks);
         Ok(node)
     }
 
     /// Spawns the periodic tasks of every node.
-    fn spawn_tasks(&self) {
-        self.apply_meta_state(&self.meta_state().borrow());
-        self.add_task(spawn(run_reconciler(self.clone())));
-        self.add_task(spawn(run_heartbeats(self.clone())));
+    fn spawn_tasks(&self, tasks: ControlTasks) {
+        let control = &self.inner.control;
+        tasks
+            .reconciler
+            .apply_meta_state(&self.meta_state().borrow());
+        self.add_task(spawn(tasks.reconciler.run()));
+        self.add_task(spawn(control.heartbeats.clone().run()));
         let uptime = self.inner.uptime.clone();
         self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));
         self.add_task(spawn(run_lag_sampler(self.groups().clone())));
@@ -216,12 +252,13 @@ impl Node {
             self.add_task(spawn(run_disk_monitor(self.groups().clone())));
         }
         self.add_task(spawn(self.groups().shards.clone().run_site_gate()));
-        self.add_task(spawn(SiteSwitcher::new(self.clone()).run()));
-        self.add_task(spawn(run_divergence_monitor(self.clone())));
-        self.add_task(spawn(run_acknowledgement_recorder(self.clone())));
-        self.add_task(spawn(run_backfill(self.clone())));
-        self.add_task(spawn(run_generations(self.clone())));
-        self.add_task(spawn(run_address_finder(self.clone())));
+        self.add_task(spawn(tasks.site_switcher.run()));
+        self.add_task(spawn(tasks.divergence_monitor.run()));
+        self.add_task(spawn(run_acknowledgement_recorder(self.groups().clone())));
+        let groups = self.groups().clone();
+        self.add_task(spawn(Backfill { groups }.run()));
+        self.add_task(spawn(control.generations.clone().run()));
+        self.add_task(spawn(control.discovery.clone().run_address_finder()));
     }
 
     /// Stops the groups and the sequencer, then closes the store. All waiting callers get a
@@ -241,7 +278,7 @@ impl Node {
             .send_if_modified(|stopped| !std::mem::replace(stopped, true));
         self.inner.groups.stop_all().await;
         self.inner.groups.peers.close();
-        self.lineage().save(true).await;
+        self.inner.control.lineage.save(true).await;
         let sequencer = self.inner.sequencer.lock();
         let sequencer = sequencer.unwrap_or_else(PoisonError::into_inner).take();
         let groups = &self.inner.groups;

@@ -53,7 +53,7 @@ pub async fn started_in(environment: Environment, options: NodeOptions) -> Node 
         .await
         .expect("the node starts");
     until("every group decides", async || {
-        let groups = node.group_statuses();
+        let groups = node.status().group_statuses();
         let decides = groups.iter().all(|group| group.deciding);
         decides.then_some(()).ok_or_else(|| format!("{groups:#?}"))
     })
@@ -108,7 +108,7 @@ async fn flows(node: &Node, id: &str) -> Vec<Flow> {
         promotion_id: None,
         order_id: None,
     };
-    node.flows(query, || true).await.expect("flows")
+    node.flows().read(query, || true).await.expect("flows")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -46,13 +46,13 @@ async fn a_snapshot_does_not_hide_that_a_node_has_diverged() {
     cluster.start(1, StartMode::Existing).await;
     let diverged = &cluster.nodes[&1];
     until("node 1 reports that it must be replaced", async || {
-        let report = diverged.report();
+        let report = diverged.status().report();
         let advice = report.divergence().unwrap_or_default();
         let is_named = advice.ends_with("replace node 1");
         is_named.then_some(()).ok_or_else(|| advice.to_owned())
     })
     .await;
-    assert_eq!(diverged.feed_end(), Err(FlowError::Unavailable));
+    assert_eq!(diverged.feed().end(), Err(FlowError::Unavailable));
     until("the cluster has a new history", async || {
         let [two, three] = [2, 3].map(|id| cluster.nodes[&id].history());
         let is_new = two == three && two != history;

@@ -20,8 +20,8 @@ async fn shown(node: &Node) -> Result<[String; 2], String> {
         promotion_id: None,
         order_id: Some(order_id.clone()),
     };
-    let flows = node.flows(query, || true).await;
-    let chunk = node.feed_chunk(0).await;
+    let flows = node.flows().read(query, || true).await;
+    let chunk = node.feed().chunk(0).await;
     let entries = chunk.map_err(|error| error.to_string())?.entries;
     let events = entries
         .iter()

@@ -48,7 +48,7 @@ async fn a_follower_forwards_no_newer_command() {
 async fn changes_by_a_named_token_succeed_without_an_audit_trail() {
     let cluster = older_cluster().await;
     for (version, node) in (0..).zip(cluster.nodes.values()) {
-        let admin = node.acting_for(Some("admin"));
+        let admin = node.admin().acting_for(Some("admin"));
         let put = admin.put_config(version, "{}".to_owned()).await;
         put.expect("a new configuration");
         let drain = ClusterChange::Drain {
@@ -80,7 +80,7 @@ async fn promotion_states_are_fetched_without_pages() {
 async fn no_node_is_asked_for_its_redis_address() {
     let cluster = older_cluster().await;
     let other = &cluster.nodes[&2];
-    other.set_redis_address("redis-2:6379".to_owned());
-    let addresses = cluster.nodes[&1].query_redis_addresses().await;
+    other.redis_addresses().set_own("redis-2:6379".to_owned());
+    let addresses = cluster.nodes[&1].redis_addresses().query().await;
     assert_eq!(addresses, [(other.node_id(), None)]);
 }

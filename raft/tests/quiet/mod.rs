@@ -39,7 +39,7 @@ fn of_another_shard(id: &str) -> String {
 }
 
 async fn flows(node: &Node, id: &str, after: u64) -> Result<Vec<Flow>, FlowError> {
-    node.flows(query(id, after), || true).await
+    node.flows().read(query(id, after), || true).await
 }
 
 async fn last_flow(node: &Node, id: &str) -> Flow {
@@ -135,7 +135,7 @@ async fn a_waiting_reader_wakes_only_for_its_own_shard() {
     };
     // The reader calls `stop` after every read that finds nothing.
     let looks = AtomicU32::new(0);
-    let reader = node.flows(waiting, || {
+    let reader = node.flows().read(waiting, || {
         looks.fetch_add(1, Ordering::Relaxed) == u32::MAX
     });
     let shop = async {

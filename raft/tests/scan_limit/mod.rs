@@ -63,7 +63,7 @@ async fn a_read_from_another_node_ends_at_the_scan_limit_and_is_resumed() {
             promotion_id: None,
             order_id: Some(OrderId::new("last").expect("an id")),
         };
-        let page = node.flow_page(None, query, ScanLimit::Stop, || true);
+        let page = node.flows().page(None, query, ScanLimit::Stop, || true);
         page.await.expect("a page")
     };
     let first = read(1).await;
@@ -92,11 +92,11 @@ async fn the_pages_of_promotion_states_list_each_promotion_once() {
         .chain([(ids[0].clone(), PromotionState::Ended)])
         .collect();
     let remote = until("the leader sends all pages", async || {
-        let states = follower.remote_states(leader.node_id()).await;
+        let states = follower.replica().remote_states(leader.node_id()).await;
         states.ok_or_else(|| "a request timed out".to_owned())
     });
     assert!(remote.await == expected);
-    assert!(leader.promotion_states().await == Some(expected));
+    assert!(leader.replica().promotion_states().await == Some(expected));
     let (read_view, mut visited) = (leader.read_view(), Vec::new());
     read_view.for_each(|promotion| visited.push(promotion.id.clone()));
     visited.sort();

@@ -160,7 +160,8 @@ pub async fn run(
         started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
-    node.report_certificates(move || reloadable.expiries());
+    node.status()
+        .report_certificates(move || reloadable.expiries());
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;

@@ -306,9 +306,11 @@ async fn add(sim: &Arc<Sim>, first: u64, id: u64, dc: &'static str) -> Result<()
     let process = sim.process(first);
     let process = process.ok_or_else(|| format!("node {first} does not run"))?;
     let (node, number) = (process.node.clone(), node_number(id));
-    let adding = process
-        .life
-        .spawn(async move { node.add_node(number, &Net::address(id), dc, false).await });
+    let adding = process.life.spawn(async move {
+        node.admin()
+            .add_node(number, &Net::address(id), dc, false)
+            .await
+    });
     // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let added = adding.await.map_err(|_| format!("node {first} is gone"))?;
     added.map(drop).map_err(|response| format!("{response:?}"))
@@ -360,7 +362,7 @@ fn unsettled(sim: &Sim) -> Option<String> {
     for (id, process) in sim.members() {
         let cluster = process.node.cluster();
         let wanted = cluster.voters();
-        for group in process.node.group_statuses() {
+        for group in process.node.status().group_statuses() {
             if !group.hosted
                 || group.voters != wanted
                 || !group.has_quorum

@@ -195,7 +195,7 @@ impl Sim {
     pub fn newest_cluster(&self) -> Option<Cluster> {
         let processes = self.processes().into_iter();
         let known = processes.map(|(_, process)| {
-            let node_incarnation = process.node.report().incarnation;
+            let node_incarnation = process.node.status().report().incarnation;
             (node_incarnation, process.node.cluster())
         });
         let newest =
@@ -206,15 +206,16 @@ impl Sim {
     /// The highest incarnation of any running node.
     pub fn incarnation(&self) -> u64 {
         let processes = self.processes().into_iter();
-        let incarnations = processes.map(|(_, process)| process.node.report().incarnation);
+        let incarnations = processes.map(|(_, process)| process.node.status().report().incarnation);
         incarnations.max().unwrap_or(1)
     }
 
     /// Whether every member is running and has this incarnation.
     pub fn all_have_incarnation(&self, incarnation: u64) -> bool {
         let members = self.members();
-        let is_of_it =
-            |(_, process): &(u64, Process)| process.node.report().incarnation == incarnation;
+        let is_of_it = |(_, process): &(u64, Process)| {
+            process.node.status().report().incarnation == incarnation
+        };
         let known = self.newest_cluster().map(|cluster| cluster.nodes.len());
         known == Some(members.len()) && members.iter().all(is_of_it)
     }

@@ -11,6 +11,7 @@ mod requests;
 mod rules;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -22,19 +23,22 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use self::rules::{Layout, Observed, OtherSite};
+use crate::clock::agreed_time::AgreedTime;
 use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::WITNESS_DC;
+use crate::control::group_changes::GroupChanges;
+use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::group::status::is_changing;
 use crate::lease::leadership::Leadership;
 use crate::lease::liveness::LivenessReport;
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::log::types::{Payload, ProposalCallback, TypeConfig};
-use crate::node::Node;
-use crate::node::messages::ShardRequest;
+use crate::messages::ShardRequest;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::sleep_to_tick;
+use crate::status::sites::Confirmation;
 
 /// The time between two rounds. It adds to the pause before the primary continues alone.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,7 +56,10 @@ const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Writes the switches of the site mode while this node leads the sales group.
 pub struct SiteSwitcher {
-    node: Node,
+    groups: Arc<Groups>,
+    clock: AgreedTime,
+    confirmation: Arc<Confirmation>,
+    changes: GroupChanges,
     /// Since when this node has led with a quorum in every round.
     leads: Streak,
     /// Since when the other site has kept up in every round.
@@ -118,9 +125,17 @@ impl Sites {
 }
 
 impl SiteSwitcher {
-    pub fn new(node: Node) -> Self {
+    pub(super) fn new(
+        groups: Arc<Groups>,
+        clock: AgreedTime,
+        confirmation: Arc<Confirmation>,
+        changes: GroupChanges,
+    ) -> Self {
         SiteSwitcher {
-            node,
+            groups,
+            clock,
+            confirmation,
+            changes,
             leads: Streak::default(),
             keeps_up: Streak::default(),
         }
@@ -131,7 +146,7 @@ impl SiteSwitcher {
         loop {
             sleep_to_tick(ROUND_INTERVAL).await;
             let needs_operator = self.run_round().await;
-            self.node.inner.confirmation.set_needed(needs_operator);
+            self.confirmation.set_needed(needs_operator);
         }
     }
 
@@ -145,7 +160,7 @@ impl SiteSwitcher {
         let (mut observed, sites) = self.observe(&raft);
         let mut by = None;
         if observed.may_go_alone() && !self.has_had_contact(&sites).await {
-            let Some(requester) = self.node.inner.confirmation.given() else {
+            let Some(requester) = self.confirmation.given() else {
                 return true;
             };
             by = Some(requester);
@@ -153,11 +168,11 @@ impl SiteSwitcher {
         } else if led_for < LEADERSHIP_MIN && observed.other_site == OtherSite::Overdue {
             return false;
         }
-        match observed.next_mode(self.node.now()) {
+        match observed.next_mode(self.clock.now()) {
             // While the wait for both sites ends, no site may be given a majority of the voters.
-            Some(SiteMode::Quorum) if self.node.begin_change(SALES_GROUP) => {
+            Some(SiteMode::Quorum) if self.changes.begin(SALES_GROUP) => {
                 self.switch(&raft, term, SiteMode::Quorum, None).await;
-                self.node.end_change(SALES_GROUP);
+                self.changes.end(SALES_GROUP);
             }
             Some(SiteMode::Quorum) | None => {}
             Some(mode) => self.switch(&raft, term, mode, by).await,
@@ -168,14 +183,14 @@ impl SiteSwitcher {
     /// The Raft instance and the term, if there may be something to switch and this node can do
     /// it. It must lead with a quorum, and know all earlier switches.
     fn leadership(&self) -> Option<(GroupRaft, u64)> {
-        let groups = self.node.groups();
+        let groups = &self.groups;
         let is_wanted = groups.meta_state.borrow().cluster.primary.0.is_some();
         let is_in_use = is_wanted || groups.shards.sites.mode() != SiteMode::Quorum;
-        if !is_in_use || self.node.protocol_version() < protocol::PRIMARY_DC {
+        if !is_in_use || groups.protocol_version() < protocol::PRIMARY_DC {
             return None;
         }
         let raft = groups.raft(SALES_GROUP)?;
-        let quorum_timeout = self.node.timing().quorum_timeout();
+        let quorum_timeout = groups.timing.quorum_timeout();
         let term = raft.with_metrics(|metrics| {
             let leadership = Leadership(metrics);
             let leads = leadership.is_caught_up() && leadership.has_recent_quorum(quorum_timeout);
@@ -185,9 +200,9 @@ impl SiteSwitcher {
     }
 
     fn observe(&mut self, raft: &GroupRaft) -> (Observed, Sites) {
-        let groups = self.node.groups().clone();
+        let groups = self.groups.clone();
         let gate = &groups.shards.sites;
-        let cluster = self.node.cluster();
+        let cluster = self.groups.cluster();
         let mode = gate.mode();
         let sites = raft.with_metrics(|metrics| Sites::of(metrics, &mode));
         let has_planned_voters = raft.with_metrics(|metrics| {
@@ -208,7 +223,7 @@ impl SiteSwitcher {
     /// Silence counts too, not only a waiting entry. So an idle cluster switches before its next
     /// sale, and a new leader need not wait for another whole timeout.
     fn other_site(&mut self, cluster: &Cluster, far: &[u64]) -> OtherSite {
-        let groups = self.node.groups();
+        let groups = &self.groups;
         let timeout = Duration::from_millis(cluster.primary_timeout_ms());
         let is_alive = |id: &u64| *id == groups.node_id || groups.liveness.is_alive(*id);
         let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
@@ -227,17 +242,16 @@ impl SiteSwitcher {
     /// Whether any running node of the primary has had a heartbeat of the other site since it
     /// started. Nodes of different incarnations exchange no heartbeats.
     async fn has_had_contact(&self, sites: &Sites) -> bool {
-        let own = self.node.node_id();
-        let liveness = &self.node.groups().liveness;
+        let own = self.groups.node_id;
+        let liveness = &self.groups.liveness;
         let is_known = |id: &u64| *id == own || liveness.report(*id).last_seen.is_some();
         if sites.far.iter().any(is_known) {
             return true;
         }
         let ask = async |peer: u64, node: u64| {
             let request = ShardRequest::Liveness { node };
-            let report = self
-                .node
-                .call_node(peer, MessageKind::Shard, &request, CONTACT_TIMEOUT);
+            let peers = &self.groups.peers;
+            let report = peers.request(peer, MessageKind::Shard, &request, CONTACT_TIMEOUT);
             let report: Result<LivenessReport, _> = report.await;
             report.is_ok_and(|report| report.last_seen.is_some())
         };
@@ -252,10 +266,10 @@ impl SiteSwitcher {
     async fn switch(&self, raft: &GroupRaft, term: u64, mode: SiteMode, by: Option<Requester>) {
         let switch = SiteSwitch {
             mode,
-            at: self.node.now(),
+            at: self.clock.now(),
             by: by.and_then(|requester| requester.by),
         };
-        let node_id = self.node.node_id();
+        let node_id = self.groups.node_id;
         let leader = LeaderId { term, node_id };
         let (sender, mut outcome) = oneshot::channel();
         let callback = ProposalCallback::new(move |result| drop(sender.send(result)));

@@ -11,19 +11,17 @@ use std::path::Path;
 use qiang_engine::codec;
 
 use crate::cluster::desired_state::Cluster;
-use crate::node::Node;
+use crate::group::groups::Groups;
 use crate::runtime::blocking;
 
 /// The file in the data directory that lists the abandoned nodes and their addresses.
 const ABANDONED_FILE: &str = "given-up";
 
-impl Node {
-    /// Records all nodes that a recovery may abandon, including those of this data centre.
-    pub(super) async fn record_abandoned(&self, cluster: &Cluster) -> io::Result<()> {
-        let dir = self.store().dir().to_owned();
-        let others = others(self.node_id(), cluster);
-        blocking(move || append_abandoned(&dir, others)).await?
-    }
+/// Records all nodes that a recovery may abandon, including those of this data centre.
+pub(super) async fn record_abandoned(groups: &Groups, cluster: &Cluster) -> io::Result<()> {
+    let dir = groups.store.dir().to_owned();
+    let others = others(groups.node_id, cluster);
+    blocking(move || append_abandoned(&dir, others)).await?
 }
 
 /// All nodes but this one, with their addresses.

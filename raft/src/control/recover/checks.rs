@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_storage::{GroupId, node_number};
 
-use super::RecoverError;
 use super::discovery::{Discovery, is_present};
+use super::survivor::successor_of;
+use super::{Coordinator, RecoverError};
 use crate::cluster::member::WITNESS_DC;
 use crate::group::status::GroupStatus;
 use crate::lineage::LineageState;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
-use crate::node::Node;
-use crate::node::messages::{GroupEnd, SurvivorState};
+use crate::messages::{GroupEnd, SurvivorState};
 use crate::peer::{Exclusion, removal_message, rpc};
 
-impl Node {
+impl Coordinator<'_> {
     /// Checks that a recovery is needed and can succeed. Returns the survivors.
     pub(super) fn check_recovery(
         &self,
@@ -28,7 +28,7 @@ impl Node {
         force: bool,
     ) -> Result<BTreeSet<u64>, RecoverError> {
         let in_dc = |id: &u64| discovery.nodes.get(id).is_some_and(|info| info.dc == dc);
-        let own = self.node_id();
+        let own = self.groups.node_id;
         if discovery.removed.contains(&own) {
             let removal = removal_message(own, discovery.nodes.keys());
             return refused(format!(
@@ -117,7 +117,7 @@ impl Node {
         force: bool,
     ) -> Result<(), RecoverError> {
         let incarnations = survivors.values().map(|state| state.report.incarnation);
-        let overruled = self.lineage().read(LineageState::overruled_incarnation);
+        let overruled = self.lineage.read(LineageState::overruled_incarnation);
         let newest = incarnations.fold(overruled, u64::max);
         for (id, state) in survivors {
             let number = node_number(*id);
@@ -136,7 +136,7 @@ impl Node {
             }
         }
         let mut known = survivors.values().map(|state| state.successor.0.clone());
-        match known.find_map(|successor| successor.or_else(|| self.successor())) {
+        match known.find_map(|successor| successor.or_else(|| successor_of(self.lineage))) {
             Some(successor) if !force => refused(format!(
                 "{successor} may have replaced this one: continue there, or use --force if that is lost too"
             )),

@@ -9,11 +9,10 @@ use std::io::ErrorKind;
 
 use futures::future::join_all;
 
-use super::ALIVE_TIMEOUT;
+use super::{ALIVE_TIMEOUT, Coordinator};
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::NodeInfo;
-use crate::node::Node;
-use crate::node::messages::{RecoverRequest, SurvivorState};
+use crate::messages::{RecoverRequest, SurvivorState};
 use crate::peer::rpc::{self, MessageKind};
 
 /// The nodes that may be in the cluster, and their responses.
@@ -71,12 +70,13 @@ impl Discovery {
     }
 }
 
-impl Node {
+impl Coordinator<'_> {
     /// Requests the state of every node. The search starts with this node, and continues with the
     /// nodes that each responder knows. A single node's member list may be incomplete, because that
     /// node may have been offline when another node joined.
     pub(super) async fn discover_nodes(&self) -> Discovery {
-        let (groups, own) = (self.groups(), self.node_id());
+        let groups = self.groups;
+        let own = groups.node_id;
         let mut discovery = Discovery::default();
         discovery.nodes.insert(own, groups.info.clone());
         loop {
@@ -120,7 +120,7 @@ impl Node {
     /// Also `None` if the address now belongs to a new member, or to an empty node that waits to
     /// join.
     async fn incompatibility(&self, node: u64, address: &str) -> Option<String> {
-        let peers = &self.groups().peers;
+        let peers = &self.groups.peers;
         let response =
             peers.call_address(address, MessageKind::Introduce as u8, &[], ALIVE_TIMEOUT);
         match response.await {
@@ -134,7 +134,8 @@ impl Node {
                         | ErrorKind::ConnectionReset
                         | ErrorKind::BrokenPipe
                 );
-                (is_said && !self.is_waiting_node_at(address).await).then(|| error.to_string())
+                (is_said && !self.discovery.is_waiting_node_at(address).await)
+                    .then(|| error.to_string())
             }
         }
     }

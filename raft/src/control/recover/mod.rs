@@ -31,7 +31,7 @@ pub mod abandoned;
 mod checks;
 mod discovery;
 mod plan;
-mod survivor;
+pub mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,9 +46,13 @@ use self::checks::check_fenced;
 use self::plan::plan;
 use crate::cluster::desired_state::ClusterChange;
 use crate::cluster::member::NodeInfo;
+use crate::control::meta_leader::MetaLeader;
+use crate::control::new_history::new_history_id;
+use crate::discovery::MemberDiscovery;
+use crate::group::groups::Groups;
+use crate::lineage::Lineage;
 use crate::log::group_id::META_GROUP;
-use crate::node::Node;
-use crate::node::messages::{Fenced, MetaResponse, RecoverRequest};
+use crate::messages::{Fenced, MetaResponse, RecoverRequest};
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
 use crate::runtime::random_u64;
@@ -86,13 +90,16 @@ pub enum RecoverError {
     Interrupted(String),
 }
 
-impl Node {
-    /// Recovers every group on the nodes of data centre `dc`. All other nodes, and the nodes of
-    /// `dc` whose numbers are in `lost`, are treated as permanently lost.
-    ///
-    /// With `force`, the recovery proceeds even if acknowledged writes may be lost. Writes may be
-    /// lost in two cases: the lost nodes were a majority, or a newer incarnation existed and is
-    /// lost too.
+/// Coordinates one recovery.
+pub(super) struct Coordinator<'a> {
+    pub groups: &'a Groups,
+    pub lineage: &'a Lineage,
+    pub discovery: &'a MemberDiscovery,
+    pub meta: &'a MetaLeader,
+}
+
+impl Coordinator<'_> {
+    /// Implements [`Admin::recover`](super::admin::Admin::recover).
     pub async fn recover(
         &self,
         dc: &str,
@@ -104,7 +111,7 @@ impl Node {
         // The check may have failed on outdated data: the survivors may still report live peers and
         // leaders from just before the outage.
         if checked.is_err() && discovery.only_dc_responds(dc) {
-            sleep(self.timing().liveness_timeout()).await;
+            sleep(self.groups.timing.liveness_timeout()).await;
             discovery = self.discover_nodes().await;
             checked = self.check_recovery(&discovery, dc, lost, force);
         }
@@ -116,7 +123,7 @@ impl Node {
         let fence = RecoverRequest::Fence {
             incarnation,
             attempt,
-            history: begins_history.then(|| self.new_history_id()),
+            history: begins_history.then(|| new_history_id(self.groups)),
         };
         let mut ends = BTreeMap::new();
         for node in &survivors {
@@ -128,7 +135,7 @@ impl Node {
             .map_err(RecoverError::Interrupted)?;
         // An old leader may still be running, with a lease that is based on a survivor's last
         // acknowledgement. Wait until that lease has expired.
-        sleep(self.timing().liveness_timeout()).await;
+        sleep(self.groups.timing.liveness_timeout()).await;
         let plan = plan(&discovery, &ends)?;
         // The nodes that write a membership resume last, so that they find the others running.
         let writes_membership = |node: &u64| {
@@ -153,7 +160,7 @@ impl Node {
             let change = ClusterChange::Remove { node_id, force };
             let removed = self.record_recovery(change).await;
             // The surviving desired state may never have listed this node.
-            if self.cluster().nodes.contains_key(&node_id) {
+            if self.groups.cluster().nodes.contains_key(&node_id) {
                 removed?;
             }
         }
@@ -192,7 +199,7 @@ impl Node {
         timeout: Duration,
     ) -> Result<T, rpc::RpcError> {
         let payload = codec::encode(request);
-        let call = self.groups().peers.call(
+        let call = self.groups.peers.call(
             node,
             TrafficClass::Recovery,
             MessageKind::Recover as u8,
@@ -205,7 +212,7 @@ impl Node {
     async fn record_recovery(&self, change: ClusterChange) -> Result<(), RecoverError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         loop {
-            let why = match self.change_cluster(change.clone()).await {
+            let why = match self.meta.change_cluster(change.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(MetaResponse::Refused(why)) => why,
                 Err(answer) => format!("{answer:?}"),

@@ -10,7 +10,7 @@ use super::RecoverError;
 use super::discovery::Discovery;
 use crate::cluster::member::NodeInfo;
 use crate::log::group_id::{GROUPS, name};
-use crate::node::messages::{GroupEnd, ResumePlan};
+use crate::messages::{GroupEnd, ResumePlan};
 
 /// Added to the highest known term, to get far above any term that unreachable nodes may have
 /// reached.

@@ -4,67 +4,75 @@
 //! Invariant: once a survivor has reported where its logs end, it writes nothing to them until it
 //! resumes.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
 use qiang_engine::codec::Since;
 use qiang_engine::{codec, protocol};
 use qiang_storage::GroupId;
-use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::MetaState;
-use crate::group::groups::{RecoveryFence, Voters};
+use crate::control::generations::Generations;
+use crate::control::recover::abandoned::record_abandoned;
+use crate::group::groups::{Groups, RecoveryFence, Voters};
 use crate::group::raft::GroupRaft;
+use crate::lineage::Lineage;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{Entry, LogId, encode_entry};
-use crate::node::Node;
-use crate::node::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
+use crate::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
 use crate::peer::Exclusion;
+use crate::status::Reporter;
 
-impl Node {
+/// Executes the coordinator's requests on this node.
+pub struct Survivor {
+    pub(in crate::control) groups: Arc<Groups>,
+    pub(in crate::control) lineage: Arc<Lineage>,
+    pub(in crate::control) status: Arc<Reporter>,
+    pub(in crate::control) generations: Generations,
+}
+
+impl Survivor {
     /// This node's state, for the coordinator of a recovery.
-    pub(crate) async fn survivor_state(&self) -> Result<SurvivorState, String> {
+    pub(crate) async fn state(&self) -> Result<SurvivorState, String> {
         let cluster = self.desired_state_on_disk().await?;
-        let recovery_fence = self.groups().recovery_fence.lock().await;
+        let recovery_fence = self.groups.recovery_fence.lock().await;
         let ends = match &*recovery_fence {
             Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
         };
         // A restarted node forgets its exclusion until a peer rejects it again. So also use the
         // newer incarnation that is recorded on its disk.
-        let identity = self.groups().store.identity();
+        let identity = self.groups.store.identity();
         // A card may name that incarnation before any handshake does.
-        let others = self.generations().into_iter().flat_map(|it| it.others);
+        let others = self.lineage.status().into_iter().flat_map(|it| it.others);
         let ids = others.map(|other| other.side.generation.id);
         let ids = ids.filter(|id| id.cluster_id == identity.cluster_id);
         let met = ids.map(|id| id.incarnation).max();
         let met = met.filter(|incarnation| *incarnation > identity.incarnation);
         let outlived = identity.outlived_by.max(met).map(Exclusion::SupersededBy);
-        let has_generations = self.protocol_version() >= protocol::GENERATIONS;
+        let has_generations = self.groups.protocol_version() >= protocol::GENERATIONS;
         Ok(SurvivorState {
             // The request may come from an abandoned node that runs an older binary.
-            report: self.report_in(protocol::OLDEST),
+            report: self.status.report_in(protocol::OLDEST),
             history: identity.history().to_owned(),
             cluster,
             ends,
-            alive_peers: self.groups().liveness.alive(),
+            alive_peers: self.groups.liveness.alive(),
             is_fenced: recovery_fence.is_some(),
-            exclusion: outlived.max(self.groups().peers.credentials().exclusion()),
-            successor: Since(self.successor().filter(|_| has_generations)),
+            exclusion: outlived.max(self.groups.peers.credentials().exclusion()),
+            successor: Since(successor_of(&self.lineage).filter(|_| has_generations)),
         })
     }
 
-    /// Describes a generation that may have replaced this node's, if it knows one.
-    pub(super) fn successor(&self) -> Option<String> {
-        Some(self.generations()?.successor()?.describe())
-    }
-
     async fn desired_state_on_disk(&self) -> Result<Cluster, String> {
-        let on_disk = MetaState::in_store(&self.groups().store).await;
+        let on_disk = MetaState::in_store(&self.groups.store).await;
         let on_disk = on_disk.map_err(|error| format!("group {}: {error}", name(META_GROUP)))?;
         Ok(on_disk.cluster.as_ref().clone())
     }
@@ -77,7 +85,7 @@ impl Node {
         attempt: u64,
         history: Option<String>,
     ) -> Result<Fenced, String> {
-        let groups = self.groups();
+        let groups = &self.groups;
         let mut recovery_fence = groups.recovery_fence.lock().await;
         // Another recovery has started since the coordinator collected the nodes' states.
         let own = groups.store.identity().incarnation;
@@ -90,7 +98,7 @@ impl Node {
             .map_err(|error| error.to_string())?;
         groups.peers.begin_incarnation(incarnation);
         // The permit of the old generation must not outlast it.
-        self.observe_generation();
+        self.generations.observe();
         tracing::warn!(
             incarnation,
             "recovery: stopping every group and starting the cluster's next incarnation"
@@ -105,14 +113,14 @@ impl Node {
         let RecoveryFence { voters, .. } = recovery_fence.insert(RecoveryFence { attempt, voters });
         let ends = self.ends(voters)?;
         let cluster = self.desired_state_on_disk().await?;
-        let noted = self.record_abandoned(&cluster).await;
+        let noted = record_abandoned(groups, &cluster).await;
         noted.map_err(|error| format!("cannot record the abandoned nodes: {error}"))?;
         Ok(Fenced { cluster, ends })
     }
 
     /// The groups that are running on this node.
     fn running(&self) -> Vec<(GroupId, GroupRaft)> {
-        let groups = self.groups();
+        let groups = &self.groups;
         let running = GROUPS
             .into_iter()
             .filter_map(|id| Some((id, groups.raft(id)?)));
@@ -122,7 +130,7 @@ impl Node {
     /// The log end of each group stored on this node, together with its `voters`.
     fn ends(&self, voters: &Voters) -> Result<Vec<GroupEnd>, String> {
         let held = self
-            .groups()
+            .groups
             .stored_groups()
             .map_err(|error| error.to_string())?;
         let end_of = |group: GroupId| {
@@ -134,7 +142,7 @@ impl Node {
 
     fn end_of(&self, group: GroupId, voters: Vec<Vec<u64>>) -> Result<GroupEnd, String> {
         let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(group));
-        let log = self.groups().store.log(group);
+        let log = self.groups.store.log(group);
         let store = LogStore::new(log.map_err(|error| to_error(&error))?);
         let last = store.last().map_err(|error| to_error(&error))?;
         let voted = store.vote().map_err(|error| to_error(&error))?;
@@ -152,7 +160,7 @@ impl Node {
         attempt: u64,
         resumed: Vec<ResumePlan>,
     ) -> Result<(), String> {
-        let groups = self.groups();
+        let groups = &self.groups;
         let mut recovery_fence = groups.recovery_fence.lock().await;
         // Resume only if this attempt's fence still holds. Otherwise the logs may have changed
         // since their ends were reported.
@@ -194,7 +202,7 @@ impl Node {
         let id = GroupId(group.group);
         let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(id));
         let log = self
-            .groups()
+            .groups
             .store
             .log(id)
             .map_err(|error| to_error(&error))?;
@@ -202,7 +210,7 @@ impl Node {
         let last = store.last().map_err(|error| to_error(&error))?;
         let leader_id = LeaderId {
             term: group.term,
-            node_id: self.node_id(),
+            node_id: self.groups.node_id,
         };
         let voters: BTreeSet<u64> = group.voters.iter().map(|(id, _)| *id).collect();
         let nodes: BTreeMap<u64, NodeInfo> = group.voters.iter().cloned().collect();
@@ -255,6 +263,11 @@ fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
         .collect()
 }
 
+/// Describes a generation that may have replaced this node's, if it knows one.
+pub(super) fn successor_of(lineage: &Lineage) -> Option<String> {
+    Some(lineage.status()?.successor()?.describe())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -264,18 +277,19 @@ mod tests {
     async fn only_the_attempt_whose_fence_holds_can_resume_the_groups() {
         let dir = tempfile::tempdir().expect("a directory");
         let node = start_node(&dir, protocol::NEWEST).await;
+        let survivor = &node.inner.control.survivor;
         let is_refused = async |attempt| {
-            let resumed = node.resume(attempt, Vec::new()).await;
+            let resumed = survivor.resume(attempt, Vec::new()).await;
             resumed.is_err_and(|why| why.contains("restarted, or fenced by another recovery"))
         };
         assert!(is_refused(7).await, "a restarted node has no fence");
         let incarnation = node.groups().store.identity().incarnation;
         for (incarnation, attempt) in [(incarnation + 1, 7), (incarnation + 2, 8)] {
-            let fenced = node.fence(incarnation, attempt, None).await;
+            let fenced = survivor.fence(incarnation, attempt, None).await;
             fenced.expect("the incarnation is new");
         }
         assert!(is_refused(7).await, "attempt 8 has replaced the fence");
-        assert_eq!(node.resume(8, Vec::new()).await, Ok(()));
+        assert_eq!(survivor.resume(8, Vec::new()).await, Ok(()));
         node.stop().await;
     }
 }

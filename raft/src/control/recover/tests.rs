@@ -5,7 +5,7 @@ use super::discovery::Discovery;
 use super::*;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::{Duty, Member};
-use crate::node::messages::GroupEnd;
+use crate::messages::GroupEnd;
 use crate::testing::log_id;
 
 /// A desired state with these nodes in data centre b and these voters. Each address contains the

@@ -71,7 +71,7 @@ impl NodeCollector {
         )?;
         let help = "Version of the current cluster configuration";
         page.gauge("config_version", help, config.version)?;
-        let generations = self.service.node().generations();
+        let generations = self.service.node().status().generations();
         let other = generations.as_ref().and_then(LineageStatus::split_brain);
         let help = "1 on split brain: this node's generation has lost to another, or one that has lost to it is running";
         page.gauge("second_life", help, other.is_some())?;

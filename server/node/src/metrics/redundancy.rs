@@ -8,7 +8,7 @@ use qiang_raft::Node;
 use super::page::Page;
 
 pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
-    let redundancy = node.redundancy();
+    let redundancy = node.status().redundancy();
     let help = "Voters in the data centre";
     let voters = redundancy.voters_by_dc.iter();
     let voters = voters.map(|(dc, voters)| ([("dc", dc.as_str())], *voters as u64));
@@ -21,7 +21,7 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
         help,
         redundancy.has_majority_in_one_dc,
     )?;
-    let sites = node.site_status();
+    let sites = node.status().site_status();
     let is_alone = sites
         .as_ref()
         .is_some_and(|it| it.mode.lone_site().is_some());
@@ -31,17 +31,21 @@ pub(super) fn encode(node: &Node, page: &mut Page<'_>) -> fmt::Result {
     let help = "1 on the leader while sales wait for the other data centre or for an operator";
     page.gauge("primary_waiting", help, is_waiting)?;
     let help = "1 while the cluster still uses the protocol of an older release";
-    page.gauge("rollback_possible", help, node.is_rollback_possible())?;
+    page.gauge(
+        "rollback_possible",
+        help,
+        node.upgrade().is_rollback_possible(),
+    )?;
 
     let name = "archive_reported_timestamp_seconds";
     let help = "Up to when an archive is complete, as its archiver last reported to this node";
-    let archivers = node.archivers().progress().into_iter().flatten();
+    let archivers = node.status().archivers().progress().into_iter().flatten();
     let times = archivers.map(|(archive, at)| ([("archive", archive)], at.0 / 1000));
     page.gauges(name, help, times)?;
 
     let name = "certificate_expiry_timestamp_seconds";
     let help = "When a certificate in use expires, in Unix time";
-    let certificates = node.certificates().into_iter();
+    let certificates = node.status().certificates().into_iter();
     let expiries = certificates.map(|one| ([("certificate", one.name)], one.at.0 / 1000));
     page.gauges(name, help, expiries)
 }

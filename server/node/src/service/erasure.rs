@@ -45,7 +45,8 @@ impl Service {
                 }
                 Ok(Answer::Erased(ErasureStep::Complete { through })) => {
                     let hash = PinHash::of(pin.as_str());
-                    break self.node.wait_for_erasure(hash, through, deadline).await;
+                    let feed = self.node.feed();
+                    break feed.wait_for_erasure(hash, through, deadline).await;
                 }
                 Ok(_) => return Err(Refusal::OutcomeUnknown),
                 // Some orders were already changed, so a refusal would wrongly say that nothing was

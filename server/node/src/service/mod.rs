@@ -261,7 +261,9 @@ impl Service {
         scan_limit: ScanLimit,
     ) -> Result<FlowPage, FlowError> {
         let (node, stop) = (&self.node, || self.draining());
-        node.flow_page(known_history, query, scan_limit, stop).await
+        node.flows()
+            .page(known_history, query, scan_limit, stop)
+            .await
     }
 
     /// The current configuration.
@@ -324,8 +326,8 @@ impl Service {
             later: &later,
         };
         let text = serde_json::to_string(&stored).map_err(|_| ConfigRefusal::Unavailable)?;
-        let node = self.node.acting_for(by);
-        let put = node.put_config(expected_version, text);
+        let admin = self.node.admin().acting_for(by);
+        let put = admin.put_config(expected_version, text);
         let put = timeout(self.shared.request_timeout, put)
             .await
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;
@@ -355,7 +357,7 @@ impl Service {
 
     /// The status of the node and its groups.
     pub fn status(&self) -> NodeReport {
-        self.node.report()
+        self.node.status().report()
     }
 
     /// The underlying node, for cluster administration.
@@ -380,7 +382,7 @@ impl Service {
 
     /// Whether the node is about to stop.
     pub fn draining(&self) -> bool {
-        self.node.is_draining()
+        self.node.status().is_draining()
     }
 
     /// How long a call may take.

@@ -99,7 +99,7 @@ impl RecentReads {
     /// Calls `read` with the local read view. Returns `None` if the replica is not known to be
     /// recent enough.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&ReadView) -> T) -> Option<T> {
-        let (result, index) = self.node.read_replica(read)?;
+        let (result, index) = self.node.replica().read(read)?;
         let is_recent = self.is_recent(index) || self.node.leader_reads().is_local();
         is_recent.then_some(result)
     }

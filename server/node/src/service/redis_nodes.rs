@@ -77,7 +77,7 @@ impl Service {
         let own = RedisNode::at(self.node.node_id(), &address);
         let own = own.expect("the settings were checked");
         self.shared.redis_nodes.own.get_or_init(|| own);
-        self.node.set_redis_address(address);
+        self.node.redis_addresses().set_own(address);
         let service = self.clone();
         tokio::spawn(async move {
             while !service.draining() {
@@ -88,7 +88,7 @@ impl Service {
     }
 
     async fn refresh_redis_nodes(&self) {
-        let responses = self.node.query_redis_addresses().await;
+        let responses = self.node.redis_addresses().query().await;
         let mut known = self.shared.redis_nodes.known();
         let mut before = std::mem::take(&mut known.others);
         for (id, address) in responses {

@@ -168,7 +168,9 @@ impl Storefront<'_> {
         }
         let read = self.ask_leader(self.list_on_leader(query), UNCERTAIN_LEADER_TIMEOUT);
         read.await.or_else(|refusal| {
-            let list = node.read_complete_replica(|replica| self.list_in(replica, query));
+            let list = node
+                .replica()
+                .read_complete(|replica| self.list_in(replica, query));
             list.map(AvailabilityList::into_stale).ok_or(refusal)
         })
     }

@@ -69,7 +69,7 @@ impl Timeline {
         }));
         service.observe_refusals(timeline);
         let recording = Recorder::start(timeline, service.node.clone())?;
-        service.node.serve_timeline(|timeline_query| {
+        service.node.timelines().serve(|timeline_query| {
             let part = timeline.part(&codec::decode(timeline_query).ok()?);
             Some(codec::encode(&part).into())
         });
@@ -94,7 +94,7 @@ impl Timeline {
         let mut parts = vec![own.ok().flatten().ok_or(Refusal::Unavailable)?];
         let mut missing_nodes = Vec::new();
         let request = codec::encode(timeline_query).into();
-        for (node, response) in service.node.query_timelines(request).await {
+        for (node, response) in service.node.timelines().query(request).await {
             match response.and_then(|response| codec::decode(&response).ok()) {
                 Some(part) => parts.push(part),
                 None => missing_nodes.push(node_number(node)),

@@ -122,7 +122,7 @@ impl Recorder {
             self.timeline.store_mut().begin_history(history);
         }
         let index = self.timeline.store().read_index + 1;
-        let chunk = self.node.read_log(index);
+        let chunk = self.node.timelines().read_log(index);
         if matches!(chunk, Err(_) | Ok(LogChunk::Gap { may_fill: true, .. }))
             && self.stuck_since.get_or_insert_with(Instant::now).elapsed() < GAP_TIMEOUT
         {

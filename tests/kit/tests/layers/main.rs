@@ -56,7 +56,6 @@ fn the_data_types_of_engine_form_no_circle() {
 }
 
 #[test]
-#[ignore = "the crate does not keep the rule yet"]
 fn the_modules_of_raft_import_downwards() {
     assert_none(&rule::check_modules(&table("raft"), &source("raft")));
 }

@@ -52,7 +52,7 @@ impl InvariantChecker {
     pub fn check(&mut self, sim: &Sim) {
         let mut deciding: BTreeMap<String, (u64, qiang_raft::GroupStatus)> = BTreeMap::new();
         for (id, process) in sim.processes() {
-            for group in process.node.group_statuses() {
+            for group in process.node.status().group_statuses() {
                 if let Some(why) = &group.stopped
                     && !sim.is_full(id)
                 {
@@ -190,7 +190,7 @@ async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
 /// index with a different state.
 fn is_held_by_all(members: &[(u64, Process)], saved: &BackupContents) -> Result<bool, String> {
     for (id, process) in members {
-        let statuses = process.node.group_statuses();
+        let statuses = process.node.status().group_statuses();
         for (status, shard) in statuses.iter().zip(&saved.shards) {
             match status.digest.filter(|_| status.hosted) {
                 Some((index, _)) if index > saved.end => return Ok(false),
@@ -227,7 +227,7 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<FlowRange,
         let node = process.node.clone();
         let reading = process
             .life
-            .spawn(async move { node.flows(query, || true).await });
+            .spawn(async move { node.flows().read(query, || true).await });
         match reading.await.map_err(|error| error.to_string())? {
             Ok(page) if page.is_empty() => return Ok(kept),
             Ok(page) => kept.flows.extend(page.into_iter().map(restore_buyer)),

@@ -271,7 +271,8 @@ pub fn has_planned_voters(sim: &Sim) -> bool {
         return false;
     };
     let statuses = sim.members().into_iter();
-    let statuses = statuses.flat_map(|(_, process)| (0..).zip(process.node.group_statuses()));
+    let statuses =
+        statuses.flat_map(|(_, process)| (0..).zip(process.node.status().group_statuses()));
     let is_there = |(_, group): &(u16, GroupStatus)| {
         let is_led = group.leads && group.has_quorum;
         is_led && !group.changing && group.voters == cluster.voters()
@@ -396,7 +397,8 @@ async fn recover_once(
     let ((_, target), (killed, _)) = (any(), any());
     let node = target.node.clone();
     let recovering = target.life.spawn(async move {
-        node.recover(dc, &[], false)
+        node.admin()
+            .recover(dc, &[], false)
             .await
             .map_err(|error| error.to_string())
     });

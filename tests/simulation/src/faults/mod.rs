@@ -375,9 +375,11 @@ impl Faults {
         sim.start(id, false).await;
         if let Some(process) = sim.any_process() {
             let node = process.node.clone();
-            process
-                .life
-                .spawn(async move { node.add_node(id, &Net::address(id), dc, false).await });
+            process.life.spawn(async move {
+                node.admin()
+                    .add_node(id, &Net::address(id), dc, false)
+                    .await
+            });
         }
     }
 
@@ -433,7 +435,7 @@ impl Faults {
     fn send_bursts(&mut self, sim: &Arc<Sim>) {
         let statuses = sim.processes().into_iter();
         let without_lease: BTreeSet<String> = statuses
-            .flat_map(|(_, process)| process.node.group_statuses())
+            .flat_map(|(_, process)| process.node.status().group_statuses())
             .filter(|group| group.leads && !group.has_quorum)
             .map(|group| group.group)
             .collect();
@@ -519,6 +521,6 @@ fn change(sim: &Arc<Sim>, change: ClusterChange) {
         let node = process.node.clone();
         process
             .life
-            .spawn(async move { node.change_cluster(change).await });
+            .spawn(async move { node.admin().change_cluster(change).await });
     }
 }

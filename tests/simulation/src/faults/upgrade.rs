@@ -88,7 +88,7 @@ impl Faults {
         if let Some(process) = sim.any_process() {
             // Send a request that exists only in the newer protocol and that no workload sends.
             let node = process.node.clone();
-            let request = async move { node.query_timelines(Bytes::new()).await };
+            let request = async move { node.timelines().query(Bytes::new()).await };
             process.life.spawn(request);
         }
         let leaving = create_and_delete(sim.clone(), self.operators.len());

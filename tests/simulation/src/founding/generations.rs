@@ -265,7 +265,7 @@ impl Run {
         let voters = places.len();
         let is_complete = |group: &GroupStatus| group.voters.len() == voters && !group.changing;
         for place in &places {
-            let is_ready = |it: Process| it.node.group_statuses().iter().all(is_complete);
+            let is_ready = |it: Process| it.node.status().group_statuses().iter().all(is_complete);
             let has_grown = || self.process(*place).is_ok_and(is_ready);
             wait_until("a restored cluster has its nodes", has_grown).await?;
         }
@@ -298,7 +298,7 @@ impl Run {
         // The survivors must first notice that the others are gone.
         sleep(10 * STEP).await;
         let Process { life, node, .. } = self.process(place)?;
-        let recovered = life.spawn(async move { node.recover(dc, &lost, true).await });
+        let recovered = life.spawn(async move { node.admin().recover(dc, &lost, true).await });
         let recovered = recovered.await.map_err(|_| "the node is gone")?;
         recovered.map(drop).map_err(|error| error.to_string())
     }
@@ -394,7 +394,7 @@ impl Run {
     async fn wait_for_leaders(&self, sides: Range<usize>) -> Result<(), String> {
         let has_leader = |side: &Side, group: fn(&[GroupStatus]) -> Option<&GroupStatus>| {
             let processes = side.places.iter().filter_map(|it| self.process(*it).ok());
-            let mut statuses = processes.map(|it| it.node.group_statuses());
+            let mut statuses = processes.map(|it| it.node.status().group_statuses());
             statuses.any(|all| group(&all).is_some_and(|it| it.leads && it.has_quorum))
         };
         let is_led = |side| has_leader(side, <[_]>::first) && has_leader(side, <[_]>::last);
@@ -424,7 +424,9 @@ impl Run {
 
     fn reasons(&self) -> Vec<Option<String>> {
         let processes = self.deployment.hosts.iter().filter_map(Host::process);
-        processes.map(|it| it.node.report().fenced).collect()
+        processes
+            .map(|it| it.node.status().report().fenced)
+            .collect()
     }
 
     /// Runs the command that a stopped generation names. Only that generation may sell afterwards.
@@ -432,7 +434,9 @@ impl Run {
         self.note(format!("generation {side} takes over"));
         let Process { life, node, .. } = self.process(any(&self.sides[side].places))?;
         check_names_command(&node)?;
-        let done = life.spawn(async move { node.take_over().await }).await;
+        let done = life
+            .spawn(async move { node.admin().take_over().await })
+            .await;
         let done = done.map_err(|_| "the node is gone")?;
         done.map_err(|response| format!("the reversal failed: {response:?}"))?;
         for wait in [Duration::ZERO, DECIDED_WITHIN] {
@@ -471,7 +475,7 @@ impl Run {
 }
 
 fn check_names_command(node: &Node) -> Result<(), String> {
-    match node.report().fenced {
+    match node.status().report().fenced {
         Some(why) if why.contains("qiang raft take-over") => Ok(()),
         why => Err(format!("a stopped node does not name the command: {why:?}")),
     }

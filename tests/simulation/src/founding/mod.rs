@@ -262,7 +262,7 @@ impl Deployment {
         if !is_registered || cluster.nodes.len() != self.hosts.len() {
             return Some(format!("{number} knows {cluster:?}"));
         }
-        let mut groups = node.group_statuses().into_iter();
+        let mut groups = node.status().group_statuses().into_iter();
         let group = groups.find(|group| !group.has_quorum || group.voters != cluster.voters())?;
         Some(format!("{number} has {group:?}"))
     }
@@ -302,7 +302,7 @@ impl Deployment {
     async fn check_all_have(&self, promotion: &PromotionId) -> Result<(), String> {
         let has = |host: &&Host| {
             host.process().is_some_and(|it| {
-                let read = it.node.read_replica(|replica| replica.get(promotion));
+                let read = it.node.replica().read(|replica| replica.get(promotion));
                 matches!(read, Some((Some(_), _)))
             })
         };

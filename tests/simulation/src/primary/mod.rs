@@ -144,7 +144,10 @@ impl Run {
         let note = format_args!("the primary is set to {dc:?}, with {timeout_ms:?} ms");
         self.sim.trace.note(note);
         let set = |node: Node| async move {
-            let set = node.set_primary(dc.map(str::to_owned), timeout_ms).await;
+            let set = node
+                .admin()
+                .set_primary(dc.map(str::to_owned), timeout_ms)
+                .await;
             set.map(drop)
                 .map_err(|why| format!("no primary was set: {why:?}"))
         };
@@ -179,8 +182,9 @@ impl Run {
     fn is_healthy(&self, revision: Option<u64>) -> bool {
         let is_healthy = |node: &Node| {
             let cluster = node.cluster();
-            let statuses = || node.group_statuses().into_iter();
-            node.site_status()
+            let statuses = || node.status().group_statuses().into_iter();
+            node.status()
+                .site_status()
                 .is_some_and(|it| it.mode == SiteMode::Both)
                 && cluster.primary_dc() == Some(self.primary)
                 && Some(cluster.revision) >= revision
@@ -256,10 +260,10 @@ impl Run {
     async fn recover_other_site(&self) -> Result<(), String> {
         let dc = self.other;
         let recover = |node: Node| async move {
-            if node.recover(dc, &[], false).await.is_ok() {
+            if node.admin().recover(dc, &[], false).await.is_ok() {
                 return Ok(false);
             }
-            let forced = node.recover(dc, &[], true).await;
+            let forced = node.admin().recover(dc, &[], true).await;
             forced.map(|_| true).map_err(|error| error.to_string())
         };
         let needed_force = self.on_node_in(dc, recover).await?;

@@ -46,7 +46,10 @@ impl Run {
         let node_id = node_id.ok_or("the other site has no voter")?;
         self.sim.trace.note(format_args!("{node_id} is to lead"));
         let lead = |node: Node| async move {
-            let planned = node.change_cluster(ClusterChange::Lead { node_id }).await;
+            let planned = node
+                .admin()
+                .change_cluster(ClusterChange::Lead { node_id })
+                .await;
             planned.map_err(|why| format!("the leader was not moved: {why:?}"))
         };
         self.on_node_in(self.primary, lead).await?;
@@ -154,7 +157,7 @@ impl Run {
         }
         self.sim.trace.note("an operator confirms");
         let confirm = |node: Node| async move {
-            let confirmed = node.continue_alone().await;
+            let confirmed = node.admin().continue_alone().await;
             confirmed.map_err(|why| format!("the confirmation failed: {why:?}"))
         };
         self.on_node_in(first, confirm).await?;
@@ -267,7 +270,9 @@ impl Run {
 
     fn is_alone(&self) -> bool {
         let processes = self.sim.processes();
-        let mut statuses = processes.iter().filter_map(|(_, it)| it.node.site_status());
+        let mut statuses = processes
+            .iter()
+            .filter_map(|(_, it)| it.node.status().site_status());
         statuses.any(|status| matches!(status.mode, SiteMode::Alone(_)))
     }
 

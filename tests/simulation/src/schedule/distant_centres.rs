@@ -100,12 +100,12 @@ async fn watch(sim: &Sim, leader: &Leader<'_>, name: &str) -> (u64, usize) {
 
 /// The terms of the sales group and of `meta`.
 fn terms(process: &Process) -> [u64; 2] {
-    let statuses = process.node.group_statuses();
+    let statuses = process.node.status().group_statuses();
     [statuses[0].term, statuses[statuses.len() - 1].term]
 }
 
 /// The conditions of `/readyz` that depend on the network.
 fn is_ready(process: &Process) -> bool {
-    let mut statuses = process.node.readiness_statuses().into_iter();
+    let mut statuses = process.node.status().readiness_statuses().into_iter();
     statuses.all(|status| status.has_quorum && (status.deciding || !status.leads))
 }

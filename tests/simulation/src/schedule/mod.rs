@@ -156,7 +156,7 @@ async fn transfer_leadership(process: &Process, node_id: u64) -> Result<(), Stri
     let (node, change) = (process.node.clone(), ClusterChange::Lead { node_id });
     let changing = process
         .life
-        .spawn(async move { node.change_cluster(change).await });
+        .spawn(async move { node.admin().change_cluster(change).await });
     let changed = changing.await.map_err(|error| error.to_string())?;
     let refused = |why| format!("the leader was not moved: {why:?}");
     changed.map(drop).map_err(refused)
@@ -173,7 +173,7 @@ fn active_leader(sim: &Sim, promotion: &PromotionId, not: Option<u64>) -> Option
 
 fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
     let shard = usize::from(shard_of(promotion).0);
-    process.node.group_statuses().swap_remove(shard)
+    process.node.status().group_statuses().swap_remove(shard)
 }
 
 pub async fn grab(

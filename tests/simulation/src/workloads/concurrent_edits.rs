@@ -164,7 +164,8 @@ async fn read(sim: &Arc<Sim>, shared: &SharedPromotion) -> Observation {
 async fn read_stale(sim: &Arc<Sim>, shared: &SharedPromotion) -> Observation {
     let id = shared.promotion.clone();
     let call = begin(sim, &shared.promotion, Operation::StaleRead);
-    let read = move |service: Service| async move { service.node().stale_promotion(&id).await };
+    let read =
+        move |service: Service| async move { service.node().replica().stale_promotion(&id).await };
     match call_any_node(sim, read).await.flatten() {
         Some(StaleRead {
             promotion: Some(promotion),

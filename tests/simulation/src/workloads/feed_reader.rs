@@ -27,7 +27,7 @@ pub async fn follow(sim: Arc<Sim>) {
         let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(Random.random_range(1..READ_EVERY_MS))).await;
         let chunk = call_any_node(&sim, move |service| async move {
-            service.node().feed_chunk(after).await
+            service.node().feed().chunk(after).await
         });
         match chunk.await {
             Some(Ok(chunk)) if chunk.entries.is_empty() && is_stopping => return,

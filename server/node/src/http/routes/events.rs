@@ -222,7 +222,7 @@ async fn scan(
     if context.event_feed.receiver_count() == 0 {
         return None;
     }
-    let states = context.service.node().promotion_states().await?;
+    let states = context.service.node().replica().promotion_states().await?;
     let now = context.service.now();
     let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
     let (changes, closed) = known.scan(states, state_of);

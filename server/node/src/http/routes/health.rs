@@ -26,7 +26,7 @@ pub(crate) fn livez() -> Reply {
 /// Readiness: whether the node should get traffic, and if not, why.
 pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     let mut status = context.service.status();
-    status.groups = context.service.node().readiness_statuses();
+    status.groups = context.service.node().status().readiness_statuses();
     let cluster = context.service.node().cluster();
     check_not_removed(&cluster.removed, status.node_id)?;
     readiness(&status)?;

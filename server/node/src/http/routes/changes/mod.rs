@@ -60,7 +60,7 @@ async fn read_page(
     }
     let deadline = Instant::now() + query.wait;
     let mut phase = context.phase.clone();
-    let after = query.after.map_or_else(|| node.feed_end(), Ok)?;
+    let after = query.after.map_or_else(|| node.feed().end(), Ok)?;
     let mut page = FeedPage::after(after, query.filter);
     loop {
         let read_at = Instant::now();
@@ -69,7 +69,7 @@ async fn read_page(
             break;
         }
         let more = async {
-            node.wait_for_feed(page.next(), deadline).await;
+            node.feed().wait(page.next(), deadline).await;
             sleep_until(deadline.min(read_at + POLL_INTERVAL)).await;
         };
         tokio::select! {
@@ -77,7 +77,7 @@ async fn read_page(
             () = wait_past_phase(&mut phase, Phase::Serving) => break,
         }
     }
-    let end = node.feed_end()?;
+    let end = node.feed().end()?;
     // If a recovery has changed the history id meanwhile, the page may mix two histories.
     if node.history() != history {
         return Err(FlowError::Unavailable);
@@ -89,10 +89,10 @@ async fn read_page(
 /// Adds events until the page is full, or includes everything that was committed before this call.
 async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, FlowError> {
     let node = context.service.node();
-    let end = node.feed_end()?;
+    let end = node.feed().end()?;
     let mut scanned = 0;
     while page.next() < end && !page.is_full() && scanned < SCAN_BYTES_MAX {
-        let chunk = match node.feed_chunk(page.next()).await {
+        let chunk = match node.feed().chunk(page.next()).await {
             // Return the changes that were read so far. The next request reports the error.
             Err(_) if !page.is_empty() => break,
             chunk => chunk?,

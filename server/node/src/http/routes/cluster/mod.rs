@@ -29,7 +29,7 @@ use qiang_api::request::query::{Query, parse_number};
 use qiang_api::request::route::{ClusterRoute, SINK_NAME_CHARS_MAX};
 use qiang_engine::UnixMs;
 use qiang_engine::routing::SHARDS;
-use qiang_raft::{ClusterChange, KnownReaders, MetaResponse, Move, Node, RecoverError};
+use qiang_raft::{Admin, ClusterChange, KnownReaders, MetaResponse, Move, Node, RecoverError};
 use qiang_storage::node_number;
 use serde::Serialize;
 
@@ -54,24 +54,27 @@ pub(crate) async fn dispatch(
     request: ApiRequest<'_>,
 ) -> ApiResult {
     let ApiRequest { query, body, .. } = request;
-    let node = &context.service.node().acting_for(request.identity.name());
+    let node = context.service.node();
+    let admin = &node.admin().acting_for(request.identity.name());
     match route {
         ClusterRoute::Status => show(context, query).await,
         ClusterRoute::Checks => checks::run(context, query).await,
-        ClusterRoute::Nodes => add_node(node, query, body).await,
-        ClusterRoute::Node(id) => remove_node(node, id, query, body).await,
-        ClusterRoute::NodeDrain(id) => drain_node(node, id, query, body).await,
-        ClusterRoute::PreferredDc => prefer_dc(node, query, body).await,
-        ClusterRoute::Primary => primary::set(node, query, body).await,
-        ClusterRoute::ContinueAlone => primary::continue_alone(node, query, body).await,
-        ClusterRoute::ShardLeader(shard) => lead_shard(node, shard, query, body).await,
+        ClusterRoute::Nodes => add_node(admin, query, body).await,
+        ClusterRoute::Node(id) => remove_node(admin, id, query, body).await,
+        ClusterRoute::NodeDrain(id) => drain_node(admin, id, query, body).await,
+        ClusterRoute::PreferredDc => prefer_dc(admin, query, body).await,
+        ClusterRoute::Primary => primary::set(admin, query, body).await,
+        ClusterRoute::ContinueAlone => primary::continue_alone(admin, query, body).await,
+        ClusterRoute::ShardLeader(shard) => lead_shard(admin, shard, query, body).await,
         ClusterRoute::Moves => moves(context, query).await,
-        ClusterRoute::Rebalance => rebalance(node, query, body).await,
-        ClusterRoute::Recover => recover(node, query, body).await,
-        ClusterRoute::TakeOver => take_over(node, query, body).await,
-        ClusterRoute::FinalizeUpgrade => finalize_upgrade(node, query, body).await,
-        ClusterRoute::Sinks => record_progress(node.sinks(), node.now(), query, body),
-        ClusterRoute::Archivers => record_progress(node.archivers(), node.now(), query, body),
+        ClusterRoute::Rebalance => rebalance(admin, query, body).await,
+        ClusterRoute::Recover => recover(admin, query, body).await,
+        ClusterRoute::TakeOver => take_over(node, admin, query, body).await,
+        ClusterRoute::FinalizeUpgrade => finalize_upgrade(admin, query, body).await,
+        ClusterRoute::Sinks => record_progress(node.status().sinks(), node.now(), query, body),
+        ClusterRoute::Archivers => {
+            record_progress(node.status().archivers(), node.now(), query, body)
+        }
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
     }
@@ -88,11 +91,11 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
 async fn status(context: &ServerContext, local: bool) -> ClusterView {
     let node = context.service.node();
     let mut known = if local {
-        ClusterReport::from_local_node(&node.cluster(), node.report())
+        ClusterReport::from_local_node(&node.cluster(), node.status().report())
     } else {
         // Read the desired state first. A later revision could list nodes that were not queried.
         let cluster = node.cluster();
-        let survey = node.survey().await;
+        let survey = node.status().survey().await;
         let response = survey.into_iter().map(|(id, (info, report))| {
             let response = report.map_or(NodeResponse::Unreachable, |report| {
                 NodeResponse::Report(Box::new(report))
@@ -101,14 +104,14 @@ async fn status(context: &ServerContext, local: bool) -> ClusterView {
         });
         ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
     };
-    known.generations = node.generations();
+    known.generations = node.status().generations();
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
     known.expiry_hold = node.expiry_hold();
     known.are_disks_full = node.are_disks_full();
     known.upgrade = UpgradeView {
-        newest_protocol: node.newest_protocol(),
-        rollback_possible: node.is_rollback_possible(),
+        newest_protocol: node.upgrade().newest_protocol(),
+        rollback_possible: node.upgrade().is_rollback_possible(),
         held: node.options().holds_upgrade,
     };
     known.protocol = node.protocol_version();
@@ -132,42 +135,42 @@ fn record_progress(
     Ok(Reply::new(204, Media::Text, Vec::new()))
 }
 
-async fn add_node(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn add_node(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(body) = parse::<Object<AddBody>>(body)?;
     check_address(&body.address)?;
     check_dc(&body.dc)?;
     let learner = body.learner.unwrap_or(false);
-    let added = node
+    let added = admin
         .add_node(body.node_id.0, &body.address, &body.dc, learner)
         .await;
     changed(added)
 }
 
-async fn remove_node(node: &Node, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn remove_node(admin: &Admin, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     let mut query = Query::parse(query)?;
     let force = query.take_flag("force")?;
     query.finish()?;
     check_no_body(body)?;
-    of_node(node, node_id, ClusterChange::Remove { node_id, force }).await
+    of_node(admin, node_id, ClusterChange::Remove { node_id, force }).await
 }
 
-async fn drain_node(node: &Node, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn drain_node(admin: &Admin, id: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let node_id = parse_number("node_id", id, 1, u64::MAX)?;
     Query::parse(query)?.finish()?;
     let Object(DrainBody { drain }) = parse(body)?;
-    of_node(node, node_id, ClusterChange::Drain { node_id, drain }).await
+    of_node(admin, node_id, ClusterChange::Drain { node_id, drain }).await
 }
 
-async fn prefer_dc(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn prefer_dc(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(DcBody { dc }) = parse(body)?;
     check_dc(&dc)?;
-    change(node, ClusterChange::PreferDc { dc }).await
+    change(admin, ClusterChange::PreferDc { dc }).await
 }
 
-async fn lead_shard(node: &Node, shard: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn lead_shard(admin: &Admin, shard: &str, query: Option<&str>, body: &[u8]) -> ApiResult {
     let shard = parse_number("shard", shard, 0, u64::from(u16::MAX))?;
     let shard = u16::try_from(shard).expect("the bound fits 16 bits");
     Query::parse(query)?.finish()?;
@@ -181,12 +184,12 @@ async fn lead_shard(node: &Node, shard: &str, query: Option<&str>, body: &[u8]) 
             format!("there is no shard {shard}"),
         ));
     }
-    of_node(node, node_id, ClusterChange::Lead { node_id }).await
+    of_node(admin, node_id, ClusterChange::Lead { node_id }).await
 }
 
 async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let (revision, planned) = context.service.node().planned_move().await;
+    let (revision, planned) = context.service.node().admin().planned_move().await;
     let to_json = MovesJson {
         revision,
         moves: planned.map_or(Vec::new(), |planned| by_group(&planned)),
@@ -212,13 +215,13 @@ fn by_group(planned: &Move) -> Vec<MoveJson> {
     shards.chain(changes_meta.then_some(meta)).collect()
 }
 
-async fn rebalance(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn rebalance(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    change(node, ClusterChange::Rebalance).await
+    change(admin, ClusterChange::Rebalance).await
 }
 
-async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(RecoverBody {
         dc,
@@ -228,9 +231,9 @@ async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
     // Run in a separate task, so that a client disconnect cannot interrupt the recovery.
-    let node = node.clone();
+    let admin = admin.clone();
     let force = force.unwrap_or(false);
-    let recovery = tokio::spawn(async move { node.recover(&dc, &lost, force).await });
+    let recovery = tokio::spawn(async move { admin.recover(&dc, &lost, force).await });
     let recovered = recovery
         .await
         .map_err(|error| Problem::internal(format!("recovery ended early: {error}")))?;
@@ -251,30 +254,33 @@ async fn recover(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
     Ok(Reply::json(200, &recovered))
 }
 
-async fn take_over(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn take_over(node: &Node, admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    if let Err(response) = node.take_over().await {
+    if let Err(response) = admin.take_over().await {
         return changed(Err(response));
     }
-    let status = node.generations().ok_or_else(Problem::outcome_unknown)?;
+    let status = node
+        .status()
+        .generations()
+        .ok_or_else(Problem::outcome_unknown)?;
     Ok(Reply::json(200, &generation_view(&status.own)))
 }
 
-async fn finalize_upgrade(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+async fn finalize_upgrade(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    match node.finalize_upgrade().await {
+    match admin.finalize_upgrade().await {
         Ok(protocol) => Ok(Reply::json(200, &ProtocolJson { protocol })),
         Err(response) => changed(Err(response)),
     }
 }
 
 /// Applies a change to one node. Returns 404 if the cluster has no node with this number.
-async fn of_node(node: &Node, node_id: u64, wanted: ClusterChange) -> ApiResult {
-    let outcome = change(node, wanted).await;
+async fn of_node(admin: &Admin, node_id: u64, wanted: ClusterChange) -> ApiResult {
+    let outcome = change(admin, wanted).await;
     let is_known = || {
-        let cluster = node.cluster();
+        let cluster = admin.cluster();
         cluster.find(node_id).is_ok()
     };
     outcome.map_err(|problem| {
@@ -291,8 +297,8 @@ async fn of_node(node: &Node, node_id: u64, wanted: ClusterChange) -> ApiResult 
     })
 }
 
-async fn change(node: &Node, change: ClusterChange) -> ApiResult {
-    changed(node.change_cluster(change).await)
+async fn change(admin: &Admin, change: ClusterChange) -> ApiResult {
+    changed(admin.change_cluster(change).await)
 }
 
 /// The error code for a change that violates a cluster rule.

@@ -7,7 +7,7 @@ use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::json::{BoundedUint, Object, check_no_body, parse};
 use qiang_api::request::query::Query;
-use qiang_raft::{Cluster, Node, NodeReport, PRIMARY_TIMEOUT_MS};
+use qiang_raft::{Admin, Cluster, NodeReport, PRIMARY_TIMEOUT_MS};
 use serde::Deserialize;
 
 use super::bodies::check_dc;
@@ -24,7 +24,7 @@ struct PrimaryBody {
     timeout_ms: Option<TimeoutMs>,
 }
 
-pub(super) async fn set(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+pub(super) async fn set(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     let Object(PrimaryBody { dc, timeout_ms }) = parse(body)?;
     match &dc {
@@ -37,13 +37,13 @@ pub(super) async fn set(node: &Node, query: Option<&str>, body: &[u8]) -> ApiRes
         }
         None => {}
     }
-    changed(node.set_primary(dc, timeout_ms.map(|ms| ms.0)).await)
+    changed(admin.set_primary(dc, timeout_ms.map(|ms| ms.0)).await)
 }
 
-pub(super) async fn continue_alone(node: &Node, query: Option<&str>, body: &[u8]) -> ApiResult {
+pub(super) async fn continue_alone(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
     check_no_body(body)?;
-    match node.continue_alone().await {
+    match admin.continue_alone().await {
         Ok(()) => Ok(Reply::new(204, Media::Text, Vec::new())),
         Err(response) => changed(Err(response)),
     }

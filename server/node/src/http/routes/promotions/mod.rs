@@ -110,7 +110,12 @@ fn show_with_warnings(context: &ServerContext, status: u16, view: &PromotionView
 pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = context.service.node().stale_promotion(&promotion_id).await;
+    let stale = context
+        .service
+        .node()
+        .replica()
+        .stale_promotion(&promotion_id)
+        .await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
     // Only the leader counts attempts.

@@ -13,15 +13,16 @@ use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::generation::LineageRecord;
 use crate::cluster::member::NodeInfo;
 use crate::cluster::state::ConfigVersion;
+use crate::commands::sku_index::SkuSelection;
 use crate::disk::DiskStatus;
 use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::memory::MemoryStatus;
-use crate::node::redundancy::CertificateExpiry;
-use crate::node::sites::SiteStatus;
 use crate::peer::Exclusion;
+use crate::status::redundancy::CertificateExpiry;
+use crate::status::sites::SiteStatus;
 
 /// A request to the meta leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -108,10 +109,17 @@ pub enum ShardRequest {
     },
     /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
     /// leader provides. Since protocol 16.
-    SkuLookup(crate::across_nodes::leader_reads::SkuLookup),
+    SkuLookup(SkuLookup),
     /// To the sales leader: an operator confirms that the primary may continue alone. The response
     /// is whether the leader was waiting for that. Since protocol 16.
     ContinueAlone(Requester),
+}
+
+/// A request for the promotions of some SKUs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkuLookup {
+    pub sku_ids: Vec<String>,
+    pub selection: SkuSelection,
 }
 
 /// An entry that a node has committed.

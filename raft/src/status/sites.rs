@@ -7,7 +7,7 @@ use qiang_engine::UnixMs;
 use qiang_engine::sites::SiteMode;
 use serde::{Deserialize, Serialize};
 
-use super::Node;
+use super::Reporter;
 use crate::cluster::audit::Requester;
 
 /// One node's view of the data centres.
@@ -63,15 +63,15 @@ impl Confirmation {
     }
 }
 
-impl Node {
+impl Reporter {
     /// This node's view of the data centres. `None` in a cluster without a primary.
     pub fn site_status(&self) -> Option<SiteStatus> {
-        let groups = self.groups();
+        let groups = &self.groups;
         let mode = groups.shards.sites.mode();
         if mode == SiteMode::Quorum {
             return None;
         }
-        let members = self.cluster().nodes.into_iter();
+        let members = groups.cluster().nodes.into_iter();
         let others = members.filter(|(_, member)| member.info.dc != groups.info.dc);
         let silences = others.filter_map(|(id, _)| groups.liveness.report(id).last_seen);
         let silent_ms = silences
@@ -79,8 +79,8 @@ impl Node {
             .and_then(|it| u64::try_from(it.as_millis()).ok());
         Some(SiteStatus {
             mode,
-            needs_confirmation: self.inner.confirmation.lock().is_needed,
-            other_dc_seen_at: silent_ms.map(|ms| UnixMs(self.now().0.saturating_sub(ms))),
+            needs_confirmation: self.confirmation.lock().is_needed,
+            other_dc_seen_at: silent_ms.map(|ms| UnixMs(self.clock.now().0.saturating_sub(ms))),
         })
     }
 }

@@ -7,32 +7,29 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
-use super::Node;
+use super::Reporter;
 use crate::group::raft::GroupRaft;
-use crate::group::status::{GroupStatus, members, raft_status};
+use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::leadership::Leadership;
 use crate::legacy::old_logs::gaps_of;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
-use crate::node::messages::{Introduction, Members, NodeReport};
+use crate::messages::{Introduction, NodeReport};
 
-/// For readiness, a voter counts as lost after this much silence. Network stalls are shorter.
-const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
-
-impl Node {
+impl Reporter {
     /// The status of every shard on this node, in order, then of `meta`.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
-        self.statuses_with(self.timing().lease())
+        self.statuses_with(self.groups.timing.lease())
     }
 
-    /// Like [`Node::group_statuses`], but tolerates interruptions that only delay requests, such as
-    /// a TCP retransmission. During such an interruption, a leader counts as serving even without a
-    /// lease.
+    /// Like [`Reporter::group_statuses`], but tolerates interruptions that only delay requests,
+    /// such as a TCP retransmission. During such an interruption, a leader counts as serving even
+    /// without a lease.
     pub fn readiness_statuses(&self) -> Vec<GroupStatus> {
-        let timeout = self.timing().quorum_timeout();
+        let timeout = self.groups.timing.quorum_timeout();
         let mut statuses = self.statuses_with(timeout);
         // A leader that has just stopped accepting writes still counts as ready. It needs time to
         // resume: it must first regain its quorum, and then commit an entry.
-        let ended = self.groups().shards.since_write_session_ended();
+        let ended = self.groups.shards.since_write_session_ended();
         if ended.is_some_and(|elapsed| elapsed < 2 * timeout) {
             for status in &mut statuses[..usize::from(SHARDS)] {
                 status.deciding |= status.leads;
@@ -41,23 +38,14 @@ impl Node {
         // Heartbeats do not prove that the leader has a quorum. A leader without a quorum still
         // sends them half of the time. So a follower checks its own contact with the voters.
         for status in statuses.iter_mut().filter(|status| !status.leads) {
-            status.has_quorum &= self.reaches_majority_of(&status.voters);
+            status.has_quorum &= self.groups.reaches_majority_of(&status.voters);
         }
         statuses
     }
 
-    /// Whether this node has recently been in contact with more than half of these voters.
-    pub(crate) fn reaches_majority_of(&self, voters: &[u64]) -> bool {
-        let timeout = VOTER_LOST_AFTER.max(2 * self.timing().quorum_timeout());
-        let is_reached = |voter: &&u64| {
-            **voter == self.node_id() || self.groups().liveness.silent_for(**voter) < timeout
-        };
-        2 * voters.iter().filter(is_reached).count() > voters.len()
-    }
-
     /// The group statuses, treating a quorum's acknowledgement as valid for `lease`.
     fn statuses_with(&self, lease: Duration) -> Vec<GroupStatus> {
-        let groups = &self.inner.groups;
+        let groups = &self.groups;
         let shards = || (0..SHARDS).map(ShardId);
         let lacking_entries = self.lacking_entries();
         let statuses = groups.shards.statuses(lease).map(|status| GroupStatus {
@@ -72,7 +60,7 @@ impl Node {
         }
         "meta".clone_into(&mut meta.group);
         statuses.push(meta);
-        let timeout = self.timing().quorum_timeout();
+        let timeout = groups.timing.quorum_timeout();
         let ids = shards().map(|_| SALES_GROUP);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
             // A follower's metrics keep naming a leader that is gone, so check for recent contact.
@@ -88,35 +76,33 @@ impl Node {
 
     /// How many older entries of the sales log backfill still has to fetch.
     fn lacking_entries(&self) -> u64 {
-        let reader = self.flow_reader(ShardId(0));
-        let gaps = reader.map(|reader| gaps_of(self.store(), &reader.log));
-        let gaps = gaps.unwrap_or_default();
+        let gaps = gaps_of(&self.groups.store, &self.sales_log);
         gaps.iter().map(|gap| gap.end - gap.start).sum()
     }
 
     /// This node's status report.
     pub fn report(&self) -> NodeReport {
-        let store = &self.inner.groups.store;
+        let store = &self.groups.store;
         let identity = store.identity();
         NodeReport {
-            node_id: self.node_id(),
-            info: self.inner.options.info.clone(),
+            node_id: self.groups.node_id,
+            info: self.groups.info.clone(),
             cluster_id: identity.cluster_id,
             incarnation: identity.incarnation,
-            version: self.inner.options.version.clone(),
-            started_at: self.inner.started_at.0,
+            version: self.version.clone(),
+            started_at: self.started_at.0,
             draining: self.is_draining(),
             fault: store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
             groups: self.group_statuses(),
             catching_up: Since(self.catching_up()),
             certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
-            sinks: Since(self.sinks().progress()),
-            archivers: Since(self.archivers().progress()),
-            memory: Since(self.memory_status()),
-            disk: Since(self.groups().shards.disk.status()),
+            sinks: Since(self.sinks.progress()),
+            archivers: Since(self.archivers.progress()),
+            memory: Since(self.groups.shards.memory.status()),
+            disk: Since(self.groups.shards.disk.status()),
             sites: Since(self.site_status()),
-            sink_lags_ms: Since(self.sinks().lags_ms()),
+            sink_lags_ms: Since(self.sinks.lags_ms()),
         }
     }
 
@@ -145,7 +131,7 @@ impl Node {
 
     /// Why this node cannot yet replace another voter in a quorum. `None` if it can.
     fn catching_up(&self) -> Option<String> {
-        let (groups, own) = (self.groups(), self.node_id());
+        let (groups, own) = (&self.groups, self.groups.node_id);
         if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
             let group = name(behind);
             return Some(format!("it lacks committed entries of group {group}"));
@@ -164,47 +150,19 @@ impl Node {
         Some(format!("it is not a voter of group {group} yet"))
     }
 
-    /// Whether readers may use this node's sales log. False if the node is excluded, superseded or
-    /// diverged. Its log may then be incomplete, and readers could not detect that.
-    pub(crate) fn is_log_readable(&self) -> bool {
-        let groups = self.groups();
-        let is_excluded = groups.peers.credentials().exclusion().is_some();
-        let is_out = is_excluded || groups.shards.permit.is_refused();
-        !is_out && !groups.divergence(SALES_GROUP).is_diverged()
-    }
-
     /// This node's description, for nodes that do not know it yet.
     pub(crate) fn introduction(&self) -> Introduction {
         let held = self
-            .inner
             .groups
             .stored_groups()
             .map_or(true, |held| !held.is_empty());
-        let identity = self.store().identity();
+        let identity = self.groups.store.identity();
         Introduction {
-            node_id: self.node_id(),
-            info: self.inner.options.info.clone(),
+            node_id: self.groups.node_id,
+            info: self.groups.info.clone(),
             fresh: !held,
             history: identity.history,
             old_logs: identity.old_logs,
         }
-    }
-
-    /// The members of a group, as this node knows them.
-    pub(crate) fn members(&self, group: GroupId) -> Result<Members, String> {
-        let raft = self
-            .inner
-            .groups
-            .raft(group)
-            .ok_or("the group does not run here")?;
-        let lease = self.inner.options.timing.lease();
-        Ok(raft.with_metrics(|metrics| {
-            let (voters, learners) = members(metrics);
-            Members {
-                leads: Leadership(metrics).has_recent_quorum(lease),
-                voters,
-                learners,
-            }
-        }))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use qiang_engine::UnixMs;
 use serde::{Deserialize, Serialize};
 
-use super::Node;
+use super::Reporter;
 use crate::group::status::members;
 use crate::log::group_id::SALES_GROUP;
 
@@ -37,15 +37,16 @@ pub struct CertificateExpiry {
 /// Lists the certificates that the process currently uses.
 pub(crate) type CertificateSource = Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>;
 
-impl Node {
+impl Reporter {
     /// The redundancy of the cluster. It contacts no other node.
     pub fn redundancy(&self) -> Redundancy {
-        let (cluster, groups) = (self.cluster(), self.groups());
+        let groups = &self.groups;
+        let cluster = groups.cluster();
         let raft = groups.raft(SALES_GROUP);
         let voters = raft.map_or_else(Vec::new, |raft| raft.with_metrics(members).0);
         let expected: BTreeSet<u64> = voters.iter().chain(cluster.voters()).copied().collect();
         let is_missing =
-            |id: &u64| *id != self.node_id() && groups.liveness.silent_for(*id) >= MISSING_AFTER;
+            |id: &u64| *id != groups.node_id && groups.liveness.silent_for(*id) >= MISSING_AFTER;
         let counts = cluster.voters_by_dc(&voters).into_iter();
         Redundancy {
             voters_by_dc: counts.map(|(dc, count)| (dc.to_owned(), count)).collect(),
@@ -55,17 +56,17 @@ impl Node {
         }
     }
 
-    /// Sets the source of [`Node::certificates`]. Only the first call has an effect.
+    /// Sets the source of [`Reporter::certificates`]. Only the first call has an effect.
     pub fn report_certificates(
         &self,
         source: impl Fn() -> Vec<CertificateExpiry> + Send + Sync + 'static,
     ) {
-        self.inner.certificates.get_or_init(|| Box::new(source));
+        self.certificates.get_or_init(|| Box::new(source));
     }
 
     /// The certificates that this node uses.
     pub fn certificates(&self) -> Vec<CertificateExpiry> {
-        let source = self.inner.certificates.get();
+        let source = self.certificates.get();
         source.map_or_else(Vec::new, |source| source())
     }
 }

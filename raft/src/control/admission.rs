@@ -6,41 +6,56 @@
 //!   cluster has given to another node.
 //! - A new node replaces a voter only if both are in the same data centre.
 
+use std::sync::Arc;
+
 use qiang_storage::{new_node_id, node_number};
 
-use super::founding::has_token;
-use super::messages::{Admission, DiscoveryRequest, Greeting, NodeCandidate, Standing};
-use super::transport::CALL_TIMEOUT;
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::member::{Duty, NodeInfo};
+use crate::control::meta_leader::MetaLeader;
+use crate::discovery::messages::{Admission, DiscoveryRequest, Greeting, NodeCandidate, Standing};
+use crate::discovery::transport::CALL_TIMEOUT;
+use crate::discovery::{MemberDiscovery, has_token};
+use crate::group::groups::Groups;
 use crate::log::group_id::GROUPS;
-use crate::node::Node;
-use crate::node::messages::{MetaRequest, MetaResponse};
+use crate::messages::{MetaRequest, MetaResponse};
 use crate::runtime::random_u64;
+use crate::status::survey::{fetch_report, local_members};
 
-impl Node {
+/// Admits the nodes that discovery brings.
+pub struct Admitter {
+    pub(super) groups: Arc<Groups>,
+    pub(super) discovery: Arc<MemberDiscovery>,
+    pub(super) meta: MetaLeader,
+    /// Whether this node adds nodes automatically.
+    pub(super) may_admit: bool,
+    /// Held while a node is admitted.
+    pub(super) one_at_a_time: tokio::sync::Mutex<()>,
+}
+
+impl Admitter {
     /// Adds `candidate` to the desired state, unless an earlier request has done so.
-    pub(super) async fn admit(&self, candidate: NodeCandidate) -> Result<Admission, String> {
-        if !self.options().discovery.may_admit {
+    pub async fn admit(&self, candidate: NodeCandidate) -> Result<Admission, String> {
+        if !self.may_admit {
             return Err(
                 "it adds no nodes automatically: the members need peer TLS or peer.secret, or on loopback --peers"
                     .to_owned(),
             );
         }
-        let identity = self.store().identity();
+        let identity = self.groups.store.identity();
         self.check_reachable(&candidate).await?;
         // Concurrent admissions could choose the same free number.
-        let _one_at_a_time = self.inner.discovery.admission.lock().await;
-        if !self.is_confirmed_meta_leader() {
+        let _one_at_a_time = self.one_at_a_time.lock().await;
+        if !self.groups.is_confirmed_meta_leader() {
             return Err("it is no longer the leader".to_owned());
         }
-        let cluster = self.cluster();
+        let cluster = self.groups.cluster();
         let mut members = cluster.nodes.keys().copied();
         let node_id = match members.find(|id| has_token(*id, candidate.token)) {
             Some(admitted) => admitted,
             None => self.add_candidate(&cluster, &candidate).await?,
         };
-        if self.store().identity().incarnation != identity.incarnation {
+        if self.groups.store.identity().incarnation != identity.incarnation {
             return Err("the cluster is being recovered".to_owned());
         }
         Ok(Admission {
@@ -55,10 +70,8 @@ impl Node {
     /// Checks that the candidate is waiting at its advertised address. This also defeats a replayed
     /// request.
     async fn check_reachable(&self, candidate: &NodeCandidate) -> Result<(), String> {
-        let (transport, address) = (
-            &self.inner.discovery.transport,
-            &candidate.info.peer_address,
-        );
+        let transport = &self.discovery.transport;
+        let address = &candidate.info.peer_address;
         let from = transport.address.clone();
         let hello = DiscoveryRequest::Hello { from };
         let why = match transport.call(address, &hello, CALL_TIMEOUT).await {
@@ -103,7 +116,7 @@ impl Node {
             info: candidate.info_as(number),
             learner: former.is_some_and(|former| former.duty == Duty::Spare),
         };
-        match self.handle_meta(MetaRequest::Change(change)).await {
+        match self.meta.handle(MetaRequest::Change(change)).await {
             MetaResponse::Done(_) => {
                 let (address, replaces) = (&candidate.info.peer_address, former.is_some());
                 tracing::info!(node = number, address, replaces, "admitted a node");
@@ -116,7 +129,8 @@ impl Node {
 
     /// Whether a node is a voter in the desired state, or is still a voter in a Raft group.
     fn is_voter(&self, cluster: &Cluster, id: u64) -> bool {
-        let votes_in = |group| self.members(group).is_ok_and(|it| it.voters.contains(&id));
+        let votes_in =
+            |group| local_members(&self.groups, group).is_ok_and(|it| it.voters.contains(&id));
         cluster.voters().contains(&id) || GROUPS.into_iter().any(votes_in)
     }
 
@@ -127,8 +141,8 @@ impl Node {
         let members = || cluster.nodes.iter();
         let namesakes = members().filter(|(_, member)| member.info.name == info.name);
         if let [(id, _)] = namesakes.collect::<Vec<_>>()[..]
-            && *id != self.node_id()
-            && self.fetch_report(*id).await.is_none()
+            && *id != self.groups.node_id
+            && fetch_report(&self.groups.peers, *id).await.is_none()
         {
             return Ok(node_number(*id));
         }
@@ -145,6 +159,6 @@ impl Node {
                 ));
             }
         }
-        Ok(self.assign_number_locally(&info.peer_address))
+        Ok(self.meta.assign_number_locally(&info.peer_address))
     }
 }

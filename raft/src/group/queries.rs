@@ -1,0 +1,73 @@
+//! What the groups of a node know about the cluster. These queries contact no other node.
+
+use std::time::Duration;
+
+use qiang_storage::GroupId;
+
+use super::groups::Groups;
+use crate::cluster::desired_state::Cluster;
+use crate::group::raft::GroupRaft;
+use crate::lease::leadership::Leadership;
+use crate::log::group_id::{META_GROUP, SALES_GROUP};
+
+/// For readiness, a voter counts as lost after this much silence. Network stalls are shorter.
+const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
+
+impl Groups {
+    /// This node's copy of the desired state.
+    pub fn cluster(&self) -> Cluster {
+        self.meta_state.borrow().cluster.as_ref().clone()
+    }
+
+    /// Ids of the cluster's other nodes, as far as this node knows, ascending.
+    pub fn other_nodes(&self) -> Vec<u64> {
+        let state = self.meta_state.borrow();
+        let nodes = state.cluster.nodes.keys().copied();
+        nodes.filter(|id| *id != self.node_id).collect()
+    }
+
+    /// The cluster's active protocol. No message of a newer protocol may be sent.
+    pub fn protocol_version(&self) -> u16 {
+        self.peers.credentials().active_protocol()
+    }
+
+    /// Whether this node has recently been in contact with more than half of these voters.
+    pub fn reaches_majority_of(&self, voters: &[u64]) -> bool {
+        let timeout = VOTER_LOST_AFTER.max(2 * self.timing.quorum_timeout());
+        let is_reached =
+            |voter: &&u64| **voter == self.node_id || self.liveness.silent_for(**voter) < timeout;
+        2 * voters.iter().filter(is_reached).count() > voters.len()
+    }
+
+    /// Whether readers may use this node's sales log. False if the node is excluded, superseded or
+    /// diverged. Its log may then be incomplete, and readers could not detect that.
+    pub fn is_log_readable(&self) -> bool {
+        let is_excluded = self.peers.credentials().exclusion().is_some();
+        let is_out = is_excluded || self.shards.permit.is_refused();
+        !is_out && !self.divergence(SALES_GROUP).is_diverged()
+    }
+
+    /// The id of the change feed. While it stays the same, a cursor always names the same flow.
+    pub fn history(&self) -> String {
+        self.store.identity().history().to_owned()
+    }
+
+    /// The cluster's incarnation (epoch), which each recovery raises.
+    pub fn incarnation(&self) -> u64 {
+        self.peers.credentials().identity().incarnation
+    }
+
+    /// Whether this node leads the meta group and a quorum has recently acknowledged it.
+    pub fn is_confirmed_meta_leader(&self) -> bool {
+        let lease = self.timing.lease();
+        let leads = |raft: &GroupRaft| {
+            raft.with_metrics(|metrics| Leadership(metrics).has_recent_quorum(lease))
+        };
+        self.raft(META_GROUP).as_ref().is_some_and(leads)
+    }
+
+    /// On the leader of `group`: whether a node is alive and has caught up.
+    pub fn is_healthy(&self, group: GroupId, node: u64) -> bool {
+        self.liveness.is_alive(node) && self.is_follower_current(group, node)
+    }
+}

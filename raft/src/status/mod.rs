@@ -1,0 +1,105 @@
+//! A node's status: what it reports about itself, and what it learns from the reports of others.
+
+pub mod readers;
+pub mod redundancy;
+mod report;
+pub mod sites;
+pub mod survey;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use qiang_engine::UnixMs;
+use qiang_storage::GroupLog;
+
+use self::readers::KnownReaders;
+use self::redundancy::CertificateSource;
+use self::sites::Confirmation;
+use crate::clock::agreed_time::AgreedTime;
+use crate::group::groups::Groups;
+use crate::lineage::{Lineage, LineageState, LineageStatus};
+use crate::peer::Exclusion;
+
+/// Reports the status of a node.
+pub struct Reporter {
+    groups: Arc<Groups>,
+    clock: AgreedTime,
+    lineage: Arc<Lineage>,
+    confirmation: Arc<Confirmation>,
+    sales_log: GroupLog,
+    /// The version of the binary.
+    version: String,
+    started_at: UnixMs,
+    draining: AtomicBool,
+    certificates: OnceLock<CertificateSource>,
+    sinks: KnownReaders,
+    archivers: KnownReaders,
+}
+
+impl Reporter {
+    pub(crate) fn new(
+        groups: Arc<Groups>,
+        clock: AgreedTime,
+        lineage: Arc<Lineage>,
+        confirmation: Arc<Confirmation>,
+        sales_log: GroupLog,
+        version: String,
+    ) -> Self {
+        Reporter {
+            started_at: clock.now(),
+            groups,
+            clock,
+            lineage,
+            confirmation,
+            sales_log,
+            version,
+            draining: AtomicBool::new(false),
+            certificates: OnceLock::new(),
+            sinks: KnownReaders::default(),
+            archivers: KnownReaders::default(),
+        }
+    }
+
+    /// The sinks that report to this node.
+    pub fn sinks(&self) -> &KnownReaders {
+        &self.sinks
+    }
+
+    /// The archivers that report to this node.
+    pub fn archivers(&self) -> &KnownReaders {
+        &self.archivers
+    }
+
+    /// Whether the node is shutting down.
+    pub fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_draining(&self) {
+        self.draining.store(true, Ordering::Release);
+    }
+
+    /// This node's generation, and the others that it knows. `None` while it has none.
+    pub fn generations(&self) -> Option<LineageStatus> {
+        self.lineage.status()
+    }
+
+    /// If another generation sells instead of this one: a message that names it.
+    pub(crate) fn superseded(&self) -> Option<String> {
+        self.generations()?.refusal(self.groups.store.dir())
+    }
+
+    /// If a peer's handshake has excluded this node: the peer's reason. When three generations
+    /// meet, a recovered one can exclude this one without any verdict, and then neither sells.
+    fn excluded(&self) -> Option<String> {
+        let credentials = self.groups.peers.credentials();
+        let why = credentials.fenced()?;
+        let is_superseded = matches!(credentials.exclusion(), Some(Exclusion::SupersededBy(_)));
+        if is_superseded && !self.lineage.read(LineageState::reversals).is_empty() {
+            return Some(format!(
+                "{why}. To sell here instead, run `qiang raft take-over`"
+            ));
+        }
+        Some(why)
+    }
+}
