@@ -1,0 +1,124 @@
+//! Opens a store: for writing, offline, or despite damage.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use crossbeam::channel::{self, Sender};
+
+use super::{Store, StoreCore, StoreHandle};
+use crate::batch::Batcher;
+use crate::database::{KeyValueDb, RocksDb};
+use crate::directory::{self, DataDirectory};
+use crate::operation::WriteOperation;
+use crate::recovery::salvage::{self, Damage};
+use crate::recovery::wal_check;
+use crate::reserve::flush::flush_bytes;
+use crate::snapshot;
+use crate::writer::WriterThread;
+use crate::{Identity, OpenError, Options, Reserve};
+
+impl Store {
+    /// Opens the data directory of `identity`, and creates it if it is missing or empty.
+    ///
+    /// # Errors
+    /// See [`OpenError`]. A directory that is refused is left unchanged.
+    pub fn open(dir: &Path, identity: &Identity, options: &Options) -> Result<Self, OpenError> {
+        let directory = DataDirectory::acquire(dir, identity, directory::has_database)?;
+        let path = directory.database();
+        if !directory.is_new() {
+            check_integrity(&directory, options)?;
+        }
+        let reserve = Reserve::new(dir);
+        let memtable_bytes = options.memtable_bytes as u64;
+        let _claim = reserve.claim(flush_bytes(memtable_bytes));
+        let database = RocksDb::open(&path, options, directory.is_new())?;
+        // Warming only makes syncs faster, so it must not take the last space.
+        let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes(memtable_bytes);
+        if reserve.free_bytes().unwrap_or(u64::MAX) >= warming_bytes {
+            database.warm(options.wal_warm_bytes)?;
+        }
+        if !directory.has_integrity_marks() {
+            directory.owner().tag_database(&path)?;
+        }
+        let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
+        let (sender, receiver) = channel::bounded(options.queue_operations_max);
+        let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
+        let writer = WriterThread::new(core.clone(), receiver, batcher, memtable_bytes);
+        let thread = thread::Builder::new()
+            .name("storage-writer".into())
+            .spawn(move || writer.run())
+            .map_err(|error| OpenError::from_io("starting the writer thread for", dir, &error))?;
+        Ok(Self::from_parts(core, Some(sender), Some(thread), options))
+    }
+
+    /// Opens the data directory of any stopped node for reading. The database is not modified, and
+    /// writes to it are rejected. Snapshots can still be written.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open_offline(dir: &Path) -> Result<Self, OpenError> {
+        let options = Options::default();
+        let directory = DataDirectory::acquire_existing(dir)?;
+        directory.check_database(directory::has_database)?;
+        check_integrity(&directory, &options)?;
+        let database = RocksDb::open_read_only(&directory.database(), &options)?;
+        Ok(Self::from_parts(
+            Arc::new(StoreCore::new(KeyValueDb::Rocks(database), directory, None)),
+            None,
+            None,
+            &options,
+        ))
+    }
+
+    /// Like [`Store::open_offline`], but tolerates damage. Intact data is readable, and reading
+    /// damaged data returns an error that names it. If the database is unusable, all logs are empty
+    /// but the snapshots are readable. Also returns the damage detected while opening.
+    ///
+    /// # Errors
+    /// The directory cannot be read at all.
+    pub fn open_damaged(dir: &Path) -> Result<(Self, Option<Damage>), OpenError> {
+        let options = Options::default();
+        let directory = DataDirectory::acquire_existing(dir)?;
+        // The sync watermark itself may be damaged.
+        let (synced, watermark_error) = match directory.synced() {
+            Ok(synced) => (synced, None),
+            Err(damage) => (None, Some(damage)),
+        };
+        let (database, damage) = match directory.check_database(directory::has_database) {
+            Ok(()) => salvage::open(&directory.database(), &options, synced)?,
+            Err(gone) => salvage::without_database(&options, &gone)?,
+        };
+        let damage = damage.or(watermark_error.map(|error| Damage {
+            finding: error.finding(),
+            is_end_lost: false,
+        }));
+        let core = StoreCore::new(KeyValueDb::Rocks(database), directory, None);
+        let mut inner = StoreHandle::new(Arc::new(core), None, None, &options);
+        inner.is_damaged = true;
+        let inner = Arc::new(inner);
+        Ok((Self { inner }, damage))
+    }
+
+    fn from_parts(
+        core: Arc<StoreCore>,
+        queue: Option<Sender<WriteOperation>>,
+        writer: Option<JoinHandle<()>>,
+        options: &Options,
+    ) -> Self {
+        Self {
+            inner: Arc::new(StoreHandle::new(core, queue, writer, options)),
+        }
+    }
+}
+
+/// Refuses a directory that has lost data or contains another node's files.
+fn check_integrity(directory: &DataDirectory, options: &Options) -> Result<(), OpenError> {
+    let database = directory.database();
+    let synced = directory.synced()?;
+    if directory.has_integrity_marks() {
+        directory.owner().check_database(&database)?;
+        snapshot::check_owner(&directory.snapshots(), &directory.owner())?;
+    }
+    wal_check::check(&database, options, synced)
+}

@@ -1,0 +1,104 @@
+//! The state that the handles of a store share with its writer.
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+
+use crate::database::{BatchError, KeyValueDb};
+use crate::directory::DataDirectory;
+use crate::directory::watermark::SyncWatermark;
+use crate::log::state::GroupState;
+use crate::snapshot::{self, LastVerified};
+use crate::stats::WriterCounters;
+use crate::{GROUPS_MAX, OpenError, Reserve, WriteError};
+
+/// The state that the handles share with the writer. The field order matters: the database must be
+/// dropped before the directory's lock.
+pub(crate) struct StoreCore {
+    pub(crate) database: KeyValueDb,
+    pub(crate) groups: [OnceLock<Arc<GroupState>>; GROUPS_MAX as usize],
+    pub(crate) stats: WriterCounters,
+    /// The last verified snapshot of each group.
+    pub(crate) good_snapshots: [Arc<LastVerified>; GROUPS_MAX as usize],
+    /// Why the store rejects writes, once it has faulted.
+    pub(crate) fault: OnceLock<Arc<str>>,
+    /// One bit for each group whose committed index was saved but not yet written.
+    pub(crate) dirty_committed: AtomicU64,
+    /// Whether the writer is blocked without a timeout, and so will not check `dirty_committed`.
+    pub(crate) asleep: AtomicBool,
+    pub(crate) reserve: Reserve,
+    /// The size of the memtables at the writer's last measurement.
+    pub(crate) buffered_bytes: AtomicU64,
+    /// The sync watermark file. `None` in a store opened offline.
+    pub(super) watermark: Option<SyncWatermark>,
+    pub(crate) directory: DataDirectory,
+}
+
+const _: () = assert!(
+    GROUPS_MAX as u32 <= u64::BITS,
+    "`dirty_committed` has one bit per group"
+);
+
+impl StoreCore {
+    /// Creates the state of a writable store. This completes the directory and deletes unfinished
+    /// snapshots.
+    pub(crate) fn writable(
+        database: KeyValueDb,
+        directory: DataDirectory,
+    ) -> Result<Arc<Self>, OpenError> {
+        let synced = directory.complete(database.last_change())?;
+        let snapshots = directory.snapshots();
+        snapshot::remove_unfinished(&snapshots)
+            .map_err(|error| OpenError::from_io("clearing", &snapshots, &error))?;
+        Ok(Arc::new(Self::new(database, directory, Some(synced))))
+    }
+
+    pub(super) fn new(
+        database: KeyValueDb,
+        directory: DataDirectory,
+        watermark: Option<SyncWatermark>,
+    ) -> Self {
+        Self {
+            database,
+            groups: [const { OnceLock::new() }; GROUPS_MAX as usize],
+            stats: WriterCounters::default(),
+            fault: OnceLock::new(),
+            good_snapshots: std::array::from_fn(|_| Arc::default()),
+            dirty_committed: AtomicU64::new(0),
+            asleep: AtomicBool::new(false),
+            reserve: Reserve::new(directory.root()),
+            buffered_bytes: AtomicU64::new(0),
+            watermark,
+            directory,
+        }
+    }
+
+    /// Records in the sync watermark that everything up to `change` is durable.
+    pub(crate) fn on_synced(&self, change: u64) {
+        if let Some(watermark) = &self.watermark {
+            watermark.advance(change);
+        }
+    }
+
+    /// Returns an error if the store has faulted.
+    pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
+        match self.fault.get() {
+            Some(reason) => Err(WriteError::Faulted {
+                reason: reason.clone(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Faults the store after a disk error, and returns the error for the callers.
+    pub(crate) fn on_failure(&self, action: &'static str, error: &BatchError) -> WriteError {
+        let path = self.database.path().display();
+        let reason = format!("{action} {path} failed: {error}");
+        tracing::error!(
+            reason,
+            "storage fault; the store rejects all writes until the node is restarted"
+        );
+        WriteError::Faulted {
+            reason: self.fault.get_or_init(|| reason.into()).clone(),
+        }
+    }
+}
