@@ -70,10 +70,11 @@ export -f make_empty ssh scp apt systemctl
 
 # Repeats a command until it succeeds, as a person would, and prints its last output.
 eventually() {
-    local deadline=$((SECONDS + 60)) status=0
+    local deadline=$((SECONDS + 180)) status=0
     until "$@" >"$home/output" 2>"$home/command.log"; do
         ((SECONDS < deadline)) || { status=1; break; }
-        sleep 0.3
+        # Each attempt starts a process with a TLS handshake, which takes CPU from the nodes.
+        sleep 1
     done
     cat "$home/output"
     return $status

@@ -2,7 +2,8 @@
 
 use super::manual::examples;
 use qiang_tests::{
-    Node, Run, binary, matches_printed, run, run_within, skip, skip_missing, succeeds,
+    ClusterPermit, Node, Run, binary, matches_printed, run, run_within, skip, skip_missing,
+    succeeds,
 };
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -53,6 +54,7 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
     assert!(commands.lines().count() <= 15 && !commands.contains("&&"));
     let commands = commands.replace("qiang check\n", CHECK) + AFTERWARDS;
     let home = tempfile::tempdir().expect("a temporary directory");
+    let _permit = ClusterPermit::acquire();
     let mut unshare = Command::new("unshare");
     unshare
         .env_clear()
@@ -67,7 +69,7 @@ fn the_page_leads_from_empty_machines_to_a_passing_check_in_fifteen_commands() {
         .args([include_str!("machines.sh"), "machines.sh", &commands])
         .args([&binary(), Path::new(ROOT), home.path()])
         .arg("10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3");
-    let set_up = run_within(&mut unshare, Duration::from_mins(5));
+    let set_up = run_within(&mut unshare, Duration::from_mins(10));
     if !set_up.stdout.contains("machines can be made") {
         let why = &set_up.stderr;
         return skip(&format!(
