@@ -99,8 +99,9 @@ sink:
   database: ""
   # A Secret with the database password in the key "password".
   passwordSecret: ""
-  # A Secret with the database's certificate authority in the key "ca.crt". To use it, add
-  # sslrootcert=/etc/qiang/database-ca/ca.crt to the parameters of `database`.
+  # A Secret with the database's certificate authority in the key "ca.crt". To use it, add a
+  # parameter to `database`: root_cert_path=/etc/qiang/database-ca/ca.crt for MySQL and MariaDB, or
+  # sslrootcert with the same path for PostgreSQL.
   caSecret: ""
   args: [--create-tables]
   # The volume for the files of --reconcile: the lost orders, and a backup of the tables. It survives

@@ -41,19 +41,16 @@ helm.sh/chart: {{ printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace 
 
 {{/*
 The address that a process listens on. Takes a list of the root context, a section of the settings and a port. The
-default has the address family of settings.http.listen. Services and probes depend on the ports, so those are fixed.
+default has the address family of settings.http.listen. Services and probes need that port on the pod's address, so
+a setting with another host or port is ignored, and NOTES.txt warns about it.
 */}}
 {{- define "qiang.listen" -}}
 {{- $settings := (first .).Values.settings | default dict -}}
-{{- $section := index . 1 -}}
 {{- $v4 := printf "0.0.0.0:%d" (last .) -}}
 {{- $v6 := printf "[::]:%d" (last .) -}}
-{{- $default := ternary $v6 $v4 (hasPrefix "[" (dig "http" "listen" "" $settings)) -}}
-{{- $address := dig $section "listen" "" $settings | default $default -}}
-{{- if not (has $address (list $v4 $v6)) -}}
-{{- fail (printf "settings.%s.listen must be %s or %s, because the Services and probes use that port on the pod's address" $section $v4 $v6) -}}
-{{- end -}}
-{{- $address -}}
+{{- $default := ternary $v6 $v4 (eq (dig "http" "listen" "" $settings | toString) "[::]:7400") -}}
+{{- $address := dig (index . 1) "listen" "" $settings | toString -}}
+{{- ternary $address $default (has $address (list $v4 $v6)) -}}
 {{- end }}
 
 {{- define "qiang.scheme" -}}
