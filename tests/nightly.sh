@@ -215,12 +215,12 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | containers) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade containers)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -236,6 +236,7 @@ run_nightly() {
                 ;;
             mutants) check_mutants "$MUTANT_SEEDS" ;;
             upgrade) check upgrade test_upgrade ;;
+            containers) check containers test_containers ;;
         esac
     done
     close_results
@@ -258,6 +259,12 @@ test_features() {
     AGREEMENT_STRETCHES=40 TEST_EXPIRING_ORDERS=200000 \
         run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
     echo "TEST_SEED=$1"
+}
+
+# Runs the image, the Compose project and the chart's pods with podman.
+test_containers() {
+    build_binary
+    deploy/check containers "$CARGO_TARGET_DIR/debug/qiang"
 }
 
 # Runs the directed schedules and the test of determinism with more seeds than the gate.

@@ -1,4 +1,4 @@
-# The checks that are too slow for the gate: new seeds, the mutants and the upgrade test. See `./dev help`.
+# The checks that are too slow for the gate: new seeds, mutants, an upgrade and real containers. See `./dev help`.
 name: Nightly
 
 on:
@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [properties features upgrade, simulation, mutants]
+        parts: [properties features upgrade, simulation, mutants, containers]
     container:
       # The tag equals the channel in rust-toolchain.toml.
       image: docker.io/library/rust:1.95.0-bookworm
@@ -31,6 +31,8 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
           apt-get install --yes --no-install-recommends mariadb-server postgresql python3-venv
+      - if: matrix.parts == 'containers'
+        uses: azure/setup-helm@v4
       - uses: actions/cache/restore@v4
         with:
           path: ~/.cache/qiang

@@ -1,4 +1,4 @@
-"""Runs the deployment files as processes, and injects faults under audited load."""
+"""Installs the chart into a real API server, runs its pods as processes, and injects faults under audited load."""
 
 import argparse
 import os
@@ -9,23 +9,18 @@ import tempfile
 from pathlib import Path
 
 import chart
-import compose
 from container import Machine
 from network import Network
 from support import ROOT, Failure, say
 
-PROGRAMS = ["ip", "mariadb", "mariadb-install-db", "mariadbd"]
-CHART_PROGRAMS = ["curl", "etcd", "helm", "jq", "kube-apiserver", "kube-controller-manager", "openssl"]
-# Each part has its function, its further programs, and a duration of the load that outlasts its faults.
-PARTS = {
-    "compose": (compose.rehearse, ["docker-compose", "prometheus"], 75),
-    "chart": (chart.rehearse, CHART_PROGRAMS, 300),
-}
+PROGRAMS = ["curl", "etcd", "helm", "ip", "jq", "kube-apiserver", "kube-controller-manager", "openssl"]
+PROGRAMS += ["mariadb", "mariadb-install-db", "mariadbd"]
+# The load must outlast the faults.
+LOAD_SECONDS = 300
 
 
 def main():
     parser = argparse.ArgumentParser(prog="deploy/check rehearse", description=__doc__)
-    parser.add_argument("--only", choices=PARTS, help="run one part")
     parser.add_argument("--qiang", type=Path, default=ROOT / "target/debug/qiang", metavar="FILE")
     parser.add_argument("--qiang-load", type=Path, default=ROOT / "target/debug/qiang-load", metavar="FILE")
     parser.add_argument("--load-seconds", type=int, metavar="N", help="the load's duration; raise it on a slow machine")
@@ -34,8 +29,7 @@ def main():
         parser.error("this program changes the network and the mounts, so start it only with deploy/check rehearse")
     # The first process of a PID namespace ignores signals that it has no handler for.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    parts = [options.only] if options.only else list(PARTS)
-    needed = [options.qiang, options.qiang_load, *PROGRAMS, *(name for part in parts for name in PARTS[part][1])]
+    needed = [options.qiang, options.qiang_load, *PROGRAMS]
     if missing := [str(program) for program in needed if not shutil.which(Path(program))]:
         parser.error(f"not found: {', '.join(missing)}; see deploy/check help")
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
@@ -46,10 +40,7 @@ def main():
     say(f"logs and volumes are in {work}, which is kept after a failure")
     try:
         machine = Machine(work, Network(), options.qiang, options.qiang_load.resolve())
-        for part in parts:
-            say(f"rehearsing: {part}")
-            rehearse, _, load_seconds = PARTS[part]
-            rehearse(machine, options.load_seconds or load_seconds)
+        chart.rehearse(machine, options.load_seconds or LOAD_SECONDS)
     except Failure as failure:
         sys.exit(f"FAILED: {failure}")
     say("passed")

@@ -73,7 +73,7 @@ class Container:
 
 
 class Machine:
-    """What the rehearsals share: the working folder, the network and the binaries."""
+    """What the pods share: the working folder, the network and the binaries."""
 
     def __init__(self, work, network, qiang, qiang_load):
         self.work, self.network, self.qiang_load = work, network, qiang_load

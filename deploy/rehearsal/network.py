@@ -13,7 +13,7 @@ GATEWAY = "10.74.0.1"
 
 class Network:
     def __init__(self):
-        # Maps a DNS name to its addresses. Each rehearsal sets its own function.
+        # Maps a DNS name to its addresses. The rehearsal replaces this function.
         self.resolve = lambda name: []
         self.numbers = itertools.count(2)
         # `ip netns` keeps its files in /run. This mount is private to the rehearsal.
