@@ -1,4 +1,4 @@
-"""The image, used as docs/operations/install.md describes."""
+"""The image, used as docs/operations/container.md describes."""
 
 import secrets
 

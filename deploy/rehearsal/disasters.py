@@ -1,4 +1,4 @@
-"""The chart's disaster procedures, step by step as in docs/operations/kubernetes.md."""
+"""The disaster procedures of docs/operations/kubernetes-repair.md and kubernetes-restore.md, step by step."""
 
 from __future__ import annotations
 
