@@ -6,7 +6,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::order::{Order, ReturnReason};
 use qiang_engine::promotion::{Channel, Price, PromotionView, Terms};
-use qiang_engine::routing::SHARDS;
+use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::ShardSet;
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Replica, Shard, protocol};
 
@@ -33,15 +33,21 @@ async fn accept(node: &Node, commands: Vec<Command>) {
     }
 }
 
-/// Creates promotions with different prices. Every third one has a pool.
-async fn create_promotions(node: &Node) {
-    let create = |promotion_id, terms| Command::CreatePromotion {
+async fn create(node: &Node, promotion_id: PromotionId, terms: Terms) {
+    let shard = shard_of(&promotion_id);
+    let command = Command::CreatePromotion {
         promotion_id,
         quantity: 1_000_000_000,
         terms: Box::new(terms),
     };
-    accept(node, vec![create(pool_id(), Terms::default())]).await;
-    let priced = |number: u64| {
+    let deadline = Instant::now() + Duration::from_mins(1);
+    node.execute(shard, command, deadline).await.unwrap();
+}
+
+/// Creates promotions with different prices. Every third one has a pool.
+async fn create_promotions(node: &Node) {
+    create(node, pool_id(), Terms::default()).await;
+    for number in 0..PROMOTIONS {
         let terms = Terms {
             price: Some(Price {
                 original_cents: 500,
@@ -51,9 +57,8 @@ async fn create_promotions(node: &Node) {
             pools: Vec::from_iter(number.is_multiple_of(3).then(pool_id)),
             ..Terms::default()
         };
-        create(promotion_id(number), terms)
-    };
-    accept(node, (0..PROMOTIONS).map(priced).collect()).await;
+        create(node, promotion_id(number), terms).await;
+    }
 }
 
 /// Places an order of one to three items. Every other order is paid and then refunded.
