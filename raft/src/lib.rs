@@ -73,7 +73,7 @@ pub use group::status::GroupStatus;
 pub use lineage::{LineageStatus, OtherGeneration, Standing};
 pub use mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result, own_shard};
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
-pub use messages::{MetaResponse, NodeReport, SkuLookup};
+pub use messages::{CertificateExpiry, MetaResponse, NodeReport, SiteStatus, SkuLookup};
 pub use node::Node;
 pub use options::{
     DiscoveryOptions, Environment, ExpiryPolicy, NodeOptions, Policy, StartError, StartMode, Timing,
@@ -81,5 +81,4 @@ pub use options::{
 pub use qiang_engine::Flow;
 pub use status::Reporter;
 pub use status::readers::KnownReaders;
-pub use status::redundancy::{CertificateExpiry, Redundancy};
-pub use status::sites::SiteStatus;
+pub use status::redundancy::Redundancy;

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use qiang_engine::UnixMs;
 use qiang_engine::codec::Since;
+use qiang_engine::sites::SiteMode;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +22,6 @@ use crate::group::status::GroupStatus;
 use crate::log::types::LogId;
 use crate::memory::MemoryStatus;
 use crate::peer::Exclusion;
-use crate::status::redundancy::CertificateExpiry;
-use crate::status::sites::SiteStatus;
 
 /// A request to the meta leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -189,6 +188,34 @@ pub struct NodeReport {
     pub sites: Since<16, SiteStatus>,
     /// The lag that each of its `sinks` reported last.
     pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
+}
+
+/// When one of a node's certificates expires.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateExpiry {
+    /// What the certificate is for.
+    pub name: String,
+    /// The end of its validity.
+    pub at: UnixMs,
+}
+
+/// One node's view of the data centres.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteStatus {
+    /// The mode according to this node's log.
+    pub mode: SiteMode,
+    /// On the sales leader: whether sales wait for the other data centre or for an operator.
+    pub needs_confirmation: bool,
+    /// The last heartbeat from outside this node's data centre, if it has had one since it started.
+    pub other_dc_seen_at: Option<UnixMs>,
+}
+
+impl SiteStatus {
+    /// Whether the node needs the other data centre to sell, and has not reached it since it
+    /// started.
+    pub fn awaits_other_dc(&self) -> bool {
+        self.mode.requires_both() && self.other_dc_seen_at.is_none()
+    }
 }
 
 impl NodeReport {

@@ -4,12 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use qiang_engine::UnixMs;
-use serde::{Deserialize, Serialize};
-
 use super::Reporter;
 use crate::group::status::members;
 use crate::log::group_id::SALES_GROUP;
+use crate::messages::CertificateExpiry;
 
 /// A voter that is silent for this long is missing. This is longer than a network stall.
 const MISSING_AFTER: Duration = Duration::from_secs(5);
@@ -23,15 +21,6 @@ pub struct Redundancy {
     pub missing_voters: usize,
     /// Whether one of two data centres can commit alone, and no primary guards against that.
     pub has_majority_in_one_dc: bool,
-}
-
-/// When one of a node's certificates expires.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CertificateExpiry {
-    /// What the certificate is for.
-    pub name: String,
-    /// The end of its validity.
-    pub at: UnixMs,
 }
 
 /// Lists the certificates that the process currently uses.

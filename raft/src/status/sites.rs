@@ -5,29 +5,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use qiang_engine::UnixMs;
 use qiang_engine::sites::SiteMode;
-use serde::{Deserialize, Serialize};
 
 use super::Reporter;
 use crate::cluster::audit::Requester;
-
-/// One node's view of the data centres.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SiteStatus {
-    /// The mode according to this node's log.
-    pub mode: SiteMode,
-    /// On the sales leader: whether sales wait for the other data centre or for an operator.
-    pub needs_confirmation: bool,
-    /// The last heartbeat from outside this node's data centre, if it has had one since it started.
-    pub other_dc_seen_at: Option<UnixMs>,
-}
-
-impl SiteStatus {
-    /// Whether the node needs the other data centre to sell, and has not reached it since it
-    /// started.
-    pub fn awaits_other_dc(&self) -> bool {
-        self.mode.requires_both() && self.other_dc_seen_at.is_none()
-    }
-}
+use crate::messages::SiteStatus;
 
 /// An operator's confirmation. It is valid only while the leader waits for one, so it cannot apply
 /// to a later outage.

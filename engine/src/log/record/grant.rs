@@ -67,7 +67,24 @@ impl FlowRecord {
             }
             FlowRecord::Placed(placed) => Some(Grant::placed(placed)),
             FlowRecord::OrderReplaced(replaced) => Grant::served(replaced),
-            _ => None,
+            FlowRecord::PromotionCreated { .. }
+            | FlowRecord::PromotionChanged(_)
+            | FlowRecord::PromotionClosed { .. }
+            | FlowRecord::Sealed { .. }
+            | FlowRecord::Confirmed { .. }
+            | FlowRecord::Returned { .. }
+            | FlowRecord::Undone { .. }
+            | FlowRecord::Told { .. }
+            | FlowRecord::Forgotten { .. }
+            | FlowRecord::Checkpoint { .. }
+            | FlowRecord::OrderChanged(_)
+            | FlowRecord::PromotionReopened { .. }
+            | FlowRecord::PromotionForgotten { .. }
+            | FlowRecord::OrdersErased(_)
+            | FlowRecord::PinErased(_)
+            | FlowRecord::PromotionCalledOff(_)
+            | FlowRecord::Booked(_)
+            | FlowRecord::RevenueCounted(_) => None,
         }
     }
 
