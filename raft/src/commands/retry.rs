@@ -6,10 +6,12 @@
 //!   effect.
 //! - Some lists must run in order. In such a list, a write is not retried once a later command has
 //!   been decided, unless both commands are grabs.
+//! - In a transaction, a read of an order never shows the effect of a later cancel.
 
 use std::iter::zip;
 
-use qiang_engine::{Command, Refusal};
+use qiang_engine::order::Order;
+use qiang_engine::{Answer, Command, PromotionId, Refusal};
 use smallvec::smallvec;
 
 use crate::mailbox::command_list::{CommandResult, PerCommand};
@@ -65,12 +67,30 @@ fn is_final(command: &Command, outcome: &CommandResult) -> bool {
     }
 }
 
+/// Whether `command` is a cancel that may have produced this state of `order`.
+fn may_have_cancelled(command: &Command, order: &Order) -> bool {
+    let Command::Cancel {
+        order_id,
+        promotion_ids,
+        ..
+    } = command
+    else {
+        return false;
+    };
+    let has_units = |id: &PromotionId| {
+        let mut items = order.items.iter();
+        items.any(|item| item.promotion_id == *id && item.quantity > 0)
+    };
+    *order_id == order.order_id && !(order.state.live() && promotion_ids.iter().all(has_units))
+}
+
 /// The commands of a request that needs a retry, with their results so far.
 pub struct RetryState<'a> {
     commands: &'a [Command],
     outcomes: PerCommand<Option<CommandResult>>,
     /// For each command, whether an earlier attempt may have taken effect.
     unknown: PerCommand<bool>,
+    is_transaction: bool,
 }
 
 impl<'a> RetryState<'a> {
@@ -79,6 +99,15 @@ impl<'a> RetryState<'a> {
             commands,
             outcomes: smallvec![None; commands.len()],
             unknown: smallvec![false; commands.len()],
+            is_transaction: false,
+        }
+    }
+
+    /// Like [`RetryState::new`], for the commands of a transaction.
+    pub fn of_transaction(commands: &'a [Command]) -> Self {
+        RetryState {
+            is_transaction: true,
+            ..Self::new(commands)
         }
     }
 
@@ -104,9 +133,26 @@ impl<'a> RetryState<'a> {
             AttemptResult::Unknown => smallvec![Err(Refusal::OutcomeUnknown); unresolved.len()],
         };
         for (position, outcome) in unresolved.into_iter().zip(outcomes) {
-            self.record(position, outcome);
+            if self.is_transaction && self.may_show_later_cancel(position, &outcome) {
+                self.fail(position);
+            } else {
+                self.record(position, outcome);
+            }
         }
         None
+    }
+
+    /// Whether the command is a read that may show the effect of a later cancel, which an earlier
+    /// attempt executed. Call it before the later outcomes of this attempt are recorded.
+    fn may_show_later_cancel(&self, position: usize, outcome: &CommandResult) -> bool {
+        let Ok(Answer::Order(order)) = outcome else {
+            return false;
+        };
+        let has_overtaken = |later: usize| {
+            (self.unknown[later] || matches!(self.outcomes[later], Some(Ok(_))))
+                && may_have_cancelled(&self.commands[later], order)
+        };
+        self.commands[position].is_read() && (position + 1..self.commands.len()).any(has_overtaken)
     }
 
     /// Records one command's outcome. The command stays unresolved if it needs a retry.
@@ -169,9 +215,9 @@ impl<'a> RetryState<'a> {
 mod tests {
     use qiang_engine::codec::Since;
     use qiang_engine::command::{CallerLimits, Code, Grab};
-    use qiang_engine::order::Items;
+    use qiang_engine::order::{Items, OrderLine, OrderState, ReturnReason};
     use qiang_engine::promotion::Channel;
-    use qiang_engine::{Answer, OrderId, Pin, PromotionId, Rejection};
+    use qiang_engine::{OrderId, Pin, Rejection, UnixMs};
 
     use super::*;
     use crate::mailbox::command_list::only_result;
@@ -301,6 +347,55 @@ mod tests {
             retry.fail_overtaken();
             assert_eq!(retry.unresolved()[..], *expected, "{commands:?}");
             assert_eq!(retry.finish()[0], missed);
+        }
+    }
+
+    #[test]
+    fn a_retried_read_in_a_transaction_never_shows_a_later_cancel() {
+        let order_id = OrderId::new("o-1").expect("an id");
+        let (at, reason) = (UnixMs(1), ReturnReason::User);
+        let read = Command::GetOrder {
+            order_id: order_id.clone(),
+            promotion_hint: None,
+        };
+        let cancel = Command::Cancel {
+            order_id: order_id.clone(),
+            reason,
+            refund: false,
+            promotion_ids: vec![promotion()],
+            promotion_hint: None,
+            scope: Since(None),
+        };
+        let order = |state, quantity| -> CommandResult {
+            let line = OrderLine {
+                promotion_id: promotion(),
+                quantity,
+                granted_quantity: 1,
+                remaining: 0,
+                price: None,
+            };
+            let order = Order::new(order_id.clone(), state, at, smallvec![line], None);
+            Ok(Answer::Order(Box::new(order)))
+        };
+        let held = order(OrderState::Held, 1);
+        let released = order(OrderState::Held, 0);
+        let returned = order(OrderState::Returned { at, reason }, 1);
+        let (unknown, missed) = (Err(Refusal::OutcomeUnknown), Err(Refusal::Unavailable));
+        let commands = [read, cancel];
+        for (first_cancel, second_read, expected) in [
+            (&unknown, &returned, &missed),
+            (&unknown, &released, &missed),
+            (&returned, &returned, &missed),
+            (&unknown, &held, &held),
+            (&missed, &returned, &returned),
+        ] {
+            let mut retry = RetryState::of_transaction(&commands);
+            for results in [[&missed, first_cancel], [second_read, &returned]] {
+                let results = results.into_iter().cloned().collect();
+                retry.record_attempt(retry.unresolved(), AttemptResult::Completed(results));
+                retry.fail_overtaken();
+            }
+            assert_eq!(retry.finish()[..], [expected.clone(), returned.clone()]);
         }
     }
 

@@ -214,7 +214,10 @@ impl Router {
         (mut target, mut result): (Option<Target>, AttemptResult),
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        let mut retry = RetryState::new(commands);
+        let mut retry = match kind {
+            ListKind::Transaction => RetryState::of_transaction(commands),
+            ListKind::Shard(_) | ListKind::Batch => RetryState::new(commands),
+        };
         let mut unresolved = retry.unresolved();
         let mut backoff = BACKOFF_MIN;
         let mut attempt = 0;

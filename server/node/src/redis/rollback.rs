@@ -71,8 +71,8 @@ impl Rollback {
     /// Cancels the order. Returns whether this call released any units.
     ///
     /// The read and the cancel are sent separately. If they were sent together, a leader change
-    /// would retry both. The retried read could see this call's own cancel, and the call would
-    /// wrongly return false.
+    /// would retry both. The retried read could see this call's own cancel, and the call's outcome
+    /// would then be unknown.
     pub(super) async fn execute(&self, service: &Service) -> Result<bool, Refusal> {
         let [read, cancel] = self.commands();
         let before = service.execute_one(read).await;
@@ -105,11 +105,18 @@ impl Rollback {
         let Answer::Order(after) = cancelled? else {
             return Ok(false);
         };
+        self.has_released(before, &after)
+    }
+
+    /// Whether the cancel has released units, given the order before and after it.
+    fn has_released(&self, before: &CommandResult, after: &Order) -> Result<bool, Refusal> {
         Ok(match before {
             Ok(Answer::Order(before)) => self.item_in(before).is_some_and(|item| item.quantity > 0),
+            // Without the read, this call's cancel looks the same as an earlier one.
+            Err(Refusal::Unavailable) => return Err(Refusal::OutcomeUnknown),
             // The grab arrived after the read, or never. A tombstone has no granted units.
             _ => self
-                .item_in(&after)
+                .item_in(after)
                 .is_some_and(|item| item.granted_quantity > 0),
         })
     }
@@ -173,4 +180,37 @@ fn is_returned(result: &CommandResult) -> bool {
 
 fn has_code(result: &CommandResult, code: Code) -> bool {
     matches!(result, Err(Refusal::Rejected(rejection)) if rejection.code == code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outcome_is_unknown_if_the_order_was_not_read_before_the_cancel() {
+        let rollback = Rollback {
+            order_id: OrderId::new("o-1").unwrap(),
+            promotion_id: PromotionId::new("A").unwrap(),
+            has_carts: true,
+        };
+        // The line of an item that was added to a cart has no granted quantity.
+        let cart = |quantity| {
+            let line = OrderLine {
+                promotion_id: rollback.promotion_id.clone(),
+                quantity,
+                granted_quantity: 0,
+                remaining: 0,
+                price: None,
+            };
+            let order_id = rollback.order_id.clone();
+            let lines = [line].into_iter().collect();
+            Order::new(order_id, OrderState::Held, UnixMs(1), lines, None)
+        };
+        let read = |quantity| Ok(Answer::Order(Box::new(cart(quantity))));
+        let released = |before| rollback.has_released(&before, &cart(0));
+        assert_eq!(released(read(1)), Ok(true));
+        assert_eq!(released(read(0)), Ok(false));
+        let unread = released(Err(Refusal::Unavailable));
+        assert_eq!(unread, Err(Refusal::OutcomeUnknown));
+    }
 }
