@@ -11,6 +11,7 @@ use std::time::Instant;
 use hyper::Method;
 use qiang_api::reply::response::Reply;
 use qiang_api::{Problem, Route};
+use tracing::Instrument;
 
 use super::http::CallerCache;
 use super::http_request::SaleRequest;
@@ -37,9 +38,10 @@ impl<'a> RunningBatch<'a> {
         let mut ids = RequestIds::new(request.request_id, request.traceparent);
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
-                Ok(body) => catch_async(batches::mixed(context, &identity, body))
-                    .await
-                    .flatten(),
+                Ok(body) => {
+                    let handled = catch_async(batches::mixed(context, &identity, body));
+                    handled.instrument(ids.span()).await.flatten()
+                }
                 Err(problem) => Err(problem.clone()),
             };
             let mut reply = outcome.unwrap_or_else(Problem::into_reply);
