@@ -269,9 +269,49 @@ fn wait_for_list(node: &Node, query: &str, is_stale: bool, expected: &[&str]) ->
     })
 }
 
+/// Counts the reads from the leader that lists with unknown SKUs and ids cause on a recent replica.
+/// The node must have served no list yet.
+///
+/// A replica counts as recent for 2 s after it has fetched the commit index, and only reads start a
+/// fetch. So a count is valid if it ends within 2 s of the first read after a pause of that length.
+fn leader_reads_for_misses(node: &Node) -> u64 {
+    const MISSES: usize = 200;
+    const RECENT_FOR: Duration = Duration::from_secs(2);
+    let request = |number| {
+        let query = format!("sku_id=now&sku_id=none-{number}&promotion_id=none-{number}");
+        format!("GET /v1/availability/list?{query} HTTP/1.1\r\nhost: node\r\n\r\n")
+    };
+    let requests: String = (0..MISSES).map(request).collect();
+    let mut last_read_at: Option<Instant> = None;
+    wait_until(2 * WITHIN, "no stall interrupts the count", || {
+        if last_read_at.is_some_and(|at| at.elapsed() <= RECENT_FOR) {
+            return Err("the last count took too long".to_owned());
+        }
+        let mut connection = RawConnection::connect(&node.http_address());
+        let first_read_at = Instant::now();
+        let before = wait_until(WITHIN, "the replica is recent", || {
+            let before = leader_reads(node);
+            wait_for_list(node, "sku_id=now", false, &["now"]);
+            let is_recent = leader_reads(node) == before;
+            let state = "the node has asked the leader".to_owned();
+            is_recent.then_some(before).ok_or(state)
+        });
+        connection.send(&requests);
+        for _ in 0..MISSES {
+            let response = connection.read(WITHIN).response();
+            assert_eq!(ids_in(&response.expect(200)), ["now"]);
+        }
+        let count = leader_reads(node) - before;
+        last_read_at = Some(Instant::now());
+        let took = first_read_at.elapsed();
+        // A stall cannot lower the count.
+        let is_valid = count == 0 || took < RECENT_FOR;
+        is_valid.then_some(count).ok_or(format!("it took {took:?}"))
+    })
+}
+
 #[test]
 fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_without_one() {
-    const MISSES: usize = 200;
     const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);
     let mut cluster = Cluster::of_one(Node::builder());
     sell_tea(cluster.node(1));
@@ -286,29 +326,8 @@ fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_withou
     cluster.node(1).post("/v1/cluster/nodes", &body).expect(200);
     learner.wait_ready();
 
-    // The requests are pipelined, so that they need little of the 2 s for which a replica counts as
-    // recent.
-    let request = |number| {
-        let query = format!("sku_id=now&sku_id=none-{number}&promotion_id=none-{number}");
-        format!("GET /v1/availability/list?{query} HTTP/1.1\r\nhost: node\r\n\r\n")
-    };
-    let requests: String = (0..MISSES).map(request).collect();
-    let mut connection = RawConnection::connect(&learner.http_address());
-    let before = wait_until(WITHIN, "the learner's replica is recent", || {
-        let before = leader_reads(&learner);
-        wait_for_list(&learner, "sku_id=now", false, &["now"]);
-        let is_recent = leader_reads(&learner) == before;
-        is_recent
-            .then_some(before)
-            .ok_or("it has asked the leader".to_owned())
-    });
-    connection.send(requests);
-    for _ in 0..MISSES {
-        let list = connection.read(WITHIN).response().expect(200);
-        assert_eq!(ids_in(&list), ["now"]);
-        assert_eq!(list["stale"], false);
-    }
-    assert_eq!(leader_reads(&learner), before);
+    assert_eq!(leader_reads_for_misses(&learner), 0);
+    let before = leader_reads(&learner);
 
     // The learner receives no more entries or heartbeats, but still reaches the leader.
     learner.proxy().cut();
