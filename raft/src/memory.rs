@@ -10,8 +10,10 @@
 //! - A running node never holds all shards twice. It frees its own before it installs a snapshot.
 //! - A copy is not counted again while it exists, so building a snapshot does not stop a sale.
 //! - One copy may always be made. A further copy waits until it fits into the budget.
+//! - Raft never waits for a backup's client. If Raft needs the room, the backup fails.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -43,6 +45,10 @@ const OVERHEAD_READINGS: usize = 50;
 
 /// The maximum buffer space for saving or loading the state, in addition to the state itself.
 const ENCODING_BYTES_MAX: u64 = 256 << 20;
+
+/// A copy counts for at least this much, unless that exceeds twice the size of all shards. Besides
+/// its shards, a replay needs about 25 MB, however small they are.
+const COPY_BYTES_MIN: u64 = 96 << 20;
 
 /// The store's caches count for at most this share of the budget.
 const CACHES_PERCENT_MAX: u64 = 25;
@@ -76,6 +82,8 @@ pub(crate) struct MemoryBudget {
     state: Mutex<BudgetState>,
     /// Whether this node or another one is full.
     is_any_node_full: AtomicBool,
+    /// Whether Raft waits for one of the existing copies to end.
+    is_raft_waiting: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -98,9 +106,22 @@ struct BudgetState {
 #[must_use]
 pub(crate) struct CopyPermit(Arc<MemoryBudget>);
 
+impl CopyPermit {
+    /// Fails if Raft needs this copy's room. A copy that waits for a client must call this often.
+    pub fn check_not_revoked(&self) -> io::Result<()> {
+        if self.0.is_raft_waiting.load(Ordering::Relaxed) {
+            let why = "this node needs the memory for a Raft snapshot: try again";
+            return Err(io::Error::other(why));
+        }
+        Ok(())
+    }
+}
+
 impl Drop for CopyPermit {
     fn drop(&mut self) {
-        self.0.lock().copies -= 1;
+        let mut state = self.0.lock();
+        state.copies -= 1;
+        self.0.is_raft_waiting.store(false, Ordering::Relaxed);
     }
 }
 
@@ -108,7 +129,8 @@ impl BudgetState {
     /// The peak memory of one copy: its shards plus their encoding. With long ids, the encoding is
     /// nearly as large as the shards.
     fn copy_bytes(&self) -> u64 {
-        self.copied_bytes + ENCODING_BYTES_MAX.min(self.copied_bytes)
+        let bytes = self.copied_bytes + ENCODING_BYTES_MAX.min(self.copied_bytes);
+        bytes.max(COPY_BYTES_MIN.min(2 * self.shards_bytes))
     }
 
     fn has_room_for_copy(&self) -> bool {
@@ -200,6 +222,19 @@ impl MemoryBudget {
         }
     }
 
+    /// Like [`MemoryBudget::wait_for_copy`], but revokes the permits that are in the way.
+    pub async fn wait_for_raft_copy(self: &Arc<Self>) -> CopyPermit {
+        loop {
+            let permit = self.try_begin_copy();
+            let must_wait = permit.is_none();
+            self.is_raft_waiting.store(must_wait, Ordering::Relaxed);
+            if let Some(permit) = permit {
+                return permit;
+            }
+            sleep(COPY_POLL_INTERVAL).await;
+        }
+    }
+
     fn try_begin_copy(self: &Arc<Self>) -> Option<CopyPermit> {
         let mut state = self.lock();
         state.has_room_for_copy().then(|| {
@@ -252,6 +287,8 @@ mod tests {
             memory.record(reading, 64 * MIB).needed_bytes.div_ceil(MIB)
         };
         assert_eq!(needed(64, &[1], 30), 30 + 1 + 2 + 16);
+        assert_eq!(needed(4_096, &[1; 16], 100), 100 + 16 + 32 + 64);
+        assert_eq!(needed(4_096, &[4; 16], 100), 100 + 64 + 96 + 64);
         assert_eq!(needed(4_096, &[50; 16], 100), 100 + 800 + 400 + 64);
         assert_eq!(needed(4_096, &[100; 16], 100), 100 + 1_600 + 656 + 64);
         // One large promotion puts nearly all orders on one shard.
@@ -287,6 +324,23 @@ mod tests {
         assert_eq!(read(&budget, 200, 300), (1_050, true));
         assert_eq!(read(&budget, 200, 0), (750, false));
         assert_eq!(read(&budget, 200, 600), (900, true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn raft_revokes_a_copy_only_if_both_do_not_fit() {
+        let budget = Arc::new(MemoryBudget::default());
+        read(&budget, 100, 0);
+        let backup = budget.wait_for_copy().await;
+        drop(budget.wait_for_raft_copy().await);
+        assert!(backup.check_not_revoked().is_ok());
+        read(&budget, 300, 0);
+        let backing_up = async move {
+            sleep(COPY_POLL_INTERVAL).await;
+            assert!(backup.check_not_revoked().is_err());
+            drop(backup);
+        };
+        let (copy, ()) = tokio::join!(budget.wait_for_raft_copy(), backing_up);
+        assert!(copy.check_not_revoked().is_ok());
     }
 
     #[test]

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use qiang_engine::executor::SingleThread;
-use qiang_storage::{GroupId, SnapshotReader, node_number};
+use qiang_storage::{GroupId, SnapshotReader, SpaceClaim, node_number};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::format::{Cut, Header, Writer};
 use super::sales::{self, SalesItem};
 use super::source;
-use crate::flows::compactor::make_snapshot;
+use crate::flows::compactor::{claim_snapshot_space, make_snapshot};
 use crate::group::backup_slot::BackupGuard;
 use crate::group::status::GroupStatus;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
@@ -105,7 +105,24 @@ pub struct Backup {
     meta: SnapshotReader,
     data_dir: PathBuf,
     _slot: BackupGuard,
-    _copy: CopyPermit,
+    copy: CopyPermit,
+}
+
+/// A writer that fails once the backup's permit is revoked.
+struct Revocable<'a, W> {
+    out: W,
+    copy: &'a CopyPermit,
+}
+
+impl<W: Write> Write for Revocable<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.copy.check_not_revoked()?;
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
 }
 
 impl Node {
@@ -162,8 +179,18 @@ impl Node {
             meta,
             data_dir: self.store().dir().to_owned(),
             _slot: slot,
-            _copy: copy,
+            copy,
         })
+    }
+
+    /// Claims disk space for the temporary files of [`Backup::read_sales`]. They are at most about
+    /// as large as a snapshot.
+    ///
+    /// # Errors
+    /// If the disk has no room for a snapshot.
+    pub async fn claim_space_for_sales(&self) -> io::Result<SpaceClaim> {
+        let groups = self.groups().clone();
+        blocking(move || claim_snapshot_space(&groups)).await?
     }
 
     fn check_holds_all(&self) -> Result<(), TakeError> {
@@ -287,9 +314,12 @@ impl Backup {
     pub fn read_sales(
         mut self,
         with_orders: bool,
-        visit: impl FnMut(SalesItem<'_>) -> io::Result<()>,
+        mut visit: impl FnMut(SalesItem<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        sales::read(&mut self.shards, &self.data_dir, with_orders, visit)
+        sales::read(&mut self.shards, &self.data_dir, with_orders, |item| {
+            self.copy.check_not_revoked()?;
+            visit(item)
+        })
     }
 
     /// Writes the whole backup. Blocks on the disk and on `out`.
@@ -298,7 +328,8 @@ impl Backup {
     /// If a log or snapshot cannot be read, or if writing to `out` fails. The partial output is not
     /// a valid backup.
     pub fn write(mut self, out: impl Write) -> io::Result<()> {
-        let mut writer = Writer::begin(out, &self.header)?;
+        let copy = &self.copy;
+        let mut writer = Writer::begin(Revocable { out, copy }, &self.header)?;
         self.shards.save(&SingleThread, |_| Ok(&mut writer))?;
         writer.end_group()?;
         io::copy(&mut self.meta, &mut writer)?;

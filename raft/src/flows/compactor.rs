@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, Store};
+use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, SpaceClaim, Store};
 use tokio::time::Instant;
 
 use crate::clock::agreed_time::AgreedTime;
@@ -315,14 +315,8 @@ fn is_irreplaceable(store: &Store, group: GroupId) -> bool {
     is_joined && kept.is_ok_and(|kept| kept.len() < SNAPSHOTS_KEPT)
 }
 
-/// Writes a group's snapshot up to an applied entry. `bytes` is its estimated size.
-async fn write_snapshot(
-    groups: &Groups,
-    group: GroupId,
-    last_log_id: Option<LogId>,
-    bytes: u64,
-) -> Result<(), BuildError> {
-    let fail = |why: String| BuildError::Write(io::Error::other(why));
+/// Fails if the disk has no room for a group's snapshot of this size.
+fn check_space(groups: &Groups, group: GroupId, bytes: u64) -> io::Result<()> {
     // Leave the log half of its need, which is room for a table file. Demanding all of it would
     // keep retention from freeing a full disk. A backup needs a snapshot of the meta group, which
     // is small enough to come out of the log's share.
@@ -332,10 +326,29 @@ async fn write_snapshot(
     };
     let free = groups.store.disk_free_bytes().unwrap_or(u64::MAX);
     if free < needed {
-        return Err(fail(format!(
+        return Err(io::Error::other(format!(
             "no space on the disk: {needed} bytes are needed, but only {free} are free. Enlarge the disk. Until then, a lower flow_retention_ms deletes only the flows that two existing snapshots cover"
         )));
     }
+    Ok(())
+}
+
+/// Claims the space for a file as large as the sales group's next snapshot. Blocks on the disk.
+pub fn claim_snapshot_space(groups: &Groups) -> io::Result<SpaceClaim> {
+    let bytes = next_snapshot_bytes(groups);
+    check_space(groups, SALES_GROUP, bytes)?;
+    Ok(groups.store.reserve().claim(bytes))
+}
+
+/// Writes a group's snapshot up to an applied entry. `bytes` is its estimated size.
+async fn write_snapshot(
+    groups: &Groups,
+    group: GroupId,
+    last_log_id: Option<LogId>,
+    bytes: u64,
+) -> Result<(), BuildError> {
+    let fail = |why: String| BuildError::Write(io::Error::other(why));
+    check_space(groups, group, bytes).map_err(BuildError::Write)?;
     let log = groups.store.log(group);
     let log = log.map_err(|error| fail(error.to_string()))?;
     let (snapshots, threads) = (groups.store.snapshots(group), groups.shards.threads.clone());

@@ -157,7 +157,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         match &mut self.state {
             Machine::Sales(sequencer) => {
                 // The memory budget has room for the load's buffers, but not for all shards twice.
-                let _copy = sequencer.memory.wait_for_copy().await;
+                let _copy = sequencer.memory.wait_for_raft_copy().await;
                 if self.applied.is_some() {
                     sequencer.sites.unload().await;
                 }
@@ -192,7 +192,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         // The snapshot may have to be rebuilt, which copies the shards.
         let _copy = match &self.state {
-            Machine::Sales(sequencer) => Some(sequencer.memory.wait_for_copy().await),
+            Machine::Sales(sequencer) => Some(sequencer.memory.wait_for_raft_copy().await),
             Machine::Meta(_) => None,
         };
         let builder = self.get_snapshot_builder().await;

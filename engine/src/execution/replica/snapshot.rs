@@ -37,8 +37,11 @@ const HEAD_VERSION_SITES: u8 = 4;
 /// shard takes several waves. Unit tests use a small size, so that they also need several waves.
 const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 };
 
+/// The most shards that one wave loads. A node's memory budget has room for only so many buffers.
+const WAVE_SHARDS_MAX: usize = 4;
+
 /// The most bytes that one wave buffers for all threads together.
-const WAVE_BYTES_MAX: usize = 4 * WAVE_BYTES_PER_THREAD;
+const WAVE_BYTES_MAX: usize = WAVE_SHARDS_MAX * WAVE_BYTES_PER_THREAD;
 
 /// The header of a saved replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,7 +177,7 @@ impl Replica {
                     wave_bytes = 0;
                 }
             }
-            if wave.len() >= executor.threads() {
+            if wave.len() >= executor.threads().min(WAVE_SHARDS_MAX) {
                 replica.load_wave(std::mem::take(&mut wave), executor)?;
                 wave_bytes = 0;
             }

@@ -17,7 +17,7 @@ const BUDGET_BYTES: u64 = 80 << 20;
 const BATCH_GRABS: usize = 500;
 
 /// Far more batches than fit into the budget.
-const BATCHES_MAX: usize = 200;
+const BATCHES_MAX: usize = 2_000;
 
 /// A field of the process's status in `/proc`, in bytes.
 fn status_bytes(node: &Node, name: &str) -> u64 {
@@ -66,15 +66,13 @@ fn fill(node: &Node, promotions: &[&str]) {
     assert!((0..BATCHES_MAX).any(is_refused), "{}", node.log());
 }
 
-/// Takes a backup and a snapshot of the change feed, and checks the node's peak memory.
+/// Takes a backup. Returns the most memory that the node has used so far, without mapped files.
 #[track_caller]
-fn assert_copies_fit(node: &Node) {
+fn peak_after_a_backup(node: &Node) -> u64 {
     let backup = node.scratch("backup");
     let save = ["raft", "snapshot", "save", backup.to_str().expect("UTF-8")];
     node.cli(&save).ok();
-    assert_eq!(node.get("/v1/changes/snapshot").status, 200);
-    let peak = status_bytes(node, "VmHWM:") - status_bytes(node, "RssFile:");
-    assert!(peak < BUDGET_BYTES, "{peak} bytes");
+    status_bytes(node, "VmHWM:") - status_bytes(node, "RssFile:")
 }
 
 #[test]
@@ -113,13 +111,19 @@ fn a_full_node_refuses_new_grabs_and_serves_everything_else() {
     assert!(node.metric("qiang_memory_full") > 0.5);
     assert!(node.log().contains("memory is full"), "{}", node.log());
 
-    assert_copies_fit(&node);
+    let peak = peak_after_a_backup(&node);
+    assert!(peak < BUDGET_BYTES, "{peak} bytes");
 }
 
+/// The caches are small, so that the room reserved for them cannot hide a copy of all shards.
 #[test]
-fn a_full_node_with_many_promotions_stays_within_its_budget() {
+fn a_full_node_with_many_promotions_copies_its_shards_within_its_needed_memory() {
+    let budget_bytes: u64 = 256 << 20;
     let node = Node::builder()
-        .env("QIANG_MEMORY__BUDGET_BYTES", &BUDGET_BYTES.to_string())
+        .env("QIANG_MEMORY__BUDGET_BYTES", &budget_bytes.to_string())
+        .env("QIANG_STORAGE__BLOCK_CACHE_BYTES", "1048576")
+        .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
+        .env("QIANG_STORAGE__WAL_WARM_BYTES", "0")
         .env("QIANG_RUNTIME__THREADS", "2")
         .start();
     let ids: Vec<String> = (0..100).map(|number| format!("P{number}")).collect();
@@ -128,7 +132,10 @@ fn a_full_node_with_many_promotions_stays_within_its_budget() {
         node.promotion(id).quantity(1_000_000).create();
     }
     fill(&node, &ids);
-    assert_copies_fit(&node);
+    assert_eq!(node.get("/v1/changes/snapshot?orders=false").status, 200);
+    let peak = peak_after_a_backup(&node);
+    // A node is full when it needs 90 % of its budget.
+    assert!(peak < budget_bytes / 100 * 90, "{peak} bytes");
 }
 
 #[test]

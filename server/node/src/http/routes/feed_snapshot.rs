@@ -44,7 +44,10 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         };
         return Err(Problem::other_history(error.to_string(), history));
     }
+    let space = node.claim_space_for_sales().await;
+    let space = space.map_err(|error| Problem::unavailable_because(error.to_string()))?;
     let body = stream(move |out| {
+        let _space = space;
         backup.read_sales(with_orders, |item| match item {
             SalesItem::Head { index, promotions } => {
                 let head = SnapshotHeadJson {
