@@ -103,6 +103,9 @@ pub const DISK_FULL: u16 = 16;
 /// Nodes look up the promotions of SKUs in the leader's index.
 pub const SKU_LOOKUPS: u16 = 16;
 
+/// The audit trail records take-overs and finalized upgrades.
+pub const AUDITED_SWITCHES: u16 = 16;
+
 /// A primary data centre, and the log entries that switch between one and both data centres.
 pub const PRIMARY_DC: u16 = 16;
 

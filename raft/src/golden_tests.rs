@@ -11,6 +11,7 @@ use std::path::Path;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::type_config::alias::VoteOf;
 use openraft::{EntryPayload, Membership};
+use qiang_engine::audit::Direction;
 use qiang_engine::replica::Head;
 use qiang_engine::sites::{LoneSite, SiteMode, SiteSwitch};
 use qiang_engine::{Replica, UnixMs, codec};
@@ -19,7 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::clock::uptime::UptimeRecord;
-use crate::cluster::audit::{AuditedMetaCommand, Requester};
+use crate::cluster::audit::{AuditedMetaCommand, MetaChange, Requester};
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::generation::tests::{child, verdict};
 use crate::cluster::generation::{Generation, LineageRecord};
@@ -159,6 +160,40 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
     }
     assert_eq!(state.audit.last_seq(), 2);
     golden("state_with_audit", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+}
+
+#[test]
+fn a_take_over_and_a_finalized_upgrade_are_audited_once_and_keep_their_bytes() {
+    let [winner, loser] = ["a", "b"].map(|name| Generation::implicit(name, 1));
+    let take_over = MetaCommand::Lineage(vec![verdict(1, &winner, &loser)].into());
+    let finalize = MetaCommand::SetProtocol { protocol: 16 };
+    let mut state = MetaState {
+        protocol: 15,
+        ..MetaState::default()
+    };
+    for command in [&finalize, &take_over, &finalize, &take_over] {
+        state.execute(MetaCommand::Audited(Box::new(AuditedMetaCommand {
+            requester: Requester { by: None },
+            at: UnixMs(1),
+            request: None,
+            command: command.clone(),
+        })));
+    }
+    let entries = state.audit.entries(0, Direction::OldestFirst);
+    let changes: Vec<MetaChange> = entries.map(|entry| entry.unwrap().change).collect();
+    let expected = [
+        MetaChange::Upgrade {
+            before: 15,
+            after: 16,
+        },
+        MetaChange::TakeOver {
+            winner: "a-1".to_owned(),
+            losers: vec!["b-1".to_owned()],
+        },
+    ];
+    assert_eq!(changes, expected);
+    golden_value("audited_switches", &expected);
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
 }
 

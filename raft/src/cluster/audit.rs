@@ -11,6 +11,7 @@ use qiang_engine::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::generation::Verdict;
 use crate::cluster::member::Member;
 use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
 
@@ -58,27 +59,53 @@ pub enum MetaChange {
         /// The new state, without the nodes that did not change.
         after: Box<Cluster>,
     },
+    /// An operator reversed the verdicts against this generation. Since protocol 16.
+    TakeOver {
+        /// The id of this generation.
+        winner: String,
+        /// The ids of the generations that must stop selling.
+        losers: Vec<String>,
+    },
+    /// An operator finalized an upgrade. Since protocol 16.
+    Upgrade {
+        /// The old protocol.
+        before: u16,
+        /// The new protocol.
+        after: u16,
+    },
 }
 
 impl MetaState {
     /// Executes an audited command, and records it if it takes effect.
     pub(super) fn execute_audited(&mut self, audited: AuditedMetaCommand) -> EntryOutcome {
         let (config, cluster) = (self.document(), self.cluster.clone());
-        let outcome = self.execute(audited.command);
+        let protocol = self.protocol;
+        let verdicts = self.lineage.verdicts.clone();
+        let outcome = self.execute(audited.command.clone());
         if !matches!(outcome, EntryOutcome::Done(_)) {
             return outcome;
         }
-        let change = match audited.request {
-            Some(request) => MetaChange::Cluster {
+        let change = match (audited.request, audited.command) {
+            (Some(request), _) => Some(MetaChange::Cluster {
                 request,
                 before: without_common_nodes(&cluster, &self.cluster),
                 after: without_common_nodes(&self.cluster, &cluster),
-            },
-            None => MetaChange::Config {
+            }),
+            (None, MetaCommand::Lineage(_)) => take_over(&verdicts, &self.lineage.verdicts),
+            (None, MetaCommand::SetProtocol { .. }) => {
+                (self.protocol > protocol).then_some(MetaChange::Upgrade {
+                    before: protocol,
+                    after: self.protocol,
+                })
+            }
+            (None, _) => Some(MetaChange::Config {
                 version: self.config_version(),
                 before: config,
                 after: self.document(),
-            },
+            }),
+        };
+        let Some(change) = change else {
+            return outcome;
         };
         let entry = AuditEntry {
             seq: self.audit.last_seq() + 1,
@@ -94,6 +121,15 @@ impl MetaState {
         let current = self.versions.last().map(|last| last.document.clone());
         current.unwrap_or_default()
     }
+}
+
+/// The take-over that changed the verdicts from `before` to `after`. `None` if no verdict is new.
+fn take_over(before: &[Verdict], after: &[Verdict]) -> Option<MetaChange> {
+    let new: Vec<&Verdict> = after.iter().filter(|it| !before.contains(it)).collect();
+    Some(MetaChange::TakeOver {
+        winner: new.first()?.winner.id().to_string(),
+        losers: new.iter().map(|it| it.loser.id().to_string()).collect(),
+    })
 }
 
 /// Whether a client's request gets an audit entry. A repeated request gets none if it changes only

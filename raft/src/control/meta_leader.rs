@@ -180,9 +180,18 @@ impl MetaLeader {
                     response => response,
                 }
             }
-            MetaRequest::FinalizeUpgrade => self.upgrade.handle_finalize().await,
+            MetaRequest::FinalizeUpgrade => {
+                let newest = self.upgrade.newest_protocol();
+                // The switch is proposed only if every node supports the newest protocol.
+                let requester = requester.filter(|_| newest >= protocol::AUDITED_SWITCHES);
+                let switch = MetaCommand::SetProtocol { protocol: newest };
+                let switch = self.audited(switch, requester, None);
+                self.upgrade.handle_finalize(&switch).await
+            }
             MetaRequest::Lineage(change) => {
-                propose_meta(&self.groups, &MetaCommand::Lineage(change)).await
+                // Only a take-over has a requester.
+                let command = self.audited(MetaCommand::Lineage(change), requester, None);
+                propose_meta(&self.groups, &command).await
             }
             MetaRequest::Number(address) => meta_redirect(&self.groups)
                 .unwrap_or_else(|| MetaResponse::Done(self.assign_number_locally(&address))),

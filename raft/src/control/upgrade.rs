@@ -57,13 +57,13 @@ impl Upgrade {
         (protocol::OLDEST + 1..self.newest_protocol()).contains(&self.groups.protocol_version())
     }
 
-    /// On the meta leader: switches now, if every node supports the newest protocol.
-    pub(super) async fn handle_finalize(&self) -> MetaResponse {
+    /// On the meta leader: proposes `switch` now, if every node supports the newest protocol.
+    pub(super) async fn handle_finalize(&self, switch: &MetaCommand) -> MetaResponse {
         if let Some(elsewhere) = meta_redirect(&self.groups) {
             return elsewhere;
         }
         match self.survey().await {
-            Ok(_) => self.record_protocol(self.newest_protocol()).await,
+            Ok(_) => self.propose_switch(self.newest_protocol(), switch).await,
             Err(why) => MetaResponse::Refused(why),
         }
     }
@@ -93,8 +93,12 @@ impl Upgrade {
     }
 
     async fn record_protocol(&self, protocol: u16) -> MetaResponse {
-        let command = MetaCommand::SetProtocol { protocol };
-        let response = propose_meta(&self.groups, &command).await;
+        let switch = MetaCommand::SetProtocol { protocol };
+        self.propose_switch(protocol, &switch).await
+    }
+
+    async fn propose_switch(&self, protocol: u16, switch: &MetaCommand) -> MetaResponse {
+        let response = propose_meta(&self.groups, switch).await;
         tracing::info!(protocol, ?response, "all nodes support a newer protocol");
         response
     }

@@ -1,7 +1,8 @@
 //! An upgrade that is held, rolled back, and finalized.
 
+use qiang_engine::audit::Direction;
 use qiang_engine::protocol::{NEWEST, OLDEST};
-use qiang_raft::{MetaResponse, Node, StartMode};
+use qiang_raft::{MetaChange, MetaResponse, Node, StartMode};
 
 use crate::{Cluster, until};
 
@@ -31,10 +32,8 @@ async fn a_held_upgrade_can_be_rolled_back_until_it_is_finalized() {
     );
 
     restart(&mut cluster, 1, NEWEST).await;
-    assert_eq!(
-        cluster.nodes[&2].admin().finalize_upgrade().await,
-        Ok(NEWEST)
-    );
+    let admin = cluster.nodes[&2].admin().acting_for(Some("ops"));
+    assert_eq!(admin.finalize_upgrade().await, Ok(NEWEST));
     until("both nodes have switched", async || {
         let is_late = cluster
             .nodes
@@ -43,4 +42,15 @@ async fn a_held_upgrade_can_be_rolled_back_until_it_is_finalized() {
         (!is_late).then_some(()).ok_or("not yet".to_owned())
     })
     .await;
+    let entry = until("the switch is in the audit trail", async || {
+        let trails = cluster.nodes[&2].audit_trails().await;
+        let trails = trails.ok_or("no replica".to_owned())?;
+        let first = trails.meta.entries(0, Direction::OldestFirst).next();
+        first.ok_or("no record".to_owned())
+    })
+    .await
+    .unwrap();
+    assert_eq!(entry.by.as_deref(), Some("ops"));
+    let is_switch = matches!(entry.change, MetaChange::Upgrade { after: NEWEST, .. });
+    assert!(is_switch, "{entry:?}");
 }

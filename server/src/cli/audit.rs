@@ -128,6 +128,7 @@ fn subject_of(entry: &Value) -> String {
         ("node_id", "node "),
         ("dc", "dc "),
         ("version", "version "),
+        ("generation", "generation "),
     ];
     let mut subjects = subjects.into_iter();
     let found = subjects.find(|(field, _)| !entry[field].is_null());
@@ -142,6 +143,11 @@ fn details_of(entry: &Value) -> Vec<String> {
     details.extend(released.map(|(name, count)| format!("released.{name}: {}", cell(count))));
     let erased = entry["order_ids"].as_array().into_iter().flatten();
     details.extend(erased.map(|order_id| format!("order {}", cell(order_id))));
+    let stopped = entry["stopped_generations"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    details.extend(stopped.map(|id| format!("stopped generation {}", cell(id))));
     for (field, value) in [
         ("done", true),
         ("handed_over", true),

@@ -50,6 +50,14 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
             before,
             after,
         }) => of_cluster(request, before, after),
+        TrailChange::Meta(MetaChange::TakeOver { winner, losers }) => {
+            let subject = json!({"generation": winner, "stopped_generations": losers});
+            (subject, Default::default())
+        }
+        TrailChange::Meta(MetaChange::Upgrade { before, after }) => {
+            let views = [before, after].map(|protocol| json!({"protocol": protocol}));
+            (json!({}), views)
+        }
     };
     let mut changes = Vec::new();
     diff(String::new(), &old, &new, &mut changes);

@@ -17,7 +17,7 @@ use qiang_raft::{AuditTrails, ClusterChange, MetaChange};
 use super::Service;
 
 /// The names of all actions.
-pub(crate) const ACTIONS: [&str; 25] = [
+pub(crate) const ACTIONS: [&str; 27] = [
     "promotion.created",
     "promotion.changed",
     "promotion.stopped",
@@ -43,6 +43,8 @@ pub(crate) const ACTIONS: [&str; 25] = [
     "cluster.primary_changed",
     "cluster.continued_alone",
     "cluster.rejoined",
+    "cluster.taken_over",
+    "cluster.upgrade_finalized",
 ];
 
 /// A change in either trail.
@@ -68,6 +70,8 @@ impl TrailChange {
             Self::Sales(AuditedChange::Sites { .. }) => "cluster.rejoined",
             Self::Meta(MetaChange::Config { .. }) => "config.changed",
             Self::Meta(MetaChange::Cluster { request, .. }) => cluster_action(request),
+            Self::Meta(MetaChange::TakeOver { .. }) => "cluster.taken_over",
+            Self::Meta(MetaChange::Upgrade { .. }) => "cluster.upgrade_finalized",
         }
     }
 }

@@ -122,6 +122,12 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     loses_without_selling(&new);
     sell(&source, "old-again");
     assert_eq!(source.order("old").state(), "held");
+    let trail = source.get("/v1/audit?action=cluster.taken_over");
+    let trail = trail.expect(200);
+    let entries = trail["entries"].as_array().expect("entries");
+    assert_eq!(entries.len(), 1, "{trail}");
+    assert!(entries[0]["generation"].is_string(), "{trail}");
+    assert!(entries[0]["stopped_generations"][0].is_string(), "{trail}");
 }
 
 #[test]
