@@ -106,6 +106,9 @@ pub const SKU_LOOKUPS: u16 = 16;
 /// The audit trail records take-overs and finalized upgrades.
 pub const AUDITED_SWITCHES: u16 = 16;
 
+/// Timelines count `memory_full` and `disk_full` apart from `overloaded`.
+pub const FULL_IN_TIMELINE: u16 = 16;
+
 /// A primary data centre, and the log entries that switch between one and both data centres.
 pub const PRIMARY_DC: u16 = 16;
 

@@ -529,6 +529,8 @@ export const en = {
   "series.order_mismatch": "Order ID in use",
   "series.order_returned": "Order released",
   "series.overloaded": "Overloaded",
+  "series.memory_full": "Memory full",
+  "series.disk_full": "Disks full",
   "series.unavailable": "Unavailable",
   "series.other": "Other",
 

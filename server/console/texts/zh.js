@@ -518,6 +518,8 @@ export const zh = {
   "series.order_mismatch": "订单号冲突",
   "series.order_returned": "订单已回库",
   "series.overloaded": "系统繁忙",
+  "series.memory_full": "内存已满",
+  "series.disk_full": "磁盘已满",
   "series.unavailable": "服务不可用",
   "series.other": "其他",
 

@@ -3,8 +3,8 @@
 //! Invariant: the order of the variants is part of the file format and the peer protocol. Append
 //! new variants, and never reorder them.
 
-use qiang_engine::Refusal;
 use qiang_engine::command::Code;
+use qiang_engine::{Refusal, protocol};
 use serde::{Deserialize, Serialize};
 
 /// The kind of a count.
@@ -89,6 +89,10 @@ pub(crate) enum RefusalReason {
     WaitingListFull,
     DrawPending,
     KeyLimit,
+    /// Since protocol 16.
+    MemoryFull,
+    /// Since protocol 16.
+    DiskFull,
 }
 
 impl RefusalReason {
@@ -122,8 +126,20 @@ impl RefusalReason {
             Code::WaitingListFull => RefusalReason::WaitingListFull,
             Code::DrawPending => RefusalReason::DrawPending,
             Code::KeyLimit => RefusalReason::KeyLimit,
-            Code::ShardFull | Code::MemoryFull | Code::DiskFull => RefusalReason::Overloaded,
+            Code::ShardFull => RefusalReason::Overloaded,
+            Code::MemoryFull => RefusalReason::MemoryFull,
+            Code::DiskFull => RefusalReason::DiskFull,
             _ => RefusalReason::Other,
+        }
+    }
+
+    /// The closest reason that every node can read while the cluster uses this protocol.
+    pub(super) fn in_protocol(self, version: u16) -> Self {
+        let is_full = matches!(self, RefusalReason::MemoryFull | RefusalReason::DiskFull);
+        if is_full && version < protocol::FULL_IN_TIMELINE {
+            RefusalReason::Overloaded
+        } else {
+            self
         }
     }
 
@@ -150,6 +166,8 @@ impl RefusalReason {
             RefusalReason::WaitingListFull => "waiting_list_full",
             RefusalReason::DrawPending => "draw_pending",
             RefusalReason::KeyLimit => "key_limit",
+            RefusalReason::MemoryFull => "memory_full",
+            RefusalReason::DiskFull => "disk_full",
         }
     }
 }

@@ -93,6 +93,8 @@ impl Recorder {
 
     fn run(mut self, stopped: &Receiver<()>) {
         loop {
+            let version = self.node.protocol_version();
+            self.timeline.refusals.set_protocol_version(version);
             let until = Instant::now() + TICK_INTERVAL;
             while self.read_log() && Instant::now() < until {}
             if self.save_at <= Instant::now() {

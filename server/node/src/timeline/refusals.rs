@@ -4,6 +4,7 @@
 //! Invariant: a buffer contains only ids of existing promotions, whatever ids clients send.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use qiang_engine::{PromotionId, Refusal, UnixMs};
@@ -29,14 +30,23 @@ pub(super) struct RefusalCounts {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Striped<Mutex<RefusalCounts>>);
+pub(super) struct Refusals {
+    tallies: Striped<Mutex<RefusalCounts>>,
+    /// The cluster's protocol. Older nodes read these counts, also from the file after a rollback.
+    protocol_version: AtomicU16,
+}
 
 impl Refusals {
+    pub(super) fn set_protocol_version(&self, version: u16) {
+        self.protocol_version.store(version, Ordering::Relaxed);
+    }
+
     /// Counts `grabs` refused grabs.
     pub(super) fn count(&self, refusal: &Refusal, grabs: u64, at: UnixMs) {
         let Some(reason) = RefusalReason::of(refusal) else {
             return;
         };
+        let reason = reason.in_protocol(self.protocol_version.load(Ordering::Relaxed));
         let id = match refusal {
             Refusal::Rejected(rejection) if reason != RefusalReason::PromotionNotFound => {
                 rejection.promotion_id.as_ref()
@@ -45,7 +55,7 @@ impl Refusals {
         };
         let add =
             |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), grabs);
-        let tally = &mut *lock(self.0.local());
+        let tally = &mut *lock(self.tallies.local());
         tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
             None => add(&mut tally.unnamed),
             Some(id) => match tally.named.get_mut(id) {
@@ -57,7 +67,10 @@ impl Refusals {
 
     /// Takes the counts of all threads.
     pub(super) fn take(&self) -> Vec<RefusalCounts> {
-        let tallies = self.0.parts().map(|part| std::mem::take(&mut *lock(part)));
+        let tallies = self
+            .tallies
+            .parts()
+            .map(|part| std::mem::take(&mut *lock(part)));
         tallies.filter(|tally| tally.cells > 0).collect()
     }
 }

@@ -132,6 +132,25 @@ fn unknown_promotion_ids_use_no_memory() {
 }
 
 #[test]
+fn a_full_memory_and_full_disks_have_their_own_codes_from_protocol_16() {
+    let counted = |version, code| {
+        let refusals = Refusals::default();
+        refusals.set_protocol_version(version);
+        refusals.count(&Refusal::Rejected(Rejection::new(code, None)), 1, at(0));
+        let tally = refusals.take().remove(0);
+        let kind = tally.unnamed.cells().iter().map(|cell| cell.kind).next();
+        match kind {
+            Some(CountKind::Refused(reason)) => reason.as_str(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(counted(16, Code::MemoryFull), "memory_full");
+    assert_eq!(counted(16, Code::DiskFull), "disk_full");
+    assert_eq!(counted(16, Code::ShardFull), "overloaded");
+    assert_eq!(counted(15, Code::MemoryFull), "overloaded");
+}
+
+#[test]
 fn flows_come_from_the_most_advanced_node_and_refusals_from_all() {
     let (mut ahead, mut behind) = (sold_out(), TimelineStore::default());
     behind.create(&id("A"), 10, at(0));
