@@ -412,6 +412,31 @@ fn units_of_orders_from_before_the_sink_are_reported_and_not_held() {
 }
 
 #[test]
+fn orders_that_waited_before_the_sink_keep_their_positions_in_a_rebuild() {
+    let Some(database) = Database::start(DatabaseKind::Postgres) else {
+        return;
+    };
+    let node = Node::start();
+    node.promotion("A").quantity(1).waiting_list(5).create();
+    node.grab("paid", "alice").of("A", 1).granted();
+    node.order("paid").confirm().expect(200);
+    assert_eq!(node.grab("old", "bob").of("A", 1).waits(), Some(1));
+    assert_eq!(node.grab("new", "carol").of("A", 1).waits(), Some(2));
+    let sink = database.sink(&node.http_address(), &["--create-tables", "--from", "now"]);
+    let sink = Sink::of(sink);
+    wait_until(WITHIN, "the snapshot is loaded", || {
+        let rows = database.try_query("SELECT 1 FROM sink_state WHERE pending_copy IS NULL")?;
+        (rows.len() == 1).then_some(()).ok_or(format!("{rows:?}"))
+    });
+    drop(sink);
+    let rows = database.query("SELECT order_id, state FROM orders ORDER BY 1");
+    assert_eq!(rows, [["new", "waiting"], ["old", "waiting"]]);
+    let rebuilt = rebuild(&database);
+    assert_eq!(rebuilt.node.order("old").view()["position"], 1);
+    assert_eq!(rebuilt.node.order("new").view()["position"], 2);
+}
+
+#[test]
 fn a_rebuild_to_a_file_and_a_snapshot_have_the_prices_of_all_cart_items() {
     let mut node = Node::start();
     let ids = [9, 2, 5].map(|shard| id_on_shard("P", shard));

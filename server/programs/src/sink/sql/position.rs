@@ -10,7 +10,7 @@ use super::columns::params;
 use super::database::{Database, DatabaseError};
 use super::dialect::Statements;
 use super::schema::SqlSchema;
-use super::tables::{CursorRow, SINK_STATE, StateRow};
+use super::tables::{CursorRow, OrderRow, SINK_STATE, StateRow};
 
 use qiang_api::reply::cursor::Cursor;
 
@@ -18,11 +18,17 @@ use qiang_api::reply::cursor::Cursor;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyScope {
     AllOrders,
-    /// Only the orders that already have a row. `--from` has excluded the earlier ones.
+    /// The orders that already have a row, and the waiting ones. `--from` has excluded the others.
     KnownOrders,
 }
 
 impl CopyScope {
+    /// Whether an order without a row is copied. A waiting order always is: no counter includes it,
+    /// so a rebuild could not even report its loss.
+    pub(super) fn adds(self, order: &OrderRow) -> bool {
+        self == CopyScope::AllOrders || order.state == "waiting"
+    }
+
     /// Its value in `sink_state.pending_copy`.
     fn name(self) -> &'static str {
         match self {

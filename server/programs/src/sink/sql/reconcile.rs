@@ -55,7 +55,7 @@ impl SqlSession<'_> {
             }
         }
         let last = common.last_index();
-        let catch_up = self.prepare(common, true)?;
+        let catch_up = self.prepare(common)?;
         if is_same_history {
             shared = Cursor(catch_up.snapshot.cursor).index();
         }

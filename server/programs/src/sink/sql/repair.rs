@@ -126,7 +126,7 @@ impl SqlSession<'_> {
         let only = self.writer.options.promotion.as_ref();
         for mut live in page.into_iter().filter_map(|live| restrict(live, only)) {
             match stored.get(live.order.order_id.as_str()) {
-                None if scope == CopyScope::KnownOrders => continue,
+                None if !scope.adds(&live.order) => continue,
                 None => repairs.added += 1,
                 Some(stored) => {
                     keep_history(&mut live.order, &stored.order);

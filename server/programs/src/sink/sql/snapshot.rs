@@ -40,15 +40,8 @@ pub(super) struct OrderRows {
 
 impl DownloadedSnapshot {
     /// Downloads a snapshot. The node refuses if its history is not `history`.
-    pub(super) async fn download(
-        client: &Client,
-        history: &str,
-        with_orders: bool,
-    ) -> Result<Self, Failure> {
-        let parameters = [
-            ("history", Some(history.to_owned())),
-            ("orders", Some(with_orders.to_string())),
-        ];
+    pub(super) async fn download(client: &Client, history: &str) -> Result<Self, Failure> {
+        let parameters = [("history", Some(history.to_owned()))];
         let path = with_query("/v1/changes/snapshot", &parameters);
         let download = client.download(Method::GET, &path, BEGIN_TIMEOUT).await?;
         let saved = download.read_with(|body| {

@@ -62,9 +62,9 @@ impl SqlSession<'_> {
             self.database.execute("COMMIT")?;
             return Ok(position);
         }
-        let mut catch_up = self.prepare(position, begin != StartPosition::Now)?;
+        let mut catch_up = self.prepare(position)?;
         if begin == StartPosition::Now {
-            // Start at the snapshot's cursor, so that no order has to be copied from the snapshot.
+            // Start at the snapshot's cursor, so that only waiting orders are copied from it.
             let (position, cursor) = (&mut catch_up.position, catch_up.snapshot.cursor);
             position.cursor = cursor;
             position.shards.values_mut().for_each(|of| *of = cursor);
@@ -75,7 +75,7 @@ impl SqlSession<'_> {
 
     /// Completes tables that an earlier version wrote, or resumes an interrupted snapshot copy.
     pub(super) fn complete(&mut self, stored: TablePosition) -> Result<TablePosition, SessionEnd> {
-        let catch_up = self.prepare(stored, true)?;
+        let catch_up = self.prepare(stored)?;
         self.begin_at(&catch_up.position, false)?;
         let (position, repairs) = self.catch_up(catch_up)?;
         let entry = Cursor(position.cursor).index();
@@ -117,11 +117,7 @@ impl SqlSession<'_> {
     }
 
     /// Finds the log entry of the first flow that is missing from the tables. Downloads a snapshot.
-    pub(super) fn prepare(
-        &mut self,
-        mut position: TablePosition,
-        with_orders: bool,
-    ) -> Result<CatchUp, SessionEnd> {
+    pub(super) fn prepare(&mut self, mut position: TablePosition) -> Result<CatchUp, SessionEnd> {
         let (client, only) = (&self.writer.client, &self.writer.options.promotion);
         // Do not simply start at the lowest shard cursor. It may belong to an idle shard, and
         // retention may have deleted the entries after it.
@@ -139,7 +135,7 @@ impl SqlSession<'_> {
         position.cursor = start.max(position.cursor);
         position.config = Some(self.request(read_config(client))?);
         let history = &position.history;
-        let snapshot = self.request(DownloadedSnapshot::download(client, history, with_orders))?;
+        let snapshot = self.request(DownloadedSnapshot::download(client, history))?;
         Ok(CatchUp { snapshot, position })
     }
 
