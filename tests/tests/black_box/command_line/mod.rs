@@ -1,5 +1,6 @@
 //! The command line, the demo, and the examples in the documentation.
 
+mod build_script;
 mod call_off;
 mod commands;
 mod demo;
