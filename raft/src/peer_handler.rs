@@ -106,7 +106,7 @@ impl Handler for PeerHandler {
                 .status()
                 .report_in(node.protocol_version())))),
             MessageKind::Introduce => {
-                to.respond(&reply::<Introduction>(&Ok(node.status().introduction())))
+                to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
             }
             MessageKind::Number => {
                 to.respond_with(async move { reply(&number(&node, &payload).await) });

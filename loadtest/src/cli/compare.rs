@@ -155,21 +155,19 @@ fn effort(args: &CompareArgs) -> Effort {
         Effort::FULL
     };
     let rounds = args.rounds.map_or(effort.rounds, |rounds| rounds as usize);
-    match args.count {
-        Some(orders) => Effort {
+    if let Some(orders) = args.count {
+        return Effort {
             rounds,
             warm_up: Duration::ZERO,
             limit: RunLimit::Orders(orders),
             orders,
-        },
-        None => {
-            let duration = args.duration_s.map(Duration::from_secs);
-            Effort {
-                rounds,
-                limit: duration.map_or(effort.limit, RunLimit::Duration),
-                ..effort
-            }
-        }
+        };
+    }
+    let duration = args.duration_s.map(Duration::from_secs);
+    Effort {
+        rounds,
+        limit: duration.map_or(effort.limit, RunLimit::Duration),
+        ..effort
     }
 }
 

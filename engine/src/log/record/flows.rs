@@ -40,10 +40,9 @@ impl FlowRecord {
             FlowRecord::GrantedTogether(granted) => FlowRecord::Granted(granted),
             record => record,
         };
-        match sealed {
-            Some(sealed) => smallvec![first, sealed],
-            None => smallvec![first],
-        }
+        let mut flows: SmallVec<_> = smallvec![first];
+        flows.extend(sealed);
+        flows
     }
 }
 

@@ -102,7 +102,7 @@ impl TimelineStore {
         if let Some(grant) = record.grant() {
             return match grant.kind {
                 GrantKind::Immediate | GrantKind::Tentative | GrantKind::Served(_) => {
-                    self.grant(&grant)
+                    self.grant(&grant);
                 }
                 GrantKind::Waiting(_) => self.join(&grant),
             };

@@ -20,12 +20,14 @@ fn read(path: &Path) -> Option<String> {
 }
 
 fn tables() -> Vec<Table> {
-    tables::parse(&read(Path::new("ARCHITECTURE.md")).unwrap())
+    tables::parse(&read(Path::new("ARCHITECTURE.md")).expect("the page exists"))
 }
 
 fn table(folder: &str) -> Table {
     let mut tables = tables().into_iter();
-    tables.find(|table| table.folder == folder).unwrap()
+    tables
+        .find(|table| table.folder == folder)
+        .expect("the folder has a table")
 }
 
 fn source(folder: &str) -> Crate {

@@ -50,7 +50,7 @@ impl Crate {
         let scope = Scope {
             name: Vec::new(),
             file: root,
-            folder: root.parent().unwrap(),
+            folder: root.parent().expect("a file has a folder"),
             read,
         };
         source.add(&scope, &tokenize(&text));
@@ -229,7 +229,7 @@ impl Module {
             word => {
                 let (name, len) = match (word, tokens[1].text) {
                     (_, "as") => (tokens[2].text, 3),
-                    ("self", _) => (prefix.last().unwrap().as_str(), 1),
+                    ("self", _) => (prefix.last().expect("`self` has a prefix").as_str(), 1),
                     _ => (word, 1),
                 };
                 let path = joined(&prefix, word);

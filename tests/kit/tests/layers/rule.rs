@@ -29,7 +29,7 @@ pub fn check_modules(table: &Table, source: &Crate) -> Vec<String> {
 
 /// Checks the crates of the workspace that are in the table's folder.
 pub fn check_crates(table: &Table, read: Reader) -> Vec<String> {
-    let workspace = read(Path::new("Cargo.toml")).unwrap();
+    let workspace = read(Path::new("Cargo.toml")).expect("the manifest exists");
     let mut members = BTreeSet::new();
     let mut folders_by_name = BTreeMap::new();
     for line in workspace.lines().map(str::trim) {

@@ -37,7 +37,11 @@ pub fn parse(document: &str) -> Vec<Table> {
                 rows: Vec::new(),
             });
         } else if is_in_table && !line.starts_with("|-") {
-            tables.last_mut().unwrap().rows.push(row(line));
+            tables
+                .last_mut()
+                .expect("a row follows a heading")
+                .rows
+                .push(row(line));
         }
     }
     tables
