@@ -49,5 +49,5 @@ fn a_new_leader_holds_the_draw_and_serves_the_list() {
         follower,
         &["promo", "verify-draw", "A", "--commitment", commitment],
     );
-    assert!(verified.ok().contains("2 of 4 entries"), "{verified}");
+    assert!(verified.ok().contains("2 of 4 orders"), "{verified}");
 }
