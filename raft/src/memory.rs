@@ -10,7 +10,7 @@
 //! - A running node never holds all shards twice. It frees its own before it installs a snapshot.
 //! - A copy is not counted again while it exists, so building a snapshot does not stop a sale.
 //! - One copy may always be made. A further copy waits until it fits into the budget.
-//! - Raft never waits for a backup's client. If Raft needs the room, the backup fails.
+//! - If Raft needs a backup's room, the backup fails at its next write or when that times out.
 
 use std::collections::VecDeque;
 use std::io;

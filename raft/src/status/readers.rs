@@ -33,10 +33,13 @@ impl KnownReaders {
     /// Records that a reader last made progress `stalled_ms` before `now`. `stalled_ms` is `None`
     /// if it has made no progress since it started. The previously recorded time then stays, so a
     /// reader that keeps restarting does not look healthy. `lag_ms` is the age of the oldest change
-    /// that it has not delivered, if it has reported that.
+    /// that it has not delivered, if it has reported that. A standby has the same name and never
+    /// makes progress, so such a report leaves the recorded lag as well.
     pub fn record(&self, name: String, stalled_ms: Option<u64>, lag_ms: Option<u64>, now: UnixMs) {
         let mut readers = self.lock();
-        let known = readers.get(&name).map(|reader| reader.progress_at);
+        let before = readers.get(&name);
+        let known = before.map(|reader| reader.progress_at);
+        let lag_ms = lag_ms.or_else(|| before.filter(|_| stalled_ms.is_none())?.lag_ms);
         let reported = stalled_ms.map(|ms| UnixMs(now.0.saturating_sub(ms)));
         let reader = KnownReader {
             progress_at: known.max(reported).unwrap_or(now),
@@ -94,6 +97,19 @@ mod tests {
         assert_eq!(report(Some(50), 200), 150);
         assert_eq!(report(None, 300), 150);
         assert_eq!(report(Some(u64::MAX), 400), 150);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_standby_does_not_hide_the_lag_of_the_active_sink() {
+        let sinks = KnownReaders::default();
+        let report = |stalled_ms, lag_ms| {
+            sinks.record("sql".to_owned(), stalled_ms, lag_ms, UnixMs(100));
+            sinks.lags_ms().map(|lags| lags["sql"])
+        };
+        assert_eq!(report(Some(0), Some(900)), Some(900));
+        assert_eq!(report(None, None), Some(900));
+        // An older sink makes progress, but reports no lag.
+        assert_eq!(report(Some(0), None), None);
     }
 
     #[tokio::test(start_paused = true)]

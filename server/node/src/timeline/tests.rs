@@ -206,6 +206,8 @@ fn the_peer_message_format_is_stable() {
         &Memberships::new(),
     );
     golden("timeline_part_1", &codec::encode(&(timeline_query, part)));
+    let newer_reasons = (RefusalReason::MemoryFull, RefusalReason::DiskFull);
+    golden("timeline_reasons_16", &codec::encode(&newer_reasons));
 }
 
 #[test]
