@@ -44,7 +44,7 @@ const RESUME_PERCENT: u64 = 85;
 const OVERHEAD_READINGS: usize = 50;
 
 /// The maximum buffer space for saving or loading the state, in addition to the state itself.
-const ENCODING_BYTES_MAX: u64 = 256 << 20;
+const ENCODING_BYTES_MAX: u64 = 192 << 20;
 
 /// A copy counts for at least this much, unless that exceeds twice the size of all shards. Besides
 /// its shards, a replay needs about 25 MB, however small they are.
@@ -289,17 +289,17 @@ mod tests {
         assert_eq!(needed(64, &[1], 30), 30 + 1 + 2 + 16);
         assert_eq!(needed(4_096, &[1; 16], 100), 100 + 16 + 32 + 64);
         assert_eq!(needed(4_096, &[4; 16], 100), 100 + 64 + 96 + 64);
-        assert_eq!(needed(4_096, &[50; 16], 100), 100 + 800 + 400 + 64);
-        assert_eq!(needed(4_096, &[100; 16], 100), 100 + 1_600 + 656 + 64);
+        assert_eq!(needed(4_096, &[50; 16], 100), 100 + 800 + 392 + 64);
+        assert_eq!(needed(4_096, &[100; 16], 100), 100 + 1_600 + 592 + 64);
         // One large promotion puts nearly all orders on one shard.
         let mut shards = [0; 16];
         shards[9] = 1_000;
-        assert_eq!(needed(4_096, &shards, 100), 100 + 1_000 + 1_256 + 64);
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_000 + 1_192 + 64);
         // A second one counts towards the copy only if its shard is copied at the same time.
         shards[7] = 500;
-        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_256 + 64);
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_192 + 64);
         shards.swap(7, 8);
-        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_756 + 64);
+        assert_eq!(needed(4_096, &shards, 100), 100 + 1_500 + 1_692 + 64);
     }
 
     #[test]

@@ -40,8 +40,8 @@ const WAVE_BYTES_PER_THREAD: usize = if cfg!(test) { 16 << 10 } else { 64 << 20 
 /// The most shards that one wave loads. A node's memory budget has room for only so many buffers.
 const WAVE_SHARDS_MAX: usize = 4;
 
-/// The most bytes that one wave buffers for all threads together.
-const WAVE_BYTES_MAX: usize = WAVE_SHARDS_MAX * WAVE_BYTES_PER_THREAD;
+/// The most bytes that one wave buffers for all threads together. The memory budget reserves them.
+const WAVE_BYTES_MAX: usize = 3 * WAVE_BYTES_PER_THREAD;
 
 /// The header of a saved replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
