@@ -85,7 +85,7 @@ pub enum WorkloadKind {
     Checkout,
     /// 1,000 connections rush 1,000 units at their start time, while earlier orders are confirmed
     Opening,
-    /// A sale as the client libraries send it: three availability reads for each grab of 1,000 units
+    /// A sale of 1,000 units as the client libraries send it: three availability reads per grab
     Rush,
     /// Many independent grabs per request, as the client libraries send them
     Library,

@@ -289,7 +289,8 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 
 /// Converts a flow's record back to the form that the shard applied. Flows show an attempt id
 /// (`try_id`) for each multi-shard order. An order that was decided atomically has no such id in
-/// the log, so this removes it. `None` for the `sealed` flow of a record that is complete by itself.
+/// the log, so this removes it. `None` for the `sealed` flow of a record that is complete by
+/// itself.
 fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
     let mut record = record.clone();
     let cart = match &mut record {

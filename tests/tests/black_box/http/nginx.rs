@@ -1,4 +1,5 @@
-//! The nginx configuration and the node settings of the guide to caching product pages work as printed.
+//! The nginx configuration and the node settings of the guide to caching product pages work as
+//! printed.
 
 use qiang_tests::{Client, Node, Response, free_port, skip_missing, wait_until};
 use serde_json::json;

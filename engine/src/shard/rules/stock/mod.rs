@@ -2,7 +2,7 @@
 //!
 //! | type | decides |
 //! |---|---|
-//! | [`pools::PoolRules`] | which promotions may be pools, and which shards a grab of a member reads |
+//! | [`pools::PoolRules`] | which promotions may be pools, and which shards a grab reads |
 //! | [`waiting::WaitingRules`] | how many units the entries claim, and which entry is next |
 //! | [`kept_units::KeptRules`] | the claimed units that readers see |
 //!
