@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/build.rs");
 
-const WITHIN: Duration = Duration::from_secs(120);
+const WITHIN: Duration = Duration::from_mins(2);
 
 #[test]
 fn only_a_release_build_with_the_development_rocksdb_warns() {
