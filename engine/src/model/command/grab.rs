@@ -1,0 +1,108 @@
+//! The parameters of a grab: its items, its options and the caller's limits.
+//!
+//! Invariant: the order of the fields is part of the peer protocol.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Since;
+use crate::ids::{OrderId, Pin, PromotionId};
+use crate::keys::RequestKey;
+use crate::order::Items;
+use crate::promotion::Channel;
+
+/// A request to reserve stock. Either all items are granted or none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grab {
+    /// The idempotency key: a grab with the same id and content is a retry.
+    pub order_id: OrderId,
+    pub pin: Pin,
+    pub ip: IpAddr,
+    pub channel: Channel,
+    /// 1 to 32 items, each promotion once (see [`sum_items`]).
+    pub items: Items,
+    /// Stricter limits that the caller sets for this grab.
+    pub caller_limits: CallerLimits,
+    /// Set only if the grab uses one of these options.
+    pub options: Since<14, Box<GrabOptions>>,
+    /// Set only if one of the flags is.
+    pub flags: Since<16, GrabFlags>,
+}
+
+/// The options of a [`Grab`] that need [`crate::protocol::ORDER_OPTIONS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GrabFlags {
+    /// Whether the grab's only item may join a held order with the same id and buyer.
+    pub is_cart_item: bool,
+    /// Whether the channel is not declared. Such a grab succeeds only as a retry.
+    pub has_unknown_channel: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GrabOptions {
+    /// Whether to join the waiting list if no units are free. The grab must have exactly one item.
+    pub wait: bool,
+    /// The buyer's keys, each name once.
+    pub keys: Vec<RequestKey>,
+}
+
+impl Grab {
+    /// The flags, which are all off unless the grab sets them.
+    pub fn flags(&self) -> GrabFlags {
+        self.flags.0.unwrap_or_default()
+    }
+
+    /// Whether the buyer wants to join a waiting list.
+    pub fn waits(&self) -> bool {
+        let options = self.options.0.as_deref();
+        options.is_some_and(|options| options.wait && self.items.len() == 1)
+    }
+
+    pub fn keys(&self) -> &[RequestKey] {
+        let options = self.options.0.as_deref();
+        options.map_or(&[], |options| &options.keys)
+    }
+}
+
+/// Limits that are sent with a grab, by clients that manage their own limits. The promotion's
+/// limits still apply, so a caller can lower a limit but never raise it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CallerLimits {
+    /// Attempts in the promotion's current rate window.
+    pub attempts: Option<u32>,
+    /// Units over all live orders of the pin.
+    pub per_pin: Option<u32>,
+    /// Units over all live orders from the ip.
+    pub per_ip: Option<u32>,
+}
+
+/// The effective limit: the lower of the promotion's and the caller's.
+pub(crate) fn lower_of(own: Option<u32>, caller_limit: Option<u32>) -> Option<u32> {
+    own.into_iter().chain(caller_limit).min()
+}
+
+/// Merges items that name the same promotion, at the position of the first one.
+///
+/// Fails with the promotion whose sum exceeds the maximum quantity.
+pub fn sum_items(
+    items: impl IntoIterator<Item = (PromotionId, u32)>,
+) -> Result<Items, PromotionId> {
+    let mut summed = Items::new();
+    for (promotion_id, quantity) in items {
+        match summed
+            .iter_mut()
+            .find(|item| item.promotion_id == promotion_id)
+        {
+            None => summed.push(crate::order::Item {
+                promotion_id,
+                quantity,
+            }),
+            Some(item) => match item.quantity.checked_add(quantity) {
+                Some(sum) if u64::from(sum) <= crate::limits::QUANTITY_MAX => item.quantity = sum,
+                _ => return Err(promotion_id),
+            },
+        }
+    }
+    Ok(summed)
+}
