@@ -1,0 +1,80 @@
+//! Passes Raft's appends, votes and leadership transfers to their groups.
+//!
+//! Invariant: an append or a vote reaches Raft only after this node's own checks have accepted it.
+
+use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use qiang_storage::GroupId;
+
+use super::{decode, error_text};
+use crate::group::messages::Append;
+use crate::log::types::TypeConfig;
+use crate::node::Node;
+use crate::peer::rpc::GroupMessage;
+
+pub(super) async fn append(
+    node: &Node,
+    payload: &[u8],
+) -> Result<AppendEntriesResponse<TypeConfig>, String> {
+    let GroupMessage { group, what } = decode::<GroupMessage<Append>>(payload)?;
+    let request = what.into_request().map_err(error_text)?;
+    let (groups, id) = (node.groups(), GroupId(group));
+    let is_first_contact = groups.raft(id).is_none();
+    // Start the group first, because the check of the leader needs the group's membership.
+    let raft = groups.get_or_start(id).await.map_err(error_text)?;
+    groups.check_append(id, &request)?;
+    let appended = raft.append_entries(request).await.map_err(error_text)?;
+    if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+        groups.record_leader_contact(id);
+    }
+    if is_first_contact {
+        groups.mark_initialized().await.map_err(error_text)?;
+    }
+    Ok(appended)
+}
+
+pub(super) async fn vote(
+    node: &Node,
+    payload: &[u8],
+    pre: bool,
+) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
+    let GroupMessage { group, what } = decode::<GroupMessage<VoteRequest<TypeConfig>>>(payload)?;
+    let raft = node
+        .groups()
+        .raft(GroupId(group))
+        .ok_or("the group does not run here")?;
+    // In a leadership transfer, the old leader has revoked its lease, so the vote need not wait.
+    if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
+        return Err(
+            "the group has just started here, and a leader may still hold a lease from this node"
+                .into(),
+        );
+    }
+    let had_longer_log = node
+        .groups()
+        .had_longer_log(GroupId(group), what.last_log_id);
+    if had_longer_log.map_err(error_text)? {
+        return Err(
+            "the candidate's log is older than this node's was when it left the group".to_owned(),
+        );
+    }
+    node.groups().check_vote(GroupId(group), &what)?;
+    let voted = if pre {
+        raft.pre_vote(what).await
+    } else {
+        raft.vote(what).await
+    };
+    voted.map_err(error_text)
+}
+
+pub(super) async fn transfer_leader(
+    node: &Node,
+    payload: &[u8],
+) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, String> {
+    let GroupMessage { group, what } =
+        decode::<GroupMessage<TransferLeaderRequest<TypeConfig>>>(payload)?;
+    let raft = node
+        .groups()
+        .raft(GroupId(group))
+        .ok_or("the group does not run here")?;
+    raft.handle_transfer_leader(what).await.map_err(error_text)
+}

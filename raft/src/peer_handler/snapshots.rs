@@ -1,0 +1,185 @@
+//! Receives a snapshot in chunks, and installs it.
+//!
+//! Invariant: Raft gets only a snapshot file that is complete and verified.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use openraft::Snapshot;
+use qiang_storage::GroupId;
+
+use super::{decode, error_text};
+use crate::control::log_comparison::check_snapshot_sender;
+use crate::flows::compactor::disk_need;
+use crate::group::messages::{SnapshotChunk, SnapshotInstall};
+use crate::log::types::TypeConfig;
+use crate::node::Node;
+use crate::peer::rpc::GroupMessage;
+use crate::runtime::{blocking, in_background, random_u64};
+use crate::snapshot::SnapshotFile;
+
+/// The subdirectory of the data directory for snapshots that are being received.
+pub const INCOMING: &str = "incoming";
+
+/// Snapshots that are being received, by sender and group.
+pub(super) type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
+
+/// A snapshot file that is being received. Each transfer has a unique file name, so a restarted
+/// transfer cannot overwrite a file that is being installed.
+pub(super) struct IncomingSnapshot {
+    path: PathBuf,
+    index: u64,
+    /// The number of bytes received so far.
+    written: Mutex<u64>,
+}
+
+impl Drop for IncomingSnapshot {
+    fn drop(&mut self) {
+        // Deleting a large file is slow. An installed snapshot was moved away, so ignore errors.
+        let path = std::mem::take(&mut self.path);
+        in_background(|| drop(std::fs::remove_file(path)));
+    }
+}
+
+pub(super) async fn receive_chunk(
+    node: &Node,
+    transfers: Transfers,
+    from: u64,
+    payload: &[u8],
+) -> Result<(), String> {
+    let GroupMessage { group, what } = decode::<GroupMessage<SnapshotChunk>>(payload)?;
+    if what.offset == 0 {
+        check_snapshot_sender(node.groups(), GroupId(group), from).await?;
+    }
+    let groups = node.groups().clone();
+    let take = move || {
+        let store = &groups.store;
+        // A snapshot must not use the disk space that is reserved for the log.
+        let needed_bytes = what.bytes.len() as u64 + disk_need(&groups).log_bytes;
+        if store.disk_free_bytes()? < needed_bytes {
+            let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
+            transfers.remove(&(from, group));
+            return Err(io::Error::other("no space for a snapshot"));
+        }
+        let _claim = store.reserve().claim(needed_bytes);
+        let dir = store.dir().join(INCOMING);
+        write_chunk(&dir, &transfers, (from, group), &what)
+    };
+    blocking(take)
+        .await
+        .and_then(|taken| taken)
+        .map_err(error_text)
+}
+
+fn write_chunk(
+    dir: &Path,
+    transfers: &Transfers,
+    key: (u64, u16),
+    chunk: &SnapshotChunk,
+) -> io::Result<()> {
+    let lock = || transfers.lock().unwrap_or_else(PoisonError::into_inner);
+    if chunk.offset == 0 {
+        std::fs::create_dir_all(dir)?;
+        let path = dir.join(format!("{}-{}-{:x}.part", key.0, key.1, random_u64()));
+        File::create(&path)?;
+        lock().insert(
+            key,
+            Arc::new(IncomingSnapshot {
+                path,
+                index: chunk.index,
+                written: Mutex::new(0),
+            }),
+        );
+    }
+    let transfer = lock().get(&key).cloned();
+    let transfer = transfer
+        .filter(|transfer| transfer.index == chunk.index)
+        .ok_or_else(|| io::Error::other("no such snapshot is being received"))?;
+    let mut written = transfer
+        .written
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    if *written != chunk.offset {
+        return Err(io::Error::other(format!(
+            "byte {} was expected, not {}",
+            *written, chunk.offset
+        )));
+    }
+    // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
+    // Close the file again, because the last close of a deleted file does the work of deleting it.
+    let appended = File::options()
+        .append(true)
+        .open(&transfer.path)
+        .and_then(|mut file| {
+            file.write_all(&chunk.bytes)?;
+            file.sync_data()
+        });
+    if let Err(error) = appended {
+        // The disk may be full. Delete the partial file to free its space.
+        lock().remove(&key);
+        return Err(error);
+    }
+    *written += chunk.bytes.len() as u64;
+    Ok(())
+}
+
+pub(super) async fn install(
+    node: &Node,
+    transfers: &Transfers,
+    from: u64,
+    payload: &[u8],
+) -> Result<openraft::raft::SnapshotResponse<TypeConfig>, String> {
+    let GroupMessage { group, what } = decode::<GroupMessage<SnapshotInstall>>(payload)?;
+    let received = {
+        let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
+        transfers.remove(&(from, group))
+    };
+    let complete = |transfer: &Arc<IncomingSnapshot>| {
+        let written = transfer
+            .written
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        transfer.index == what.index && *written == what.bytes
+    };
+    let received = received
+        .filter(complete)
+        .ok_or("the snapshot was not received completely")?;
+    let last = what.meta.last_log_id;
+    let raft = node
+        .groups()
+        .get_or_start(GroupId(group))
+        .await
+        .map_err(error_text)?;
+    node.groups()
+        .check_snapshot(GroupId(group), &what.vote, last)?;
+    // Verify the file first, because Raft would stop the group on a damaged snapshot.
+    let (snapshots, path) = (
+        node.store().snapshots(GroupId(group)),
+        received.path.clone(),
+    );
+    let verified = blocking(move || snapshots.verify(&path).map(drop)).await;
+    verified.map_err(error_text)?.map_err(error_text)?;
+    let snapshot = SnapshotFile {
+        index: what.index,
+        path: received.path.clone(),
+    };
+    let snapshot = Snapshot {
+        meta: what.meta,
+        snapshot,
+    };
+    let leader = what.vote;
+    let installed = raft
+        .install_full_snapshot(what.vote, snapshot)
+        .await
+        .map_err(error_text)?;
+    if installed.vote == leader {
+        node.groups().record_leader_contact(GroupId(group));
+        // Unfinished transfers from earlier leaders will never complete.
+        let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
+        transfers.retain(|(_, other), _| *other != group);
+    }
+    Ok(installed)
+}
