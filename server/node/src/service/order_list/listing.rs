@@ -15,17 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
-use qiang_engine::order::{Order, OrderState};
-use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, ShardId, UnixMs};
-use qiang_raft::CommandList;
+use qiang_engine::order::Order;
+use qiang_engine::{OrderId, PromotionId, UnixMs};
 use qiang_raft::runtime::in_background;
 use tokio::time::Instant;
 
+use super::leader_reads::{Found, find_orders, read_orders};
 use super::{ListPosition, ListRefusal, OrderCursor, OrderPage};
-use crate::service::{Service, as_read};
-
-/// The shard that receives the requests. A search or a lookup covers all shards.
-const ANY_SHARD: ShardId = ShardId(0);
+use crate::service::Service;
 
 /// A listing with more orders than this is freed on the blocking pool. Freeing a smaller one takes
 /// only microseconds.
@@ -83,13 +80,6 @@ impl Drop for Listing {
             in_background(|| drop(tables));
         }
     }
-}
-
-/// The result of one search command.
-struct Found {
-    orders: Vec<Order>,
-    next: Option<Position>,
-    layout: u16,
 }
 
 /// The time limits of one page.
@@ -244,7 +234,11 @@ impl Listing {
             }
         }
         let page: Vec<_> = self.ready().take(limit).collect();
-        *orders = self.read(service, &page, budget).await?;
+        let queued = page.iter().filter_map(|((_, order_id), promotion_id)| {
+            Some((order_id.clone()?, (*promotion_id).clone()))
+        });
+        let queued = queued.collect();
+        *orders = read_orders(service, &self.filter, queued, budget.deadline).await?;
         let is_full = page.len() == limit;
         let is_last = self.pass == Pass::Done && self.queue.len() == page.len();
         let (time, order_id) = match (page.last(), self.closed_from) {
@@ -336,36 +330,6 @@ impl Listing {
         (self.pass, self.complete_before) = (Pass::Done, UnixMs(u64::MAX));
     }
 
-    /// Reads the current state of queued orders, and leaves out those that no longer match.
-    async fn read(
-        &self,
-        service: &Service,
-        queued: &[(&DeadlineKey, &PromotionId)],
-        budget: ListingBudget,
-    ) -> Result<Vec<Order>, ListRefusal> {
-        let mut commands = Vec::with_capacity(queued.len());
-        for ((_, order_id), promotion_id) in queued {
-            commands.extend(order_id.clone().map(|order_id| Command::GetOrder {
-                order_id,
-                promotion_hint: Some((*promotion_id).clone()),
-            }));
-        }
-        let mut orders = Vec::with_capacity(commands.len());
-        if commands.is_empty() {
-            return Ok(orders);
-        }
-        let list = CommandList::new(commands);
-        let results = service.node.execute_list(ANY_SHARD, &list, budget.deadline);
-        for result in results.await {
-            match result {
-                Ok(Answer::Order(order)) if is_match(&self.filter, &order) => orders.push(*order),
-                Ok(_) | Err(Refusal::Rejected(_)) => {}
-                Err(refusal) => return Err(ListRefusal::Refused(as_read(refusal))),
-            }
-        }
-        Ok(orders)
-    }
-
     /// Returns up to `limit` closed orders, and where the next page starts. `cursor_layout` is the
     /// layout that `start` belongs to, or `None` if `start` is valid in any layout.
     async fn closed_orders(
@@ -424,29 +388,13 @@ impl Listing {
         closed_max: usize,
         budget: ListingBudget,
     ) -> Result<Found, ListRefusal> {
-        let find = Command::FindOrders(Box::new(OrderSearch {
+        let search = OrderSearch {
             filter: self.filter.clone(),
             after: self.skip_until.clone(),
             from,
             wanted: closed_max,
-        }));
-        // A cursor may name a position that an older leader could not decode.
-        if find.min_protocol_version() > service.node.protocol_version() {
-            return Err(ListRefusal::Refused(Refusal::Unavailable));
-        }
-        match service.execute(ANY_SHARD, find, budget.deadline).await {
-            Ok(Answer::FoundOrders {
-                orders,
-                next,
-                state,
-            }) => Ok(Found {
-                orders,
-                next,
-                layout: state,
-            }),
-            Ok(_) => Err(ListRefusal::Refused(Refusal::Unavailable)),
-            Err(refusal) => Err(ListRefusal::Refused(as_read(refusal))),
-        }
+        };
+        find_orders(service, search, budget.deadline).await
     }
 
     fn hash_of(&self, order: &Order) -> u64 {
@@ -460,47 +408,6 @@ impl Listing {
     }
 }
 
-/// Whether an order matches a filter in its current state.
-fn is_match(filter: &OrderFilter, order: &Order) -> bool {
-    let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
-    let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
-    let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
-    filter
-        .promotion_id
-        .as_ref()
-        .is_none_or(|id| order.has_units_of(id))
-        && filter.pin.as_ref().is_none_or(has_pin)
-        && filter.state.is_none_or(is_in)
-        && filter.pay_before.is_none_or(is_due_before)
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_page_that_continues_another_nodes_list_does_not_end_in_the_bucket_where_it_started() {
-        let may_end = |after: u64, complete_before: u64| {
-            let order_id = Some(OrderId::new("o").unwrap());
-            let mut listing = Listing::new(OrderFilter::default());
-            listing.advance_to(&ListPosition::Held(UnixMs(after), order_id.clone()));
-            listing.complete_before = UnixMs(complete_before);
-            listing.may_end_page(Some(&(UnixMs(after), order_id)))
-        };
-        assert!(!may_end(70, 64));
-        assert!(!may_end(64, 64));
-        assert!(may_end(70, 128));
-    }
-
-    #[test]
-    fn the_suffix_of_a_position_never_skips_an_order() {
-        let key = |id: &str| (UnixMs(5), Some(OrderId::new(id).unwrap()));
-        let mut listing = Listing::with_id(0xab, OrderFilter::default());
-        for id in ["a", "b", "b!"] {
-            let promotion_id = PromotionId::new("A").unwrap();
-            listing.queue.insert(key(id), promotion_id);
-        }
-        assert_eq!(listing.position_after(&key("a")), key("a!000000ab"));
-        assert_eq!(listing.position_after(&key("b")), key("b"));
-    }
-}
+#[path = "listing_tests.rs"]
+mod tests;

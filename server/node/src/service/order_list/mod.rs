@@ -12,6 +12,7 @@
 
 mod cache;
 mod cursor;
+mod leader_reads;
 mod listing;
 
 use std::sync::Arc;
