@@ -118,6 +118,16 @@ pub fn abort_on(
     passed_on
 }
 
+/// Sends `text` as one block. Empty text is skipped, because an empty block would end the response.
+/// Returns false if the client has disconnected or stalled.
+pub async fn send_text(to: &mpsc::Sender<Block>, text: String) -> bool {
+    if text.is_empty() {
+        return true;
+    }
+    let sent = to.send_timeout(Ok(text.into()), STALL_TIMEOUT).await;
+    sent.is_ok()
+}
+
 /// Writes a streamed body in blocks. A write waits while the queue is full.
 pub struct BlockWriter {
     blocks: mpsc::Sender<Block>,

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use qiang_api::reply::availability_view::{AvailabilityJson, AvailabilityView, Disclosure};
-use qiang_api::reply::streamed::{Block, STALL_TIMEOUT};
+use qiang_api::reply::streamed::{Block, send_text};
 use qiang_api::reply::time::Time;
 use qiang_engine::{PromotionId, UnixMs};
 use qiang_raft::ReadView;
@@ -129,13 +129,7 @@ pub(super) async fn send_availability(
             continue;
         }
         worked += started_at.elapsed();
-        // An empty block would end the response.
-        if !text.is_empty()
-            && to
-                .send_timeout(Ok(text.into()), STALL_TIMEOUT)
-                .await
-                .is_err()
-        {
+        if !send_text(to, text).await {
             return;
         }
         if after.is_some() {

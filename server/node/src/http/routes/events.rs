@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
-use qiang_api::reply::streamed::{Block, STALL_TIMEOUT};
+use qiang_api::reply::streamed::{Block, STALL_TIMEOUT, send_text};
 use qiang_api::request::query::Query;
 use qiang_engine::{PromotionId, UnixMs};
 use tokio::sync::{mpsc, watch};
@@ -123,13 +123,7 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
                 }
             }
         }
-        // An empty block would end the response.
-        if !text.is_empty()
-            && to
-                .send_timeout(Ok(text.into()), STALL_TIMEOUT)
-                .await
-                .is_err()
-        {
+        if !send_text(to, text).await {
             return;
         }
         sleep(REMAINING_INTERVAL).await;
