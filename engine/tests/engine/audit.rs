@@ -233,7 +233,7 @@ fn a_call_off_has_one_entry_for_all_orders_of_a_log_entry() {
     assert_eq!(changes, [expected]);
 }
 
-/// The manual states how many entries fit into each list.
+/// The manual states how many audit records fit into each list.
 #[test]
 fn typical_entries_are_small_enough_for_the_documented_counts() {
     let [id, order, name] = ["p", "o", "n"].map(|letter| letter.repeat(20));

@@ -1,8 +1,8 @@
 //! The meta group's part of the audit trail: the changes of the configuration and of the cluster
 //! that clients requested. Changes that the nodes make by themselves are not recorded.
 //!
-//! Invariant: a change and its audit entry come from the same log entry. A change that does not
-//! take effect gets no audit entry.
+//! Invariant: a change and its audit record come from the same log entry. A change that does not
+//! take effect gets no audit record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,7 +132,7 @@ fn take_over(before: &[Verdict], after: &[Verdict]) -> Option<MetaChange> {
     })
 }
 
-/// Whether a client's request gets an audit entry. A repeated request gets none if it changes only
+/// Whether a client's request gets an audit record. A repeated request gets none if it changes only
 /// the revision. A recovery always gets one, because it starts a new incarnation.
 pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Cluster) -> bool {
     let unchanged = Cluster {
@@ -142,7 +142,7 @@ pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Clus
     *after != unchanged || matches!(request, ClusterChange::Recovered { .. })
 }
 
-/// A copy of `cluster` for an audit entry. It omits the ids of removed nodes, and the nodes that
+/// A copy of `cluster` for an audit record. It omits the ids of removed nodes, and the nodes that
 /// are identical in `other`.
 fn without_common_nodes(cluster: &Cluster, other: &Cluster) -> Box<Cluster> {
     let mut nodes: BTreeMap<u64, Member> = cluster.nodes.clone();

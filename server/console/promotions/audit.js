@@ -31,7 +31,7 @@ const IMPLIED = ["stopped", "closed"];
 let kept;
 
 /**
- * One page of the entries that match `filter`. It is read again at once when `version` changes. Null if the node
+ * One page of the audit records that match `filter`. It is read again at once when `version` changes. Null if the node
  * is too old to have a trail.
  * @param {{ promotion_id: string, action: Maybe<string> } | { order_id: string }} filter
  * @param {unknown} version
@@ -77,7 +77,7 @@ export function auditTrail({ entries, next, stale }, place, currency = "") {
 
 /** @type {(entry: Schemas["AuditEntry"], currency: string) => Maybe<string | false>[]} */
 function details({ action, changes, released, handed_over, restocked }, currency) {
-  // An entry names the currency only if it changed, so amounts are shown without one.
+  // An audit record names the currency only if it changed, so amounts are shown without one.
   /** @param {Schemas["AuditChange"]} change */
   const line = (change) => changeText(change, currency, action === "promotion.created");
   return [

@@ -1,7 +1,7 @@
-//! A list of audit entries with a size limit. The entries are stored encoded, in shared blocks, so
+//! A list of audit records with a size limit. The records are stored encoded, in shared blocks, so
 //! the list is compact and a reader's copy is cheap.
 //!
-//! Invariant: sequence numbers increase along the list, and only the oldest entries are dropped.
+//! Invariant: sequence numbers increase along the list, and only the oldest records are dropped.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use crate::ids::UnixMs;
 
-/// A block takes no more entries once it has this many bytes. Blocks are small because an append
+/// A block takes no more records once it has this many bytes. Blocks are small because an append
 /// must copy the last block while a reader shares it.
 const BLOCK_BYTES: usize = 32 << 10;
 
@@ -30,10 +30,10 @@ pub struct AuditEntry<C> {
     pub change: C,
 }
 
-/// An entry, or the reason why its block cannot be decoded.
+/// An audit record, or the reason why its block cannot be decoded.
 pub type EntryResult<C> = Result<AuditEntry<C>, DecodeError>;
 
-/// The order in which entries are read.
+/// The order in which records are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// By ascending sequence number.
@@ -42,7 +42,7 @@ pub enum Direction {
     NewestFirst,
 }
 
-/// The newest entries of one kind.
+/// The newest records of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryList<C> {
     blocks: VecDeque<Arc<Block>>,
@@ -53,7 +53,7 @@ pub struct EntryList<C> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Block {
     last_seq: u64,
-    /// The entries, each with its own version byte.
+    /// The records, each with its own version byte.
     bytes: Vec<u8>,
 }
 
@@ -67,12 +67,12 @@ impl<C> Default for EntryList<C> {
 }
 
 impl<C: Serialize + DeserializeOwned> EntryList<C> {
-    /// The sequence number of the newest entry, or 0 if there is none.
+    /// The sequence number of the newest record, or 0 if there is none.
     pub fn last_seq(&self) -> u64 {
         self.blocks.back().map_or(0, |block| block.last_seq)
     }
 
-    /// Appends an entry. Drops the oldest blocks while the full blocks exceed `bytes_max`.
+    /// Appends an audit record. Drops the oldest blocks while the full blocks exceed `bytes_max`.
     pub fn push(&mut self, entry: &AuditEntry<C>, bytes_max: usize) {
         let is_full = |block: &Arc<Block>| block.bytes.len() >= BLOCK_BYTES;
         if self.blocks.back().is_none_or(is_full) {
@@ -93,7 +93,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
         }
     }
 
-    /// `NewestFirst` yields the entries up to and including `seq`. `OldestFirst` yields the entries
+    /// `NewestFirst` yields the records up to and including `seq`. `OldestFirst` yields the records
     /// after `seq`.
     pub fn entries(&self, seq: u64, direction: Direction) -> impl Iterator<Item = EntryResult<C>> {
         let split = self.blocks.partition_point(|block| block.last_seq <= seq);
@@ -159,7 +159,7 @@ pub fn merge<T, E>(
 mod tests {
     use super::*;
 
-    /// A list of entries of 1 KiB with the even sequence numbers up to 400.
+    /// A list of records of 1 KiB with the even sequence numbers up to 400.
     fn list(bytes_max: usize) -> EntryList<String> {
         let mut list = EntryList::default();
         for seq in (2..=400).step_by(2) {
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn a_full_list_drops_only_its_oldest_entries() {
         let kept = seqs(&list(100 << 10), 0, Direction::OldestFirst);
-        // Three full blocks of 32 entries, and the last block.
+        // Three full blocks of 32 records, and the last block.
         assert_eq!(kept, (194..=400).step_by(2).collect::<Vec<_>>());
     }
 

@@ -26,8 +26,8 @@ use crate::ids::{ShardIndex, UnixMs};
 use crate::sites::{SiteMode, SiteSwitch};
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
-/// entries, so that many routine changes of orders cannot push out a refund or a price change. All
-/// three lists must fit into the header of a snapshot.
+/// audit records, so that many routine changes of orders cannot push out a refund or a price
+/// change. All three lists must fit into the header of a snapshot.
 const PROMOTIONS_BYTES_MAX: usize = 16 << 20;
 const REFUNDS_BYTES_MAX: usize = 16 << 20;
 const OTHER_ORDERS_BYTES_MAX: usize = 4 << 20;
@@ -47,13 +47,13 @@ pub struct AuditTrail {
 }
 
 impl AuditTrail {
-    /// The sequence number of the newest entry, or 0 if there is none.
+    /// The sequence number of the newest audit record, or 0 if there is none.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }
 
-    /// `NewestFirst` yields the entries up to and including `seq`. `OldestFirst` yields the entries
-    /// after `seq`.
+    /// `NewestFirst` yields the audit records up to and including `seq`. `OldestFirst` yields the
+    /// records after `seq`.
     pub fn entries(
         &self,
         seq: u64,
@@ -93,7 +93,7 @@ impl AuditTrail {
     }
 
     /// Appends a committed switch away from the mode `before`, if a data centre starts or stops
-    /// being alone. An attempt to rejoin that fails leaves no entry.
+    /// being alone. An attempt to rejoin that fails leaves no audit record.
     pub(crate) fn append_switch(&mut self, before: &SiteMode, switch: &SiteSwitch) {
         let (lone, is_alone) = match (before.lone_site(), switch.mode.lone_site()) {
             (Some(lone), None) if switch.mode == SiteMode::Both => (lone, false),

@@ -121,7 +121,7 @@ pub(crate) enum Permission {
     ReadToken,
     Backup,
     ReadAudit,
-    /// Read the audit entries of one order.
+    /// Read the audit records of one order.
     ReadOrderAudit,
     /// Everything else.
     Administer,

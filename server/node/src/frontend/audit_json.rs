@@ -1,10 +1,10 @@
-//! The JSON view of an audit entry.
+//! The JSON view of an audit record.
 //!
-//! The subject of an entry is the object that changed, such as a promotion. Its JSON before the
-//! change is compared with its JSON after the change. So each changed field has the same name and
-//! format as elsewhere in the API.
+//! The subject of an audit record is the object that changed, such as a promotion. Its JSON before
+//! the change is compared with its JSON after the change. So each changed field has the same name
+//! and format as elsewhere in the API.
 //!
-//! Invariant: no entry shows a buyer's pin or IP address.
+//! Invariant: no audit record shows a buyer's pin or IP address.
 
 use std::collections::{BTreeMap, BTreeSet};
 

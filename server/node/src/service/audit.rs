@@ -1,7 +1,7 @@
 //! Searches the audit trail. The sales group and the meta group each have a trail of their own. The
 //! two trails are merged by time, and a cursor holds a position in each trail.
 //!
-//! Invariant: a reader that follows the cursors gets every entry once, on any node.
+//! Invariant: a reader that follows the cursors gets every audit record once, on any node.
 
 use std::fmt;
 use std::str::FromStr;
@@ -117,7 +117,7 @@ fn cluster_action(request: &ClusterChange) -> &'static str {
     }
 }
 
-/// A position between two entries: the number of entries before it in each trail.
+/// A position between two audit records: the number of records before it in each trail.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct AuditCursor {
     sales: u64,
@@ -146,7 +146,7 @@ impl FromStr for AuditCursor {
     }
 }
 
-/// Which entries to read, and in which order.
+/// Which audit records to read, and in which order.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AuditQuery {
     pub(crate) promotion_id: Option<PromotionId>,
@@ -163,7 +163,7 @@ pub(crate) struct AuditQuery {
 
 /// When an order was returned, and the promotions whose units it released.
 ///
-/// The audit entry of a call-off lists no orders. So it is matched by time: a call-off that
+/// The audit record of a call-off lists no orders. So it is matched by time: a call-off that
 /// returned an order has the same timestamp as that return.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OrderReturn {
@@ -203,11 +203,12 @@ impl OrderReturn {
     }
 }
 
-/// A matching entry, and the cursor that continues the same query after this entry.
+/// A matching audit record, and the cursor that continues the same query after this record.
 pub(crate) type FoundEntry = (AuditCursor, AuditEntry<TrailChange>);
 
 impl AuditQuery {
-    /// The matching entries. Decoding a full trail takes a while, so run it on a blocking thread.
+    /// The matching audit records. Decoding a full trail takes a while, so run it on a blocking
+    /// thread.
     pub(crate) fn search<'a>(
         &'a self,
         trails: &'a AuditTrails,

@@ -139,7 +139,7 @@ fn revision_of(value: &Value) -> u64 {
 }
 
 /// Moves the leader, removes the `drained` node, and recovers the cluster on the new leader alone.
-/// Each command adds its entries once, also if it is repeated.
+/// Each command adds its records once, also if it is repeated.
 fn check_operator_commands(cluster: &mut Cluster, drained: u64) {
     let status = |client: &Client| client.get("/v1/cluster").expect(200);
     let planned = status(&client(cluster, drained))["shards"][0]["planned_leader"].as_u64();

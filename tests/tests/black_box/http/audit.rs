@@ -6,7 +6,7 @@ use crate::node::backup::restored;
 use qiang_tests::{Client, Node, rfc3339};
 use serde_json::{Value, json};
 
-/// All entries that match `query`, read in pages of three.
+/// All records that match `query`, read in pages of three.
 #[track_caller]
 pub(crate) fn entries(client: &Client, query: &str) -> Vec<Value> {
     let (mut all, mut after) = (Vec::new(), String::new());
@@ -21,7 +21,7 @@ pub(crate) fn entries(client: &Client, query: &str) -> Vec<Value> {
     }
 }
 
-/// Each entry as its token, its action and its order or promotion.
+/// Each record as its token, its action and its order or promotion.
 pub(crate) fn summary(entries: &[Value]) -> Vec<String> {
     let line = |entry: &Value| {
         let fields = ["by", "action", "order_id", "promotion_id"];
@@ -344,7 +344,7 @@ fn support_sees_only_the_history_of_one_order_and_a_merchandiser_that_of_one_pro
         merchandiser.get(&format!("/v1/audit?{query}")).problem(403);
     }
     let own = "promotion_id=B&action=promotion";
-    // The call-off has one entry for closing the sale, and one for releasing its orders.
+    // The call-off has one record for closing the sale, and one for releasing its orders.
     let expected = [
         "admin promotion.created B",
         "admin promotion.called_off B",

@@ -1,6 +1,6 @@
 //! `GET /v1/audit`: one page of the audit trail.
 //!
-//! Invariant: `next` is null only if no further entry matches.
+//! Invariant: `next` is null only if no further audit record matches.
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::AuditPage;
@@ -18,10 +18,10 @@ use crate::frontend::audit_json::entry_json;
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::audit::{ACTIONS, AuditQuery};
 
-/// Maximum number of entries per page.
+/// Maximum number of audit records per page.
 const LIST_MAX: u64 = 1000;
 
-/// Default number of entries per page.
+/// Default number of audit records per page.
 const LIST_DEFAULT: u64 = 100;
 
 /// A page ends after this many bytes, because it is built in memory.
@@ -30,7 +30,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// One search runs at a time, so that searches cannot take the CPU from a sale.
 static SEARCHES: Semaphore = Semaphore::const_new(1);
 
-/// Lists audit entries.
+/// Lists audit records.
 pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> ApiResult {
     let (mut query, limit) = parse(request.query)?;
     if !request.identity.may(Permission::ReadAudit) {
@@ -56,7 +56,7 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     }
 }
 
-/// Some roles may read only the entries of one order, or only the changes of one promotion.
+/// Some roles may read only the audit records of one order, or only the changes of one promotion.
 fn permission_for(query: &AuditQuery) -> Permission {
     let is_about_terms = |action: &&str| action.starts_with("promotion.");
     let has_no_orders = !query.actions.is_empty() && query.actions.iter().all(is_about_terms);
