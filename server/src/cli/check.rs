@@ -9,18 +9,30 @@ use qiang_programs::program::terminal::printable;
 use super::Session;
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  qiang check\n  qiang check --dc a\n\n\
-    Prints one line for each check. Exit code 6 if any has FAILED. A warning is something that may be intended.")]
+#[command(
+    after_help = "Example:\n  qiang check\n  qiang check --dc a --sink warehouse\n\n\
+    Prints one line for each check. Exit code 6 if any has FAILED. A warning is something that may be intended."
+)]
 pub(crate) struct ClusterCheckArgs {
     /// The data centre of your order service, where the leader should be; defaults to the cluster's
     /// preferred one
     #[arg(long, value_name = "NAME")]
     dc: Option<String>,
+    /// A sink that must be up to date, by the name that it reports; repeat for each sink
+    #[arg(long = "sink", value_name = "NAME")]
+    sinks: Vec<String>,
+    /// An archive that must be up to date, by its absolute path; repeat for each archive. By
+    /// default, any one archive is enough
+    #[arg(long = "archive", value_name = "DIR")]
+    archives: Vec<String>,
 }
 
 pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
-    let path = with_query("/v1/cluster/checks", &[("dc", args.dc)]);
+    let mut parameters = vec![("dc", args.dc)];
+    parameters.extend(args.sinks.into_iter().map(|name| ("sink", Some(name))));
+    parameters.extend(args.archives.into_iter().map(|dir| ("archive", Some(dir))));
+    let path = with_query("/v1/cluster/checks", &parameters);
     let response = client.get(&path).await?;
     let ChecksView { checks } = response.read()?;
     out.outlive_reader();

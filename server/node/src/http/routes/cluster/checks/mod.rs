@@ -18,8 +18,9 @@ use super::status;
 use crate::frontend::ServerContext;
 
 pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let mut query = Query::parse(query)?;
+    let mut query = Query::parse_with_repeats(query, &["sink", "archive"])?;
     let dc = query.take("dc");
+    let (sinks, archives) = (query.take_all("sink"), query.take_all("archive"));
     query.finish()?;
     dc.as_deref().map(check_dc).transpose()?;
     let service = &context.service;
@@ -34,8 +35,8 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::memory(&view),
         nodes::disk(&view),
         nodes::certificates(&view, now),
-        readers::backup(&view, now),
-        readers::sinks(&view, now),
+        readers::backup(&view, &archives, now),
+        readers::sinks(&view, &sinks, now),
         nodes::switches(&view, &service.config().document),
         promotions,
     ];

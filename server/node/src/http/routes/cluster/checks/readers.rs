@@ -1,4 +1,9 @@
 //! The checks of the archivers and the sinks.
+//!
+//! The nodes keep progress reports only in memory and for a limited time, so a retired reader
+//! looks like one that died long ago. The operator therefore names the expected readers.
+//!
+//! Invariant: a check never becomes `ok` because the nodes have dropped a report.
 
 use jiff::Timestamp;
 use qiang_api::reply::checks_view::CheckView;
@@ -15,35 +20,73 @@ fn seconds_since_progress(reader: &ReaderView, now: Timestamp) -> i64 {
     elapsed.as_secs().max(0)
 }
 
-/// One archive that is up to date is enough.
-pub(super) fn backup(view: &ClusterView, now: Timestamp) -> CheckView {
+/// The readers that the operator has named. Each one without a report is a failure.
+fn named<'a>(
+    known: &'a [ReaderView],
+    names: &[String],
+    found: &mut Findings,
+) -> Vec<&'a ReaderView> {
+    let mut readers = Vec::new();
+    for name in names {
+        match known.iter().find(|reader| reader.name == *name) {
+            Some(reader) => readers.push(reader),
+            None => found.fail(
+                format!("{name} has not reported"),
+                "Start it, or compare its name with `qiang raft status -o json`",
+            ),
+        }
+    }
+    readers
+}
+
+/// Each archive in `names` must be up to date. Without names, one such archive is enough.
+pub(super) fn backup(view: &ClusterView, names: &[String], now: Timestamp) -> CheckView {
     let mut found = Findings::default();
-    let newest = view.archivers.iter().max_by_key(|it| it.progress_at.0);
-    let Some(newest) = newest else {
-        let remedy = "Start `qiang archive`, or the unit qiang-archive";
-        found.fail("no archiver has reported a backup", remedy);
-        return found.into_check("backup", "");
-    };
+    let mut archives = named(&view.archivers, names, &mut found);
+    if names.is_empty() {
+        archives.extend(view.archivers.iter().max_by_key(|it| it.progress_at.0));
+        if archives.is_empty() {
+            let remedy = "Start `qiang archive`, or the unit qiang-archive";
+            found.fail("no archiver has reported a backup", remedy);
+        }
+    }
     let describe = |archive: &ReaderView| {
         let seconds = seconds_since_progress(archive, now);
         format!("the archive {} was complete {seconds} s ago", archive.name)
     };
-    let is_quiet = |archive: &&ReaderView| seconds_since_progress(archive, now) > QUIET_SECONDS_MAX;
-    for archive in view.archivers.iter().filter(is_quiet) {
+    for archive in archives {
         let remedy = "Start its archiver, or read its log";
-        if newest.is_stalled(now) {
+        if archive.is_stalled(now) {
             found.fail(describe(archive), remedy);
-        } else {
+        } else if seconds_since_progress(archive, now) > QUIET_SECONDS_MAX {
             found.warn(describe(archive), remedy);
         }
     }
-    found.into_check("backup", describe(newest))
+    let all: Vec<String> = view.archivers.iter().map(describe).collect();
+    found.into_check("backup", all.join("; "))
 }
 
-pub(super) fn sinks(view: &ClusterView, now: Timestamp) -> CheckView {
+/// Each sink in `names` must be up to date. Without names, all known sinks are checked, but the
+/// result is at best a warning.
+pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> CheckView {
     let mut found = Findings::default();
-    let mut healthy = Vec::new();
-    for sink in &view.sinks {
+    let mut sinks = named(&view.sinks, names, &mut found);
+    if names.is_empty() {
+        sinks.extend(&view.sinks);
+        let remedy = "Name each sink that you run with `qiang check --sink NAME`";
+        let known: Vec<String> = sinks.iter().map(|it| format!("'{}'", it.name)).collect();
+        if known.is_empty() {
+            found.warn("no sink has reported", remedy);
+        } else {
+            let known = known.join(", ");
+            found.warn(
+                format!("a sink may be missing: only {known} reported"),
+                remedy,
+            );
+        }
+    }
+    let mut details = Vec::new();
+    for sink in sinks {
         let name = &sink.name;
         let seconds = seconds_since_progress(sink, now);
         let quiet = format!("{name} has made no progress for {seconds} s");
@@ -60,13 +103,10 @@ pub(super) fn sinks(view: &ClusterView, now: Timestamp) -> CheckView {
                 .lag_ms
                 .map(|ms| format!(", with a lag of {} s", ms / 1000));
             let lag = lag.unwrap_or_default();
-            healthy.push(format!("{name} made progress {seconds} s ago{lag}"));
+            details.push(format!("{name} made progress {seconds} s ago{lag}"));
         }
     }
-    // The nodes forget a sink that has been silent for a day, so a dead one may be missing here.
-    if view.sinks.is_empty() {
-        let remedy = "If you run one, start it";
-        found.warn("no sink has reported in the last day", remedy);
-    }
-    found.into_check("sinks", healthy.join("; "))
+    let others = view.sinks.iter().filter(|sink| !names.contains(&sink.name));
+    details.extend(others.map(|sink| format!("{} is not checked", sink.name)));
+    found.into_check("sinks", details.join("; "))
 }

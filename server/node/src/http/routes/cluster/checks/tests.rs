@@ -47,8 +47,8 @@ fn problems(cluster: Value) -> Vec<CheckView> {
         nodes::memory(&view),
         nodes::disk(&view),
         nodes::certificates(&view, now),
-        readers::backup(&view, now),
-        readers::sinks(&view, now),
+        readers::backup(&view, &[], now),
+        readers::sinks(&view, &["reader".to_owned()], now),
         nodes::switches(&view, &ClusterConfig::default()),
     ];
     checks.retain(|check| check.status != CheckStatus::Ok);
@@ -106,6 +106,7 @@ fn each_fault_fails_its_own_check() {
             "300 s",
         ),
         ("/sinks/0/progress_at", stalled, "sinks", "300 s"),
+        ("/sinks", json!([]), "sinks", "reader has not reported"),
         ("/sinks/0/lag_ms", json!(300_000), "sinks", "300 s behind"),
     ] {
         let mut cluster = healthy();
@@ -131,6 +132,31 @@ fn a_reader_that_is_quiet_for_one_to_five_minutes_is_a_warning() {
         let statuses: Vec<CheckStatus> = found.iter().map(|check| check.status).collect();
         assert_eq!(statuses, [CheckStatus::Warning; 2], "{found:?}");
     }
+}
+
+#[test]
+fn a_healthy_reader_does_not_hide_a_named_one_that_the_nodes_have_forgotten() {
+    let view: ClusterView = serde_json::from_value(healthy()).unwrap();
+    let names = ["reader", "dead"].map(str::to_owned);
+    for check in [readers::backup, readers::sinks] {
+        let check = check(&view, &names, NOW.parse().unwrap());
+        assert_eq!(check.status, CheckStatus::Failed);
+        assert_eq!(check.detail, "dead has not reported");
+    }
+}
+
+#[test]
+fn the_sinks_pass_only_if_they_are_named_and_a_retired_one_is_left_out() {
+    let mut cluster = healthy();
+    let status = |cluster: &Value, names: &[String]| {
+        let view: ClusterView = serde_json::from_value(cluster.clone()).unwrap();
+        readers::sinks(&view, names, NOW.parse().unwrap()).status
+    };
+    assert_eq!(status(&cluster, &[]), CheckStatus::Warning);
+    let retired = json!({"name": "retired", "progress_at": "2029-12-31T12:00:00Z", "lag_ms": 0});
+    cluster["sinks"].as_array_mut().unwrap().push(retired);
+    assert_eq!(status(&cluster, &[]), CheckStatus::Failed);
+    assert_eq!(status(&cluster, &["reader".to_owned()]), CheckStatus::Ok);
 }
 
 #[test]
