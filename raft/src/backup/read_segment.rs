@@ -43,7 +43,8 @@ impl Node {
         if !self.groups().is_log_readable() || !self.groups().shards.is_alive() {
             return Err(FlowError::Unavailable);
         }
-        let now = self.now();
+        // The leader's clock dates the next change, and may be in the earlier group of clocks.
+        let now = self.status().earliest_now();
         let is_current = self.reach_leaders().await;
         let own = self.history();
         if own != history {

@@ -65,6 +65,12 @@ impl Reporter {
         &self.sinks
     }
 
+    /// The agreed time, or the earlier time if two equal groups of clocks disagree.
+    pub(crate) fn earliest_now(&self) -> UnixMs {
+        let uncertainty_ms = self.clock.uncertainty_ms();
+        UnixMs(self.clock.now().0.saturating_sub(uncertainty_ms))
+    }
+
     /// The archivers that report to this node.
     pub fn archivers(&self) -> &KnownReaders {
         &self.archivers

@@ -2,6 +2,8 @@
 //!
 //! Invariants:
 //! - A segment is stored only if it starts exactly where the series ends.
+//! - An idle mark is stored only if a node has confirmed that the leaders' logs end where the
+//!   series ends. The archiver's own clock never advances it.
 //! - A series' later base backups are stored only once the segments have reached their position.
 //! - Only a usage error, a rejected token or a cluster that is too new for this binary stops the
 //!   archiver. It retries everything else.
@@ -14,6 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use qiang_api::request::route::SINK_NAME_CHARS_MAX;
+use qiang_engine::UnixMs;
+use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_raft::backup::{BaseSummary, LogPosition};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
@@ -43,6 +47,10 @@ const RESUME_AFTER: Duration = Duration::from_secs(10);
 /// backup includes everything up to the leader's commit index. If the backup is also behind the
 /// archive, the cluster has lost committed entries.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// While nothing changes, the archiver writes an idle mark once in this many intervals. Marks stay
+/// until they are pruned, because a copy tool fails if a file that it has listed disappears.
+const INTERVALS_PER_IDLE_MARK: u32 = 10;
 
 /// How often the archiver reports its progress to a node.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -205,6 +213,11 @@ impl Archiver {
         let mut stalled_since = None;
         // A verdict, or its reversal, makes the requests fail or starts a new series.
         let mut may_have_verdict = true;
+        let mark_after = self
+            .options
+            .interval
+            .saturating_mul(INTERVALS_PER_IDLE_MARK);
+        let mut stored_at = Instant::now();
         loop {
             if std::mem::take(&mut may_have_verdict) {
                 self.note_verdicts().await;
@@ -228,14 +241,22 @@ impl Archiver {
             };
             let has_changes = segment.end() != tail.position;
             if has_changes {
-                if let Some(end) = self
-                    .store_segment(&tail.series, segment.end(), bytes)
-                    .await?
-                {
+                let path = tail.series.segment_path(segment.end());
+                if let Some(end) = self.store(&tail.series, path, bytes).await? {
                     return Ok(end);
                 }
                 (tail.position, tail.last_change_set) = (segment.end(), last_change_set);
                 archived.send_replace(tail.position);
+                stored_at = started;
+            } else if let Some(current_at) = segment.current_at
+                && stored_at.elapsed() >= mark_after
+            {
+                let until = proven_until(current_at, started_at);
+                let path = tail.series.idle_mark_path(tail.position, until);
+                if let Some(end) = self.store(&tail.series, path, Bytes::new()).await? {
+                    return Ok(end);
+                }
+                stored_at = started;
             }
             if segment.current_at.is_some() {
                 stalled_since = None;
@@ -267,20 +288,21 @@ impl Archiver {
         }
     }
 
-    /// Writes a segment, with retries. Returns a `SeriesEnd` if the series' files were deleted.
-    async fn store_segment(
+    /// Writes a file, with retries. Returns a `SeriesEnd` if the series' files were deleted.
+    async fn store(
         &self,
         series: &SeriesDir,
-        end: LogPosition,
+        path: PathBuf,
         bytes: Bytes,
     ) -> Result<Option<SeriesEnd>, Failure> {
         loop {
             let (dir, series, bytes) = (self.dir.clone(), series.clone(), bytes.clone());
+            let path = path.clone();
             let write = move || {
                 if series.is_deleted() {
                     return Ok(Some(SeriesEnd("its directory has been deleted".to_owned())));
                 }
-                dir.write(&series.segment_path(end), &bytes)?;
+                dir.write(&path, &bytes)?;
                 Ok(None)
             };
             match blocking(write).await {
@@ -409,6 +431,15 @@ impl Archiver {
     }
 }
 
+/// The time for an idle mark, given that a node was up to date at `current_at` by its own clock.
+/// The leader's clock dates the next change, and the two clocks may differ from the cluster's
+/// median in opposite directions. The archiver's time, `requested_at`, keeps a cluster whose clocks
+/// are all ahead from leaving a mark in the future.
+fn proven_until(current_at: UnixMs, requested_at: UnixMs) -> UnixMs {
+    let earlier = current_at.min(requested_at);
+    UnixMs(earlier.0.saturating_sub(2 * CLOCK_TOLERANCE_MS))
+}
+
 const DIVERGED: &str = "the cluster's log does not continue the archived log, so the cluster has lost committed changes";
 
 fn report_end(number: u64, SeriesEnd(reason): &SeriesEnd) {
@@ -424,4 +455,17 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| Failure::Server(format!("a file operation failed: {error}")))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_clock_that_is_ahead_does_not_advance_an_idle_mark() {
+        let (right, ahead) = (UnixMs(60_000), UnixMs(3_600_000));
+        let expected = UnixMs(right.0 - 2 * CLOCK_TOLERANCE_MS);
+        assert_eq!(proven_until(right, ahead), expected);
+        assert_eq!(proven_until(ahead, right), expected);
+    }
 }

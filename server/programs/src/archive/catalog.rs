@@ -4,6 +4,7 @@
 //! NUMBER-HISTORY/                    one series
 //!     base/INDEX-CONFIG-TIME.backup  the state up to this log index and configuration version
 //!     log/INDEX-CONFIG.segment       the changes from the previous segment up to this position
+//!     idle/INDEX-CONFIG-TIME.mark    empty; nothing followed this position up to this time
 //!     lost-to-HISTORY                empty; the cluster of that history sells instead
 //! ```
 //!
@@ -23,6 +24,7 @@ use crate::program::Failure;
 
 const BASES: &str = "base";
 const SEGMENTS: &str = "log";
+const IDLE_MARKS: &str = "idle";
 
 /// The directory of a series. A series consists of base backups from one history, and the gapless
 /// log between and after them.
@@ -55,6 +57,14 @@ pub(super) struct SegmentFile {
     pub(super) path: PathBuf,
 }
 
+/// Records that the cluster's log still ended at `position` at the time `at`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct IdleMark {
+    pub(super) position: LogPosition,
+    pub(super) at: UnixMs,
+    pub(super) path: PathBuf,
+}
+
 impl SeriesDir {
     pub(super) fn new(archive: &Path, number: u64, history: &str) -> Self {
         SeriesDir {
@@ -76,14 +86,31 @@ impl SeriesDir {
     }
 
     pub(super) fn base_path(&self, position: LogPosition, at: UnixMs) -> PathBuf {
-        let time = timestamp(at).strftime("%Y%m%dT%H%M%S%.3fZ");
-        let name = format!("{}-{time}.backup", position_name(position));
+        let name = format!("{}.backup", timed_name(position, at));
         self.path.join(BASES).join(name)
     }
 
     pub(super) fn segment_path(&self, end: LogPosition) -> PathBuf {
         let name = format!("{}.segment", position_name(end));
         self.path.join(SEGMENTS).join(name)
+    }
+
+    pub(super) fn idle_mark_path(&self, position: LogPosition, at: UnixMs) -> PathBuf {
+        let name = format!("{}.mark", timed_name(position, at));
+        self.path.join(IDLE_MARKS).join(name)
+    }
+
+    /// The series' idle marks, in no particular order.
+    pub(super) fn idle_marks(&self) -> Result<Vec<IdleMark>, Failure> {
+        list(&self.path.join(IDLE_MARKS), IdleMark::parse)
+    }
+
+    /// The latest time up to which the idle marks prove that a log ending at `reached` is complete.
+    /// Marks of later positions do not count, because a copy may lack the segments before them.
+    pub(super) fn idle_until(&self, reached: LogPosition) -> Result<Option<UnixMs>, Failure> {
+        let marks = self.idle_marks()?.into_iter();
+        let covered = marks.filter(|mark| mark.position.is_within(reached));
+        Ok(covered.map(|mark| mark.at).max())
     }
 
     /// Whether the directory of the base backups is known to be gone.
@@ -102,6 +129,7 @@ impl SeriesDir {
             for winner in self.lost_to() {
                 let _ = fs::remove_file(self.lost_to_path(&winner));
             }
+            let _ = fs::remove_dir_all(self.path.join(IDLE_MARKS));
             let _ = fs::remove_dir(&self.path);
         }
     }
@@ -142,15 +170,28 @@ fn parse_position(name: &str) -> Option<LogPosition> {
     })
 }
 
+fn timed_name(position: LogPosition, at: UnixMs) -> String {
+    let time = timestamp(at).strftime("%Y%m%dT%H%M%S%.3fZ");
+    format!("{}-{time}", position_name(position))
+}
+
+fn parse_timed(name: &str) -> Option<(LogPosition, UnixMs)> {
+    let (position, time) = name.rsplit_once('-')?;
+    let at = time.parse::<Timestamp>().ok()?.as_millisecond();
+    Some((parse_position(position)?, UnixMs(at.try_into().ok()?)))
+}
+
+impl IdleMark {
+    fn parse(name: &str, path: PathBuf) -> Option<Self> {
+        let (position, at) = parse_timed(name.strip_suffix(".mark")?)?;
+        Some(IdleMark { position, at, path })
+    }
+}
+
 impl BaseFile {
     fn parse(name: &str, path: PathBuf) -> Option<Self> {
-        let (position, time) = name.strip_suffix(".backup")?.rsplit_once('-')?;
-        let at = time.parse::<Timestamp>().ok()?.as_millisecond();
-        Some(BaseFile {
-            position: parse_position(position)?,
-            at: UnixMs(at.try_into().ok()?),
-            path,
-        })
+        let (position, at) = parse_timed(name.strip_suffix(".backup")?)?;
+        Some(BaseFile { position, at, path })
     }
 
     /// Verifies the whole file.
@@ -316,6 +357,11 @@ mod tests {
         let name = "000000000041-000003.segment";
         assert_eq!(segment, Path::new("a/0002-93f7/log").join(name));
         assert_eq!(SegmentFile::parse(name, segment).unwrap().end, position);
+        let name = "000000000041-000003-20270115T080000.050Z.mark";
+        let mark = series.idle_mark_path(position, at);
+        assert_eq!(mark, Path::new("a/0002-93f7/idle").join(name));
+        let parsed = IdleMark::parse(name, mark).unwrap();
+        assert_eq!((parsed.position, parsed.at), (position, at));
         let partial = "000000000041-000003.segment.partial";
         assert_eq!(SegmentFile::parse(partial, PathBuf::new()), None);
     }

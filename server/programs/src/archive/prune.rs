@@ -11,6 +11,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use qiang_engine::UnixMs;
+
 use super::catalog::{ArchiveSeries, list_series};
 use super::directory::remove;
 use super::lineage::is_abandoned;
@@ -42,10 +44,23 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
         all[series].bases[base].verify()?;
     }
     files.iter().try_for_each(|file| remove(file))?;
+    let anchor_at = all[series].bases[base].at;
+    for pruned in &all[..=series] {
+        remove_idle_marks(pruned, anchor_at)?;
+    }
     for older in &all[..series] {
         older.dir.remove_if_empty();
     }
     Ok(files.len())
+}
+
+/// Deletes the idle marks before the oldest base backup that `series` keeps.
+fn remove_idle_marks(series: &ArchiveSeries, anchor_at: UnixMs) -> Result<(), Failure> {
+    let newest = series.bases.last();
+    let kept_from = newest.map_or(anchor_at, |newest| newest.at.min(anchor_at));
+    let marks = series.dir.idle_marks()?;
+    let mut obsolete = marks.iter().filter(|mark| mark.at < kept_from);
+    obsolete.try_for_each(|mark| remove(&mark.path))
 }
 
 /// Finds the anchor. Returns the index of its series in `all`, and its index in that series.
@@ -95,7 +110,6 @@ fn files_before(series: &ArchiveSeries, base: usize) -> impl Iterator<Item = &Pa
 
 #[cfg(test)]
 mod tests {
-    use qiang_engine::UnixMs;
     use qiang_raft::backup::LogPosition;
 
     use super::*;

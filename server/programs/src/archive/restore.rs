@@ -226,6 +226,9 @@ fn roll_forward(
         reached.map_err(|problem| with_advice(problem, previous.1.index))?;
         complete_until = complete_until.max(newest.at);
     }
+    if let Some(until) = series.dir.idle_until(previous.1)? {
+        complete_until = complete_until.max(until);
+    }
     if is_covered(complete_until) {
         return Ok(state);
     }

@@ -129,6 +129,10 @@ impl SeriesCheck<'_> {
             let reached = check_no_gap(previous, (&newest.path, newest.position));
             self.problems.extend(reached.err());
         }
+        match series.dir.idle_until(previous.1) {
+            Ok(until) => self.complete_until = self.complete_until.max(until),
+            Err(problem) => self.problems.push(problem),
+        }
     }
 
     /// Checks the chain of change sets after the log index `after`. They must follow the previous

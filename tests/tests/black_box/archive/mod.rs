@@ -3,6 +3,7 @@
 mod archiver;
 mod damage;
 mod generations;
+mod idle;
 mod random_sale;
 mod restore;
 
@@ -111,8 +112,15 @@ impl Archive {
         cursor
     }
 
-    /// The finished files of all series, sorted by path.
+    /// The base backups and segments of all series, sorted by path.
     fn files(&self) -> Vec<PathBuf> {
+        let mut files = self.all_files();
+        files.retain(|file| file.extension().is_none_or(|found| found != "mark"));
+        files
+    }
+
+    /// Like `files`, but with the idle marks.
+    fn all_files(&self) -> Vec<PathBuf> {
         let list = |dir: PathBuf| {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             entries.map(|entry| entry.path())
@@ -123,7 +131,7 @@ impl Archive {
     }
 
     fn files_ending_in(&self, extension: &str) -> Vec<PathBuf> {
-        let mut files = self.files();
+        let mut files = self.all_files();
         files.retain(|file| file.extension().is_some_and(|found| found == extension));
         files
     }
