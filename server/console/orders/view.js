@@ -31,11 +31,14 @@ import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
 import { amountOf, byPrice, loadTitles, statusOf, totalsOf } from "./cells.js";
 
-/** Orders on one page. */
+/** A page is full with this many orders. */
 const ROWS = 100;
 
 /** Orders that are loaded at once to sort or filter them, which the node does not do. */
 const ROWS_REFINED = 1000;
+
+/** The most requests for one page. It is loaded again every few seconds, which must not keep a node busy. */
+const REQUESTS_MAX = 10;
 
 /** The API has the one state `returned` for these. */
 const CLOSED = ["expired", "cancelled", "refunded"];
@@ -58,13 +61,10 @@ const SORTS = {
 /** @param {Place} place */
 const isRefined = ({ sort, from, to, state = "" }) => Boolean(sort || from || to) || CLOSED.includes(state);
 
-/** @type {(orders: Order[], place: Place) => Order[]} */
-function refined(orders, { sort = "", from, to, state = "" }) {
-  const kept = orders.filter((order) => {
-    const date = dateOf(timeOf(order));
-    return (!from || date >= from) && (!to || date <= to) && (!CLOSED.includes(state) || statusOf(order) === state);
-  });
-  return SORTS[sort] ? kept.sort(SORTS[sort]) : kept;
+/** @type {(order: Order, place: Place) => boolean} */
+function matches(order, { from, to, state = "" }) {
+  const date = dateOf(timeOf(order));
+  return (!from || date >= from) && (!to || date <= to) && (!CLOSED.includes(state) || statusOf(order) === state);
 }
 
 export const needs = "read_order";
@@ -85,13 +85,38 @@ const filterOf = ({ promotion, pin, state = "" }) => ({
   state: CLOSED.includes(state) ? "returned" : state,
 });
 
+/** @typedef {{ orders: Order[], next: Maybe<string> }} Page */
+
+/**
+ * Follows `next` until the page is full. A response may be short, and few of its orders may match.
+ * @type {(place: Place, signal: AbortSignal) => Promise<Page>}
+ */
+async function loadPage(place, signal) {
+  const filter = { ...filterOf(place), pay_before: fromField(place.due) };
+  const compare = SORTS[place.sort ?? ""];
+  const full = compare ? ROWS_REFINED : ROWS;
+  /** @type {Order[]} */
+  const orders = [];
+  /** @type {Maybe<string>} */
+  let next = place.after;
+  for (let requests = 0; requests < REQUESTS_MAX && orders.length < full; requests++) {
+    const limit = isRefined(place) ? ROWS_REFINED : ROWS - orders.length;
+    /** @type {Schemas["Orders"]} */
+    const part = await api.orders({ ...filter, after: next, limit }, signal);
+    orders.push(...part.orders.filter((order) => matches(order, place)));
+    next = part.next;
+    if (!next) break;
+  }
+  return { orders: compare ? orders.sort(compare) : orders, next };
+}
+
 /**
  * The list, or the order, or the problem with what was asked for: that leaves room to ask again.
  * @param {Place} place
  * @param {AbortSignal} signal
  */
 export async function load(place, signal) {
-  const { order: asked, after } = place;
+  const { order: asked } = place;
   try {
     if (asked) {
       const order = await api.order(asked, among(place), signal);
@@ -99,8 +124,7 @@ export async function load(place, signal) {
       return { asked, order, audit, titles: await loadTitles([order], signal) };
     }
     if (!may("find_orders")) return { asked };
-    const limit = isRefined(place) ? ROWS_REFINED : ROWS;
-    const list = await api.orders({ ...filterOf(place), pay_before: fromField(place.due), after, limit }, signal);
+    const list = await loadPage(place, signal);
     return { asked, list, titles: await loadTitles(list.orders, signal) };
   } catch (thrown) {
     const problem = Problem.of(thrown);
@@ -114,10 +138,7 @@ export const show = ({ asked, list, order, audit, titles = new Map(), problem },
   heading(t("orders.title"), list && [downloadButton("orders", filterOf(place)), eraseButton(place.pin)]),
   search(place),
   asked === place.order && [
-    list &&
-      isRefined(place) &&
-      (list.next || place.after) &&
-      paragraph("notice", t("orders.partial", { count: list.orders.length })),
+    list && notices(list, place),
     list && listed(list, titles, place),
     order && found(order, titles, place),
     audit && audit.entries.length > 0 && auditTrail(audit, place),
@@ -126,10 +147,15 @@ export const show = ({ asked, list, order, audit, titles = new Map(), problem },
   pages(place, list?.next),
 ];
 
-/** @type {(page: Schemas["Orders"], titles: Map<string, string>, place: Place) => Child} */
-function listed({ orders: loaded, next }, titles, place) {
-  const orders = refined(loaded, place);
-  if (orders.length === 0) return paragraph("empty", t(next ? "orders.none_so_far" : "orders.none"));
+/** @type {(page: Page, place: Place) => Child} */
+const notices = ({ orders, next }, { sort, after }) => [
+  Boolean(next) && orders.length < ROWS && paragraph("notice", t("orders.unfinished")),
+  Boolean(sort && (next || after)) && paragraph("notice", t("orders.partial", { count: orders.length })),
+];
+
+/** @type {(page: Page, titles: Map<string, string>, place: Place) => Child} */
+function listed({ orders, next }, titles, place) {
+  if (orders.length === 0) return !next && paragraph("empty", t(place.after ? "orders.no_more" : "orders.none"));
   if (place.promotion && place.state === "waiting") return waitingList(orders, place);
   const rows = orders.map((order) => ({
     key: order.order_id,
@@ -250,6 +276,7 @@ function found(order, titles, place) {
       [t("order.refunded"), order.refunds && refunded(order)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
+      [t("order.taken_off_sale"), order.missing?.map((id) => titles.get(id) || id).join(", ")],
     ]),
     rows.length > 0 && table(t("order.items"), [t("word.promotion"), ...figures], rows),
   ];

@@ -22,7 +22,7 @@ import { t } from "../texts/language.js";
 import { flags, limit, named, prices, stock, stockNotes } from "./cells.js";
 import { doubtsOfSales } from "./doubts.js";
 import { byStart, findPromotions, pageOf, startOf } from "./find.js";
-import { revenueCells, revenueTiles } from "./revenue.js";
+import { loadExchanged, revenueCells, revenueTiles } from "./revenue.js";
 import { weekGrid, weekOf } from "./week.js";
 
 export const needs = "read_promotions";
@@ -58,6 +58,7 @@ export async function load(place, signal) {
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>
     startOf(one) < from ? "earlier" : "own",
   );
+  await loadExchanged([...own, ...earlier], signal);
   return { date, week: found, doubts: doubtsOfSales(found), own, earlier, timeline };
 }
 

@@ -25,7 +25,7 @@ import { named, prices, stock, stockNotes } from "./cells.js";
 import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
-import { revenueCells } from "./revenue.js";
+import { loadExchanged, revenueCells } from "./revenue.js";
 
 const STATES = ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
@@ -39,6 +39,7 @@ export const title = () => t("promotions.title");
  */
 export async function load(place, signal) {
   const { rows, next, readings } = await (place.sort ? findSorted(place, signal) : findPage(place, signal));
+  await loadExchanged(rows, signal);
   return { promotions: rows, next, readings, asked: place };
 }
 

@@ -14,7 +14,7 @@ import { auditTrail, loadAudit } from "./audit.js";
 import { hasTwoPrices, limit, saleTime, stock } from "./cells.js";
 import { fairFacts, fairTiles } from "./fair.js";
 import { startOf } from "./find.js";
-import { revenueTiles } from "./revenue.js";
+import { loadExchanged, revenueTiles } from "./revenue.js";
 
 export const needs = "read_promotions";
 
@@ -31,6 +31,7 @@ export async function load(place, signal) {
     api.promotion(id, signal),
     may("read_timeline") && loadPicture({ promotion_id: id }, place, signal),
   ]);
+  await loadExchanged([promotion], signal);
   // A merchandiser may read the changes of the promotion, but not those of its orders.
   const filter = { promotion_id: id, action: may("read_audit") ? null : "promotion" };
   const audit =

@@ -2,10 +2,46 @@
 //
 // Invariant: amounts in different currencies are never added.
 
+import { may } from "../base/access.js";
+import { api } from "../base/api.js";
 import { element } from "../base/dom.js";
 import { count, money, sum } from "../base/format.js";
 import { small } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+
+/** The most timelines that one round reads, so that a long list does not keep the nodes busy. */
+const TIMELINES_AT_ONCE = 10;
+
+/** A promotion's timeline is read at most once in this time, in milliseconds. */
+const TIMELINE_PAUSE_MS = 5000;
+
+/**
+ * By promotion ID: the units that its timeline counted as exchanged and as returned in any way, and when it was read.
+ * @type {Map<string, { exchanged: number, returned: number, at: number }>}
+ */
+const timelines = new Map();
+
+/**
+ * Reads what the payment rates of these promotions need. A promotion counts exchanged units as returned, and only its
+ * timeline tells them apart. A failed read is repeated in a later round, because the page works without the rate.
+ * @type {(promotions: Promotion[], signal: AbortSignal) => Promise<void>}
+ */
+export async function loadExchanged(promotions, signal) {
+  if (!may("read_timeline")) return;
+  /** @param {Promotion} promotion */
+  const readAt = ({ promotion_id }) => timelines.get(promotion_id)?.at ?? 0;
+  const due = promotions
+    .filter(({ promotion_id, returned }) => returned > (timelines.get(promotion_id)?.returned ?? 0))
+    .filter((promotion) => Date.now() - readAt(promotion) >= TIMELINE_PAUSE_MS)
+    .sort((one, other) => readAt(one) - readAt(other));
+  /** @param {Promotion} promotion */
+  const read = async ({ promotion_id }) => {
+    const { totals } = await api.timeline({ promotion_id, steps: 2 }, signal);
+    const { expired, cancelled, refunded, exchanged = 0 } = totals;
+    timelines.set(promotion_id, { exchanged, returned: expired + cancelled + refunded + exchanged, at: Date.now() });
+  };
+  await Promise.allSettled(due.slice(0, TIMELINES_AT_ONCE).map(read));
+}
 
 /**
  * One figure of the revenue, summed for each currency. A promotion that has sold nothing shows 0 in
@@ -39,22 +75,26 @@ function paidAndRefunded(promotions) {
 
 /**
  * The sum of a counter. A unit that a member takes from a pool is counted once.
- * @type {(promotions: Promotion[], counter: "granted" | "confirmed") => number}
+ * @type {(promotions: Promotion[], counter: (promotion: Promotion) => number) => number}
  */
 function units(promotions, counter) {
   const ids = new Set(promotions.map(({ promotion_id }) => promotion_id));
   /** @param {Promotion} promotion */
   const listedPools = ({ pools = [] }) => pools.filter((id) => ids.has(id)).length;
-  return sum(promotions.map((promotion) => promotion[counter] * (1 - listedPools(promotion))));
+  return sum(promotions.map((promotion) => counter(promotion) * (1 - listedPools(promotion))));
 }
 
 /**
- * The share of the granted units that is paid. It is rounded down, so 100% means all.
+ * The share of the granted units that is paid. It is rounded down, so 100% means all. An exchanged unit is left out,
+ * because its replacement was granted too. There is no rate until `loadExchanged` has read the timelines.
  * @type {(promotions: Promotion[]) => string}
  */
 function paymentRate(promotions) {
-  const granted = units(promotions, "granted");
-  return granted ? `${Math.floor((100 * units(promotions, "confirmed")) / granted)}%` : "–";
+  if (promotions.some(({ promotion_id, returned }) => returned > 0 && !timelines.has(promotion_id))) return "–";
+  /** @param {Promotion} promotion */
+  const exchanged = ({ promotion_id, returned }) => Math.min(timelines.get(promotion_id)?.exchanged ?? 0, returned);
+  const granted = units(promotions, (promotion) => promotion.granted - exchanged(promotion));
+  return granted ? `${Math.floor((100 * units(promotions, ({ confirmed }) => confirmed)) / granted)}%` : "–";
 }
 
 /**

@@ -29,6 +29,9 @@ fn a_sale_is_shown_with_its_revenue_activity_hours_and_latency() {
     the_list_shows_titles_and_sorts_by_activity(&page, &node);
     the_day_opens_on_its_selling_hours(&page);
     the_revenue_keeps_the_prices_paid(&page, &node);
+    a_paid_swap_does_not_lower_the_payment_rate(&page, &node);
+    a_refund_is_found_behind_a_thousand_other_orders(&page);
+    page.open(&node, "promotions");
     the_cluster_page_draws_latency_and_disk(&page, &node);
     quantiles_come_from_the_difference_of_two_readings(&page);
 }
@@ -82,6 +85,47 @@ fn the_revenue_keeps_the_prices_paid(page: &Browser, node: &Node) {
     page.open(node, "orders?order=o-2")
         .sees("Refunded CN¥39.00 (tea)")
         .sees("Order refunded");
+}
+
+fn a_paid_swap_does_not_lower_the_payment_rate(page: &Browser, node: &Node) {
+    for size in ["medium", "large"] {
+        node.promotion(size).quantity(10).price(900, 500).create();
+    }
+    for order in ["kept", "swapped"] {
+        node.grab(order, order).of("medium", 1).granted();
+        node.order(order).confirm().expect(200);
+    }
+    node.grab("unpaid", "carol").of("medium", 1).granted();
+    let swap = json!({"keep_price": true, "take": [
+        {"promotion_id": "medium", "quantity": 0}, {"promotion_id": "large", "quantity": 1},
+    ]});
+    node.patch("/v1/orders/swapped", &swap).expect(200);
+    page.open(node, "promotions")
+        .sees("medium On sale 8 of 10 1 1 50%");
+    page.open(node, "promotion?id=medium")
+        .sees("Payment rate 50%");
+}
+
+fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
+    let node = Node::start();
+    node.promotion("A").quantity(2000).create();
+    let mut requests = Vec::new();
+    for number in 0..=1000 {
+        let id = format!("o-{number}");
+        requests.push(json!({"grab": {
+            "order_id": id, "pin": id, "ip": "203.0.113.9", "channel": "app",
+            "items": [{"promotion_id": "A", "quantity": 1}],
+        }}));
+        requests.push(json!({"cancel": {"order_id": id, "reason": "user"}}));
+    }
+    node.post("/v1/batch", &json!({"requests": requests}))
+        .expect(200);
+    node.grab("late", "bob").of("A", 1).granted();
+    node.order("late").confirm().expect(200);
+    let refund = json!({"reason": "user", "refund": true});
+    node.post("/v1/orders/late/cancel", &refund).expect(200);
+    page.open(&node, "orders?state=refunded")
+        .sees("late Refunded");
 }
 
 fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {
