@@ -114,9 +114,13 @@ impl AvailabilityView {
         let capped = |count: u64| count.min(disclosure.count_max);
         let state = view.state(now);
         let available = capped(view.available());
+        // A grab must be within the limits of the promotion and of each of its pools.
+        let sources = pools.iter().flatten().chain([&view]);
+        let per_pin = sources
+            .filter_map(|it| it.promotion.terms.limits.per_pin)
+            .min();
         let promotion = view.promotion;
         let counters = promotion.counters;
-        let per_pin = promotion.terms.limits.per_pin;
         AvailabilityView {
             state,
             availability,

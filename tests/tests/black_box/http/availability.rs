@@ -103,6 +103,22 @@ fn a_member_is_not_buyable_while_its_pool_is_not_on_sale() {
 }
 
 #[test]
+fn the_limit_per_pin_is_the_lowest_of_a_member_and_its_pools() {
+    let node = Node::start();
+    let limit = |units: u32| json!({"limits": {"per_pin": units}});
+    let shown = || node.get(PATH).expect(200)["limit_per_pin"].clone();
+    let pool = node.promotion("pool").create();
+    let member = node.promotion("A").pools(&["pool"]).create();
+    pool.patch(&limit(2)).expect(200);
+    assert_eq!(shown(), 2);
+    member.patch(&limit(3)).expect(200);
+    assert_eq!(shown(), 2);
+    node.grab("o-1", "bob").of("A", 3).refused(409, "pin_limit");
+    member.patch(&limit(1)).expect(200);
+    assert_eq!(shown(), 1);
+}
+
+#[test]
 fn the_etag_changes_with_the_stock_but_not_with_the_time() {
     let node = Node::start();
     node.promotion("A").create();

@@ -31,7 +31,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         let mut expected = select(promotion, SHARED);
         expected["currency"] = promotion["price"]["currency"].clone();
         expected["draw_at"] = promotion["draw"]["at"].clone();
-        expected["limit_per_pin"] = promotion["limits"]["per_pin"].clone();
+        expected["limit_per_pin"] = json!(limit_per_pin(state, promotion));
         let units = ["remaining", "held", "confirmed"].map(|field| number(&promotion[field]));
         expected["total_quantity"] = json!(units.iter().sum::<i64>());
         expected["stale"] = json!(false);
@@ -61,6 +61,16 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         remove(&mut stale, &["stale"]);
         report.compare("stale reads", id, promotion, &stale);
     }
+}
+
+/// The lowest limit of the promotion and its pools. A purged pool has none.
+fn limit_per_pin(state: &State, promotion: &Value) -> Option<u64> {
+    let pools = list(&promotion["pools"]).iter();
+    let pools = pools.filter_map(|id| state.promotions.get(id.as_str()?));
+    let sources = pools.chain([promotion]);
+    sources
+        .filter_map(|it| it["limits"]["per_pin"].as_u64())
+        .min()
 }
 
 /// Checks that a list by SKU shows an open promotion as `/v1/availability` does.
