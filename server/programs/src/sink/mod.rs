@@ -187,7 +187,26 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
         () = stop.received() => Ok(()),
     };
     progress.end();
+    if let Some(advice) = outcome.as_ref().err().and_then(restart_advice) {
+        print_stderr(advice);
+    }
     outcome
+}
+
+/// How to restart a webhook or Kafka sink whose position is no longer valid.
+fn restart_advice(failure: &Failure) -> Option<&'static str> {
+    if failure.has_code("other_history") {
+        Some(
+            "to continue, delete the state file and pass --from CURSOR, with the first change in \
+             `qiang changes` that your consumer has not processed. Do not start from the oldest \
+             change: message ids contain the history id, so the consumer would not recognise the \
+             duplicates. See docs/guides/sinks.md",
+        )
+    } else if failure.has_code("flows_forgotten") {
+        Some("to continue after the purged changes, delete the state file and pass --from start")
+    } else {
+        None
+    }
 }
 
 /// Runs the database sink.

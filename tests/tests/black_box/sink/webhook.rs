@@ -365,6 +365,29 @@ fn a_checkpoint_of_a_released_version_keeps_its_position_and_its_feed() {
 }
 
 #[test]
+fn after_a_new_history_the_advice_of_the_sink_repeats_no_change() {
+    let node = Node::start();
+    node.promotion("A").create();
+    for order in ["processed", "new"] {
+        node.grab(order, order).of("A", 1).granted();
+    }
+    let (service, state) = (Service::start(0), node.scratch("webhook.json"));
+    let old = json!({"history": "0123456789abcdef", "feed": "changes", "cursors": {"0": 1}});
+    std::fs::write(&state, old.to_string()).expect("a file");
+    let mut command = hook(&node, &service, &state);
+    command.args(["--feed", "changes"]);
+    run(&mut command).fails_naming(1, &["other_history", "--from CURSOR"]);
+
+    std::fs::remove_file(&state).expect("the state file");
+    let new = node.changes("&order_id=new");
+    let mut command = hook(&node, &service, &state);
+    let cursor = new[0]["cursor"].as_str().expect("a cursor");
+    command.args(["--feed", "changes", "--from", cursor]);
+    let _running = Hook(command.spawn().expect("a webhook"));
+    assert_eq!(json_of(&service.wait_for(1)), new);
+}
+
+#[test]
 fn a_retry_waits_as_long_as_the_service_asks() {
     let node = Node::start();
     node.promotion("A").create();
