@@ -112,5 +112,8 @@ pub const FULL_IN_TIMELINE: u16 = 16;
 /// A primary data centre, and the log entries that switch between one and both data centres.
 pub const PRIMARY_DC: u16 = 16;
 
+/// An order stores which later owner added a key.
+pub const KEY_OWNERS: u16 = 16;
+
 /// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
 pub const FORWARDED_BATCHES: u16 = 16;

@@ -301,6 +301,9 @@ type Order struct {
 	// All refunds, including those of items that are no longer listed. Absent if there are none.
 	Refunds []Refund `json:"refunds"`
 
+	// The items whose units the order's cancel took off sale. Absent if there are none.
+	Missing []string `json:"missing"`
+
 	// Only if the order joined a waiting list: when it did. Null once it is served.
 	JoinedAt *time.Time `json:"joined_at"`
 }

@@ -311,6 +311,8 @@ export interface Order {
   confirmed_at?: string | null;
   /** All refunds, including those of items that are no longer listed. Absent if there are none. */
   refunds?: Refund[];
+  /** The items whose units the order's cancel took off sale. Absent if there are none. */
+  missing?: string[];
   /** Only if the order joined a waiting list: when it did. Null once it is served. */
   joined_at?: string | null;
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Answer, Command};
 use crate::ids::{Pin, PromotionId};
-use crate::order::{Items, Order, OrderExtras, OrderLine, Prices, ReturnReason, listed_prices};
+use crate::order::{Items, OrderExtras, OrderLine, Prices, ReturnReason, listed_prices};
 use crate::record::FlowRecord;
 
 /// The details of one decision about an order. They belong to the decision's first record.
@@ -32,8 +32,6 @@ enum MoreDetails {
     Nothing,
     Release(Release),
     WithExtras(Option<Release>, Box<OrderExtras>),
-    /// A cancel took the units of these items off sale. Since protocol 16.
-    Missing(Vec<PromotionId>, Option<Box<OrderExtras>>),
 }
 
 /// Why a change of an order released units, and whether they are on sale again.
@@ -48,7 +46,7 @@ impl OrderDetails {
     /// How a change of the order releases units.
     pub(crate) fn release(&self) -> Option<Release> {
         match self.more {
-            MoreDetails::Nothing | MoreDetails::Missing(..) => None,
+            MoreDetails::Nothing => None,
             MoreDetails::Release(release) => Some(release),
             MoreDetails::WithExtras(release, _) => release,
         }
@@ -56,22 +54,18 @@ impl OrderDetails {
 
     /// The items whose units a cancel took off sale.
     pub(crate) fn missing(&self) -> &[PromotionId] {
-        match &self.more {
-            MoreDetails::Missing(missing, _) => missing,
-            _ => &[],
-        }
+        self.extras().map_or(&[], |extras| &extras.missing)
     }
 
     /// The size of the order's optional parts, counted in order items.
     pub(crate) fn item_count(&self) -> usize {
-        self.extras().map_or(0, OrderExtras::item_count) + self.missing().len()
+        self.extras().map_or(0, OrderExtras::item_count)
     }
 
     /// The order's optional parts after the decision. A grant has them in its record instead.
     pub(crate) fn extras(&self) -> Option<&OrderExtras> {
         match &self.more {
             MoreDetails::WithExtras(_, extras) => Some(extras),
-            MoreDetails::Missing(_, extras) => extras.as_deref(),
             _ => None,
         }
     }
@@ -102,25 +96,15 @@ impl OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
                     items: items.map(OrderLine::to_item).collect(),
                     prices: listed_prices(order.items.iter().map(|item| item.price)),
-                    more: match (command.and_then(|it| missing_of(it, order)), &order.extras) {
-                        (Some(missing), extras) => MoreDetails::Missing(missing, extras.clone()),
-                        (None, Some(extras)) => MoreDetails::WithExtras(release, extras.clone()),
-                        (None, None) => release.map_or(MoreDetails::Nothing, MoreDetails::Release),
+                    more: match &order.extras {
+                        Some(extras) => MoreDetails::WithExtras(release, extras.clone()),
+                        None => release.map_or(MoreDetails::Nothing, MoreDetails::Release),
                     },
                 })
             }
             _ => None,
         }
     }
-}
-
-/// The items of `order` that a cancel has taken off sale.
-fn missing_of(command: &Command, order: &Order) -> Option<Vec<PromotionId>> {
-    let named = command.missing().filter(|_| order.was_granted())?;
-    let items = order.items.iter().filter(|item| item.quantity > 0);
-    let ids = items.map(|item| &item.promotion_id);
-    let ids = ids.filter(|id| named.is_empty() || named.contains(id));
-    Some(ids.cloned().collect())
 }
 
 fn release_of(command: &Command) -> Option<Release> {

@@ -7,7 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::ids::PromotionId;
+use crate::ids::{Pin, PromotionId};
 use crate::promotion::Promotion;
 
 /// A key that a request carries.
@@ -35,6 +35,11 @@ pub struct OrderKey {
     pub promotion_id: PromotionId,
     pub name: String,
     pub hash: KeyHash,
+    /// The owner whose exchange added the key, unless that is the order's original buyer. An
+    /// erasure of this account finds the order even after another transfer. It is encoded with the
+    /// order's extras.
+    #[serde(skip)]
+    pub added_by: Option<Box<Pin>>,
 }
 
 impl RequestKey {
@@ -44,6 +49,7 @@ impl RequestKey {
             promotion_id: promotion.id.clone(),
             name: self.name.clone(),
             hash: self.hash_for(promotion),
+            added_by: None,
         }
     }
 

@@ -166,6 +166,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
             order_id,
             lines,
             reason: ReturnReason::Stock,
+            missing: Vec::new(),
             from: ReturnedFrom::Confirmed { at: paid_at },
             at: paid_at,
         },

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::codec::{self, DecodeError};
 use qiang_engine::erasure::{ErasedOrder, OrdersErased, PinErased, PinHash};
+use qiang_engine::keys::OrderKey;
 use qiang_engine::money::{
     Amount, Booking, Coverage, Currency, Refund, RefundedAmount, Revenue, RevenueCounted, Total,
 };
 use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
-    AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderState, Prices, ReturnReason,
-    SubOrder, SubOrderLink, UnitPrice,
+    AsGranted, Buyer, CartRole, GrantedItem, Item, Items, OrderExtras, OrderState, Prices,
+    ReturnReason, SubOrder, SubOrderLink, UnitPrice,
 };
 use qiang_engine::promotion::{
     Channel, Channels, CloseReason, Counters, Limits, Price, Promotion, Rate, Terms,
@@ -184,6 +185,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         order_id: order_id("o-1"),
         lines: lines(),
         reason,
+        missing: Vec::new(),
         from,
         at: AT,
     };
@@ -576,6 +578,40 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
     let bytes = golden("listing_with_served_units", &codec::encode(&listing));
     assert_eq!(codec::decode(&bytes).ok(), Some(listing));
     assert_eq!(codec::encode(&listing), bytes);
+}
+
+#[test]
+fn missing_items_and_the_owners_of_keys_decode_from_their_golden_files() {
+    let returned = FlowRecord::Returned {
+        order_id: order_id("o-1"),
+        lines: lines(),
+        reason: ReturnReason::Stock,
+        missing: vec![promotion_id("A")],
+        from: ReturnedFrom::Held,
+        at: AT,
+    };
+    assert_eq!(returned.min_protocol_version(), 16);
+    let bytes = golden("returned_missing", &codec::encode(&returned));
+    assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), returned);
+    assert_eq!(codec::encode(&returned), bytes);
+
+    let key = |name: &str, added_by: Option<&str>| OrderKey {
+        promotion_id: promotion_id("A"),
+        name: name.to_owned(),
+        hash: [7; 16],
+        added_by: added_by.map(|owner| Box::new(pin(owner))),
+    };
+    let extras = OrderExtras {
+        keys: vec![key("card", None), key("device", Some("bob"))],
+        missing: vec![promotion_id("A")],
+        ..OrderExtras::default()
+    };
+    let bytes = golden(
+        "extras_with_missing_items_and_key_owners",
+        &codec::encode(&extras),
+    );
+    assert_eq!(codec::decode::<OrderExtras>(&bytes).unwrap(), extras);
+    assert_eq!(codec::encode(&extras), bytes);
 }
 
 #[test]

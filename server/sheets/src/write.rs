@@ -12,7 +12,7 @@ use super::cell::time::{time_of, written};
 use super::cell::{guarded, ids, money};
 use super::file::BYTE_ORDER_MARK;
 
-use Source::{Item, ItemMoney, Own, Term, Time, Totals};
+use Source::{Item, ItemMoney, Missing, Own, Term, Time, Totals};
 
 /// The source of a cell's value. By default, the JSON field has the same name as the column's
 /// English heading. Some variants name a different field.
@@ -25,6 +25,8 @@ enum Source {
     /// A field of the order's item.
     Item,
     ItemMoney(&'static str),
+    /// `true` if the order's field `missing` lists the item.
+    Missing,
     /// The named field of a promotion's `revenue`, which has one entry per currency. The values are
     /// joined with ` | `.
     Totals(&'static str),
@@ -73,6 +75,7 @@ const ORDERS: &[ExportColumn] = &[
     ("refunded", "已退金额", ItemMoney("refunded_cents")),
     ("position", "候补位次", Own),
     ("joined_at", "加入候补时间", Time),
+    ("missing", "缺货下架", Missing),
 ];
 
 /// Whether this is the heading of an exported column that an import ignores.
@@ -211,6 +214,10 @@ fn cell(row: &Value, item: &Value, column: &ExportColumn, zone: &TimeZone) -> Op
         Time => time(&row[heading]),
         Item => text(&item[heading]),
         ItemMoney(name) => amount(&item[name], item),
+        Missing => {
+            let is_missing = row["missing"].as_array()?.contains(&item["promotion_id"]);
+            is_missing.then(|| "true".to_owned())
+        }
         Term(field) if field.spec().form == Form::Time => time(field.get(row)),
         Term(field) if field.spec().form == Form::Money => amount(field.get(row), &row["price"]),
         Term(field) => text(field.get(row)),

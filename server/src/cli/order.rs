@@ -385,6 +385,7 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
         "ip",
         "channel",
         "items",
+        "missing",
         "prices",
         "refunds",
         "granted_at",

@@ -124,6 +124,8 @@ class Order(Model):
     confirmed_at: datetime | None = dataclasses.field(default=None, compare=False)
     #: All refunds, including those of items that are no longer listed. Absent if there are none.
     refunds: tuple[Refund, ...] = dataclasses.field(default=(), compare=False)
+    #: The items whose units the order's cancel took off sale. Absent if there are none.
+    missing: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: Only if the order joined a waiting list: when it did. Null once it is served.
     joined_at: datetime | None = dataclasses.field(default=None, compare=False)
 

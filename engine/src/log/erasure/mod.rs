@@ -71,6 +71,7 @@ pub struct ErasedOrderIds {
     /// The orders that the erased account transferred to another. They keep their current owner.
     pub handed_over_ids: Vec<OrderId>,
     /// The orders that the erased account received from another. They keep their original owner.
+    /// An order that it received and then transferred is in both lists.
     pub received_ids: Vec<OrderId>,
 }
 
@@ -84,7 +85,8 @@ impl ErasedOrderIds {
                 ids.order_ids.push(order_id());
                 if !erased.before.is_owned_by(&record.pin) {
                     ids.handed_over_ids.push(order_id());
-                } else if !erased.was_granted_to_pin {
+                }
+                if !erased.was_granted_to_pin {
                     ids.received_ids.push(order_id());
                 }
             }

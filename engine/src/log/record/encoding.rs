@@ -1,7 +1,8 @@
-//! The stored form of a [`GrantRecord`]: its fields in order, with the link as an [`EncodedLink`].
+//! The stored forms that cannot be derived: those of a grant and of a return.
 //!
-//! The link's encoding needs the time of the grant, which a derived implementation cannot pass to
-//! it. Converting the whole record to another type instead would copy every grab once more.
+//! A [`GrantRecord`] is stored as its fields in order, with the link as an [`EncodedLink`]. The
+//! link's encoding needs the time of the grant, which a derived implementation cannot pass to it.
+//! Converting the whole record to another type instead would copy every grab once more.
 
 use std::fmt;
 
@@ -67,5 +68,77 @@ impl<'de> Visitor<'de> for GrantVisitor {
             pay_within_ms,
             cart: cart.map(|link| Box::new(link.decoded(at))),
         })
+    }
+}
+
+/// The fields of [`FlowRecord::Returned`](super::FlowRecord::Returned) in order. The reason and the
+/// missing items form one value.
+pub(super) mod returned {
+    use std::borrow::Cow;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::ids::{OrderId, PromotionId, UnixMs};
+    use crate::order::{Items, ReturnReason};
+    use crate::record::ReturnedFrom;
+
+    /// The first five variants are encoded like a [`ReturnReason`], so old data still decodes.
+    #[derive(Serialize, Deserialize)]
+    enum Cause<'a> {
+        User,
+        Stock,
+        Downstream,
+        Expired,
+        NotServed,
+        /// Since protocol 16.
+        Missing(ReturnReason, Cow<'a, [PromotionId]>),
+    }
+
+    type Fields = (
+        OrderId,
+        Items,
+        ReturnReason,
+        Vec<PromotionId>,
+        ReturnedFrom,
+        UnixMs,
+    );
+
+    #[expect(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes each field by reference"
+    )]
+    pub(crate) fn serialize<S: Serializer>(
+        order_id: &OrderId,
+        lines: &Items,
+        reason: &ReturnReason,
+        missing: &[PromotionId],
+        from: &ReturnedFrom,
+        at: &UnixMs,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let cause = match reason {
+            _ if !missing.is_empty() => Cause::Missing(*reason, missing.into()),
+            ReturnReason::User => Cause::User,
+            ReturnReason::Stock => Cause::Stock,
+            ReturnReason::Downstream => Cause::Downstream,
+            ReturnReason::Expired => Cause::Expired,
+            ReturnReason::NotServed => Cause::NotServed,
+        };
+        (order_id, lines, cause, from, at).serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Fields, D::Error> {
+        let (order_id, lines, cause, from, at) = Deserialize::deserialize(deserializer)?;
+        let (reason, missing) = match cause {
+            Cause::User => (ReturnReason::User, Vec::new()),
+            Cause::Stock => (ReturnReason::Stock, Vec::new()),
+            Cause::Downstream => (ReturnReason::Downstream, Vec::new()),
+            Cause::Expired => (ReturnReason::Expired, Vec::new()),
+            Cause::NotServed => (ReturnReason::NotServed, Vec::new()),
+            Cause::Missing(reason, missing) => (reason, missing.into_owned()),
+        };
+        Ok((order_id, lines, reason, missing, from, at))
     }
 }

@@ -70,11 +70,15 @@ pub enum FlowRecord {
         from: OrderState,
         at: UnixMs,
     },
+    #[serde(with = "encoding::returned")]
     Returned {
         order_id: OrderId,
         /// Its items on this shard.
         lines: Items,
         reason: ReturnReason,
+        /// The items on this shard whose units a cancel takes off sale. The records that lower the
+        /// promotions' quantities follow.
+        missing: Vec<PromotionId>,
         from: ReturnedFrom,
         at: UnixMs,
     },

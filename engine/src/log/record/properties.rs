@@ -25,6 +25,12 @@ impl FlowRecord {
                 let terms = changed.terms_after.as_deref();
                 terms.map_or(protocol::OLDEST, Terms::min_protocol_version)
             }
+            FlowRecord::Returned { missing, .. } if !missing.is_empty() => protocol::ORDER_OPTIONS,
+            FlowRecord::OrderReplaced(replaced)
+                if replaced.after.extras().key_owners().next().is_some() =>
+            {
+                protocol::KEY_OWNERS
+            }
             FlowRecord::OrderReplaced(replaced)
                 if replaced.after.extras().served_units().is_some() =>
             {
@@ -34,7 +40,7 @@ impl FlowRecord {
                 protocol::LIST_OPTIONS
             }
             // Other records can also hold values of a newer protocol. But those values come from
-            // the terms or from these two records, so the cluster already uses that protocol.
+            // the terms or from the records above, so the cluster already uses that protocol.
             FlowRecord::Placed(_) | FlowRecord::OrderReplaced(_) => protocol::FAIR_SALES,
             FlowRecord::PromotionClosed { .. }
             | FlowRecord::Granted(_)
@@ -95,9 +101,8 @@ impl FlowRecord {
             FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted) => {
                 granted.items.len()
             }
-            FlowRecord::Sealed { lines, .. }
-            | FlowRecord::Confirmed { lines, .. }
-            | FlowRecord::Returned { lines, .. } => lines.len(),
+            FlowRecord::Sealed { lines, .. } | FlowRecord::Confirmed { lines, .. } => lines.len(),
+            FlowRecord::Returned { lines, missing, .. } => lines.len() + missing.len(),
             FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
             FlowRecord::OrdersErased(erased) => erased.item_count(),
             FlowRecord::Booked(booking) => booking.item_count(),

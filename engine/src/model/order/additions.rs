@@ -83,13 +83,14 @@ impl OrderExtras {
     }
 
     /// Records that an exchange changes a line from `before` to `after`. The buyer's new units cost
-    /// `prices`. The newest units are released first.
+    /// `prices`. The newest units are released first. `granted_at` is the time of the order's
+    /// grant, and `at` is that of the exchange.
     pub(crate) fn note_exchange(
         &mut self,
         id: &PromotionId,
         (before, after): (LineUnits, LineUnits),
         mut prices: PricedUnits,
-        at: UnixMs,
+        (granted_at, at): (UnixMs, UnixMs),
     ) {
         let is_pool = self.is_pool(id);
         if is_pool {
@@ -118,7 +119,42 @@ impl OrderExtras {
                 at,
             });
         }
+        // The buyer's other new units were taken from the pool earlier, for one of its members.
+        for (units, price) in prices.0.into_iter().filter(|(_, price)| price.is_some()) {
+            self.reassign_units(id, units, price, granted_at);
+        }
         self.additions.retain(|added| added.quantity > 0);
+    }
+
+    /// Makes units that members took from a pool the buyer's own, newest first, by giving them a
+    /// price. They keep their timestamps, so the limits of the pool count them as before.
+    fn reassign_units(
+        &mut self,
+        pool: &PromotionId,
+        mut units: u32,
+        price: Option<UnitPrice>,
+        granted_at: UnixMs,
+    ) {
+        let of_member = |added: &&mut Addition| {
+            added.promotion_id == *pool && added.price.is_none() && added.quantity > 0
+        };
+        while units > 0 {
+            let (quantity, at) = match self.additions.iter_mut().rfind(of_member) {
+                Some(added) => {
+                    let quantity = added.quantity.min(units);
+                    added.quantity -= quantity;
+                    (quantity, added.at)
+                }
+                None => (units, granted_at),
+            };
+            units -= quantity;
+            self.additions.push(Addition {
+                promotion_id: pool.clone(),
+                quantity,
+                price,
+                at,
+            });
+        }
     }
 
     /// The buyer has `own` directly requested units of a pool. Releases `released` of them, newest

@@ -1,13 +1,19 @@
-//! Two encodings: of a stored sub-order, and of an order in a response to another node.
+//! The encodings of a stored sub-order, of its extras, and of an order in a response to another
+//! node.
 //!
 //! Invariant: an order is written with the oldest variant that can hold it.
 
 use serde::{Deserialize, Serialize};
 
 use super::legacy::EncodedLink;
-use super::{AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder};
-use crate::ids::{OrderId, UnixMs};
+use super::pool::PoolLink;
+use super::{
+    Addition, AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder,
+};
+use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
+use crate::keys::OrderKey;
 use crate::money::Refund;
+use crate::waiting_list::Listing;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct EncodedOrder {
@@ -125,6 +131,81 @@ impl From<EncodedOrder> for SubOrder {
             prices,
             extras,
             refund,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedExtras {
+    listing: Option<Listing>,
+    more: MoreExtras,
+    pools: Vec<PoolLink>,
+    keys: Vec<OrderKey>,
+    additions: Vec<Addition>,
+    abandoned: Vec<PromotionId>,
+}
+
+/// The first two variants are encoded like an optional position, so old data still decodes.
+#[derive(Serialize, Deserialize)]
+enum MoreExtras {
+    Nothing,
+    Position(u32),
+    /// Since protocol 16.
+    All {
+        position: Option<u32>,
+        missing: Vec<PromotionId>,
+        /// The field `added_by` of each key.
+        key_owners: Vec<Option<Box<Pin>>>,
+    },
+}
+
+impl From<OrderExtras> for EncodedExtras {
+    fn from(mut extras: OrderExtras) -> Self {
+        let more = if extras.missing.is_empty() && extras.key_owners().next().is_none() {
+            (extras.position).map_or(MoreExtras::Nothing, MoreExtras::Position)
+        } else {
+            let key_owners = extras.keys.iter_mut().map(|key| key.added_by.take());
+            MoreExtras::All {
+                position: extras.position,
+                missing: extras.missing,
+                key_owners: key_owners.collect(),
+            }
+        };
+        EncodedExtras {
+            listing: extras.listing,
+            more,
+            pools: extras.pools,
+            keys: extras.keys,
+            additions: extras.additions,
+            abandoned: extras.abandoned,
+        }
+    }
+}
+
+impl From<EncodedExtras> for OrderExtras {
+    fn from(mut stored: EncodedExtras) -> Self {
+        let (position, missing) = match stored.more {
+            MoreExtras::Nothing => (None, Vec::new()),
+            MoreExtras::Position(position) => (Some(position), Vec::new()),
+            MoreExtras::All {
+                position,
+                missing,
+                key_owners,
+            } => {
+                for (key, owner) in stored.keys.iter_mut().zip(key_owners) {
+                    key.added_by = owner;
+                }
+                (position, missing)
+            }
+        };
+        OrderExtras {
+            listing: stored.listing,
+            position,
+            pools: stored.pools,
+            keys: stored.keys,
+            additions: stored.additions,
+            abandoned: stored.abandoned,
+            missing,
         }
     }
 }

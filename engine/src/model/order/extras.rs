@@ -1,16 +1,19 @@
-//! What an order keeps for waiting lists, pools, keys and exchanges. Most orders use none of them.
+//! What an order keeps for waiting lists, pools, keys, exchanges and missing stock. Most orders use
+//! none of them.
 
 use serde::{Deserialize, Serialize};
 
+use super::encoding::EncodedExtras;
 use super::pool::PoolLink;
 use super::{SubOrder, UnitPrice};
-use crate::ids::{PromotionId, UnixMs};
+use crate::ids::{Pin, PromotionId, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
 use crate::waiting_list::Listing;
 
 /// The optional parts of an order. If all are empty, the order stores `None` instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedExtras", into = "EncodedExtras")]
 pub struct OrderExtras {
     /// Set if the order has joined a waiting list.
     pub listing: Option<Listing>,
@@ -26,6 +29,8 @@ pub struct OrderExtras {
     /// This shard's promotions for which the order counts as unpaid, because they set
     /// `unpaid_counts_cancels`. Ordinary expiry is counted separately. Empty in responses.
     pub abandoned: Vec<PromotionId>,
+    /// The items on this shard whose units the order's cancel took off sale.
+    pub missing: Vec<PromotionId>,
 }
 
 /// Units that an exchange added to an item. The item's quantity includes them.
@@ -46,6 +51,7 @@ pub(super) static NO_EXTRAS: OrderExtras = OrderExtras {
     keys: Vec::new(),
     additions: Vec::new(),
     abandoned: Vec::new(),
+    missing: Vec::new(),
 };
 
 impl OrderExtras {
@@ -69,12 +75,19 @@ impl OrderExtras {
         self.pools.iter().any(|link| link.pool == *id)
     }
 
+    /// The accounts in [`OrderKey::added_by`], once for each key.
+    pub(crate) fn key_owners(&self) -> impl Iterator<Item = &Pin> {
+        self.keys.iter().filter_map(|key| key.added_by.as_deref())
+    }
+
     /// The size of these parts, counted in order items, for estimating the size of a record.
     pub(crate) fn item_count(&self) -> usize {
         self.pools.len()
             + self.keys.len().div_ceil(2)
             + self.additions.len()
             + self.abandoned.len()
+            + self.missing.len()
+            + self.key_owners().count().div_ceil(3)
             + usize::from(self.served_units().is_some())
     }
 }

@@ -53,6 +53,7 @@ fn merge_oldest(additions: &mut Vec<Addition>) -> bool {
         let next = (later.iter_mut()).find(|added| added.promotion_id == earlier.promotion_id);
         if let Some(next) = next.filter(|next| next.price == earlier.price) {
             next.quantity += earlier.quantity;
+            next.at = next.at.max(earlier.at);
             additions.remove(position);
             return true;
         }

@@ -3,7 +3,7 @@
 //! | the first sub-order has | every sub-order has, for the lines on its shard |
 //! |---|---|
 //! | all lines, the original grant, the links to pools, all additions | prices, keys, additions |
-//! | the time of payment of a refunded order | refunded amounts |
+//! | the time of payment of a refunded order | refunded amounts, missing items |
 //!
 //! Invariant: joining the result of a split gives the same order.
 
@@ -56,8 +56,11 @@ impl Order {
                 let extras = extras.get_or_insert_default();
                 extras.keys.extend(own.keys);
                 extras.abandoned.extend(own.abandoned);
-                let position = |id: &_| lines.iter().position(|line| line.promotion_id == *id);
+                extras.missing.extend(own.missing);
+                let position =
+                    |id: &PromotionId| lines.iter().position(|line| line.promotion_id == *id);
                 extras.keys.sort_by_key(|key| position(&key.promotion_id));
+                extras.missing.sort_by_key(position);
             }
         }
         let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
@@ -116,6 +119,7 @@ impl Order {
             let mut extras = self.extras().clone();
             extras.keys.retain(|key| is_here(&key.promotion_id));
             extras.abandoned.retain(is_here);
+            extras.missing.retain(is_here);
             if !is_first {
                 sub_order.as_granted = None;
                 extras.pools.clear();

@@ -193,7 +193,7 @@ impl Shard {
         self.carts.remove(slot);
         self.as_granted.remove(slot);
         if order.has_extras() {
-            self.extras.remove(&slot);
+            self.extras.remove(slot);
         }
         if order.built_in_channel().is_none() {
             self.declared_channels.remove(&slot);

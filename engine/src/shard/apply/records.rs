@@ -49,11 +49,12 @@ impl Shard {
             FlowRecord::Returned {
                 order_id,
                 reason,
+                missing,
                 from,
                 at,
                 ..
             } => self.noting_refunds(order_id, true, |shard| {
-                shard.return_order(order_id, *reason, from, *at)
+                shard.return_order(order_id, *reason, missing, from, *at)
             }),
             FlowRecord::Undone { order, .. } => self.undo(order.as_deref()),
             FlowRecord::Told {
@@ -119,10 +120,11 @@ impl Shard {
                     reason: *reason,
                 };
                 let slot = self.slot_in(order_id, returned)?;
+                self.unmark(slot, |extras| &mut extras.missing);
                 match from {
                     ReturnedFrom::Held => {
                         self.move_order(slot, OrderState::Held)?;
-                        self.unmark_abandoned(slot);
+                        self.unmark(slot, |extras| &mut extras.abandoned);
                         Ok(())
                     }
                     ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
@@ -385,6 +387,7 @@ impl Shard {
         &mut self,
         order_id: &OrderId,
         reason: ReturnReason,
+        missing: &[PromotionId],
         from: &ReturnedFrom,
         at: UnixMs,
     ) -> Result<(), ApplyError> {
@@ -418,6 +421,7 @@ impl Shard {
         if from == OrderState::Held {
             self.mark_abandoned(slot, reason);
         }
+        self.mark(slot, |extras| &mut extras.missing, missing);
         self.move_order(slot, returned)
     }
 

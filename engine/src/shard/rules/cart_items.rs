@@ -150,7 +150,7 @@ impl ShardSet<'_> {
             withdrawn: &[],
             grown: &[],
         };
-        let records = self.exchange_records(first, change, &target, context.now)?;
+        let records = self.exchange_records(first, change, &target, context)?;
         Ok(Decision::Records(records))
     }
 }

@@ -2,8 +2,8 @@
 //! or transfer it to another pin. All changes in one command are atomic, and an immediate retry
 //! changes nothing.
 //!
-//! Invariant: a returned order lists the quantities that it had just before the return. If the
-//! units were not put back in stock, it lists 0 instead.
+//! Invariant: a returned order lists the quantities that it had just before the return. If a change
+//! released them without putting them back in stock, it lists 0 instead.
 
 use super::checks::{check_room, reject};
 use super::close_order::Closing;
@@ -109,7 +109,7 @@ impl ShardSet<'_> {
                 withdrawn,
                 grown: &grown,
             };
-            self.exchange_records(first, change, &target, context.now)?
+            self.exchange_records(first, change, &target, context)?
         } else {
             // An emptied order's quantities are set to 0 before it is returned, so that a retry of
             // this change can be recognised.

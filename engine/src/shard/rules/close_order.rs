@@ -65,6 +65,7 @@ impl Shard {
                     order_id,
                     lines,
                     reason,
+                    missing: Vec::new(),
                     from,
                     at,
                 })
@@ -135,52 +136,75 @@ impl ShardSet<'_> {
         {
             return Err(self.mismatch(first));
         }
-        let withdraws = cancel.missing.is_some() && !order.tombstone();
-        match order.state() {
-            OrderState::Confirmed { .. } if !cancel.refund => reject(Code::OrderConfirmed, None),
+        let missing = cancel.missing.filter(|_| !order.tombstone());
+        match (order.state(), missing) {
+            (OrderState::Confirmed { .. }, _) if !cancel.refund => {
+                reject(Code::OrderConfirmed, None)
+            }
             // This is no retry. The units are on sale again, and the caller must learn that.
-            OrderState::Returned { reason, .. } if withdraws && reason != cancel.reason => {
+            (OrderState::Returned { reason, .. }, Some(missing))
+                if reason != cancel.reason || !self.has_withdrawn(first, missing)? =>
+            {
                 reject(Code::OrderReturned, None)
             }
-            OrderState::Returned { .. } => {
-                // The order does not store what was withdrawn, so only the names can be checked.
-                if let Some(missing) = cancel.missing.filter(|_| withdraws) {
-                    self.missing_lines(first, missing)?;
-                }
-                Ok(self.answer(first))
-            }
-            state => {
+            (OrderState::Returned { .. }, _) => Ok(self.answer(first)),
+            (state, _) => {
                 let returned = Closing::Returned(cancel.reason);
                 let mut records =
                     self.close_sub_orders(&self.sub_orders_of(first), returned, context.now);
-                if let Some(missing) = cancel.missing {
-                    let lines = self.missing_lines(first, missing)?;
-                    let lines = lines.iter().filter(|_| state.holds_units());
-                    records.extend(lines.map(|line| self.withdrawal_record(line, context.now)));
+                if let Some(missing) = missing {
+                    let items = self.missing_items(first, missing)?;
+                    if state.holds_units() {
+                        self.withdraw(first, &items, &mut records, context.now);
+                    }
                 }
                 Ok(self.with_bookings(first, records, context))
             }
         }
     }
 
-    /// The units of the `missing` items, and the units that those take from their pools.
-    fn missing_lines(
+    /// The order's items that a cancel names as `missing`. An empty list names all of them.
+    fn missing_items(
         &self,
         first: SubOrderRef,
         missing: &[PromotionId],
     ) -> Result<Items, Rejection> {
-        let shard = self.shard(first.shard_index);
-        let mut items = shard.requested_items(first.slot);
+        let mut items = self.shard(first.shard_index).requested_items(first.slot);
         if let Some(absent) = missing.iter().find(|id| units_in(&items, id) == 0) {
             return Err(Rejection {
                 promotion_id: Some(absent.clone()),
                 ..self.mismatch(first)
             });
         }
-        items.retain(|item| missing.is_empty() || missing.contains(&item.promotion_id));
-        let mut lines = with_pools(&items, shard.pool_links(first.slot));
-        lines.retain(|line| line.quantity > 0);
-        Ok(lines)
+        items.retain(|item| {
+            item.quantity > 0 && (missing.is_empty() || missing.contains(&item.promotion_id))
+        });
+        Ok(items)
+    }
+
+    /// Whether the return of an order has left no unit of the `missing` items on sale.
+    fn has_withdrawn(
+        &self,
+        first: SubOrderRef,
+        missing: &[PromotionId],
+    ) -> Result<bool, Rejection> {
+        let (items, order) = (self.missing_items(first, missing)?, self.whole_order(first));
+        let is_withdrawn = |item: &Item| order.extras().missing.contains(&item.promotion_id);
+        Ok(!order.was_granted() || items.iter().all(is_withdrawn))
+    }
+
+    /// Marks the items as missing in the `records` of a cancel. Adds the records that take their
+    /// units off sale, also in their pools.
+    fn withdraw(&self, first: SubOrderRef, items: &Items, records: &mut Records, now: UnixMs) {
+        for (_, record) in records.iter_mut() {
+            if let FlowRecord::Returned { lines, missing, .. } = record {
+                let ids = lines.iter().map(|line| &line.promotion_id);
+                missing.extend(ids.filter(|id| units_in(items, id) > 0).cloned());
+            }
+        }
+        let lines = with_pools(items, self.shard(first.shard_index).pool_links(first.slot));
+        let lines = lines.iter().filter(|line| line.quantity > 0);
+        records.extend(lines.map(|line| self.withdrawal_record(line, now)));
     }
 
     /// Cancels an order whose grab has not arrived. It stores a tombstone, which makes the late
@@ -212,6 +236,7 @@ impl ShardSet<'_> {
             order_id: order_id.clone(),
             lines: Items::from_iter([nothing]),
             reason,
+            missing: Vec::new(),
             from: ReturnedFrom::Unknown {
                 promotion_id: first.clone(),
             },

@@ -159,12 +159,14 @@ impl<'a> ShardSet<'a> {
 
 impl Shard {
     /// The slots of the account's current orders. They are followed by the orders that were
-    /// originally granted to the account and changed later. A slot may appear repeatedly.
+    /// originally granted to the account and changed later, and by those to which it added a key. A
+    /// slot may appear repeatedly.
     fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
         let with_overflow = |head| once(head).chain(self.pins.overflow_of(head));
         let chained = |usage| self.chained(usage, self.pins.promotion(usage), UsageKind::Pin);
         let current = self.heads_of(pin).flat_map(with_overflow).flat_map(chained);
-        current.chain(self.as_granted.slots_of(pin))
+        let changed = self.as_granted.slots_of(pin);
+        (current.chain(changed)).chain(self.extras.slots_with_keys_of(pin))
     }
 
     /// The slots of the account's open orders, and of a few closed ones.

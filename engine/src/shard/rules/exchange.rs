@@ -19,7 +19,9 @@ use crate::order::{
     Item, LineUnits, Order, OrderLine, OrderLines, OrderState, PricedUnits, SubOrder, line_of,
 };
 use crate::promotion::Promotion;
+use crate::protocol;
 use crate::record::{FlowRecord, OrderReplaced};
+use crate::shard::DecisionContext;
 
 /// The lines that an order will have, including those of pools.
 pub(crate) struct TargetLines<'a> {
@@ -40,7 +42,7 @@ impl ShardSet<'_> {
         first: SubOrderRef,
         change: &OrderChange,
         target: &TargetLines<'_>,
-        now: UnixMs,
+        context: &DecisionContext,
     ) -> Result<Records, Rejection> {
         let before = self.stored_sub_orders(first);
         // After a forced recovery of legacy data, a sub-order may be missing or in another state.
@@ -54,13 +56,13 @@ impl ShardSet<'_> {
             return Err(self.mismatch(first));
         }
         let original = self.whole_order(first);
-        let order = self.exchange(&original, change, target, now)?;
+        let order = self.exchange(&original, change, target, context)?;
         for line in order.lines() {
             if line_of(original.lines(), &line.promotion_id).is_none() {
                 self.shard_of(&line.promotion_id).check_capacity()?;
             }
         }
-        self.replacement_records(first, &order, now)
+        self.replacement_records(first, &order, context.now)
     }
 
     fn stored_sub_orders(&self, first: SubOrderRef) -> Vec<(ShardIndex, SubOrder)> {
@@ -109,8 +111,9 @@ impl ShardSet<'_> {
         original: &Order,
         change: &OrderChange,
         target: &TargetLines<'_>,
-        now: UnixMs,
+        context: &DecisionContext,
     ) -> Result<Order, Rejection> {
+        let now = context.now;
         let mut order = with_new_terms(original, change, target.lines, now);
         let mut lines = OrderLines::from(original.lines());
         let mut extras = original.extras().clone();
@@ -160,7 +163,7 @@ impl ShardSet<'_> {
             };
             let prices = paid.take(after.own.saturating_sub(before.own), shard.price_now(id));
             let price = prices.first_price().or(shard.price_now(id));
-            extras.note_exchange(id, (before, after), prices, now);
+            extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
             let promotion = shard.promotion_at(number);
             if position == lines.len() {
                 lines.push(OrderLine {
@@ -180,6 +183,11 @@ impl ShardSet<'_> {
                 && promotion.is_abandoned_by(reason, 0)
             {
                 extras.abandoned.push(id.clone());
+            }
+        }
+        if order.granted_pin.is_some() && context.protocol_version >= protocol::KEY_OWNERS {
+            for key in &mut extras.keys[original.extras().keys.len()..] {
+                key.added_by = (order.buyer.as_ref()).map(|owner| Box::new(owner.pin.clone()));
             }
         }
         order.extras = extras.boxed();

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::checks::reject;
 use crate::command::{Basis, CallerLimits, Code, Rejection, lower_of};
+use crate::erasure::ERASED_IP;
 use crate::ids::{Pin, PromotionId, UnixMs};
 use crate::keys::{OrderKey, RequestKey};
 use crate::shard::Shard;
@@ -112,6 +113,9 @@ impl Shard {
     #[inline]
     fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
         let (ip, new_units) = (purchase.ip, purchase.new_units);
+        if ip == ERASED_IP {
+            return (new_units > limit).then_some(Basis::NoOrder);
+        }
         if let Some((period, start)) = self.period_of(number, purchase.now) {
             let ip = self.counted_ip(number, ip);
             return is_over(period.ips.units_since(ip, start), new_units, limit)
@@ -228,6 +232,8 @@ impl Shard {
         let entry = self
             .pins
             .entry(&self.hasher, &self.texts, number, pin.as_bytes());
+        // All erased orders share one placeholder, but they count towards no limit.
+        let entry = entry.filter(|_| !pin.is_erased());
         if let Some(limit) = per_pin
             && let Some(basis) = self.pin_over_limit(number, entry, new_units, limit, now)
         {

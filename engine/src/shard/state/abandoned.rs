@@ -30,21 +30,8 @@ impl Shard {
             is_abandoned.then(|| promotion.id.clone())
         };
         let abandoned: Vec<PromotionId> = self.lines(slot).filter_map(abandoned).collect();
-        if !abandoned.is_empty() && !self.orders.get(slot).is_offer() {
-            self.extras.entry(slot).or_default().abandoned = abandoned;
-            self.orders.get_mut(slot).set_has_extras(true);
-        }
-    }
-
-    /// Removes the marks of an order that is held again, because its return was reverted.
-    pub(crate) fn unmark_abandoned(&mut self, slot: u32) {
-        let Some(extras) = self.extras.get_mut(&slot) else {
-            return;
-        };
-        extras.abandoned.clear();
-        if extras.item_count() == 0 {
-            self.extras.remove(&slot);
-            self.orders.get_mut(slot).set_has_extras(false);
+        if !self.orders.get(slot).is_offer() {
+            self.mark(slot, |extras| &mut extras.abandoned, &abandoned);
         }
     }
 

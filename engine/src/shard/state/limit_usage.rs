@@ -127,7 +127,7 @@ impl Shard {
     /// Adds an order to the usage per period, per key and of abandoned orders, or subtracts it.
     #[inline]
     pub(crate) fn count_for_limits(&mut self, slot: u32, add: bool) {
-        if !(self.extras.is_empty() && self.limit_usage.periods.is_empty()) {
+        if self.orders.get(slot).has_extras() || !self.limit_usage.periods.is_empty() {
             self.count_lines_for_limits(slot, add);
         }
     }

@@ -7,6 +7,7 @@ pub(super) mod chunk;
 pub(super) mod closing_times;
 pub(super) mod discarded;
 pub(super) mod entry_tree;
+pub(super) mod extras;
 pub(super) mod holders;
 pub(super) mod index;
 pub(super) mod known_keys;

@@ -5,9 +5,8 @@
 
 use super::index::INDEX_BYTES_PER_ENTRY;
 use super::orders::{Line, OrderSlot};
-use crate::keys::OrderKey;
 use crate::money::Refund;
-use crate::order::{GrantedItem, OrderExtras, SubOrderLink};
+use crate::order::{GrantedItem, SubOrderLink};
 use crate::promotion::Promotion;
 use crate::shard::Shard;
 
@@ -53,7 +52,6 @@ impl Shard {
 
     /// The memory for pools, keys, waiting lists and limits per period.
     fn extras_bytes(&self) -> usize {
-        let extras = map_bytes::<(OrderExtras, OrderKey)>(self.extras.len());
-        extras + self.waiting.bytes() + self.limit_usage.bytes()
+        self.extras.bytes() + self.waiting.bytes() + self.limit_usage.bytes()
     }
 }

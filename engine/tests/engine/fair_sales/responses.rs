@@ -75,9 +75,12 @@ fn without_layout(order: &mut Order) {
     for item in &mut order.items {
         item.remaining = 0;
     }
+    let mut missing = order.extras().missing.clone();
+    missing.sort();
     let extras = OrderExtras {
         pools: Vec::new(),
         additions,
+        missing,
         ..order.extras().clone()
     };
     order.extras = extras.boxed();

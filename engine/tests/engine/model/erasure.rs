@@ -25,11 +25,13 @@ impl Model {
             let granted = order.as_granted.as_mut();
             let grabbed = granted.filter(|granted| granted.pin == *pin);
             let was_granted = grabbed.map(|granted| granted.pin = Pin::erased()).is_some();
-            if !was_granted && !owns(order) {
+            let notes = self.notes.get_mut(&order.order_id).unwrap();
+            if !was_granted && !owns(order) && !notes.key_owners.contains(pin) {
                 continue;
             }
             count += 1;
-            self.notes.get_mut(&order.order_id).unwrap().keys.clear();
+            notes.keys.clear();
+            notes.key_owners.clear();
             let buyer = order.buyer.as_mut().unwrap();
             buyer.ip = ERASED_IP;
             if buyer.pin == *pin {

@@ -101,7 +101,9 @@ impl Model {
             return refuse(Code::OrderLimit, Some(id));
         }
         self.check_pin(id, &buyer.pin, demand.added, demand.caller_limits, now)?;
-        let is_near = |other: &Buyer| network_of(other.ip, limits) == network_of(buyer.ip, limits);
+        let is_near = |other: &Buyer| {
+            other.ip != ERASED_IP && network_of(other.ip, limits) == network_of(buyer.ip, limits)
+        };
         let of_ip = self.usage(id, now, |order| order.buyer.as_ref().is_some_and(is_near));
         let per_ip = [limits.per_ip, demand.caller_limits.per_ip];
         if is_over(per_ip, of_ip.units + demand.added) {
@@ -140,7 +142,7 @@ impl Model {
         now: UnixMs,
     ) -> Result<(), Rejection> {
         let limits = &self.sales[id].terms.limits;
-        let of_pin = self.usage(id, now, |order| has_pin(order, pin));
+        let of_pin = self.usage(id, now, |order| has_pin(order, pin) && !pin.is_erased());
         if is_over(
             [limits.per_pin, caller_limits.per_pin],
             of_pin.units + added,
@@ -191,7 +193,7 @@ impl Model {
         let orders = self
             .orders
             .values()
-            .filter(|order| has_pin(order, pin) && !is_offer(order));
+            .filter(|order| has_pin(order, pin) && !pin.is_erased() && !is_offer(order));
         orders.filter(is_unpaid).count() as u64
     }
 

@@ -62,6 +62,10 @@ struct Notes {
     moved: usize,
     /// The keys under which the order counts, for each promotion.
     keys: Vec<(PromotionId, RequestKey)>,
+    /// The accounts that have added one of these keys in an exchange.
+    key_owners: Vec<qiang_engine::Pin>,
+    /// The items that a cancel took off sale.
+    missing: Vec<PromotionId>,
     /// The unit prices of its items and pools, from when it got their first units.
     prices: BTreeMap<PromotionId, Option<UnitPrice>>,
     /// The units that exchanges added to its items and pools, oldest first.
@@ -278,6 +282,7 @@ impl Model {
         let extras = OrderExtras {
             position: self.position(order),
             additions: additions.filter(is_requested).cloned().collect(),
+            missing: self.notes[&order.order_id].missing.clone(),
             ..order.extras().clone()
         };
         let shown = SubOrder {
@@ -374,18 +379,24 @@ impl Model {
         now: UnixMs,
     ) -> Outcome {
         let order = self.known(order_id)?.clone();
-        if matches!(order.state, OrderState::Returned { reason: first, .. } if first != reason) {
+        let mut items = requested(&order);
+        items.retain(|id, _| missing.is_empty() || missing.contains(id));
+        let is_on_sale = |id| order.was_granted() && !self.notes[order_id].missing.contains(id);
+        if let OrderState::Returned { reason: first, .. } = order.state
+            && (first != reason || items.keys().any(is_on_sale))
+        {
             return refuse(Code::OrderReturned, None);
         }
-        let answer = self.cancel(order_id, reason, refund, &[], now)?;
-        let mut items = requested(&order);
-        items.retain(|id, _| holds_units(&order) && (missing.is_empty() || missing.contains(id)));
+        self.cancel(order_id, reason, refund, &[], now)?;
+        items.retain(|_, _| holds_units(&order));
+        let notes = self.notes.get_mut(order_id).unwrap();
+        notes.missing.extend(items.keys().cloned());
         for (id, units) in self.with_pools(&items) {
             let sale = self.sales.get_mut(&id).unwrap();
             sale.added -= units.cast_signed();
             sale.version += 1;
         }
-        Ok(answer)
+        Ok(self.order_answer(order_id))
     }
 
     fn cancel(

@@ -193,6 +193,10 @@ impl Model {
             return Err(refusals.remove(0));
         }
         let notes = self.notes.get_mut(&order.order_id).unwrap();
+        if keys.iter().any(|key| !notes.keys.contains(key)) {
+            let owner = changed.buyer.as_ref().unwrap();
+            notes.key_owners.push(owner.pin.clone());
+        }
         notes.keys.extend(keys);
         if changed != order {
             if live(&changed) || !change.restock {
@@ -316,8 +320,17 @@ impl Model {
                 }
             }
             let prices = swapped.iter().copied().chain(std::iter::repeat(price));
-            let added = (0..all).zip(prices);
+            let added = (0..all).zip(prices.clone());
             units.extend(added.map(|(unit, price)| (usize::MAX, price.filter(|_| unit < own), at)));
+            // The buyer's other new units were those of a member. They keep their time.
+            let reassigned = (0..own).zip(prices).filter(|(unit, _)| *unit >= all);
+            for price in reassigned.filter_map(|(_, price)| price) {
+                let (number, _, at) = match units.iter().rposition(|unit| unit.1.is_none()) {
+                    Some(newest) => units.remove(newest),
+                    None => (usize::MAX - 1, None, order.granted_at),
+                };
+                units.push((number, Some(price), at));
+            }
             additions.extend(units.chunk_by(|a, b| a == b).map(|same| Addition {
                 promotion_id: id.clone(),
                 quantity: u32::try_from(same.len()).unwrap(),

@@ -170,6 +170,9 @@ struct ReturnedJson<'a> {
     reason: &'static str,
     from: &'static str,
     items: &'a [Item],
+    /// The items whose units a cancel took off sale.
+    #[serde(skip_serializing_if = "<[PromotionId]>::is_empty")]
+    missing: &'a [PromotionId],
     /// Set only for an order that was cancelled before its grab arrived. The cancellation is stored
     /// on this promotion's shard.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -249,6 +252,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
             order_id,
             lines,
             reason,
+            missing,
             from,
             ..
         } => FlowBody::Returned(ReturnedJson {
@@ -256,6 +260,7 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
             reason: reason.as_str(),
             from: returned_from(from),
             items: lines,
+            missing,
             promotion_id: match from {
                 ReturnedFrom::Unknown { promotion_id } => Some(promotion_id),
                 _ => None,

@@ -225,6 +225,7 @@ fn every_other_flow_type_shows_its_changes() {
                 order_id: order_id(),
                 lines: lines(),
                 reason,
+                missing: Vec::new(),
                 from: ReturnedFrom::Held,
                 at: AT,
             },
@@ -235,6 +236,7 @@ fn every_other_flow_type_shows_its_changes() {
                 order_id: order_id(),
                 lines: std::iter::empty::<Item>().collect(),
                 reason: ReturnReason::User,
+                missing: Vec::new(),
                 from: ReturnedFrom::Unknown {
                     promotion_id: id("A"),
                 },

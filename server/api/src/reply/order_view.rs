@@ -35,6 +35,9 @@ pub struct OrderJson<'a> {
     /// refunds for removed items.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
+    /// The items whose units the order's cancel took off sale.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Text<'a>>,
     #[serde(flatten)]
     pub listing: Option<ListingJson>,
 }
@@ -172,6 +175,7 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
             },
             confirmed_at: order.confirmed_at().map(Time),
             refunds: RefundJson::list(order.refunded()),
+            missing: missing_of(order),
             listing: ListingJson::of(order),
         }
     }
@@ -217,6 +221,11 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
             items: granted.items.iter().enumerate().map(item).collect(),
         }
     }
+}
+
+pub(super) fn missing_of(order: &Order) -> Vec<Text<'_>> {
+    let missing = order.extras().missing.iter();
+    missing.map(|id| id.as_str().into()).collect()
 }
 
 /// `None` if the account was erased.

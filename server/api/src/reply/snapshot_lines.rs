@@ -1,7 +1,7 @@
 //! Serializes the state of all shards at one cursor: a head line, the promotions, then the orders.
 //!
 //! Invariant: the lines hold every fact that the engine keeps about a promotion or an order,
-//! except for the seed of a draw that has not taken place.
+//! except for the seed of a draw that has not taken place, and the former owners who added keys.
 
 use std::io::{self, Write};
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use super::Text;
 use super::cursor::Cursor;
 use super::money_json::RefundJson;
 use super::order_extras::{KeyHashJson, LineJson, PoolItemJson, ticket_json};
-use super::order_view::known_pin;
+use super::order_view::{known_pin, missing_of};
 use super::promotion_view::{CreatedTermsJson, PromotionJson};
 use super::time::Time;
 use crate::hex::HexBytes;
@@ -65,6 +65,8 @@ pub struct SnapshotOrderJson<'a> {
     pub confirmed_at: Option<Time>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refunds: Vec<RefundJson<'a>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Text<'a>>,
     pub items: Vec<LineJson<'a>>,
     /// The order's lines as the engine stores them, including the lines of pools. Omitted if they
     /// would add no information to `items`.
@@ -166,6 +168,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         },
         confirmed_at: order.confirmed_at().map(Time),
         refunds: RefundJson::list(order.refunded()),
+        missing: missing_of(order),
         items: items.map(|item| LineJson::of_item(item, order)).collect(),
         lines: lines.map(|line| LineJson::new(line, extras)).collect(),
         draw_entry: extras.listing.map(|listing| listing.in_draw),

@@ -52,6 +52,7 @@ pub(super) fn extras_of(
                 promotion_id: promotion_id.clone(),
                 name,
                 hash: hash.ok_or_else(|| invalid(id, "a key's hash is invalid"))?,
+                added_by: None,
             });
         }
         let additions = serde_json::from_str(line.additions.as_deref().unwrap_or("[]"));
@@ -69,6 +70,9 @@ pub(super) fn extras_of(
         }
         if line.counts_as_unpaid == Some(true) {
             extras.abandoned.push(promotion_id.clone());
+        }
+        if line.stock_missing == Some(true) {
+            extras.missing.push(promotion_id.clone());
         }
     }
     let has_line = |link: &PoolLink| lines.iter().any(|item| item.promotion_id == link.pool);

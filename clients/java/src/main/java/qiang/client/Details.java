@@ -538,6 +538,15 @@ public final class Details {
             return refunds();
         }
 
+        /** The items whose units the order's cancel took off sale. Absent if there are none. */
+        public List<String> missing() {
+            return json.strings("missing");
+        }
+
+        public List<String> getMissing() {
+            return missing();
+        }
+
         /** The place on the waiting list, from 1. Null before a draw, and once the order has left the list. */
         public Long position() {
             return json.longOrNull("position");
