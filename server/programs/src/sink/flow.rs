@@ -37,6 +37,9 @@ pub(super) struct SinkFlow {
     pub(super) channel: Option<String>,
     #[serde(default)]
     pub(super) items: Vec<FlowItemJson<'static>>,
+    /// The items whose units a cancel took off sale.
+    #[serde(default)]
+    pub(super) missing: Vec<String>,
     pub(super) cart: Option<FlowCart>,
     /// The orders of a `forgotten` or an `orders_erased` flow.
     #[serde(default)]

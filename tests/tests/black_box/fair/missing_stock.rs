@@ -24,7 +24,7 @@ fn a_missing_unit_costs_no_waiting_order_its_place_and_its_buyer_no_strike() {
     // A waiting order has no units to take off sale.
     node.order("o-3").cancel_with(&cancel).expect(200);
     assert_eq!(sale.number("added"), -1);
-    // These units would be on sale again, which the caller must learn.
+    // A cancel for another reason is no retry.
     node.order("o-2").cancel("user").expect(200);
     let late = node.order("o-2").cancel_with(&cancel);
     late.refused(409, "order_returned");
@@ -50,6 +50,37 @@ fn a_missing_promotion_that_the_order_lacks_is_named_also_after_the_cancel() {
         cancel("A").expect(200);
         assert_eq!(sale.number("added"), -1);
     }
+}
+
+#[test]
+fn a_later_cancel_learns_that_the_first_one_has_restocked_its_missing_item() {
+    let node = Node::start();
+    let mug = id_on_another_shard("mug", &["tea"]);
+    let sales = ["tea", &mug].map(|id| node.promotion(id).create());
+    for order in ["restocked", "no-mug"] {
+        let cart = node.grab(order, "alice").of("tea", 1).of(&mug, 2);
+        cart.granted();
+    }
+    let everything = json!({"reason": "stock", "restock": false});
+    let only = |id: &str| json!({"reason": "stock", "missing": [id]});
+
+    let order = node.order("restocked");
+    assert_eq!(order.cancel("stock").expect(200).get("missing"), None);
+    for cancel in [&everything, &only("tea")] {
+        order.cancel_with(cancel).refused(409, "order_returned");
+    }
+
+    let order = node.order("no-mug");
+    for _ in 0..2 {
+        let returned = order.cancel_with(&only(&mug)).expect(200);
+        assert_eq!(returned["missing"], json!([mug]));
+    }
+    for cancel in [&everything, &only("tea")] {
+        order.cancel_with(cancel).refused(409, "order_returned");
+    }
+    assert_eq!(order.view()["missing"], json!([mug]));
+    assert_eq!(sales.map(|sale| sale.number("added")), [0, -2]);
+    assert_flows_add_up(node);
 }
 
 #[test]

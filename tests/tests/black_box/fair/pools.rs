@@ -169,6 +169,34 @@ fn lists_and_exports_of_a_pool_show_the_items_of_its_members() {
 }
 
 #[test]
+fn units_that_move_from_a_member_to_its_pool_have_a_price_of_their_own() {
+    let node = Node::start();
+    let hall = node.promotion("hall").price(900, 100).create();
+    let seat = node.promotion("seat").pools(&["hall"]);
+    seat.price(900, 500).create();
+    node.grab("o-1", "alice")
+        .of("hall", 1)
+        .of("seat", 2)
+        .granted();
+    node.order("o-1").confirm().expect(200);
+    let price = json!({"original_cents": 900, "promotion_cents": 300, "currency": "CNY"});
+    hall.patch(&json!({"price": price})).expect(200);
+
+    let swap = |seats: u32, option: &str| {
+        let take = json!([{"promotion_id": "hall", "quantity": 3 - seats}]);
+        let items = json!([{"promotion_id": "seat", "quantity": seats}]);
+        let change = json!({"take": take, "items": items, option: true});
+        node.order("o-1").change(&change).expect(200)
+    };
+    swap(1, "keep_price");
+    let item = &swap(0, "refund")["items"][0];
+    assert_eq!(fields(item, "quantity price_cents"), json!([3, 100]));
+    let added = [0, 1].map(|at| fields(&item["added"][at], "quantity price_cents"));
+    assert_eq!(json!(added), json!([[1, 500], [1, 300]]));
+    assert_flows_add_up(node);
+}
+
+#[test]
 fn the_totals_of_all_promotions_count_each_unit_once() {
     let (node, child) = hall();
     node.promotion("tomorrow")

@@ -326,6 +326,71 @@ fn waiting_entries_pools_exchanges_and_keys_are_erased_too() {
     node.cli(&["flows", "verify"]).ok();
 }
 
+/// Carol grabs `plain`, and gives the order to the account. The account adds a unit of `by-card`
+/// with a key, and gives the order to Dave.
+pub(crate) fn pass_on_with_a_key(node: &Client, order_id: &str, [plain, by_card]: [&str; 2]) {
+    node.promotion(plain).create();
+    let limits = json!({"per_key": {"card": 1}});
+    node.promotion(by_card).with("limits", limits).create();
+    node.grab(order_id, "carol").of(plain, 1).granted();
+    let take = json!([{"promotion_id": by_card, "quantity": 1}]);
+    for change in [
+        json!({"pin": LEAVER}),
+        json!({"take": take, "keys": {"card": "4111"}}),
+        json!({"pin": "dave"}),
+    ] {
+        node.order(order_id).change(&change).expect(200);
+    }
+}
+
+#[test]
+fn the_key_of_an_account_that_received_an_order_and_passed_it_on_is_erased() {
+    let mut node = snapshotting(Node::builder()).start();
+    let shirt = id_on_shard("shirt", (qiang_tests::shard_of("cap") + 1) % SHARDS);
+    pass_on_with_a_key(&node, "o-1", ["cap", &shirt]);
+    new_snapshot(&node);
+    node.kill();
+    node.restart();
+    let same_card = || {
+        let grab = node.grab("more", "bob").of(&shirt, 1);
+        grab.with("keys", json!({"card": "4111"}))
+    };
+    same_card().refused(409, "key_limit");
+
+    assert_eq!(erase(&node, LEAVER).expect(200)["erased_orders"], 1);
+    let snapshot = node.get("/v1/changes/snapshot").text;
+    let owners = r#""pin":"dave","granted_pin":"carol""#;
+    assert!(
+        snapshot.contains(owners) && !snapshot.contains(r#""hash":"#),
+        "{snapshot}"
+    );
+    let event = &node.changes("&type=buyer.erased")[0];
+    for list in ["order_ids", "handed_over_ids", "received_ids"] {
+        assert_eq!(event[list], json!(["o-1"]), "{list}");
+    }
+    assert!(!has_leaver(new_snapshot(&node)));
+    same_card().granted();
+}
+
+#[test]
+fn the_exchange_of_an_erased_order_is_not_limited_by_other_erased_orders() {
+    let node = Node::start();
+    for size in ["M", "L"] {
+        node.promotion(size).per_pin(1).per_ip(1).create();
+    }
+    for (pin, size) in [("alice", "M"), ("bob", "L")] {
+        node.grab(pin, pin).of(size, 1).granted();
+        node.order(pin).confirm().expect(200);
+        erase(&node, pin).expect(200);
+    }
+    let take = |quantity: u32| {
+        let take = json!([{"promotion_id": "L", "quantity": quantity}]);
+        node.order("alice").change(&json!({"take": take}))
+    };
+    take(2).refused(409, "pin_limit");
+    take(1).expect(200);
+}
+
 #[test]
 fn an_erased_account_starts_with_fresh_limits_and_its_orders_can_still_be_changed() {
     let node = Node::start();

@@ -2,7 +2,9 @@
 
 use super::database::{Sink, WITHIN, wait_for_all};
 use super::recovery::assert_rebuilds_exactly;
-use crate::sale::erasure::{LEAVER, erase, has_leaver, purge, sell_to_leaver, with_order_to_purge};
+use crate::sale::erasure::{
+    LEAVER, erase, has_leaver, pass_on_with_a_key, purge, sell_to_leaver, with_order_to_purge,
+};
 use qiang_tests::{Database, DatabaseKind, FakeClock, Node, wait_until};
 
 const ORDERS: &str = "SELECT order_id, state, pin, granted_pin, ip FROM orders ORDER BY order_id";
@@ -120,4 +122,34 @@ fn an_erasure_scans_the_tables_only_if_an_earlier_version_has_written_rows() {
     wait_for_count("orders WHERE pin LIKE 'leaver%'", "0");
     assert_eq!(tables_have_leaver(&database), [false, false]);
     wait_for_count("sink_state WHERE indexed_cursor = feed_cursor", "1");
+}
+
+#[test]
+fn the_keys_that_an_account_added_between_two_transfers_are_erased() {
+    let database = Database::start(DatabaseKind::Postgres);
+    let (Some(database), Some(clock)) = (database, FakeClock::ahead(0)) else {
+        return;
+    };
+    let mut node = clock.apply_to(Node::builder()).start();
+    node.cli(&["config", "set", "order_retention_ms=60000"])
+        .ok();
+    let old = ["old-cap", "old-shirt"];
+    pass_on_with_a_key(&node, "purged", old);
+    node.order("purged").confirm().expect(200);
+    for id in old {
+        node.promotion_by_id(id).delete().expect(200);
+    }
+    purge(&mut node, &clock);
+    pass_on_with_a_key(&node, "live", ["cap", "shirt"]);
+    let _sink = Sink::start(&database, &node);
+    wait_for_all(&database, &node);
+    let with_keys = "SELECT order_id FROM order_lines WHERE key_hashes IS NOT NULL ORDER BY 1";
+    assert_eq!(database.query(with_keys), [["live"], ["purged"]]);
+
+    erase(&node, LEAVER).expect(200);
+    wait_for_all(&database, &node);
+    assert!(database.query(with_keys).is_empty());
+    let owners = database.query("SELECT pin, granted_pin FROM orders");
+    assert_eq!(owners, [["dave", "carol"]; 2]);
+    assert_rebuilds_exactly(&database, &node);
 }

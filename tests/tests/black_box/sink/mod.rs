@@ -7,5 +7,6 @@ mod fair_sales;
 mod kafka;
 mod migration;
 mod money;
+mod pools;
 mod recovery;
 mod webhook;

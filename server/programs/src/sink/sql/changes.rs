@@ -150,9 +150,10 @@ impl Changes {
             | FlowKind::Checkpoint
             | FlowKind::Unknown => return,
         };
-        if !flow.refunds.is_empty() {
+        if !flow.refunds.is_empty() || !flow.missing.is_empty() {
             let lines = self.lines.entry(order_id.clone()).or_default();
             lines.refund(order_id, flow, at);
+            lines.mark_missing(order_id, flow, at);
         }
         state.clone_into(&mut row.state);
         if row.began_at().is_some() {
@@ -161,6 +162,9 @@ impl Changes {
             known.merge(row);
         } else {
             self.orders.insert(order_id.clone(), row);
+        }
+        if let Some(lines) = self.lines.get_mut(order_id) {
+            lines.count_pooled(stocks);
         }
     }
 

@@ -17,11 +17,6 @@ use super::tables::{
 /// reused until a minute after its order closed.
 pub(super) const FORMER_AFTER_S: u32 = 30;
 
-/// The new value of `indexed_cursor`. It advances with the feed's cursor if the buyer index was
-/// complete before the transaction, and becomes null otherwise.
-const INDEXED_CURSOR: &str =
-    "CASE WHEN sink_state.indexed_cursor = given.moved_from THEN given.flow_cursor END";
-
 /// Joins `order_lines` with given lines.
 const IS_LINE: &str =
     "order_lines.order_id = given.order_id AND order_lines.promotion_id = given.promotion_id";
@@ -83,8 +78,9 @@ pub(super) struct Statements {
     pub(super) put_lines: Statement,
     /// Like `put_lines`, but adds to the stored `key_hashes`.
     pub(super) exchange_lines: Statement,
-    /// Subtracts released units from lines, and sets `counts_as_unpaid` and `refunds`.
+    /// Subtracts released units from lines, and sets their flags and `refunds`.
     pub(super) give_back: Statement,
+    pub(super) set_pooled_quantities: Statement,
     /// Sets a line's `refunded_cents` if the line's currency matches the given one.
     pub(super) refund_lines: Statement,
     pub(super) put_promotions: Statement,
@@ -154,10 +150,11 @@ impl Dialect {
         }
     }
 
-    /// The statement that adds nullable columns to a table.
+    /// The statement that adds columns to a table.
     pub(super) fn add_columns(self, table: &SqlTable, columns: &[&SqlColumn]) -> String {
         let add = |column: &&SqlColumn| {
-            format!("ADD COLUMN {} {}", column.name, self.type_of(column.holds))
+            let (name, holds) = (column.name, self.type_of(column.holds));
+            format!("ADD COLUMN {name} {holds}{}", column.constraints())
         };
         let columns: Vec<String> = columns.iter().map(add).collect();
         format!("ALTER TABLE {} {}", table.name, columns.join(", "))
@@ -312,11 +309,7 @@ impl Dialect {
                 "sink_state",
                 &MOVES,
                 "sink_state.history = given.history AND sink_state.feed_cursor = given.moved_from",
-                &[
-                    ("feed_cursor", "given.flow_cursor".to_owned()),
-                    ("indexed_cursor", INDEXED_CURSOR.to_owned()),
-("revenue_cursor", "given.flow_cursor".to_owned()),
-],
+                &feed_move(),
             ),
             move_cursors: self.update(
                 "cursors",
@@ -348,6 +341,12 @@ impl Dialect {
             put_lines: self.put(&LINES),
             exchange_lines: self.upsert(&LINES, &line_exchanges(|column| self.of_new(column))),
             give_back: self.update("order_lines", &LINES, IS_LINE, &line_releases()),
+            set_pooled_quantities: self.update(
+                "order_lines",
+                &LINES,
+                IS_LINE,
+                &[("pooled_quantity", "given.pooled_quantity".to_owned())],
+            ),
             refund_lines: self.update(
                 "order_lines",
                 &LINES,
@@ -365,6 +364,23 @@ impl Dialect {
             remove_lines: self.remove("order_lines", &KEYS, "order_lines.order_id = given.id"),
         }
     }
+}
+
+/// The SQL assignments that advance the cursors in `sink_state`.
+fn feed_move() -> [(&'static str, String); 4] {
+    let moved = |column| (column, "given.flow_cursor".to_owned());
+    // Such a cursor says that something is complete. Once it has fallen behind, it becomes null.
+    let if_current = |column: &'static str| {
+        let is_current = format!("sink_state.{column} = given.moved_from");
+        let value = format!("CASE WHEN {is_current} THEN given.flow_cursor END");
+        (column, value)
+    };
+    [
+        moved("feed_cursor"),
+        moved("revenue_cursor"),
+        if_current("indexed_cursor"),
+        if_current("pooled_cursor"),
+    ]
 }
 
 /// The SQL assignments that merge an update into the stored row of an order.
@@ -400,9 +416,17 @@ fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     LINES.columns.iter().map(value).collect()
 }
 
-fn line_releases() -> [(&'static str, String); 3] {
+fn line_releases() -> [(&'static str, String); 5] {
     [
         ("quantity", "order_lines.quantity - given.quantity"),
+        (
+            "pooled_quantity",
+            "order_lines.pooled_quantity - given.pooled_quantity",
+        ),
+        (
+            "stock_missing",
+            "COALESCE(given.stock_missing, order_lines.stock_missing)",
+        ),
         // Never overwrite a stored value. It is false if the order was served with a waiting list's
         // own payment timeout, and such an order never counts as unpaid.
         (

@@ -144,9 +144,10 @@ impl BatchBuyers {
         for order_ids in before.chunks(PAGE_ROWS) {
             let ids = || order_ids.iter().map(String::as_str);
             let orders: Vec<OrderRow> = schema.select_by_key(database, ids())?;
-            let erasures = params(orders.into_iter().filter_map(|row| self.erasure_of(row)));
-            database.run(&statements.erase_keys, erasures.clone())?;
-            database.run(&statements.erase_orders, erasures)?;
+            let erasures = orders.iter().filter_map(|row| self.erasure_of(row));
+            database.run(&statements.erase_orders, params(erasures))?;
+            let erasures = orders.iter().filter_map(|row| self.key_erasure_of(row));
+            database.run(&statements.erase_keys, params(erasures))?;
             let flows: Vec<FlowRow> = schema.select_by(database, "order_id", ids())?;
             let flows = flows.into_iter().filter_map(|row| self.overwritten(row));
             database.run(&statements.put_flows, params(flows))?;
@@ -154,14 +155,25 @@ impl BatchBuyers {
         buyer_index::add(database, statements, after)
     }
 
-    fn erasure_of(&self, order: OrderRow) -> Option<ErasureRow> {
+    fn erasure_of(&self, order: &OrderRow) -> Option<ErasureRow> {
         let row = ErasureRow {
             erases_pin: self.covers(order.log_index, order.pin.as_deref()),
             erases_granted_pin: self.covers(order.log_index, order.granted_pin.as_deref()),
             erases_ip: true,
-            id: order.order_id,
+            id: order.order_id.clone(),
         };
         (row.erases_pin || row.erases_granted_pin).then_some(row)
+    }
+
+    /// A purged order loses its keys even if it no longer names the account, which may have added
+    /// one between two transfers. For any other order, the cluster's erasure flow says so.
+    fn key_erasure_of(&self, order: &OrderRow) -> Option<ErasureRow> {
+        let of_purged = order.order_purged_at.as_ref().map(|_| ErasureRow {
+            id: order.order_id.clone(),
+            erases_ip: true,
+            ..ErasureRow::default()
+        });
+        of_purged.or_else(|| self.erasure_of(order))
     }
 
     /// The row without its buyer, if that buyer was erased.

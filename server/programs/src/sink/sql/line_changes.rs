@@ -8,6 +8,7 @@
 use qiang_api::reply::flow_kind::FlowKind;
 use qiang_api::reply::flow_lines::FlowItemJson;
 
+use super::pools::count_pooled;
 use super::rows::{key_hashes, return_reason, time};
 use super::stocks::Stocks;
 use super::tables::LineRow;
@@ -22,7 +23,7 @@ pub(super) struct LineChanges {
     /// instead of replacing them.
     pub(super) keeping_keys: Vec<String>,
     /// Deltas for lines that are already in the tables. A delta subtracts units, and may set
-    /// `counts_as_unpaid` and the refunds.
+    /// flags and the refunds.
     pub(super) given_back: Vec<LineRow>,
     /// The order's promotion ids, in item order. Empty until the flow of its first shard is read.
     pub(super) item_order: Vec<String>,
@@ -165,6 +166,20 @@ impl LineChanges {
                 self.given_back.len() - 1
             });
         (&mut self.given_back[position], true)
+    }
+
+    /// Marks the lines that a cancel has taken off sale.
+    pub(super) fn mark_missing(&mut self, order_id: &str, flow: &SinkFlow, at: &str) {
+        for promotion_id in &flow.missing {
+            self.row_of(order_id, promotion_id, at).0.stock_missing = Some(true);
+        }
+    }
+
+    /// Updates the rows of pools. Call it after every change of a quantity, because the flows of a
+    /// pool and of its members may arrive in any order.
+    pub(super) fn count_pooled(&mut self, stocks: &Stocks) {
+        count_pooled(&mut self.granted, stocks);
+        count_pooled(&mut self.given_back, stocks);
     }
 
     /// Marks a line as [counting as unpaid](counts_as_unpaid), unless it is already marked false.

@@ -8,6 +8,7 @@
 //!   compares them with a `snapshot` of the cluster. `reconcile` does the same after a restore or a
 //!   gap in the feed, once the checks in `safeguards` have passed.
 //! - `erasure` overwrites an erased buyer in the rows that `buyer_index` finds.
+//! - `money` and `pools` compute the columns for revenue, refunds and the units in pools.
 //! - `rebuild` reconstructs a cluster's state from the tables.
 //!
 //! Invariant: each transaction writes complete log entries, and advances the cursors past them by
@@ -25,6 +26,7 @@ mod feed;
 mod line_changes;
 mod money;
 mod pipeline;
+mod pools;
 mod position;
 mod rebuild;
 mod reconcile;

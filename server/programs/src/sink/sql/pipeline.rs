@@ -95,7 +95,7 @@ impl SqlSession<'_> {
         })
     }
 
-    fn stocks(&mut self) -> Result<Stocks, DatabaseError> {
+    pub(super) fn stocks(&mut self) -> Result<Stocks, DatabaseError> {
         let mut stocks = Stocks::new();
         self.schema.scan(
             &mut *self.database,

@@ -138,7 +138,8 @@ impl TablePosition {
         Cursor(self.last_cursor()).index()
     }
 
-    /// Overwrites the row of `sink_state`. The index of buyers then counts as incomplete.
+    /// Overwrites the row of `sink_state`. The index of buyers and the pooled quantities then count
+    /// as incomplete.
     pub(super) fn write_state(
         &self,
         database: &mut dyn Database,
@@ -152,6 +153,7 @@ impl TablePosition {
             config: self.config.clone(),
             only_promotion_id: self.only_promotion_id.clone(),
             indexed_cursor: None,
+            pooled_cursor: None,
             revenue_cursor: Some(self.cursor),
         };
         database.run(&statements.put_state, params([row])).map(drop)

@@ -10,9 +10,11 @@ use std::fmt;
 
 use super::columns::params;
 use super::database::{Database, DatabaseError};
+use super::pools::count_pooled;
 use super::position::CopyScope;
 use super::schema::{PAGE_ROWS, SqlSchema};
 use super::snapshot::{DownloadedSnapshot, OrderRows};
+use super::stocks::Stocks;
 use super::tables::{KeyRow, LineRow, OrderRow, PromotionRow};
 use super::writer::{SessionEnd, SqlSession};
 use crate::program::Failure;
@@ -61,10 +63,11 @@ impl SqlSession<'_> {
         scope: CopyScope,
     ) -> Result<Repairs, SessionEnd> {
         self.repair_promotions(&mut snapshot)?;
+        let stocks = self.stocks()?;
         let (mut repairs, mut live) = (Repairs::default(), LiveIds::new());
         while let Some(page) = self.next_page(|| snapshot.next_order())? {
             live.extend(page.iter().map(|rows| rows.order.order_id.as_str().into()));
-            self.repair_orders(page, scope, &mut repairs)?;
+            self.repair_orders(page, scope, &stocks, &mut repairs)?;
         }
         self.retire_orders(&live, &snapshot.at, &mut repairs)?;
         Ok(repairs)
@@ -112,6 +115,7 @@ impl SqlSession<'_> {
         &mut self,
         page: Vec<OrderRows>,
         scope: CopyScope,
+        stocks: &Stocks,
         repairs: &mut Repairs,
     ) -> Result<(), DatabaseError> {
         let (database, statements) = (&mut *self.database, &self.writer.statements);
@@ -125,6 +129,7 @@ impl SqlSession<'_> {
         let (mut replaced, mut orders, mut lines) = (Vec::new(), Vec::new(), Vec::new());
         let only = self.writer.options.promotion.as_ref();
         for mut live in page.into_iter().filter_map(|live| restrict(live, only)) {
+            count_pooled(&mut live.lines, stocks);
             match stored.get(live.order.order_id.as_str()) {
                 None if !scope.adds(&live.order) => continue,
                 None => repairs.added += 1,

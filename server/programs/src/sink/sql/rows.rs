@@ -124,6 +124,8 @@ impl LineRow {
             counts_as_unpaid: line.counts_as_unpaid,
             refunded_cents: None,
             refunds: None,
+            pooled_quantity: 0,
+            stock_missing: None,
         };
         row.set_refunds(refunds);
         row

@@ -1,7 +1,7 @@
 //! Creates, checks and migrates the tables, and reads rows from them.
 //!
-//! Invariant: a migration only adds tables and nullable columns. So older readers of the tables
-//! keep working, and an older sink (commit b78fc2d) can still write to them.
+//! Invariant: a migration only adds tables, and columns that are nullable or have a default. So
+//! older readers of the tables keep working, and an older sink can still write to them.
 
 use super::columns::TableRow;
 use super::database::{Database, DatabaseError, ErrorCause};
@@ -49,7 +49,9 @@ impl SqlSchema {
             }
             for column in table.columns {
                 match probe(database, table, column.name) {
-                    Err(error) if column.is_later && error.cause == ErrorCause::NoColumn => {
+                    Err(error)
+                        if column.in_old_rows.is_some() && error.cause == ErrorCause::NoColumn =>
+                    {
                         missing.push((table.name, column));
                     }
                     probed => probed?,
@@ -103,7 +105,7 @@ impl SqlSchema {
     }
 
     /// Reads rows. `rest` is the SQL after `FROM table`. A column that the database does not have
-    /// yet is read as null.
+    /// yet has the value that a migration would give it.
     pub(super) fn select<R: TableRow>(
         &self,
         database: &mut dyn Database,
@@ -112,10 +114,10 @@ impl SqlSchema {
         let table = R::TABLE.name;
         let read = |column: &SqlColumn| {
             let mut missing = self.missing.iter();
-            if missing.any(|(of, missing)| (*of, missing.name) == (table, column.name)) {
-                "NULL".to_owned()
-            } else {
-                self.dialect.read(column)
+            let is_missing = missing.any(|(of, it)| (*of, it.name) == (table, column.name));
+            match column.in_old_rows {
+                Some(value) if is_missing => value.to_owned(),
+                _ => self.dialect.read(column),
             }
         };
         let columns: Vec<String> = R::TABLE.columns.iter().map(read).collect();

@@ -156,6 +156,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
             None => order.cancelled_in_advance_of = Some(item.promotion_id.into()),
             Some(placed_at) => lines.push(LineRow {
                 item_index: Some(item_index),
+                stock_missing: line.missing.contains(&item.promotion_id).then_some(true),
                 ..LineRow::of(
                     &order.order_id,
                     placed_at,

@@ -13,6 +13,8 @@ pub(super) struct PromotionStock {
     pub(super) price_cents: Option<i64>,
     pub(super) currency: Option<String>,
     pub(super) unpaid_counts_cancels: bool,
+    /// The pools that it takes its units from.
+    pub(super) pools: Vec<String>,
     /// `None` until the cluster has counted it.
     pub(super) revenue: Option<Revenue>,
     /// Flows up to this cursor must not be counted again.
@@ -41,9 +43,9 @@ impl PromotionStock {
             self.revenue = row.counted_revenue();
         }
         if row.terms.is_some() {
-            self.unpaid_counts_cancels = row
-                .read_terms()
-                .is_some_and(|terms| terms.limits.unpaid_counts_cancels);
+            let terms = row.read_terms().unwrap_or_default();
+            self.unpaid_counts_cancels = terms.limits.unpaid_counts_cancels;
+            self.pools = terms.pools.iter().map(ToString::to_string).collect();
             self.price_cents = row.price_cents;
             self.currency.clone_from(&row.currency);
         }

@@ -32,8 +32,19 @@ pub(super) struct SqlColumn {
     pub(super) name: &'static str,
     pub(super) holds: ColumnType,
     pub(super) is_nullable: bool,
-    /// Whether the table of an earlier version may lack it.
-    pub(super) is_later: bool,
+    /// Set if the table of an earlier version may lack it: the SQL value that old rows get.
+    pub(super) in_old_rows: Option<&'static str>,
+}
+
+impl SqlColumn {
+    /// What follows the column's type in its definition.
+    pub(super) fn constraints(&self) -> String {
+        match (self.is_nullable, self.in_old_rows) {
+            (true, _) => String::new(),
+            (false, None) => " NOT NULL".to_owned(),
+            (false, Some(value)) => format!(" NOT NULL DEFAULT {value}"),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -50,7 +61,7 @@ const fn is(name: &'static str, holds: ColumnType) -> SqlColumn {
         name,
         holds,
         is_nullable: false,
-        is_later: false,
+        in_old_rows: None,
     }
 }
 
@@ -59,14 +70,21 @@ const fn may(name: &'static str, holds: ColumnType) -> SqlColumn {
         name,
         holds,
         is_nullable: true,
-        is_later: false,
+        in_old_rows: None,
     }
 }
 
 const fn later(name: &'static str, holds: ColumnType) -> SqlColumn {
     SqlColumn {
-        is_later: true,
+        in_old_rows: Some("NULL"),
         ..may(name, holds)
+    }
+}
+
+const fn later_or_zero(name: &'static str, holds: ColumnType) -> SqlColumn {
+    SqlColumn {
+        in_old_rows: Some("0"),
+        ..is(name, holds)
     }
 }
 
@@ -178,6 +196,10 @@ table! {
         refunded_cents: Option<u64> = later(Number),
         /// The sum of the refunds in each currency, as JSON.
         refunds: Option<String> = later(LongText),
+        /// The part of `quantity` that the order's other rows take from this pool.
+        pooled_quantity: i64 = later_or_zero(Number),
+        /// Set if the order's cancel took the item's units off sale.
+        stock_missing: Option<bool> = later(Flag),
     }
 }
 
@@ -252,6 +274,8 @@ table! {
         /// The cursor up to which revenue is stored. It falls behind if an older sink writes to the
         /// tables, because that sink stores no revenue.
         revenue_cursor: Option<u64> = later(Number),
+        /// `order_lines.pooled_quantity` is complete if this equals `feed_cursor`.
+        pooled_cursor: Option<u64> = later(Number),
     }
 }
 
@@ -307,8 +331,7 @@ impl SqlTable {
         let width = width.unwrap_or(0);
         let line = |column: &SqlColumn| {
             let (name, holds) = (column.name, type_of(column.holds));
-            let null = if column.is_nullable { "" } else { " NOT NULL" };
-            format!("  {name:width$}  {holds}{null},\n")
+            format!("  {name:width$}  {holds}{},\n", column.constraints())
         };
         let lines: String = self.columns.iter().map(line).collect();
         format!("{lines}  PRIMARY KEY ({})", self.key)

@@ -228,6 +228,7 @@ impl SqlWriter {
             (Some(stored), None) => stored,
         };
         done.has_reconciled = true;
+        session.complete_pooled()?;
         session.copy_flows(&mut position, None)
     }
 

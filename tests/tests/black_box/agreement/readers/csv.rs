@@ -94,6 +94,8 @@ fn order_rows(order: &Value, state: &State, only: Option<&str>) -> Vec<Value> {
         rows.push(json!({"promotion_id": null, "quantity": null, "price": null}));
     }
     for row in &mut rows {
+        let is_missing = list(&order["missing"]).contains(&row["promotion_id"]);
+        row["missing"] = json!(is_missing.then_some(true));
         merge(row, select(order, ORDER_FIELDS));
     }
     rows

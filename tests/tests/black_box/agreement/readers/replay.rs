@@ -136,7 +136,9 @@ impl Replay {
                 "granted_at": at, "pay_by": change["pay_by"], "joined_at": null,
             }),
             "confirmed" => json!({"state": "confirmed", "closed_at": at, "confirmed_at": at}),
-            "returned" => json!({"state": "returned", "closed_at": at, "reason": change["reason"]}),
+            "returned" => json!({
+                "state": "returned", "closed_at": at, "reason": change["reason"], "missing": change["missing"],
+            }),
             _ if change["pay_by"].is_string() => json!({"pay_by": change["pay_by"]}),
             _ => json!({}),
         };

@@ -74,6 +74,8 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
 
 /// An order has a row for each item, and for each pool of its items.
 fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
+    const ITEM_QUANTITY: &str = "NULLIF(quantity - pooled_quantity, 0)";
+    const MISSING: &str = "CASE WHEN stock_missing THEN 1 END";
     let mut expected = ById::new();
     for (order_id, order) in &state.orders {
         for item in list(&order["items"]) {
@@ -85,6 +87,8 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
                     .or_default();
                 add(line, "quantity", number(&item["quantity"]));
                 if source == id {
+                    line["item_quantity"] = item["quantity"].clone();
+                    line["missing"] = json!(list(&order["missing"]).contains(id).then_some(1));
                     merge(
                         line,
                         select(
@@ -104,13 +108,17 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
         "unit_currency",
         "additions",
         "refunded_cents",
+        ITEM_QUANTITY,
+        MISSING,
     ];
     let unpurged = "order_lines WHERE quantity > 0 \
         AND order_id IN (SELECT order_id FROM orders WHERE order_purged_at IS NULL)";
     let mut found = ById::new();
     for row in rows(sale, &columns, unpurged) {
         let name = format!("{} {}", text(&row["order_id"]), text(&row["promotion_id"]));
-        let mut line = json!({"quantity": row["quantity"]});
+        let mut line = json!({
+            "quantity": row["quantity"], "item_quantity": row[ITEM_QUANTITY], "missing": row[MISSING],
+        });
         let is_priced = row["unit_currency"].is_string();
         let refunded = is_priced.then(|| number(&row["refunded_cents"]));
         // The API shows no price for the units that an order takes from a pool.
