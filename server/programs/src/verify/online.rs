@@ -32,6 +32,9 @@ const SETTLE_WAIT: Duration = Duration::from_millis(250);
 /// The time allowed for a healthy follower to catch up with the other nodes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How often a shard is checked if retention deletes flows that the check has yet to read.
+const ATTEMPTS: usize = 3;
+
 const PAGE: usize = 500;
 
 /// A cursor before the first flow. A node rejects this cursor if it has purged any flows. Cursor 0
@@ -62,14 +65,28 @@ async fn verify_shard(
     number: u16,
     settle_within: Duration,
 ) -> Result<ShardReport, Failure> {
-    let whole = has_all_flows(client, number).await?;
-    let tally = if whole {
-        FlowTally::default()
+    for _ in 1..ATTEMPTS {
+        match check_shard(client, number, settle_within).await {
+            Err(failure) if failure.has_code("flows_forgotten") => {}
+            checked => return checked,
+        }
+    }
+    check_shard(client, number, settle_within).await
+}
+
+async fn check_shard(
+    client: &Client,
+    number: u16,
+    settle_within: Duration,
+) -> Result<ShardReport, Failure> {
+    // With `BEGINNING`, the node refuses the first read if it has purged flows in the meantime.
+    let (tally, after) = if has_all_flows(client, number).await? {
+        (FlowTally::default(), Some(BEGINNING))
     } else {
-        FlowTally::partial()
+        (FlowTally::partial(), None)
     };
     let mut shard = ShardCheck {
-        reader: HttpFlowReader::new(client, number, None),
+        reader: HttpFlowReader::new(client, number, after),
         tally,
         open: BTreeMap::new(),
     };

@@ -146,6 +146,26 @@ fn counters_that_equal_their_flows_are_no_drift() {
 }
 
 #[test]
+fn the_check_starts_again_if_retention_deletes_flows_meanwhile() {
+    let lines = flows(&[created(), granted("o-1"), granted("o-2")]);
+    let reads = AtomicUsize::new(0);
+    let client = node(Arc::new(move |path: &str| match path {
+        // Only the first request finds the first two flows.
+        flows if flows.starts_with("/v1/flows") => {
+            let after = parameter(flows, "after").map_or(0, |after| after.parse().unwrap());
+            match (reads.fetch_add(1, Ordering::Relaxed), after) {
+                (0, _) => (200, page(flows, &lines)),
+                (_, 1..200_u64) => problem(410, "flows_forgotten"),
+                _ => (200, page(flows, &lines[2..])),
+            }
+        }
+        _ => (200, list(&[view(2)])),
+    }));
+    let report = verify(&client, SETTLED).unwrap();
+    assert_eq!((report.drift, report.too_old), (vec![], vec!["A".into()]));
+}
+
+#[test]
 fn the_promotion_list_is_read_until_there_is_no_next_page() {
     let lines = flows(&[created(), granted("o-1")]);
     let client = node(Arc::new(move |path: &str| match path {
