@@ -6,6 +6,8 @@
 //! Invariants:
 //! - No file is overwritten. A renewal keeps each old certificate.
 //! - The CA's key is in no machine's folder, and a token is only in the folder that needs it.
+//! - There is one list of tokens, to which each node's folder links. So no folder can bring back a
+//!   token that was revoked.
 
 mod authority;
 mod files;
@@ -40,8 +42,6 @@ const REPLACED: &str = "replaced";
 struct Credentials {
     authority: Authority,
     authority_certificate: String,
-    /// The content of the token file, which has only hashes.
-    tokens: String,
 }
 
 /// Writes the files of a new cluster. The archiver and the optional sink run on `readers`.
@@ -66,9 +66,9 @@ pub(crate) fn create(
     let credentials = Credentials {
         authority_certificate: authority.certificate()?,
         authority,
-        tokens: add_tokens(&mut files, readers, database.is_some())?,
     };
-    files.add(TOKENS, &credentials.tokens);
+    let tokens = add_tokens(&mut files, readers, database.is_some())?;
+    files.add(TOKENS, tokens);
     for path in [
         AUTHORITY_CERTIFICATE.to_owned(),
         format!("{readers}/{AUTHORITY_CERTIFICATE}"),
@@ -100,6 +100,8 @@ pub(crate) fn create(
 /// Writes the folder of a node that joins the cluster in `dir`.
 pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<Vec<PathBuf>, Failure> {
     let credentials = read_credentials(dir)?;
+    // The new folder links to this file.
+    read(&dir.join(TOKENS))?;
     let mut nodes = read_nodes(dir)?;
     nodes.push(node.clone());
     check_layout(&nodes)?;
@@ -175,10 +177,10 @@ fn add_node_files(
             AUTHORITY_CERTIFICATE,
             credentials.authority_certificate.clone(),
         ),
-        (TOKENS, credentials.tokens.clone()),
     ] {
         files.add(format!("{host}/{name}"), content);
     }
+    files.link(format!("{host}/{TOKENS}"), format!("../{TOKENS}"));
     let target = settings::prometheus_target(host);
     files.add(format!("{PROMETHEUS}/qiang-node-{host}.yml"), target);
     Ok(())
@@ -216,7 +218,6 @@ fn read_credentials(dir: &Path) -> Result<Credentials, Failure> {
     Ok(Credentials {
         authority: Authority::new(read_key(&dir.join(AUTHORITY_KEY))?),
         authority_certificate: read(&dir.join(AUTHORITY_CERTIFICATE))?,
-        tokens: read(&dir.join(TOKENS))?,
     })
 }
 

@@ -40,7 +40,7 @@ ssh() {
 scp() {
     local target=${*: -1}
     target=${target#root@}
-    cp "${@:1:$#-1}" "$home/${target%:}/root"
+    cp --dereference "${@:1:$#-1}" "$home/${target%:}/root"
 }
 
 apt() {

@@ -129,6 +129,25 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
 }
 
 #[test]
+fn every_machine_s_folder_follows_the_list_of_tokens() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    init(&dir, "--node a=one --node b=two").ok();
+    init(&dir, "--add-node b=three").ok();
+    // Like many editors, sed replaces the file instead of writing to it.
+    let list = dir.join("tokens");
+    run(Command::new("sed").args(["-i", "/^shop /d"]).arg(&list)).ok();
+    let new = "token new li.lei --role support --append-to".split(' ');
+    run(Command::new(binary()).args(new).arg(&list)).ok();
+    for host in ["one", "two", "three"] {
+        let tokens = fs::read_to_string(dir.join(host).join("tokens")).expect("its tokens");
+        let names = tokens.lines().filter_map(|line| line.split(' ').next());
+        let names: Vec<&str> = names.collect();
+        assert_eq!(names, ["admin", "prometheus", "archiver", "li.lei"]);
+    }
+}
+
+#[test]
 fn check_names_each_problem_with_its_remedy() {
     let node = Node::start();
     let coming = |id| node.promotion(id).starts_in_ms(3_600_000);
