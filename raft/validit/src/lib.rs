@@ -24,25 +24,33 @@ pub trait Validate {
     fn validate(&self) -> Result<(), Box<dyn Error>>;
 }
 
-/// Checks the invariant of a value before each access, and panics if it is violated.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Valid<T: Validate>(T);
+/// Checks the invariant of a value at the first access after each change, and panics if it is
+/// violated.
+#[derive(Default)]
+pub struct Valid<T: Validate> {
+    value: T,
+    is_checked: AtomicBool,
+}
 
 impl<T: Validate> Valid<T> {
     pub fn new(value: T) -> Self {
-        Self(value)
+        let is_checked = AtomicBool::new(false);
+        Self { value, is_checked }
     }
 
     pub fn into_inner(self) -> T {
-        self.0
+        self.value
     }
 
     fn check(&self) {
         if cfg!(debug_assertions)
             && IS_ENABLED.load(Ordering::Relaxed)
-            && let Err(error) = self.0.validate()
+            && !self.is_checked.load(Ordering::Relaxed)
         {
-            panic!("invalid state: {error}");
+            if let Err(error) = self.value.validate() {
+                panic!("invalid state: {error}");
+            }
+            self.is_checked.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -52,26 +60,41 @@ impl<T: Validate> Deref for Valid<T> {
 
     fn deref(&self) -> &T {
         self.check();
-        &self.0
+        &self.value
     }
 }
 
 impl<T: Validate> DerefMut for Valid<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.check();
-        &mut self.0
+        *self.is_checked.get_mut() = false;
+        &mut self.value
     }
 }
 
+impl<T: Validate + Clone> Clone for Valid<T> {
+    fn clone(&self) -> Self {
+        Self::new(self.value.clone())
+    }
+}
+
+impl<T: Validate + PartialEq> PartialEq for Valid<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.value == other.value
+    }
+}
+
+impl<T: Validate + Eq> Eq for Valid<T> {}
+
 impl<T: Validate + fmt::Debug> fmt::Debug for Valid<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)
+        self.value.fmt(formatter)
     }
 }
 
 impl<T: Validate + fmt::Display> fmt::Display for Valid<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(formatter)
+        self.value.fmt(formatter)
     }
 }
 
@@ -111,5 +134,10 @@ mod tests {
         enable();
         assert!(access(Range(1, 1)));
         assert!(!access(Range(2, 1)));
+
+        let mut changed = Valid::new(Range(1, 1));
+        assert_eq!(changed.0, 1);
+        changed.0 = 2;
+        assert!(std::panic::catch_unwind(|| changed.0).is_err());
     }
 }
