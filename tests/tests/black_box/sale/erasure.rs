@@ -117,10 +117,13 @@ pub(crate) fn with_order_to_purge(clock: &FakeClock) -> Node {
 
 pub(crate) fn purge(node: &mut Node, clock: &FakeClock) {
     clock.restart_ahead(node, 600);
-    wait_until(2 * WITHIN, "the order is purged", || {
-        let status = node.order("purged").response().status;
-        (status == 404).then_some(()).ok_or(status.to_string())
+    // A promotion is purged after its orders.
+    wait_until(2 * WITHIN, "the deleted promotions are purged", || {
+        let deleted = node.get("/v1/promotions?state=deleted").expect(200);
+        let is_empty = deleted["promotions"] == json!([]);
+        is_empty.then_some(()).ok_or(deleted.to_string())
     });
+    assert_eq!(node.order("purged").response().status, 404);
 }
 
 /// A node that builds a snapshot after every few log entries.
