@@ -143,7 +143,7 @@ impl ShardSet<'_> {
             }
             // This is no retry. The units are on sale again, and the caller must learn that.
             (OrderState::Returned { reason, .. }, Some(missing))
-                if reason != cancel.reason || !self.has_withdrawn(first, missing)? =>
+                if !self.is_withdrawal_retry(first, missing, reason == cancel.reason)? =>
             {
                 reject(Code::OrderReturned, None)
             }
@@ -182,15 +182,21 @@ impl ShardSet<'_> {
         Ok(items)
     }
 
-    /// Whether the return of an order has left no unit of the `missing` items on sale.
-    fn has_withdrawn(
+    /// Whether a returned order already reflects a cancel of its `missing` items. An order that
+    /// never had units can only be compared by its reason.
+    fn is_withdrawal_retry(
         &self,
         first: SubOrderRef,
         missing: &[PromotionId],
+        has_same_reason: bool,
     ) -> Result<bool, Rejection> {
         let (items, order) = (self.missing_items(first, missing)?, self.whole_order(first));
         let is_withdrawn = |item: &Item| order.extras().missing.contains(&item.promotion_id);
-        Ok(!order.was_granted() || items.iter().all(is_withdrawn))
+        Ok(if order.was_granted() {
+            items.iter().all(is_withdrawn)
+        } else {
+            has_same_reason
+        })
     }
 
     /// Marks the items as missing in the `records` of a cancel. Adds the records that take their

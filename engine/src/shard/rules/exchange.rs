@@ -185,11 +185,8 @@ impl ShardSet<'_> {
                 extras.abandoned.push(id.clone());
             }
         }
-        if order.granted_pin.is_some() && context.protocol_version >= protocol::KEY_OWNERS {
-            for key in &mut extras.keys[original.extras().keys.len()..] {
-                key.added_by = (order.buyer.as_ref()).map(|owner| Box::new(owner.pin.clone()));
-            }
-        }
+        let known_keys = original.extras().keys.len();
+        note_key_owner(&order, &mut extras.keys, known_keys, context);
         order.extras = extras.boxed();
         order.set_lines(lines);
         if is_swap && order.units_by_price() != original.units_by_price() {
@@ -241,9 +238,9 @@ impl ShardSet<'_> {
         }
     }
 
-    /// Applies a promotion's terms to an order that gains units of it. The promotion's pools must
-    /// be on sale, even if a swap does not change the units taken from them. The order's deadline
-    /// is capped at the promotion's payment timeout from now, unless the change sets a deadline.
+    /// Applies a promotion's terms to an order that gains units of it. The promotion and its pools
+    /// must be on sale, even if a swap does not change the units taken from a pool. The deadline is
+    /// capped at the promotion's payment timeout from now, unless the change sets a deadline.
     fn apply_terms(
         &self,
         order: &mut Order,
@@ -257,6 +254,9 @@ impl ShardSet<'_> {
             .terms;
         for pool in &terms.pools {
             self.check_may_take(order, change, pool, now)?;
+        }
+        if order.extras().is_pool(promotion_id) {
+            self.check_may_take(order, change, promotion_id, now)?;
         }
         if change.pay_by.is_none() && order.state.has_deadline() {
             let latest = now.max(order.granted_at).plus_ms(terms.payment_timeout_ms);
@@ -289,6 +289,24 @@ impl ShardSet<'_> {
             now,
         };
         shard.check_limits(number, &purchase, keys)
+    }
+}
+
+/// Makes sure that an erasure of the order's owner will find the keys after `known`. If that owner
+/// was erased already, no erasure could, so they are not stored.
+fn note_key_owner(
+    order: &Order,
+    keys: &mut Vec<OrderKey>,
+    known: usize,
+    context: &DecisionContext,
+) {
+    let owner = &order.buyer.as_ref().expect("a live order has a buyer").pin;
+    if owner.is_erased() {
+        keys.truncate(known);
+    } else if order.granted_pin.is_some() && context.protocol_version >= protocol::KEY_OWNERS {
+        for key in &mut keys[known..] {
+            key.added_by = Some(Box::new(owner.clone()));
+        }
     }
 }
 

@@ -89,7 +89,13 @@ impl Shard {
         {
             return reject(Code::OrderLimit, Some(id));
         }
-        let (units, caller_limits) = (purchase.new_units, purchase.caller_limits);
+        // An erased order has no usage, so it is checked alone, with all its units.
+        let units = if purchase.pin.is_erased() {
+            purchase.order_units
+        } else {
+            purchase.new_units
+        };
+        let caller_limits = purchase.caller_limits;
         self.check_pin(
             number,
             units,
@@ -114,7 +120,7 @@ impl Shard {
     fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
         let (ip, new_units) = (purchase.ip, purchase.new_units);
         if ip == ERASED_IP {
-            return (new_units > limit).then_some(Basis::NoOrder);
+            return (purchase.order_units > limit).then_some(Basis::NoOrder);
         }
         if let Some((period, start)) = self.period_of(number, purchase.now) {
             let ip = self.counted_ip(number, ip);

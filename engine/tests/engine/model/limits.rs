@@ -100,13 +100,22 @@ impl Model {
         if is_over([limits.per_order, None], demand.total) {
             return refuse(Code::OrderLimit, Some(id));
         }
-        self.check_pin(id, &buyer.pin, demand.added, demand.caller_limits, now)?;
+        // What was erased counts only for its own order, with all its units.
+        let units = |is_erased| {
+            if is_erased {
+                demand.total
+            } else {
+                demand.added
+            }
+        };
+        let pin_units = units(buyer.pin.is_erased());
+        self.check_pin(id, &buyer.pin, pin_units, demand.caller_limits, now)?;
         let is_near = |other: &Buyer| {
             other.ip != ERASED_IP && network_of(other.ip, limits) == network_of(buyer.ip, limits)
         };
         let of_ip = self.usage(id, now, |order| order.buyer.as_ref().is_some_and(is_near));
         let per_ip = [limits.per_ip, demand.caller_limits.per_ip];
-        if is_over(per_ip, of_ip.units + demand.added) {
+        if is_over(per_ip, of_ip.units + units(buyer.ip == ERASED_IP)) {
             return of_ip.refuse(Code::IpLimit, id);
         }
         for limit in &limits.per_key {

@@ -381,9 +381,13 @@ impl Model {
         let order = self.known(order_id)?.clone();
         let mut items = requested(&order);
         items.retain(|id, _| missing.is_empty() || missing.contains(id));
-        let is_on_sale = |id| order.was_granted() && !self.notes[order_id].missing.contains(id);
+        let is_on_sale = |id| !self.notes[order_id].missing.contains(id);
         if let OrderState::Returned { reason: first, .. } = order.state
-            && (first != reason || items.keys().any(is_on_sale))
+            && if order.was_granted() {
+                items.keys().any(is_on_sale)
+            } else {
+                first != reason
+            }
         {
             return refuse(Code::OrderReturned, None);
         }

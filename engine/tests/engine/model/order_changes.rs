@@ -163,7 +163,7 @@ impl Model {
                 let Some(sale) = self.sales.get(id) else {
                     continue;
                 };
-                let pools = sale.terms.pools.iter();
+                let pools = sale.terms.pools.iter().chain([id]);
                 let closed = pools.map(|pool| self.check_may_take(&order, change, pool, now));
                 refusals.extend(closed.filter_map(Result::err));
                 if open(&order) && change.pay_by.is_none() {
@@ -193,8 +193,9 @@ impl Model {
             return Err(refusals.remove(0));
         }
         let notes = self.notes.get_mut(&order.order_id).unwrap();
+        let owner = changed.buyer.as_ref().unwrap();
+        keys.retain(|_| !owner.pin.is_erased());
         if keys.iter().any(|key| !notes.keys.contains(key)) {
-            let owner = changed.buyer.as_ref().unwrap();
             notes.key_owners.push(owner.pin.clone());
         }
         notes.keys.extend(keys);

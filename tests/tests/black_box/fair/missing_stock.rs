@@ -78,6 +78,8 @@ fn a_later_cancel_learns_that_the_first_one_has_restocked_its_missing_item() {
     for cancel in [&everything, &only("tea")] {
         order.cancel_with(cancel).refused(409, "order_returned");
     }
+    let other_reason = json!({"reason": "downstream", "missing": [mug]});
+    order.cancel_with(&other_reason).expect(200);
     assert_eq!(order.view()["missing"], json!([mug]));
     assert_eq!(sales.map(|sale| sale.number("added")), [0, -2]);
     assert_flows_add_up(node);

@@ -186,10 +186,13 @@ fn units_that_move_from_a_member_to_its_pool_have_a_price_of_their_own() {
         let take = json!([{"promotion_id": "hall", "quantity": 3 - seats}]);
         let items = json!([{"promotion_id": "seat", "quantity": seats}]);
         let change = json!({"take": take, "items": items, option: true});
-        node.order("o-1").change(&change).expect(200)
+        node.order("o-1").change(&change)
     };
-    swap(1, "keep_price");
-    let item = &swap(0, "refund")["items"][0];
+    hall.stop().expect(200);
+    swap(1, "keep_price").refused(409, "stopped");
+    hall.resume().expect(200);
+    swap(1, "keep_price").expect(200);
+    let item = &swap(0, "refund").expect(200)["items"][0];
     assert_eq!(fields(item, "quantity price_cents"), json!([3, 100]));
     let added = [0, 1].map(|at| fields(&item["added"][at], "quantity price_cents"));
     assert_eq!(json!(added), json!([[1, 500], [1, 300]]));

@@ -390,8 +390,17 @@ fn the_exchange_of_an_erased_order_is_not_limited_by_other_erased_orders() {
         let take = json!([{"promotion_id": "L", "quantity": quantity}]);
         node.order("alice").change(&json!({"take": take}))
     };
-    take(2).refused(409, "pin_limit");
     take(1).expect(200);
+    take(2).refused(409, "pin_limit");
+
+    // No erasure could find this key, so it is not stored.
+    let by_card = json!({"per_key": {"card": 1}});
+    node.promotion("cap").with("limits", by_card).create();
+    let cap = json!({"take": [{"promotion_id": "cap", "quantity": 1}], "keys": {"card": "4111"}});
+    node.order("alice").change(&cap).expect(200);
+    for path in ["/v1/changes?view=flows", "/v1/changes/snapshot"] {
+        assert!(!node.get(path).text.contains(r#""hash":"#), "{path}");
+    }
 }
 
 #[test]
