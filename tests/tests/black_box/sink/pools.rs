@@ -1,6 +1,7 @@
 //! A sum over `order_lines` can count each unit once, although a pool has rows of its own.
 
 use super::database::{Sink, WITHIN};
+use super::recovery::assert_rebuilds_exactly;
 use qiang_tests::{Database, DatabaseKind, Node, id_on_shard, wait_until};
 use serde_json::json;
 
@@ -42,12 +43,16 @@ fn counts_each_unit_once(kind: DatabaseKind) {
     wait_for_sold(&database, 7, 1204);
     change("take", &back, 5);
     wait_for_sold(&database, 10, 1504);
+    let cancel = json!({"reason": "stock", "missing": [front]});
+    node.order("o-1").cancel_with(&cancel).expect(200);
+    assert_rebuilds_exactly(&database, &node);
     drop(sink);
 
-    // The previous release has neither column. Its tables also have an order that was purged.
+    // The previous release has none of these columns. Its tables also have an order that was
+    // purged.
     database.query(&format!(
-        "ALTER TABLE order_lines DROP COLUMN pooled_quantity; \
-         ALTER TABLE sink_state DROP COLUMN pooled_cursor; \
+        "ALTER TABLE order_lines DROP COLUMN pooled_quantity, DROP COLUMN stock_missing; \
+         ALTER TABLE sink_state DROP COLUMN stock_cursor; \
          INSERT INTO orders (order_id, state, log_index, order_purged_at) \
          SELECT 'old', state, log_index, granted_at FROM orders; \
          INSERT INTO order_lines (order_id, promotion_id, quantity, granted_at, unit_price_cents) \
@@ -58,12 +63,14 @@ fn counts_each_unit_once(kind: DatabaseKind) {
     wait_for_sold(&database, 11, 2504);
     drop(sink);
 
-    // After a rollback, its sink moves `feed_cursor` alone, and writes rows with the default.
+    // After a rollback, its sink does not move `stock_cursor`, and writes rows with the defaults.
     database.query(
-        "UPDATE order_lines SET pooled_quantity = 0; UPDATE sink_state SET pooled_cursor = 1",
+        "UPDATE order_lines SET pooled_quantity = 0, stock_missing = NULL; \
+         UPDATE sink_state SET stock_cursor = 1",
     );
     let _sink = Sink::start(&database, &node);
     wait_for_sold(&database, 11, 2504);
+    assert_rebuilds_exactly(&database, &node);
 }
 
 #[test]

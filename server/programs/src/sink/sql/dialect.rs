@@ -369,17 +369,14 @@ impl Dialect {
 /// The SQL assignments that advance the cursors in `sink_state`.
 fn feed_move() -> [(&'static str, String); 4] {
     let moved = |column| (column, "given.flow_cursor".to_owned());
-    // Such a cursor says that something is complete. Once it has fallen behind, it becomes null.
-    let if_current = |column: &'static str| {
-        let is_current = format!("sink_state.{column} = given.moved_from");
-        let value = format!("CASE WHEN {is_current} THEN given.flow_cursor END");
-        (column, value)
-    };
+    // It advances if the buyer index was complete before the transaction, and else becomes null.
+    let indexed =
+        "CASE WHEN sink_state.indexed_cursor = given.moved_from THEN given.flow_cursor END";
     [
         moved("feed_cursor"),
         moved("revenue_cursor"),
-        if_current("indexed_cursor"),
-        if_current("pooled_cursor"),
+        moved("stock_cursor"),
+        ("indexed_cursor", indexed.to_owned()),
     ]
 }
 

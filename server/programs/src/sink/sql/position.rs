@@ -51,6 +51,9 @@ pub(super) struct TablePosition {
     pub(super) pending: Option<CopyScope>,
     /// False if the tables were last written by an older sink, which stores no revenue or refunds.
     pub(super) has_money: bool,
+    /// False if they were last written by a sink of 0.2.0 or earlier. Such a sink leaves columns
+    /// empty, and miscounts the revenue of exchanges.
+    pub(super) is_current: bool,
     /// The response of `GET /v1/config`.
     pub(super) config: Option<String>,
     /// The `--promotion` filter that was in effect while the sink read up to `cursor`.
@@ -76,6 +79,7 @@ impl TablePosition {
                 .collect(),
             pending: Some(CopyScope::AllOrders),
             has_money: false,
+            is_current: false,
             config: None,
             only_promotion_id: None,
         };
@@ -92,6 +96,7 @@ impl TablePosition {
             }
             position.cursor = state.feed_cursor;
             position.has_money = state.revenue_cursor == Some(position.last_cursor());
+            position.is_current = position.has_money && state.stock_cursor == state.revenue_cursor;
             match state.pending_copy.as_deref() {
                 None if position.last_cursor() == state.feed_cursor => position.pending = None,
                 Some(name) if name == CopyScope::KnownOrders.name() => {
@@ -114,9 +119,9 @@ impl TablePosition {
         self
     }
 
-    /// Schedules a snapshot copy if the previous sink stored no revenue or refunds.
-    pub(super) fn with_money(mut self) -> Self {
-        if !self.has_money {
+    /// Schedules a snapshot copy if an older sink has written to the tables.
+    pub(super) fn for_this_version(mut self) -> Self {
+        if !self.is_current {
             self.pending.get_or_insert(CopyScope::KnownOrders);
         }
         self
@@ -138,8 +143,7 @@ impl TablePosition {
         Cursor(self.last_cursor()).index()
     }
 
-    /// Overwrites the row of `sink_state`. The index of buyers and the pooled quantities then count
-    /// as incomplete.
+    /// Overwrites the row of `sink_state`. The index of buyers then counts as incomplete.
     pub(super) fn write_state(
         &self,
         database: &mut dyn Database,
@@ -153,8 +157,8 @@ impl TablePosition {
             config: self.config.clone(),
             only_promotion_id: self.only_promotion_id.clone(),
             indexed_cursor: None,
-            pooled_cursor: None,
             revenue_cursor: Some(self.cursor),
+            stock_cursor: Some(self.cursor),
         };
         database.run(&statements.put_state, params([row])).map(drop)
     }

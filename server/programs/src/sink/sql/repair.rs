@@ -70,6 +70,7 @@ impl SqlSession<'_> {
             self.repair_orders(page, scope, &stocks, &mut repairs)?;
         }
         self.retire_orders(&live, &snapshot.at, &mut repairs)?;
+        self.repair_pooled_of_purged()?;
         Ok(repairs)
     }
 

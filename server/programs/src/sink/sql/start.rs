@@ -50,6 +50,7 @@ impl SqlSession<'_> {
             shards: (0..SHARDS).map(|shard| (shard, cursor)).collect(),
             pending: Some(scope),
             has_money: true,
+            is_current: true,
             config: None,
             only_promotion_id: self.writer.only_promotion_id(),
         };

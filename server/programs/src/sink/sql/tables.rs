@@ -274,8 +274,8 @@ table! {
         /// The cursor up to which revenue is stored. It falls behind if an older sink writes to the
         /// tables, because that sink stores no revenue.
         revenue_cursor: Option<u64> = later(Number),
-        /// `order_lines.pooled_quantity` is complete if this equals `feed_cursor`.
-        pooled_cursor: Option<u64> = later(Number),
+        /// The same for `pooled_quantity` and `stock_missing`, which a sink of 0.2.0 lacks too.
+        stock_cursor: Option<u64> = later(Number),
     }
 }
 

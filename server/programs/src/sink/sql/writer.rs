@@ -219,7 +219,11 @@ impl SqlWriter {
             schema,
             began_at: stored.clone(),
         };
-        let stored = stored.map(|stored| stored.for_filter(self.only_promotion_id()).with_money());
+        let stored = stored.map(|stored| {
+            stored
+                .for_filter(self.only_promotion_id())
+                .for_this_version()
+        });
         let lost = self.options.reconcile.as_ref();
         let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
             (None, _) => session.initialise()?,
@@ -228,7 +232,6 @@ impl SqlWriter {
             (Some(stored), None) => stored,
         };
         done.has_reconciled = true;
-        session.complete_pooled()?;
         session.copy_flows(&mut position, None)
     }
 
