@@ -107,7 +107,11 @@ impl SeriesDir {
 
     /// The latest time up to which the idle marks prove that a log ending at `reached` is complete.
     /// Marks of later positions do not count, because a copy may lack the segments before them.
+    /// The marks of a generation that has lost prove nothing, because the winner was selling.
     pub(super) fn idle_until(&self, reached: LogPosition) -> Result<Option<UnixMs>, Failure> {
+        if !self.lost_to().is_empty() {
+            return Ok(None);
+        }
         let marks = self.idle_marks()?.into_iter();
         let covered = marks.filter(|mark| mark.position.is_within(reached));
         Ok(covered.map(|mark| mark.at).max())

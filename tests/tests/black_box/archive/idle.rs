@@ -48,6 +48,19 @@ fn idle_marks_do_not_cover_for_missing_segments() {
 }
 
 #[test]
+fn the_idle_marks_of_a_generation_that_has_lost_cover_nothing() {
+    let node = Node::start();
+    let mut archive = Archive::of(&node, &[]);
+    let idle = sell_and_idle(&node, &archive);
+    archive.kill();
+    let mark = archive.files_ending_in("mark").pop().expect("a mark");
+    let series = mark.ancestors().nth(2).expect("the folder of its series");
+    fs::write(series.join("lost-to-0123456789abcdef"), "").expect("a writable folder");
+    let refused = archive.restore("new", &["--until", &idle]);
+    refused.fails_naming(2, &["ends at"]);
+}
+
+#[test]
 fn old_idle_marks_are_pruned() {
     let node = Node::start();
     let mut archive = Archive::of(&node, &[]);
