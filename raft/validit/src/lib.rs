@@ -129,7 +129,7 @@ mod tests {
     #[test]
     #[cfg(debug_assertions)]
     fn an_invalid_value_panics_only_once_the_checks_are_enabled() {
-        let access = |range: Range| std::panic::catch_unwind(|| (*Valid::new(range)).0).is_ok();
+        let access = |range: Range| std::panic::catch_unwind(|| Valid::new(range).0).is_ok();
         assert!(access(Range(2, 1)));
         enable();
         assert!(access(Range(1, 1)));
