@@ -3,7 +3,9 @@
 //! The nodes keep progress reports only in memory and for a limited time, so a retired reader
 //! looks like one that died long ago. The operator therefore names the expected readers.
 //!
-//! Invariant: a check never becomes `ok` because the nodes have dropped a report.
+//! Invariant: a reader without a report never passes.
+
+use std::path::Path;
 
 use jiff::Timestamp;
 use qiang_api::reply::checks_view::CheckView;
@@ -28,7 +30,9 @@ fn named<'a>(
 ) -> Vec<&'a ReaderView> {
     let mut readers = Vec::new();
     for name in names {
-        match known.iter().find(|reader| reader.name == *name) {
+        // An archive's name is its directory, which a shell completes with a slash.
+        let is_named = |reader: &&ReaderView| Path::new(&reader.name) == Path::new(name);
+        match known.iter().find(is_named) {
             Some(reader) => readers.push(reader),
             None => found.fail(
                 format!("{name} has not reported"),
