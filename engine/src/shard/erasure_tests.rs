@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::command::{Basis, ErasureStep, OrderChange};
-use crate::order::{Items, OrderState, ReturnReason};
+use crate::order::OrderState;
 use crate::shard::state::holders::{LISTED_MAX, UsageKind};
 use crate::shard::state::usage::PIN_GROUPS;
 
@@ -19,16 +19,8 @@ const MANY: usize = 260 * FEW_GROUPS as usize;
 
 fn transfer(shard: &mut Shard, order: &str, pin: &str) {
     let change = OrderChange {
-        order_id: order.parse().unwrap(),
-        promotion_hint: None,
-        items: Items::new(),
-        reason: ReturnReason::User,
-        refund: false,
-        restock: true,
-        pay_by: None,
         pin: Some(pin.parse().unwrap()),
-        exchange: Since(None),
-        options: Since(None),
+        ..OrderChange::of(&order.parse().unwrap())
     };
     execute(shard, &Command::ChangeOrder(Box::new(change))).unwrap();
 }

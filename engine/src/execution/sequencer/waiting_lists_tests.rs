@@ -11,7 +11,7 @@ use crate::command::{
 use crate::executor::SingleThread;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::LISTS_SCAN_BUDGET;
-use crate::order::{Items, ReturnReason};
+use crate::order::ReturnReason;
 use crate::promotion::{Channel, Terms};
 use crate::replica::Replica;
 use crate::routing::{SHARDS, shard_of};
@@ -314,19 +314,12 @@ fn an_entry_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
     );
     reads_of(sequencer, "seat".parse().unwrap(), |id| {
         Command::ChangeOrder(Box::new(OrderChange {
-            order_id: "eve".parse().unwrap(),
             promotion_hint: Some(id),
-            items: Items::new(),
-            reason: ReturnReason::User,
-            refund: false,
-            restock: true,
-            pay_by: None,
-            pin: None,
-            exchange: Since(None),
             options: Since(Some(ChangeOptions {
                 to_front: true,
                 ..ChangeOptions::default()
             })),
+            ..OrderChange::of(&"eve".parse().unwrap())
         }))
     });
     add_units(sequencer, "hall", 1);
