@@ -1,7 +1,8 @@
 //! How the sequencer and its sixteen shard actors scale with threads, without network or disk.
 //!
 //! ```sh
-//! cargo bench -p engine --bench threads -- [--threads 1,2,4] [--batch 1000] [--rounds 5] [ROW]
+//! cargo bench -p qiang-engine --bench threads -- \
+//!     [--threads 1,2,4] [--batch 1000] [--rounds 5] [ROW]
 //! ```
 //!
 //! Each round runs the same commands once for each number of threads, starting from an empty state.

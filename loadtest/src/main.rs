@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    loadtest::cli::run(std::env::args_os())
+    qiang_load::cli::run(std::env::args_os())
 }

@@ -1,4 +1,4 @@
-//! Benchmarks of the write path: `cargo bench -p storage [-- --dir DIRECTORY]`.
+//! Benchmarks of the write path: `cargo bench -p qiang-storage [-- --dir DIRECTORY]`.
 //!
 //! It prints these tables:
 //! - The sync rate of a plain file that is overwritten in place, as a baseline.

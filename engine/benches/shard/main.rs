@@ -1,5 +1,5 @@
-//! Benchmarks of one shard on one core: `cargo bench -p engine`. An argument selects the rows whose
-//! name contains it.
+//! Benchmarks of one shard on one core: `cargo bench -p qiang-engine`. An argument selects the rows
+//! whose name contains it.
 //!
 //! Every row runs once to warm up and then five times. Its state is rebuilt for each run, outside
 //! the timed section. The table shows the slowest, the median and the fastest run. Unless a row

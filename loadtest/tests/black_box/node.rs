@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use loadtest::client::{AdminClient, Credentials};
+use qiang_load::client::{AdminClient, Credentials};
 use qiang_testkit::assert_no_panic_in_logs;
 use serde_json::Value;
 use tempfile::TempDir;

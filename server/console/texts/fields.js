@@ -1,4 +1,4 @@
-// @generated from server/api/src/fields/table.rs. Regenerate it with `QIANG_REGENERATE=1 cargo test -p api fields`.
+// @generated from server/api/src/fields/table.rs. Regenerate it with `QIANG_REGENERATE=1 cargo test -p qiang-api fields`.
 // biome-ignore-all format: this file is generated
 
 /** @type {PromotionField[]} */

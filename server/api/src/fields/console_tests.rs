@@ -8,7 +8,7 @@ use super::{Field, Form};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../console/texts/fields.js");
 
-const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p api fields";
+const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-api fields";
 
 fn entry(field: Field) -> Value {
     let spec = field.spec();

@@ -14,7 +14,7 @@ const PATH: &str = concat!(
     "/../../docs/reference/spreadsheet-headings.md"
 );
 
-const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p sheets reference";
+const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-sheets reference";
 
 const KNOWN: &str = "\
 # Spreadsheet headings
