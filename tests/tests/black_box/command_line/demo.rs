@@ -7,7 +7,7 @@ use qiang_tests::{
     Client, ClusterPermit, RedisClient, Run, assert_no_panic, assert_no_panic_in_logs, binary,
     comes_true, free_port_range, run, run_with_closed_stdout, wait_until,
 };
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::Path;
@@ -283,8 +283,10 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
+/// An orphan that has exited stays a zombie if process 1 does not reap it, as in many containers.
 fn is_gone(pid: Pid) -> bool {
-    test_kill_process(pid).is_err()
+    let status = read(Path::new(&format!("/proc/{}/status", pid.as_raw_nonzero())));
+    status.is_empty() || (status.contains("State:\tZ") && status.contains("Threads:\t1\n"))
 }
 
 #[test]
