@@ -57,7 +57,17 @@ mkdir -p "$folder"
 work=$(mktemp -d "$folder/part.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
-flags=("$level" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
+# GCC 12 has a new version of std::condition_variable::wait, which RHEL 9's libstdc++ lacks. The old version differs only
+# for a cancelled thread, and RocksDB cancels none.
+wait_symbol=_ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE
+cat >"$work/prelude.h" <<SOURCE
+#include <cstdint>
+#if defined(__GLIBC__) && defined(__GLIBCXX__)
+__asm__(".symver $wait_symbol,$wait_symbol@GLIBCXX_3.4.11");
+#endif
+SOURCE
+
+flags=("$level" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include "$work/prelude.h"
     -I"$crate/rocksdb/include" -I"$crate/rocksdb" -I"$crate" -I"$lz4/liblz4/lib"
     -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX
     -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT
