@@ -73,7 +73,7 @@ fn every_example_parses() {
 fn texts(folder: &Path, endings: &[&str], found: &mut Vec<(PathBuf, String)>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("node_modules") {
             texts(&path, endings, found);
         } else if path
             .extension()

@@ -1,0 +1,38 @@
+// One search index for English and Chinese. VitePress sends these functions to the browser as text, so each must be
+// self-contained.
+
+import type { DefaultTheme } from "vitepress";
+
+/** Chinese has no spaces, so each pair of characters is a term. A name such as `per_pin` also counts as its words. */
+function tokenize(text: string): string[] {
+  const pairs = [...text.matchAll(/(?=(\p{sc=Han}{2}|(?<!\p{sc=Han})\p{sc=Han}))/gu)].map((match) => match[1]);
+  return [...pairs, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
+}
+
+/** Removes common English endings, so that "refunds" finds "refunded". */
+function processTerm(term: string): string {
+  return term.toLowerCase().replace(/(?<=^[a-z]{4,})(ies|ied|ings?|ed|es?|y)$|(?<=^[a-z]{3,})(?<!s)s$/, "");
+}
+
+/** Pages for contributors, pages on old versions and the list of commands come after the rest of the manual. */
+function boostDocument(address: string): number {
+  return /\/(internals\/|loadtest\/|clients\/README|commands\.|old-data|upgrade-from|ARCHITECTURE|CONTRIBUTING|CHANGELOG)/.test(
+    address,
+  )
+    ? 0.3
+    : 1;
+}
+
+export const search: DefaultTheme.LocalSearchOptions = {
+  detailedView: true,
+  miniSearch: {
+    options: { tokenize, processTerm },
+    searchOptions: {
+      combineWith: "AND",
+      // In a short word, one different letter makes another word.
+      fuzzy: (term) => (term.length > 6 ? 1 : false),
+      weights: { fuzzy: 0.1, prefix: 0.2 },
+      boostDocument,
+    },
+  },
+};
