@@ -215,12 +215,12 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade | containers) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | site | containers) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade containers)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade site containers)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -236,6 +236,7 @@ run_nightly() {
                 ;;
             mutants) check_mutants "$MUTANT_SEEDS" ;;
             upgrade) check upgrade test_upgrade ;;
+            site) check site test_site ;;
             containers) check containers test_containers ;;
         esac
     done
@@ -259,6 +260,14 @@ test_features() {
     AGREEMENT_STRETCHES=40 TEST_EXPIRING_ORDERS=200000 \
         run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
     echo "TEST_SEED=$1"
+}
+
+# Builds the manual's site, and uses its search, diagrams and API reference in a browser.
+test_site() {
+    local chromium
+    chromium=$(command -v chromium-headless-shell || command -v chromium) || die "the test of the site needs Chromium"
+    SITE_BASE=/ build_site
+    SITE=$CARGO_TARGET_DIR/site CHROMIUM=$chromium npm_script docs/site test
 }
 
 # Runs the image, the Compose project and the chart's pods with podman.

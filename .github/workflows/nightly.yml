@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [properties features upgrade, simulation, mutants, containers]
+        parts: [properties features upgrade, simulation, mutants, site, containers]
     container:
       # The tag equals the channel in rust-toolchain.toml.
       image: docker.io/library/rust:1.95.0-bookworm
@@ -30,9 +30,13 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install --yes --no-install-recommends mariadb-server postgresql python3-venv
+          apt-get install --yes --no-install-recommends chromium-headless-shell mariadb-server postgresql python3-venv
       - if: matrix.parts == 'containers'
         uses: azure/setup-helm@v4
+      - if: matrix.parts == 'site'
+        uses: actions/setup-node@v4
+        with:
+          node-version: 20
       - uses: actions/cache/restore@v4
         with:
           path: ~/.cache/qiang

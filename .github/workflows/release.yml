@@ -19,17 +19,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Compare the tag with Cargo.toml, and extract the release notes
+      - name: Compare the tag with Cargo.toml
         run: |
           version=${GITHUB_REF_NAME#v}
           grep -qxF "version = \"$version\"" Cargo.toml || { echo "::error::Cargo.toml does not have version $version"; exit 1; }
-          awk -v heading="## [$version]" '/^## / { inside = index($0, heading) == 1; next } inside' CHANGELOG.md |
-            sed "s|](docs/|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/|g" >notes.md
-          test -s notes.md || { echo "::error::CHANGELOG.md has no section [$version]"; exit 1; }
-      - uses: actions/upload-artifact@v4
-        with:
-          name: notes
-          path: notes.md
 
   gate:
     needs: version
@@ -45,43 +38,37 @@ jobs:
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
-    # Debian 12 determines the oldest glibc that the binaries run on: 2.36.
-    container: docker.io/library/rust:1.95.0-bookworm
+    container:
+      # Binaries from Debian 12 also run on older systems, down to RHEL 9.
+      image: docker.io/library/rust:1.95.0-bookworm
+      # The image is built and tested in namespaces.
+      options: --privileged --init
     env:
-      ARCH: ${{ matrix.arch }}
       BUILD_COMMIT: ${{ github.sha }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Install the programs that the black-box tests use
-        run: |
-          apt-get update
-          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-            libfaketime mariadb-server pgbouncer postgresql python3-venv redis-server redis-tools
-      - name: Build the Debian package, and run the black-box tests against its binary
-        env:
-          TEST_REQUIRED_PROGRAMS: libfaketime mariadb-server pgbouncer postgresql redis-server
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: azure/setup-helm@v4
+      - name: Build and test the release
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          DEBEMAIL=$(git log -1 --format=%ce) ./dev package
-      - name: Check that the package installs and runs
-        run: |
-          apt-get install --yes ./target/package/debian/qiang_*.deb
-          test "$(qiang --version 2>&1)" = "qiang ${GITHUB_REF_NAME#v}"$'\n'"commit $BUILD_COMMIT"
-          cmp /usr/bin/qiang target/package/release/qiang
-      - name: Collect the files
-        run: |
-          name=qiang-${GITHUB_REF_NAME#v}-linux-$ARCH
-          mkdir dist "$name"
-          cp target/package/release/{qiang,qiang-load,third-party.gz} LICENSE-* README.md CHANGELOG.md "$name"
-          tar --create --gzip --file "dist/$name.tar.gz" "$name"
-          # GitHub renames a file with a tilde, which a pre-release's package has.
-          for deb in target/package/debian/*.deb; do cp "$deb" "dist/$(basename "$deb" | tr '~' -)"; done
+          DEBEMAIL=$(git log -1 --format=%ce) RELEASE_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,} ./dev release
       - uses: actions/upload-artifact@v4
         with:
-          name: dist-${{ matrix.arch }}
-          path: dist
+          name: ${{ matrix.arch }}
+          path: target/dist
 
   publish:
     needs: [gate, build]
@@ -92,19 +79,15 @@ jobs:
       packages: write
     env:
       GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
       - uses: actions/download-artifact@v4
-        with:
-          pattern: dist-*
-          path: dist
-          merge-multiple: true
-      - uses: actions/download-artifact@v4
-        with:
-          name: notes
-      - uses: docker/setup-qemu-action@v3
+      - name: Take the files that suit all architectures from one build
+        run: |
+          mv amd64 dist
+          mv arm64/*arm64* dist
+          grep arm64 arm64/SHA256SUMS >>dist/SHA256SUMS
+          (cd dist && sha256sum --check SHA256SUMS)
       - uses: azure/setup-helm@v4
       - name: Log in to the registry
         run: |
@@ -114,27 +97,19 @@ jobs:
           } >>"$GITHUB_ENV"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-      - name: Publish the image, with the same binaries
+      - name: Publish the image
         run: |
           for arch in amd64 arm64; do
-            mkdir -p "image-$arch/release"
-            tar --extract --file "dist/qiang-$VERSION-linux-$arch.tar.gz" --strip-components 1 --directory "image-$arch/release"
-            docker build --platform "linux/$arch" --tag "$IMAGE:$VERSION-$arch" --file server/package/Containerfile \
-              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
-              --label "org.opencontainers.image.version=$VERSION" \
-              --label "org.opencontainers.image.revision=$GITHUB_SHA" "image-$arch"
-            docker run --rm --platform "linux/$arch" "$IMAGE:$VERSION-$arch" --version
+            docker load --input "dist/qiang-image-$VERSION-$arch.tar.gz"
+            docker tag "localhost/qiang:$VERSION-$arch" "$IMAGE:$VERSION-$arch"
             docker push "$IMAGE:$VERSION-$arch"
           done
           docker buildx imagetools create --tag "$IMAGE:$VERSION" "$IMAGE:$VERSION"-{amd64,arm64}
       - name: Publish the chart
+        run: helm push "dist/qiang-$VERSION.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+      - name: Publish the release
         run: |
-          sed -i "s|^  repository: qiang$|  repository: $IMAGE|" deploy/helm/qiang/values.yaml
-          helm package deploy/helm/qiang --destination dist
-          helm push "dist/qiang-$VERSION.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
-      - name: Publish the release, with checksums
-        run: |
-          (cd dist && sha256sum qiang* >SHA256SUMS)
-          options=(--verify-tag --title "qiang $VERSION" --notes-file notes.md)
+          sed -i "s|](docs/|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/|g" dist/notes.md
+          options=(--verify-tag --title "qiang $VERSION" --notes-file dist/notes.md)
           [[ $VERSION != *-* ]] || options+=(--prerelease)
-          gh release create "$GITHUB_REF_NAME" "${options[@]}" dist/*
+          gh release create "$GITHUB_REF_NAME" "${options[@]}" dist/qiang* dist/SHA256SUMS

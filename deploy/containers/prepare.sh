@@ -8,8 +8,8 @@ set -euo pipefail
 
 root=$1
 release=trixie # as in the Containerfile
-# What the Containerfile and stand-ins/Containerfile install.
-image_packages=(ca-certificates curl jq tzdata mariadb-server-core mariadb-client-core)
+# What the Containerfile and stand-ins/Containerfile install, and the dependencies of the Debian package.
+image_packages=(adduser ca-certificates curl jq tzdata mariadb-server-core mariadb-client-core)
 tools=(aardvark-dns apt-utils catatonit crun iproute2 netavark nftables podman podman-compose python3-yaml)
 
 # Lists the Debian mirror of apt's package lists, if it has any.
