@@ -76,11 +76,11 @@ test("a search shows the right page among the first three results", async (conte
 });
 
 test("every diagram is drawn", async (context) => {
-  const withDiagrams = [...pages].filter(([, html]) => html.includes('class="mermaid"'));
+  const withDiagrams = [...pages].filter(([, html]) => html.includes('class="diagram"'));
   assert.notEqual(withDiagrams.length, 0);
   for (const [path] of withDiagrams) {
     const page = await open(context, path);
-    for (const diagram of await page.locator(".mermaid").all()) {
+    for (const diagram of await page.locator(".diagram").all()) {
       await diagram.locator("> svg:not([aria-roledescription=error])").waitFor();
     }
   }

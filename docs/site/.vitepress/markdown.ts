@@ -20,7 +20,7 @@ export function repositoryMarkdown(markdown: MarkdownRenderer): void {
     }
     for (const token of tokens.filter((block) => block.type === "fence" && block.info === "mermaid")) {
       token.type = "html_block";
-      token.content = `<pre class="mermaid" v-pre>${markdown.utils.escapeHtml(token.content)}</pre>`;
+      token.content = `<div class="diagram" data-source="${markdown.utils.escapeHtml(token.content)}"></div>`;
     }
   });
 }

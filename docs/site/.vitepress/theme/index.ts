@@ -4,10 +4,11 @@ import { onContentUpdated, type Theme, withBase } from "vitepress";
 import DefaultTheme from "vitepress/theme-without-fonts";
 import "./diagrams.css";
 
-declare const mermaid: { run(options: { querySelector: string }): Promise<void> };
+declare const mermaid: { render(id: string, source: string): Promise<{ svg: string }> };
 
-const DIAGRAMS = "main .mermaid";
+const DIAGRAMS = "main .diagram";
 
+let drawn = 0;
 let loaded: Promise<unknown> | undefined;
 
 async function drawDiagrams(): Promise<void> {
@@ -18,7 +19,11 @@ async function drawDiagrams(): Promise<void> {
     );
   });
   await loaded;
-  await mermaid.run({ querySelector: DIAGRAMS });
+  for (const diagram of document.querySelectorAll<HTMLElement>(DIAGRAMS)) {
+    // Mermaid's own ids are times, and two diagrams with one id are drawn over each other.
+    const { svg } = await mermaid.render(`diagram-${drawn++}`, diagram.dataset.source ?? "");
+    diagram.innerHTML = svg;
+  }
 }
 
 export default { extends: DefaultTheme, setup: () => onContentUpdated(drawDiagrams) } satisfies Theme;
