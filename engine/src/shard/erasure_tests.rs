@@ -8,8 +8,8 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::command::{Basis, ErasureStep, OrderChange};
 use crate::order::OrderState;
-use crate::shard::state::holders::{LISTED_MAX, UsageKind};
-use crate::shard::state::usage::PIN_GROUPS;
+use crate::shard::rules::purchase_limits::LISTED_MAX;
+use crate::shard::state::buyers::PIN_GROUPS;
 
 /// With few groups of promotions, a test fills each group quickly.
 const FEW_GROUPS: u32 = 2;
@@ -89,8 +89,8 @@ fn an_erasure_reads_only_the_changed_orders_that_were_granted_to_its_account() {
         transfer(&mut shard, &name, "bob");
     }
     let visited = shard
-        .as_granted
-        .slots_of(&"other-1999".parse().unwrap())
+        .orders
+        .with_traces_of(&"other-1999".parse().unwrap())
         .count();
     assert_eq!(visited, 1);
     assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(1)));
@@ -117,13 +117,13 @@ fn an_account_keeps_all_its_orders_in_short_chains_whichever_are_removed() {
             let ((), work) = count_work(|| remove(&mut shard, &order));
             assert!(work < 300, "{work} in turn {turn}");
         }
-        let (hasher, texts) = (&shard.hasher, &shard.texts);
-        let usage = shard.pins.entry(hasher, texts, 0, b"alice").into_iter();
-        let slots = usage.flat_map(|usage| shard.chained(usage, 0, UsageKind::Pin));
-        let ids = slots.map(|slot| shard.order_id_at(slot).to_string());
+        let alice = "alice".parse().unwrap();
+        let usage = shard.buyers.of_pin(PromotionNumber(0), &alice).into_iter();
+        let slots = usage.flat_map(|usage| shard.buyers.orders_of(usage, &shard.orders));
+        let ids = slots.map(|slot| shard.orders.id(slot).to_string());
         assert!(ids.eq(kept.iter().rev().cloned()), "in turn {turn}");
     }
-    assert!(shard.older_chains.is_empty() && shard.other_open_orders.is_empty());
+    assert_eq!(shard.buyers.bytes(), 0);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn an_old_order_whose_payment_was_reverted_prevents_an_erasure() {
     for number in 0..600 {
         buy(&mut shard, "A", &format!("o-{number}"), "alice");
     }
-    shard.move_order(0, OrderState::Held).unwrap();
+    shard.move_order(OrderSlot(0), OrderState::Held).unwrap();
     let basis = erase(&mut shard, "alice").unwrap_err().basis;
     assert_eq!(basis, Basis::Holders(vec!["reverted".parse().unwrap()]));
 }
@@ -235,7 +235,8 @@ fn a_limit_per_account_holds_in_every_promotion_of_a_group() {
         assert_eq!(refusal_of(&mut shard, grab(id, "again", "alice")), None);
         remove(&mut shard, "again");
     }
-    assert_eq!((shard.pins.len(), shard.texts.len()), (0, 0));
+    shard.orders.assert_empty();
+    assert_eq!(shard.buyers.bytes(), 0);
 }
 
 const PINS: [&str; 2] = ["alice", "bob"];
@@ -281,7 +282,7 @@ fn change_an_order(shard: &mut Shard, orders: &mut Vec<String>, new: String, cho
         (0 | 1, Some(at)) => remove(shard, &orders.remove(at)),
         (2 | 3, Some(at)) => transfer(shard, &orders[at], pin),
         (4, Some(at)) => {
-            let slot = shard.order_slot(&orders[at].parse().unwrap()).unwrap();
+            let slot = shard.orders.slot_of(&orders[at].parse().unwrap()).unwrap();
             shard.move_order(slot, OrderState::Held).unwrap();
         }
         _ => {
@@ -298,7 +299,7 @@ fn change_an_order(shard: &mut Shard, orders: &mut Vec<String>, new: String, cho
 }
 
 fn pay_all(shard: &mut Shard) {
-    for slot in 0..shard.order_slots() {
+    for slot in (0..shard.order_slots()).map(OrderSlot) {
         let order = shard.orders.get(slot);
         if order.taken() && order.state() == OrderState::Held {
             let paid = OrderState::Confirmed { at: context().now };
@@ -337,7 +338,7 @@ proptest! {
         for order in orders {
             remove(&mut shard, &order);
         }
-        assert_eq!((shard.pins.len(), shard.texts.len()), (0, 0));
-        assert!(shard.other_open_orders.is_empty() && !shard.pins.has_overflow());
-    }
+        shard.orders.assert_empty();
+        assert_eq!(shard.buyers.bytes(), 0);
+        }
 }

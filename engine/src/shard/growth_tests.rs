@@ -5,8 +5,12 @@ mod erasure;
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use super::key_filter::Filters;
+use super::rules::promotions::{find_holders, list_promotions};
+use super::state::buyers::KEY_HASHES;
+use super::state::discarded::Discards;
+use super::state::numbers::{OrderSlot, PromotionNumber};
 use super::state::slab::SLOT_READS;
-use super::state::usage::KEY_HASHES;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
 use crate::codec::Since;
 use crate::command::{
@@ -17,7 +21,6 @@ use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
 use crate::promotion::{Channel, Limits, PromotionState, Terms};
 use crate::protocol;
-use crate::shard::key_filter::Filters;
 use crate::waiting_list::WaitingList;
 
 /// The number of unrelated orders or promotions. It is far above the work that the tests allow.
@@ -101,7 +104,7 @@ fn hold_others(shard: &mut Shard, id: &str) {
 
 /// Removes an order, as a purge does.
 fn remove(shard: &mut Shard, order: &str) {
-    shard.take_order(shard.order_slot(&order.parse().unwrap()).unwrap());
+    shard.take_order(shard.orders.slot_of(&order.parse().unwrap()).unwrap());
 }
 
 fn change_of_limits(id: &str, limits: Limits) -> Command {
@@ -242,7 +245,15 @@ fn a_search_and_a_call_off_read_only_the_paid_orders_of_their_promotion() {
     assert!(work < 500, "{work}");
 
     execute(&mut shard, &Command::EndPromotion { promotion_id }).unwrap();
-    let (found, work) = count_work(|| shard.find_holders(0, true, 0));
+    let (found, work) = count_work(|| {
+        find_holders(
+            &shard.promotions,
+            &shard.orders,
+            PromotionNumber(0),
+            true,
+            OrderSlot::MIN,
+        )
+    });
     assert!(matches!(found, Answer::Holders { order_ids, next: None } if order_ids.len() == 2));
     assert!(work < 500, "{work}");
 }
@@ -266,13 +277,13 @@ fn live_shard_with_limits() -> Shard {
 fn the_tables_of_removed_limits_are_left_for_another_thread_to_free() {
     let mut live = live_shard_with_limits();
     let mut replayed = live.clone();
-    replayed.key_filters = None;
+    replayed.discards = Discards::default();
     let discarded = [&mut live, &mut replayed].map(|shard| {
         set_limits(shard, "A", Limits::default());
         for limit in shard.take_removed_limits() {
             shard.free_table_of(limit);
         }
-        assert_eq!((shard.networks.len(), shard.limit_usage.bytes()), (0, 0));
+        assert_eq!(shard.buyers.optional_limits_bytes(), 0);
         shard.take_discarded().len()
     });
     assert_eq!(discarded, [2, 0]);
@@ -321,7 +332,7 @@ fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
             protocol_version,
             ..context()
         };
-        shard.list_promotions(&shards, state, after.as_ref(), 9, &context)
+        list_promotions(&shard, &shards, state, after.as_ref(), 9, &context)
     };
     let (mut found, mut after) = (Vec::new(), None);
     loop {

@@ -51,12 +51,8 @@ fn grab(number: usize) -> Command {
 }
 
 fn assert_nothing_is_kept(shard: &Shard) {
-    assert_eq!(shard.orders.len(), 0, "orders");
-    assert_eq!((shard.pins.len(), shard.ips.len()), (0, 0), "pins and ips");
-    assert_eq!(shard.texts.len(), 0, "texts");
-    assert_eq!((shard.more_lines.len(), shard.carts.len()), (0, 0));
-    assert!(shard.unsettled.is_empty());
-    assert!(shard.deadlines.is_empty(), "deadlines");
+    shard.orders.assert_empty();
+    assert_eq!((shard.buyers.key_count(), shard.buyers.bytes()), (0, 0));
 }
 
 #[test]
@@ -133,8 +129,8 @@ fn reverted_orders_leak_no_memory() {
     ];
     records.extend((0..100).map(|number| accept(&mut shard, &grab(number))));
     assert_eq!(
-        (shard.pins.len(), shard.ips.len()),
-        (100, 50),
+        (shard.buyers.key_count(), shard.buyers.ip_count()),
+        (100 + 50, 50),
         "of two promotions"
     );
     for record in records.iter().rev() {

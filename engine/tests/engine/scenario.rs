@@ -13,7 +13,7 @@ use qiang_engine::command::{
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::order::{Item, Items, ReturnReason, SubOrder};
 use qiang_engine::promotion::{Channel, Channels, Limits, Price, PromotionState, Rate, Terms};
-use qiang_engine::shard::{DecisionContext, Retention};
+use qiang_engine::shard::{DecisionContext, Retention, ScheduleRules};
 use qiang_engine::{
     Answer, Command, FlowRecord, OrderId, PromotionId, Rejection, Shard, ShardIndex, UnixMs,
 };
@@ -251,7 +251,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 self.apply(record);
             }
         }
-        for record in self.driven.shard.ended(now, usize::MAX) {
+        for record in ScheduleRules::of(&self.driven.shard).ended(now, usize::MAX) {
             if let FlowRecord::PromotionClosed { promotion_id, .. } = &record {
                 self.listener.on_end(promotion_id, now);
             }
@@ -274,7 +274,9 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         }
         self.listener.on_orders_purged(purged, now);
         let mut ids = Vec::new();
-        while let Some(record) = self.driven.shard.promotion_purge_record(now, retention) {
+        while let Some(record) =
+            ScheduleRules::of(&self.driven.shard).promotion_purge_record(now, retention)
+        {
             if let FlowRecord::PromotionForgotten { promotion, .. } = &record {
                 ids.push(promotion.id.clone());
             }

@@ -3,7 +3,7 @@
 use qiang_engine::ShardIndex;
 use qiang_engine::limits::PURGE_BUDGET;
 use qiang_engine::record::{FlowRecord, ReturnedFrom};
-use qiang_engine::shard::{DecisionContext, Retention};
+use qiang_engine::shard::{DecisionContext, Retention, ScheduleRules};
 
 use crate::script::{self, BEGINNING, ScriptLine};
 use crate::support::DrivenShard;
@@ -34,7 +34,7 @@ impl ShardScript {
             said.extend(records.iter().map(|(_, record)| format_record(record)));
             self.driven.apply_all(records);
         }
-        for record in self.driven.shard.ended(now, usize::MAX) {
+        for record in ScheduleRules::of(&self.driven.shard).ended(now, usize::MAX) {
             said.push(format_record(&record));
             self.driven.apply(record);
         }

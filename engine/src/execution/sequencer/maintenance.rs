@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::order::SubOrder;
 use crate::protocol;
 use crate::record::FlowRecord;
-use crate::shard::{Records, Retention, ShardSet, ShardStock};
+use crate::shard::{Records, Retention, ScheduleRules, ShardSet, ShardStock};
 
 /// A batch with fewer records than this counts as idle, and gets the larger expiry budget.
 const FEW_RECORDS: usize = 64;
@@ -77,7 +77,9 @@ impl<R> Sequencer<R> {
         let now = self.batch.context.now;
         let (mut orders, mut promotions) = (0, 0);
         for shard in self.shards_round_robin() {
-            for record in self.replica.shard(shard).ended(now, PROMOTION_END_BUDGET) {
+            for record in
+                ScheduleRules::of(self.replica.shard(shard)).ended(now, PROMOTION_END_BUDGET)
+            {
                 self.accept(&smallvec![(shard, record)])?;
             }
             if may_purge {
@@ -100,7 +102,8 @@ impl<R> Sequencer<R> {
         let now = self.batch.context.now;
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
             while !self.batch_full()
-                && let Some(record) = self.replica.shard(shard).ended_early(now, latest.max(now))
+                && let Some(record) =
+                    ScheduleRules::of(self.replica.shard(shard)).ended_early(now, latest.max(now))
                 && !ShardStock::of(self.replica.shard(shard)).interrupts_dismissal(&record)
             {
                 let records: Records = smallvec![(shard, record)];
@@ -182,10 +185,8 @@ impl<R> Sequencer<R> {
         let now = self.batch.context.now;
         let mut promotions = 0;
         while !self.batch_full()
-            && let Some(record) = self
-                .replica
-                .shard(shard)
-                .promotion_purge_record(now, retention)
+            && let Some(record) =
+                ScheduleRules::of(self.replica.shard(shard)).promotion_purge_record(now, retention)
         {
             let records: Records = smallvec![(shard, record)];
             if !self.batch.context.allows(&records) {

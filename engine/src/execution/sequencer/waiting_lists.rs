@@ -16,7 +16,9 @@ use super::{Fatal, Sequencer};
 use crate::command::Answer;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
-use crate::shard::{Candidate, KeptUnits, ListRef, NextEntry, Records, ShardSet, WaitingRules};
+use crate::shard::{
+    Candidate, KeptUnits, ListRef, NextEntry, Records, ScheduleRules, ShardSet, WaitingRules,
+};
 
 /// The lists that later batches must visit, even if those batches do not change them.
 #[derive(Debug, Default)]
@@ -193,7 +195,7 @@ impl<R> Sequencer<R> {
     fn perform_draws(&mut self) -> Result<(), Fatal> {
         let now = self.batch.context.now;
         for shard in (0..).map(ShardIndex).take(self.replica.actors.len()) {
-            while let Some(record) = self.replica.shard(shard).due_draw(now)
+            while let Some(record) = ScheduleRules::of(self.replica.shard(shard)).due_draw(now)
                 && !self.batch_full()
             {
                 let records: Records = smallvec![(shard, record)];

@@ -13,6 +13,7 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::limits::LISTS_SCAN_BUDGET;
 use crate::order::ReturnReason;
 use crate::promotion::{Channel, Terms};
+use crate::record::{FlowRecord, PromotionChanged};
 use crate::replica::Replica;
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::key_filter::KnownKeys;
@@ -224,9 +225,16 @@ fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
     let (mut replica, released) = (old.replica.clone(), ids.iter().step_by(100));
     for id in released.clone().map(|id| id.parse().unwrap()) {
         let shard = replica.shard_mut(shard_of(&id).shard_index());
-        shard
-            .apply(&shard.quantity_changed(&id, 1, UnixMs(1_000)))
-            .unwrap();
+        let added = Box::new(PromotionChanged {
+            promotion_id: id,
+            terms_before: None,
+            terms_after: None,
+            add_quantity: 1,
+            stopped_before: false,
+            stopped_after: false,
+            at: UnixMs(1_000),
+        });
+        shard.apply(&FlowRecord::PromotionChanged(added)).unwrap();
     }
     let new = &mut leader();
     new.handle_snapshot(2, replica).unwrap();

@@ -3,14 +3,10 @@
 //! Invariant: if an order's pin or quantities have changed, the shard keeps its original grant. So
 //! a retry of the grab is still recognised.
 
-use smallvec::SmallVec;
-
 use super::moves::Units;
-use crate::ids::Pin;
-use crate::order::{AsGranted, CartRole, Item};
+use crate::order::{CartRole, Item};
 use crate::record::OrderChanged;
-use crate::shard::state::holders::UsageKind;
-use crate::shard::state::orders::Line;
+use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -32,15 +28,15 @@ impl Shard {
         let order_id = &changed.order_id;
         let state = changed.state;
         let slot = self.slot_in(order_id, state)?;
-        let as_granted = self.as_granted.remove(slot);
-        let as_granted = as_granted.unwrap_or_else(|| self.current_grant(slot));
+        let as_granted = self.orders.take_original_grant(slot);
+        let as_granted = as_granted.unwrap_or_else(|| self.order_at(slot).current_grant());
         self.note_change_for_revenue(slot);
-        self.count_for_limits(slot, false);
+        self.buyers
+            .count_for_limits(slot, false, &self.orders, &self.promotions);
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
             self.return_units(slot, item, Units::of(state), forward)?;
         }
-        let cart = self.carts.get_mut(slot);
-        if let Some(CartRole::First { items }) = cart.map(|cart| &mut cart.role) {
+        if let Some(items) = self.orders.cart_items_mut(slot) {
             for back in &changed.order_lines {
                 let item = items.iter_mut();
                 let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
@@ -50,23 +46,22 @@ impl Shard {
             }
         }
         if let Some((before, after)) = &changed.pin {
-            self.transfer_order(slot, if forward { after } else { before });
+            let pin = if forward { after } else { before };
+            self.buyers
+                .transfer(slot, pin, &mut self.orders, &self.promotions);
         }
-        self.count_for_limits(slot, true);
+        self.buyers
+            .count_for_limits(slot, true, &self.orders, &self.promotions);
         if let Some((before, after)) = changed.pay_by {
             let pay_by = if forward { after } else { before };
-            self.leave_state(slot, state);
-            let order = self.orders.get_mut(slot);
-            order.pay_within_ms =
-                u32::try_from(pay_by.ms_since(order.granted_at())).unwrap_or(u32::MAX);
-            self.set_order_state(slot, state);
+            self.orders.set_pay_by(slot, pay_by);
         }
         let is_other_shard = matches!(
-            self.cart(slot).map(|cart| &cart.role),
+            self.orders.cart(slot).map(|cart| &cart.role),
             Some(CartRole::Other { .. })
         );
-        if !is_other_shard && as_granted != self.current_grant(slot) {
-            self.as_granted.insert(slot, as_granted);
+        if !is_other_shard && as_granted != self.order_at(slot).current_grant() {
+            self.orders.keep_original_grant(slot, as_granted);
         }
         Ok(())
     }
@@ -74,7 +69,7 @@ impl Shard {
     /// Returns units of an order to stock, or reverts that if `forward` is false.
     fn return_units(
         &mut self,
-        slot: u32,
+        slot: OrderSlot,
         item: &Item,
         held: Units,
         forward: bool,
@@ -86,48 +81,16 @@ impl Shard {
             (Units::Returned, held)
         };
         self.move_units(number, item.quantity, from, to)?;
-        let quantity = self.line_mut(slot, number).map(|line| &mut line.quantity);
+        let quantity = self
+            .orders
+            .line_mut(slot, number)
+            .map(|line| &mut line.quantity);
         adjust_quantity(quantity, item.quantity, forward)
-            .ok_or_else(|| ApplyError::WrongState(self.order_id_at(slot)))?;
-        let line = self.line_mut(slot, number).copied();
-        let line = line.expect("the order has this line");
-        self.count_units(line, item.quantity, !forward);
+            .ok_or_else(|| ApplyError::WrongState(self.orders.id(slot)))?;
+        let line = self.orders.line(slot, number);
+        self.buyers
+            .count_units(line, item.quantity, !forward, &self.promotions);
         Ok(())
-    }
-
-    fn transfer_order(&mut self, slot: u32, pin: &Pin) {
-        let lines: SmallVec<[Line; 1]> = self.lines(slot).collect();
-        for line in lines {
-            self.register_buyer(line.promotion, pin, self.ip_of(slot));
-            let (hasher, texts) = (&self.hasher, &mut self.texts);
-            let new = self
-                .pins
-                .refer(hasher, texts, line.promotion, pin.as_bytes());
-            self.pins.add(new, line.quantity);
-            self.pins.subtract(line.pin, line.quantity);
-            self.unchain(slot, line.promotion, UsageKind::Pin);
-            self.pins.release(&self.hasher, &mut self.texts, line.pin);
-            let changed = self.line_mut(slot, line.promotion);
-            changed.expect("the order has this line").pin = new;
-            self.chain_to_pin(slot, line.promotion);
-        }
-    }
-
-    pub(crate) fn line_mut(&mut self, slot: u32, promotion: u32) -> Option<&mut Line> {
-        let first = &mut self.orders.get_mut(slot).line;
-        if first.promotion == promotion {
-            return Some(first);
-        }
-        let more = self.more_lines.get_mut(slot)?;
-        more.iter_mut().find(|line| line.promotion == promotion)
-    }
-
-    /// The order's current pin and items, for comparison with its original grant.
-    fn current_grant(&self, slot: u32) -> AsGranted {
-        AsGranted {
-            pin: self.pin_of(slot),
-            items: self.granted_items(slot),
-        }
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
 use crate::order::SubOrder;
 use crate::shard::read::digest;
+use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -57,11 +58,11 @@ impl Shard {
     }
 
     /// What the erasure of an order adds to the digest, or 0 if the order is not erased.
-    pub(crate) fn erasure_term(&self, slot: u32) -> u64 {
+    pub(crate) fn erasure_term(&self, slot: OrderSlot) -> u64 {
         let order = self.orders.get(slot);
-        if order.tombstone() || self.ip_of(slot) != ERASED_IP {
+        if order.tombstone() || self.order_at(slot).ip() != ERASED_IP {
             return 0;
         }
-        digest::erased_order_term(self.texts.get(order.id))
+        digest::erased_order_term(self.orders.id_bytes(slot))
     }
 }

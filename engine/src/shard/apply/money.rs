@@ -3,6 +3,7 @@
 use crate::ids::PromotionId;
 use crate::money::{Booking, Refund, Revenue, RevenueCounted};
 use crate::shard::read::digest;
+use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -18,7 +19,7 @@ impl Shard {
             booking.refund_before()
         };
         if let Some(refund) = refund {
-            let slot = self.order_slot(&booking.order_id);
+            let slot = self.orders.slot_of(&booking.order_id);
             let slot = slot.ok_or_else(|| ApplyError::NoOrder(booking.order_id.clone()))?;
             self.set_refund(slot, refund);
         }
@@ -42,9 +43,15 @@ impl Shard {
         self.promotions.list(number);
         if !self.has_uncounted_revenue() {
             let count = self.revenue_count.take();
-            self.discard(count);
+            self.discards.push(count);
         }
         changed
+    }
+
+    pub(super) fn note_change_for_revenue(&mut self, slot: OrderSlot) {
+        if let Some(count) = &mut self.revenue_count {
+            count.note_change(slot);
+        }
     }
 
     fn change_revenue(
@@ -54,7 +61,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let number = self.number(promotion_id)?;
         self.mark_dirty(number);
-        let promotion = &mut self.promotions[number as usize];
+        let promotion = &mut self.promotions[number];
         let before = digest::revenue_term(promotion);
         change(&mut promotion.revenue);
         let after = digest::revenue_term(promotion);
@@ -63,16 +70,16 @@ impl Shard {
     }
 
     /// Replaces the refund of an order and updates the digest. An empty refund is not stored.
-    pub(super) fn set_refund(&mut self, slot: u32, refund: Refund) {
-        let order_id = self.texts.get(self.orders.get(slot).id);
-        if let Some(before) = self.refunds.remove(slot) {
-            let term = digest::refund_term(order_id, &before);
+    pub(super) fn set_refund(&mut self, slot: OrderSlot, refund: Refund) {
+        let order_id = self.orders.id_bytes(slot);
+        if let Some(before) = self.orders.refund(slot) {
+            let term = digest::refund_term(order_id, before);
             self.digest = self.digest.wrapping_sub(term);
         }
         if !refund.is_empty() {
             let term = digest::refund_term(order_id, &refund);
             self.digest = self.digest.wrapping_add(term);
-            self.refunds.insert(slot, refund);
         }
+        self.orders.set_refund(slot, refund);
     }
 }

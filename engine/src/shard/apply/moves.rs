@@ -1,34 +1,16 @@
 //! The primitives of `apply` and `revert`: insert an order, remove it, or move it and its units to
-//! another state. Each also updates the usage per buyer, the deadline lists, the digest and the set
-//! of unresolved legacy orders.
+//! another state. Each changes all tables that are affected, and the digest.
 
-use std::net::IpAddr;
-
-use crate::ids::{OrderId, Pin, UnixMs};
+use crate::ids::OrderId;
 use crate::money::Refund;
-use crate::order::{CartRole, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink};
-use crate::promotion::Channel;
-use crate::shard::ApplyError;
+use crate::order::{CartRole, OrderState, ReturnReason, SubOrder};
 use crate::shard::read::digest;
-use crate::shard::state::holders::UsageKind;
 use crate::shard::state::index::Vacancy;
-use crate::shard::state::orders::{Line, NONE, OrderSlot, stored_remaining};
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
+use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::state::waiting_lists::WaitingOrder;
-use crate::shard::{Shard, ip_bytes};
+use crate::shard::{ApplyError, Shard};
 use crate::waiting_list::Ticket;
-
-pub(crate) struct NewOrder<'a> {
-    pub(crate) order_id: &'a OrderId,
-    /// The position in the order index at which the id will be inserted. See [`Shard::vacancy`].
-    pub(crate) vacancy: Vacancy,
-    /// Absent for a tombstone.
-    pub(crate) buyer: Option<(&'a Pin, IpAddr, &'a Channel)>,
-    pub(crate) granted_at: UnixMs,
-    pub(crate) pay_within_ms: u32,
-    pub(crate) state: OrderState,
-    pub(crate) cart: Option<&'a SubOrderLink>,
-    pub(crate) extras: Option<&'a OrderExtras>,
-}
 
 /// Where the units of an order are counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,14 +46,14 @@ impl Shard {
             let price = priced.find(|(of, _)| of.promotion_id == item.promotion_id);
             let promotion = self.number(&item.promotion_id)?;
             let price = price.and_then(|(_, price)| *price).or_else(|| {
-                let only_price = self.promotion_at(promotion).only_price();
+                let only_price = self.promotions[promotion].only_price();
                 only_price.filter(|_| order.was_granted())
             });
             lines.push(Line {
                 promotion,
                 quantity: item.quantity,
                 remaining: stored_remaining(item.remaining),
-                price: self.prices.number_of(price),
+                price: self.promotions.intern_price(price),
                 ..Line::default()
             });
         }
@@ -92,7 +74,8 @@ impl Shard {
         let slot = self.put_order(new, &mut lines);
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
         if let Some(as_granted) = &order.as_granted {
-            self.as_granted.insert(slot, (**as_granted).clone());
+            self.orders
+                .keep_original_grant(slot, (**as_granted).clone());
         }
         if let Some(refund) = &order.refund {
             self.set_refund(slot, (**refund).clone());
@@ -102,7 +85,7 @@ impl Shard {
 
     /// The index position for the id of a new order. Fails if the order exists.
     pub(crate) fn vacancy(&self, order_id: &OrderId) -> Result<Vacancy, ApplyError> {
-        match self.order_slot_or_vacancy(order_id) {
+        match self.orders.find(order_id) {
             Ok(_) => Err(ApplyError::OrderThere(order_id.clone())),
             Err(vacancy) => Ok(vacancy),
         }
@@ -110,103 +93,56 @@ impl Shard {
 
     /// Inserts an order and updates the usage of its pin and IP address, the deadlines and the
     /// digest. Returns its slot.
-    pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> u32 {
-        self.register_order(new.order_id);
-        let slot = self.orders.next_slot();
+    pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> OrderSlot {
+        let (slot, state) = (self.orders.next_slot(), new.state);
         for line in lines.iter_mut() {
             self.promotions.index_order(line.promotion, slot, true);
-            (line.pin, line.ip) = (NONE, NONE);
-            if let Some((pin, ip, _)) = new.buyer {
-                self.register_buyer(line.promotion, pin, ip);
-                let (ip, bytes) = ip_bytes(ip);
-                line.pin = self.pins.refer(
-                    &self.hasher,
-                    &mut self.texts,
-                    line.promotion,
-                    pin.as_bytes(),
-                );
-                line.ip =
-                    self.ips
-                        .refer(&self.hasher, &mut self.texts, line.promotion, &ip[..bytes]);
+            let Some((pin, ip, _)) = new.buyer else {
+                (line.pin, line.ip) = (UsageSlot::MAX, UsageSlot::MAX);
+                continue;
+            };
+            self.buyers
+                .add_line(slot, line, (pin, ip), &self.orders, &self.promotions);
+            if line.counts(state, &self.promotions) {
+                self.buyers
+                    .count_units(*line, line.quantity, true, &self.promotions);
             }
         }
-        let id = self.texts.insert(new.order_id.as_bytes());
-        if new.buyer.is_some() {
-            for line in lines.iter_mut() {
-                self.chain_new(slot, line);
-            }
-        }
-        let (first, more) = lines.split_first().expect("an order has an item");
-        let channel = new.buyer.map_or(&Channel::App, |(_, _, channel)| channel);
-        let built_in = channel.built_in_index();
-        if built_in.is_none() {
-            self.declared_channels.insert(slot, *channel);
-        }
-        let mut order = OrderSlot::new(id, new.granted_at, new.pay_within_ms, built_in, *first);
-        order.mark(new.cart.is_some(), !more.is_empty());
-        if let Some(extras) = new.extras {
-            let has_extras = extras.item_count() > 0;
-            order.mark_extras(has_extras, extras.listing);
-            if has_extras {
-                self.extras.insert(slot, extras.clone());
-            }
-        }
-        self.orders.insert(order);
-        if !more.is_empty() {
-            self.more_lines.insert(slot, more.into());
-        }
-        if let Some(cart) = new.cart {
-            self.carts.insert(slot, cart.clone());
-        }
-        self.order_index.fill(new.vacancy, slot);
-        for line in lines {
-            self.count_line(*line, new.state, true);
-        }
-        self.set_order_state(slot, new.state);
+        self.orders.insert(new, lines);
+        self.count_state(slot, state, true);
+        self.buyers.index_open_order(slot, &self.orders);
         slot
     }
 
     /// Removes an order. This is the inverse of [`Shard::put_order`].
-    pub(crate) fn take_order(&mut self, slot: u32) {
+    pub(crate) fn take_order(&mut self, slot: OrderSlot) {
         self.digest = self.digest.wrapping_sub(self.erasure_term(slot));
         self.set_refund(slot, Refund::default());
         let state = self.orders.get(slot).state();
-        self.leave_state(slot, state);
-        self.count_usage(slot, state, false);
-        let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
-        let order = *self.orders.get(slot);
-        self.order_index
-            .remove(self.hasher.hash(self.texts.get(order.id)), slot);
-        for line in &lines {
+        self.count_state(slot, state, false);
+        self.buyers
+            .count_usage(slot, state, false, &self.orders, &self.promotions);
+        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
+        let has_buyer = !self.orders.get(slot).tombstone();
+        for line in lines {
             self.promotions.index_order(line.promotion, slot, false);
-        }
-        if !order.tombstone() {
-            for line in lines {
-                self.unchain(slot, line.promotion, UsageKind::Pin);
-                self.unchain(slot, line.promotion, UsageKind::Ip);
-                self.pins.release(&self.hasher, &mut self.texts, line.pin);
-                self.ips.release(&self.hasher, &mut self.texts, line.ip);
+            if has_buyer {
+                self.buyers.remove_line(slot, line, &mut self.orders);
             }
         }
-        self.texts.remove(order.id);
-        self.more_lines.remove(slot);
-        self.carts.remove(slot);
-        self.as_granted.remove(slot);
-        if order.has_extras() {
-            self.extras.remove(slot);
-        }
-        if order.built_in_channel().is_none() {
-            self.declared_channels.remove(&slot);
-        }
-        self.unsettled.remove(&slot);
         self.orders.remove(slot);
     }
 
     // State transitions of orders.
 
-    pub(crate) fn slot_in(&self, order_id: &OrderId, state: OrderState) -> Result<u32, ApplyError> {
+    pub(crate) fn slot_in(
+        &self,
+        order_id: &OrderId,
+        state: OrderState,
+    ) -> Result<OrderSlot, ApplyError> {
         let slot = self
-            .order_slot(order_id)
+            .orders
+            .slot_of(order_id)
             .ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
         if self.orders.get(slot).state() == state {
             Ok(slot)
@@ -216,9 +152,9 @@ impl Shard {
     }
 
     /// Moves an order, its units and its usage to another state.
-    pub(crate) fn move_order(&mut self, slot: u32, to: OrderState) -> Result<(), ApplyError> {
+    pub(crate) fn move_order(&mut self, slot: OrderSlot, to: OrderState) -> Result<(), ApplyError> {
         let from = self.orders.get(slot).state();
-        let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
+        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
         // No units move when a waiting order is closed, because it never held any.
         let moves_units = from.holds_units() || to.holds_units();
         for line in lines.iter().filter(|_| moves_units) {
@@ -230,61 +166,49 @@ impl Shard {
             )?;
         }
         if from.live() != to.live() {
-            self.count_usage(slot, if to.live() { to } else { from }, to.live());
+            self.buyers.count_usage(
+                slot,
+                if to.live() { to } else { from },
+                to.live(),
+                &self.orders,
+                &self.promotions,
+            );
         }
-        self.leave_state(slot, from);
-        self.set_order_state(slot, to);
+        self.change_state(slot, from, to);
         Ok(())
     }
 
-    /// Removes the order from the digest and from its deadline list or waiting list.
-    pub(crate) fn leave_state(&mut self, slot: u32, state: OrderState) {
-        self.note_change_for_revenue(slot);
-        self.count_for_limits(slot, false);
-        let order_id = self.texts.get(self.orders.get(slot).id);
-        self.digest = self
-            .digest
-            .wrapping_sub(digest::order_term(order_id, state));
-        if state.has_deadline() {
-            self.deadlines.unlink(&mut self.orders, slot);
-        } else if let OrderState::Waiting { ticket } = state {
-            self.index_waiting(slot, ticket, false);
-        }
-        if has_expired(state) {
-            self.count_unpaid(slot, false);
-        }
+    /// Changes an order's state without moving its units.
+    pub(crate) fn change_state(&mut self, slot: OrderSlot, from: OrderState, to: OrderState) {
+        self.count_state(slot, from, false);
+        self.orders.set_state(slot, to);
+        self.count_state(slot, to, true);
+        self.buyers.index_open_order(slot, &self.orders);
     }
 
-    /// Sets an order's state. The order must already be removed from its deadline list and from the
-    /// digest.
-    pub(crate) fn set_order_state(&mut self, slot: u32, state: OrderState) {
-        self.orders.get_mut(slot).set_state(state);
-        let order_id = self.texts.get(self.orders.get(slot).id);
-        self.digest = self
-            .digest
-            .wrapping_add(digest::order_term(order_id, state));
-        if state.has_deadline() {
-            let due = self.orders.get(slot).pay_by();
-            self.deadlines.link(&mut self.orders, slot, due);
-        } else if let OrderState::Waiting { ticket } = state {
-            self.index_waiting(slot, ticket, true);
-        } else if let Some(closed_at) = state.closed_at() {
-            self.closing_times.note(slot, closed_at);
+    /// Adds an order to everything outside its table that depends on its state, or subtracts it.
+    fn count_state(&mut self, slot: OrderSlot, state: OrderState, add: bool) {
+        let term = digest::order_term(self.orders.id_bytes(slot), state);
+        let term = if add { term } else { term.wrapping_neg() };
+        self.digest = self.digest.wrapping_add(term);
+        match state {
+            OrderState::Waiting { ticket } => self.index_waiting(slot, ticket, add),
+            OrderState::Returned {
+                reason: ReturnReason::Expired,
+                ..
+            } => self.buyers.count_expired(slot, add, &self.orders),
+            _ => {}
         }
-        if has_expired(state) {
-            self.count_unpaid(slot, true);
-        }
-        self.count_for_limits(slot, true);
-        self.index_open_order(slot);
-        self.note_unsettled(slot);
+        self.buyers
+            .count_for_limits(slot, add, &self.orders, &self.promotions);
         self.note_change_for_revenue(slot);
     }
 
     /// Adds a waiting sub-order to the lists, or removes it. The first line of the first sub-order
     /// is the requested item. All other lines belong to that item's pools.
-    fn index_waiting(&mut self, slot: u32, ticket: Ticket, add: bool) {
+    fn index_waiting(&mut self, slot: OrderSlot, ticket: Ticket, add: bool) {
         let order = *self.orders.get(slot);
-        let other_shard_of = match self.cart(slot).map(|cart| &cart.role) {
+        let other_shard_of = match self.orders.cart(slot).map(|cart| &cart.role) {
             Some(CartRole::Other { first_promotion }) => Some(first_promotion.clone()),
             _ => None,
         };
@@ -293,17 +217,21 @@ impl Shard {
             self.mark_dirty(order.line.promotion);
             let entry = WaitingOrder {
                 slot,
-                order_id: self.texts.get(order.id),
+                order_id: self.orders.id_bytes(slot),
                 ticket,
                 item: order.line,
-                promotion: &self.promotions[order.line.promotion as usize],
+                promotion: &self.promotions[order.line.promotion],
             };
             self.waiting.index_entry(&entry, add);
         }
         if !is_first || order.has_more_lines() {
-            let own = || self.promotion_at(order.line.promotion).id.clone();
+            let own = || self.promotions[order.line.promotion].id.clone();
             let member = other_shard_of.unwrap_or_else(own);
-            let pools: Vec<_> = self.lines(slot).skip(usize::from(is_first)).collect();
+            let pools: Vec<_> = self
+                .orders
+                .lines(slot)
+                .skip(usize::from(is_first))
+                .collect();
             for pool in pools {
                 self.waiting
                     .index_pool_line(pool.promotion, &member, slot, add);
@@ -311,32 +239,9 @@ impl Shard {
         }
     }
 
-    /// Adds an expired order to its pin's count of unpaid orders, or removes it.
-    fn count_unpaid(&mut self, slot: u32, add: bool) {
-        if self.orders.get(slot).is_offer() {
-            return;
-        }
-        let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
-        for line in lines.iter().filter(|line| line.quantity > 0) {
-            self.pins.count_unpaid(line.pin, add);
-        }
-    }
-
-    /// Adds an order in this state to the usage of its pin and IP address, or removes it.
-    pub(crate) fn count_usage(&mut self, slot: u32, state: OrderState, add: bool) {
-        let first = self.orders.get(slot).line;
-        self.count_line(first, state, add);
-        if self.orders.get(slot).has_more_lines() {
-            for at in 0..self.more_lines[slot].len() {
-                let line = self.more_lines[slot][at];
-                self.count_line(line, state, add);
-            }
-        }
-    }
-
     pub(crate) fn move_units(
         &mut self,
-        number: u32,
+        number: PromotionNumber,
         quantity: u32,
         from: Units,
         to: Units,
@@ -375,8 +280,4 @@ impl Shard {
             true
         })
     }
-}
-
-fn has_expired(state: OrderState) -> bool {
-    matches!(state, OrderState::Returned { reason, .. } if reason == ReturnReason::Expired)
 }

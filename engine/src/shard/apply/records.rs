@@ -2,13 +2,16 @@
 //!
 //! Each has one match arm per kind of record. The shared primitives are in `moves`.
 
-use super::moves::{NewOrder, Units};
+use std::sync::Arc;
+
+use super::moves::Units;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItem, OrderExtras, OrderState, ReturnReason, SubOrder};
 use crate::promotion::{CloseReason, Limits, Promotion};
 use crate::record::{CallOff, FlowRecord, GrantRecord, PromotionChanged, ReturnedFrom};
 use crate::shard::read::digest;
-use crate::shard::state::orders::{Line, stored_remaining};
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
+use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -120,11 +123,11 @@ impl Shard {
                     reason: *reason,
                 };
                 let slot = self.slot_in(order_id, returned)?;
-                self.unmark(slot, |extras| &mut extras.missing);
+                self.orders.unmark(slot, |extras| &mut extras.missing);
                 match from {
                     ReturnedFrom::Held => {
                         self.move_order(slot, OrderState::Held)?;
-                        self.unmark(slot, |extras| &mut extras.abandoned);
+                        self.orders.unmark(slot, |extras| &mut extras.abandoned);
                         Ok(())
                     }
                     ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
@@ -176,7 +179,7 @@ impl Shard {
 
     /// Inserts a promotion. Loading a snapshot also uses this.
     pub(crate) fn put_promotion(&mut self, promotion: &Promotion) -> Result<(), ApplyError> {
-        if self.promotion_number(&promotion.id).is_some() {
+        if self.promotions.number_of(&promotion.id).is_some() {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
         let number = self.promotions.insert(promotion.clone());
@@ -184,10 +187,16 @@ impl Shard {
         let both = term.wrapping_add(digest::revenue_term(promotion));
         self.digest = self.digest.wrapping_add(both);
         self.promotions.derived_mut(number).digest = term;
-        self.update_price(number);
-        self.attempts_of(number).reset();
+        self.promotions.update_price(number);
+        self.promotions.attempts(number).reset();
         self.watch_refunds(number);
-        self.index_limits(number, &Limits::default());
+        self.buyers.index_limits(
+            number,
+            &Limits::default(),
+            &self.orders,
+            &self.promotions,
+            &mut self.discards,
+        );
         self.mark_dirty(number);
         Ok(())
     }
@@ -199,16 +208,16 @@ impl Shard {
         }
         self.mark_dirty(number);
         let term = self.promotions.derived(number).digest;
-        let both = term.wrapping_add(digest::revenue_term(self.promotion_at(number)));
+        let both = term.wrapping_add(digest::revenue_term(&self.promotions[number]));
         self.digest = self.digest.wrapping_sub(both);
         self.promotions.remove(number);
-        self.limit_usage.set_period(number, None);
-        self.recount_networks(number, None);
+        self.buyers.remove_promotion(number, &mut self.discards);
         Ok(())
     }
 
-    pub(crate) fn number(&self, promotion_id: &PromotionId) -> Result<u32, ApplyError> {
-        self.promotion_number(promotion_id)
+    pub(crate) fn number(&self, promotion_id: &PromotionId) -> Result<PromotionNumber, ApplyError> {
+        self.promotions
+            .number_of(promotion_id)
             .ok_or_else(|| ApplyError::NoPromotion(promotion_id.clone()))
     }
 
@@ -229,23 +238,23 @@ impl Shard {
     /// directly only to change counters.
     pub(crate) fn change_promotion_at(
         &mut self,
-        number: u32,
+        number: PromotionNumber,
         change: impl FnOnce(&mut Promotion) -> bool,
     ) -> Result<(), ApplyError> {
         self.mark_dirty(number);
-        let promotion = &mut self.promotions[number as usize];
+        let promotion = &mut self.promotions[number];
         let changed = change(promotion) && promotion.counters.balanced();
         let term = digest::promotion_term(promotion);
         let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
         if self.waiting.get(number).is_some() {
-            let promotion = &self.promotions[number as usize];
+            let promotion = &self.promotions[number];
             self.waiting.index_member(number, promotion);
         }
         if changed {
             Ok(())
         } else {
-            Err(ApplyError::Unbalanced(self.promotion_at(number).id.clone()))
+            Err(ApplyError::Unbalanced(self.promotions[number].id.clone()))
         }
     }
 
@@ -278,7 +287,7 @@ impl Shard {
         forward: bool,
     ) -> Result<(), ApplyError> {
         let number = self.number(&changed.promotion_id)?;
-        let before = self.promotion_at(number).terms.clone();
+        let before = self.promotions[number].terms.clone();
         if let Some((old, new)) = changed
             .terms_before
             .as_ref()
@@ -313,9 +322,43 @@ impl Shard {
             counters.remaining = remaining.unwrap_or_default();
             remaining.is_some()
         })?;
-        self.update_price(number);
-        self.index_limits(number, &before.limits);
+        self.promotions.update_price(number);
+        self.buyers.index_limits(
+            number,
+            &before.limits,
+            &self.orders,
+            &self.promotions,
+            &mut self.discards,
+        );
         Ok(())
+    }
+
+    /// Recounts a promotion's waiting orders for `limits`, which are about to take effect.
+    fn recount_entries(&mut self, number: PromotionNumber, limits: &Limits) {
+        if limits.ignores_waiting == self.promotions[number].terms.limits.ignores_waiting
+            || !self.waiting.depends_on(number)
+        {
+            return;
+        }
+
+        let count = |shard: &mut Self, add| {
+            for slot in shard.waiting.slots_with(number) {
+                shard.buyers.count_usage(
+                    slot,
+                    shard.orders.get(slot).state(),
+                    add,
+                    &shard.orders,
+                    &shard.promotions,
+                );
+                shard
+                    .buyers
+                    .count_for_limits(slot, add, &shard.orders, &shard.promotions);
+            }
+        };
+        count(self, false);
+        let terms = Arc::make_mut(&mut self.promotions[number].terms);
+        terms.limits.ignores_waiting = limits.ignores_waiting;
+        count(self, true);
     }
 
     // Orders: a new order and its inverse.
@@ -338,7 +381,7 @@ impl Shard {
             // A waiting order gets its price when it is served.
             if state.holds_units() {
                 self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
-                let remaining = self.promotions[number as usize].counters.remaining;
+                let remaining = self.promotions[number].counters.remaining;
                 (line.remaining, line.price) = (
                     stored_remaining(remaining),
                     self.promotions.derived(number).price,
@@ -376,8 +419,8 @@ impl Shard {
     }
 
     /// Undoes a grant: puts its units back in stock and lowers `granted`. `returned` is unchanged.
-    pub(crate) fn return_granted_units(&mut self, slot: u32) -> Result<(), ApplyError> {
-        let lines: smallvec::SmallVec<[Line; 1]> = self.lines(slot).collect();
+    pub(crate) fn return_granted_units(&mut self, slot: OrderSlot) -> Result<(), ApplyError> {
+        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
         lines.iter().try_for_each(|line| {
             self.move_units(line.promotion, line.quantity, Units::Held, Units::Remaining)
         })
@@ -421,8 +464,23 @@ impl Shard {
         if from == OrderState::Held {
             self.mark_abandoned(slot, reason);
         }
-        self.mark(slot, |extras| &mut extras.missing, missing);
+        self.orders
+            .mark(slot, |extras| &mut extras.missing, missing);
         self.move_order(slot, returned)
+    }
+
+    /// Marks a held order that is about to be returned, if that abandons it. See `abandoned`.
+    fn mark_abandoned(&mut self, slot: OrderSlot, reason: ReturnReason) {
+        let abandoned = |line: Line| {
+            let promotion = &self.promotions[line.promotion];
+            let is_abandoned = promotion.is_abandoned_by(reason, line.quantity);
+            is_abandoned.then(|| promotion.id.clone())
+        };
+        let abandoned: Vec<PromotionId> = self.orders.lines(slot).filter_map(abandoned).collect();
+        if !self.orders.get(slot).is_offer() {
+            self.orders
+                .mark(slot, |extras| &mut extras.abandoned, &abandoned);
+        }
     }
 
     fn purge_orders(&mut self, orders: &[SubOrder]) -> Result<(), ApplyError> {

@@ -9,13 +9,14 @@
 use crate::ids::{OrderId, PromotionId};
 use crate::money::{Cents, Revenue, Total};
 use crate::order::{Order, OrderState, amounts_between};
+use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
     /// Starts to track the refunds of a promotion that was just inserted. The promotion is skipped
     /// if its revenue is already counted, or if the replica may have missed some refunds.
-    pub(crate) fn watch_refunds(&mut self, number: u32) {
-        let promotion = self.promotion_at(number);
+    pub(crate) fn watch_refunds(&mut self, number: PromotionNumber) {
+        let promotion = &self.promotions[number];
         if !promotion.revenue.is_counted() && promotion.counters.returned == 0 {
             self.earlier_refunds.insert(number, Revenue::default());
         } else {
@@ -25,7 +26,7 @@ impl Shard {
 
     /// Stops tracking a promotion's refunds, because their total can no longer be known.
     pub(crate) fn forget_refunds(&mut self, promotion_id: &PromotionId) {
-        if let Some(number) = self.promotion_number(promotion_id) {
+        if let Some(number) = self.promotions.number_of(promotion_id) {
             self.earlier_refunds.remove(&number);
         }
     }
@@ -54,7 +55,7 @@ impl Shard {
             self.forget_refunds(lot.promotion_id);
         }
         for amount in amounts_between(Some(&before), after.as_ref()) {
-            let number = self.promotion_number(&amount.promotion_id);
+            let number = self.promotions.number_of(&amount.promotion_id);
             if let Some(refunds) = number.and_then(|number| self.earlier_refunds.get_mut(&number)) {
                 let paid = Cents(0);
                 refunds.add(
@@ -72,8 +73,8 @@ impl Shard {
     /// This shard's part of an order, if the order is paid. Only the order's first shard knows
     /// which lines belong to pools. On other shards, such a line looks like a purchased item.
     fn paid_lines(&self, order_id: &OrderId) -> Option<Order> {
-        let slot = self.order_slot(order_id)?;
+        let slot = self.orders.slot_of(order_id)?;
         let is_paid = matches!(self.orders.get(slot).state(), OrderState::Confirmed { .. });
-        is_paid.then(|| Order::join(self.order_at(slot), []))
+        is_paid.then(|| Order::join(self.order_at(slot).to_sub_order(), []))
     }
 }

@@ -24,13 +24,13 @@ impl Shard {
     /// Whether any granted order has a line without a price. Only the promotions for which
     /// `expects_price` returns true are checked.
     pub fn lacks_prices(&self, expects_price: impl Fn(&Promotion) -> bool) -> bool {
-        (0..self.orders.end()).any(|slot| {
+        self.orders.slots().any(|slot| {
             let order = self.orders.get(slot);
             let is_served = order.listing().is_none_or(|listing| listing.served);
-            (order.taken() && !order.tombstone() && is_served)
-                && self.lines(slot).any(|line| {
-                    self.prices.get(line.price).is_none()
-                        && expects_price(self.promotion_at(line.promotion))
+            (!order.tombstone() && is_served)
+                && self.orders.lines(slot).any(|line| {
+                    self.promotions.price(line.price).is_none()
+                        && expects_price(&self.promotions[line.promotion])
                 })
         })
     }

@@ -10,11 +10,12 @@ use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
 use crate::order::{OrderState, SubOrderLink};
 use crate::protocol;
-use crate::shard::DecisionContext;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::entry_tree::EntryTree;
-use crate::shard::state::orders::{Deadlines, bucket_number};
+use crate::shard::state::numbers::OrderSlot;
+use crate::shard::state::orders::bucket_number;
+use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
     /// Runs one step of a search. Returns the matching orders and the position of the next step.
@@ -66,7 +67,7 @@ impl ShardSet<'_> {
                     .map(|found| self.order_response(self.first_sub_order(found).unwrap_or(found))),
             );
         }
-        let state = self.shard(ShardIndex(0)).hasher.hash(b"state");
+        let state = self.shard(ShardIndex(0)).orders.hasher().hash(b"state");
         Answer::FoundOrders {
             orders,
             next,
@@ -94,8 +95,8 @@ impl ShardSet<'_> {
     fn entries_of(&self, filter: &OrderFilter) -> Option<&EntryTree> {
         let id = filter.promotion_id.as_ref()?;
         let shard = self.shard_of(id);
-        let number = shard.promotion_number(id)?;
-        let is_public = shard.promotion_at(number).terms.pending_draw().is_none();
+        let number = shard.promotions.number_of(id)?;
+        let is_public = shard.promotions[number].terms.pending_draw().is_none();
         let is_wanted = filter.state == Some(OrderStage::Waiting) && !filter.is_held_only();
         (is_public && is_wanted).then_some(&shard.waiting.get(number)?.tree)
     }
@@ -105,7 +106,7 @@ impl ShardSet<'_> {
     fn is_one_list(&self, filter: &OrderFilter) -> bool {
         let has_members = |id| {
             let shard = self.shard_of(id);
-            let number = shard.promotion_number(id);
+            let number = shard.promotions.number_of(id);
             number.is_some_and(|number| shard.waiting.members_of(number).next().is_some())
         };
         self.entries_of(filter).is_some() && !filter.promotion_id.as_ref().is_some_and(has_members)
@@ -124,20 +125,17 @@ impl ShardSet<'_> {
                 slot,
             } => {
                 let shard = self.shard(shard_index);
-                // If the order has left the bucket since the last step, its successor is unknown.
-                // The bucket is then scanned again from its start.
-                let in_list = slot.filter(|slot| Deadlines::has(&shard.orders, bucket, *slot));
-                let Some(slot) = in_list.or_else(|| shard.deadlines.first_of(bucket)) else {
+                let Some((slot, next)) = shard.orders.in_bucket(bucket, slot.map(OrderSlot)) else {
                     return (
                         None,
                         Some(self.next_bucket_position(bucket, shard_index, filter)),
                     );
                 };
-                let next = match Deadlines::after(&shard.orders, slot) {
+                let next = match next {
                     Some(next) => Some(Position::Due {
                         bucket,
                         shard_index,
-                        slot: Some(next),
+                        slot: Some(next.0),
                     }),
                     None => Some(self.next_bucket_position(bucket, shard_index, filter)),
                 };
@@ -145,9 +143,9 @@ impl ShardSet<'_> {
             }
             Position::Slot { shard_index, slot } => {
                 let shard = self.shard(shard_index);
-                let found = shard.slot_to_scan(slot, filter);
+                let found = slot_to_scan(shard, slot, filter);
                 let next = if let Some(slot) = found {
-                    let slot = slot + 1;
+                    let slot = slot.0 + 1;
                     Some(Position::Slot { shard_index, slot })
                 } else {
                     let shard_index = self.next_shard_index(shard_index, filter);
@@ -196,7 +194,7 @@ impl ShardSet<'_> {
         let next = std::iter::from_fn(|| {
             let shard_index = shard_indexes?;
             shard_indexes = self.next_shard_index(shard_index, filter);
-            Some(self.shard(shard_index).deadlines.next_bucket(bucket))
+            Some(self.shard(shard_index).orders.next_bucket(bucket))
         });
         match next.flatten().min() {
             Some(bucket) => Position::Due {
@@ -240,10 +238,10 @@ impl ShardSet<'_> {
             None => is_held == matches!(position, Position::Due { .. }),
         };
         let is_later = |(pay_by, order_id): &(UnixMs, Option<OrderId>)| {
-            let found = (order.pay_by(), Some(shard.texts.get(order.id)));
+            let found = (order.pay_by(), Some(shard.orders.id_bytes(sub_order.slot)));
             found > (*pay_by, order_id.as_ref().map(OrderId::as_bytes))
         };
-        let has_pin = |pin: &Pin| shard.pins.key(&shard.texts, order.line.pin) == pin.as_bytes();
+        let has_pin = |pin: &Pin| shard.buyers.pin_of(&order.line) == pin.as_bytes();
         in_state
             && !order.tombstone()
             && order.state() != OrderState::Tentative
@@ -252,33 +250,31 @@ impl ShardSet<'_> {
             && filter.pin.as_ref().is_none_or(has_pin)
             && match &filter.promotion_id {
                 Some(id) => {
-                    let number = shard.promotion_number(id);
-                    let mut lines = shard.lines(sub_order.slot);
+                    let number = shard.promotions.number_of(id);
+                    let mut lines = shard.orders.lines(sub_order.slot);
                     lines.any(|line| Some(line.promotion) == number && line.quantity > 0)
                 }
                 None => shard
+                    .orders
                     .cart(sub_order.slot)
                     .is_none_or(SubOrderLink::is_first),
             }
     }
 }
 
-impl crate::shard::Shard {
-    /// The first slot at or after `from` that may have a matching order.
-    fn slot_to_scan(&self, from: u32, filter: &OrderFilter) -> Option<u32> {
-        if from == 0
-            && let Some(pin) = &filter.pin
-            && self.heads_of(pin).next().is_none()
-        {
-            return None;
+/// The first slot at or after `from` that may have a matching order.
+fn slot_to_scan(shard: &Shard, from: u32, filter: &OrderFilter) -> Option<OrderSlot> {
+    if from == 0
+        && let Some(pin) = &filter.pin
+        && !shard.buyers.has_pin(pin)
+    {
+        return None;
+    }
+    match &filter.promotion_id {
+        Some(id) => {
+            let number = shard.promotions.number_of(id)?;
+            shard.promotions.orders_from(number, OrderSlot(from)).next()
         }
-        match &filter.promotion_id {
-            Some(id) => self
-                .promotions
-                .orders(self.promotion_number(id)?)
-                .range(from..)
-                .next(),
-            None => (from < self.orders.end()).then_some(from),
-        }
+        None => (from < shard.orders.end()).then_some(OrderSlot(from)),
     }
 }

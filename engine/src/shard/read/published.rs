@@ -26,9 +26,10 @@ use crate::ids::{PromotionId, UnixMs};
 use crate::keys::{KeyHash, RequestKey};
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
 use crate::protocol;
-use crate::shard::rules::caller_rate::{CallerAttempts, Callers};
 use crate::shard::state::attempts::Attempts;
+use crate::shard::state::caller_rate::{CallerAttempts, Callers};
 use crate::shard::state::caller_windows::Allowance;
+use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Kept;
@@ -42,7 +43,7 @@ pub struct PublishedPromotion {
     /// The number of entries on its waiting list.
     waiting: AtomicU32,
     /// Its number on the shard.
-    number: u32,
+    number: PromotionNumber,
     /// Distinguishes promotions that reused the same number on the shard.
     generation: u32,
     shared: Arc<SharedCounters>,
@@ -94,7 +95,7 @@ struct RefusalBasis {
 
 impl RefusalBasis {
     /// `None` if no promotion has this number.
-    fn of(promotions: &Promotions, number: u32) -> Option<Self> {
+    fn of(promotions: &Promotions, number: PromotionNumber) -> Option<Self> {
         promotions.get(number).map(|promotion| RefusalBasis {
             generation: promotions.generation(number),
             version: promotion.version,
@@ -106,7 +107,7 @@ impl RefusalBasis {
 /// A promotion that has changed, with facts about its state before the first change.
 #[derive(Debug, Clone)]
 pub(crate) struct Dirty {
-    pub(crate) number: u32,
+    pub(crate) number: PromotionNumber,
     before: Option<RefusalBasis>,
     /// The most free units that its strict list can have kept for the first entry.
     pub(crate) kept_max: u64,
@@ -124,7 +125,7 @@ impl Dirty {
 #[derive(Debug)]
 pub struct ViewUpdate {
     /// The promotion's number on its shard.
-    number: u32,
+    number: PromotionNumber,
     published: Arc<PublishedPromotion>,
     kind: UpdateKind,
     /// Whether this update counts as an uncommitted change until it is published or withdrawn.
@@ -189,7 +190,11 @@ impl ViewUpdate {
         }
     }
 
-    fn remove(number: u32, published: Arc<PublishedPromotion>, ends_change: bool) -> Self {
+    fn remove(
+        number: PromotionNumber,
+        published: Arc<PublishedPromotion>,
+        ends_change: bool,
+    ) -> Self {
         ViewUpdate {
             number,
             published,
@@ -301,7 +306,7 @@ impl PublishedPromotion {
 
 impl Shard {
     /// Notes that a promotion is about to be changed, or was just created.
-    pub(crate) fn mark_dirty(&mut self, number: u32) {
+    pub(crate) fn mark_dirty(&mut self, number: PromotionNumber) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
             let kept_max = self.waiting.get(number).and_then(|entries| {
                 let strict = self
@@ -351,7 +356,11 @@ impl Shard {
     }
 
     /// The view that a read returns.
-    pub(crate) fn view_with_kept(&self, number: u32, context: &DecisionContext) -> PromotionView {
+    pub(crate) fn view_with_kept(
+        &self,
+        number: PromotionNumber,
+        context: &DecisionContext,
+    ) -> PromotionView {
         let may_send = context.protocol_version >= protocol::STOCK_DETAILS;
         PromotionView {
             kept: Since(
@@ -365,7 +374,11 @@ impl Shard {
     }
 
     /// The update that publishes new kept units. `None` if the promotion is not published.
-    pub(crate) fn kept_update(&mut self, number: u32, kept: Option<Kept>) -> Option<ViewUpdate> {
+    pub(crate) fn kept_update(
+        &mut self,
+        number: PromotionNumber,
+        kept: Option<Kept>,
+    ) -> Option<ViewUpdate> {
         let newest = self.promotions.derived_mut(number);
         let published = newest.published.clone()?;
         let after = kept.map(Arc::new);
@@ -389,7 +402,7 @@ impl Shard {
     pub fn publish_all(&mut self) -> Vec<ViewUpdate> {
         self.clear_dirty();
         let mut updates = Vec::with_capacity(self.promotions.len());
-        for number in (0..).take(self.promotions.end()) {
+        for number in self.promotions.numbers() {
             let newest = self.promotions.derived_mut(number);
             newest.published = None;
             newest.kept = None;
@@ -405,12 +418,17 @@ impl Shard {
             let published = self.promotions.derived(number).published.clone()?;
             Some(ViewUpdate::remove(number, published, false))
         };
-        let numbers = (0..).take(self.promotions.end());
+        let numbers = self.promotions.numbers();
         numbers.filter_map(removal).collect()
     }
 
     /// Adds the updates that bring the read view up to date for the promotion with this number.
-    fn update_view(&mut self, number: u32, affects_refusals: bool, updates: &mut Vec<ViewUpdate>) {
+    fn update_view(
+        &mut self,
+        number: PromotionNumber,
+        affects_refusals: bool,
+        updates: &mut Vec<ViewUpdate>,
+    ) {
         let mut newest = self.promotions.derived_mut(number).published.take();
         let shared = &self.promotions.derived(number).shared;
         let generation = self.promotions.generation(number);
@@ -437,7 +455,7 @@ impl Shard {
                     number,
                     generation,
                     shared: shared.clone(),
-                    caller_attempts: self.caller_attempts.clone(),
+                    caller_attempts: self.promotions.caller_attempts().clone(),
                 });
                 (new.clone(), UpdateKind::Put(newest.replace(new)))
             }

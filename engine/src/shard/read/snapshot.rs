@@ -152,10 +152,10 @@ impl Shard {
             && out.len() < bytes_max
         {
             let mut slots = from..self.orders.end();
-            let taken = slots.by_ref().filter(|slot| self.orders.get(*slot).taken());
+            let taken = self.orders.slots_in(slots.by_ref());
             let block: Vec<SubOrder> = taken
                 .take(BLOCK_ORDERS)
-                .map(|slot| self.order_at(slot))
+                .map(|slot| self.order_at(slot).to_sub_order())
                 .collect();
             if block.is_empty() {
                 *cursor = SaveCursor::Done;

@@ -3,27 +3,23 @@
 use crate::order::{Order, SubOrderLink};
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
+use crate::shard::state::numbers::OrderSlot;
 
 impl ShardSet<'_> {
     /// Every order once, in no particular order. It needs all shards.
     pub fn all_orders(&self) -> impl Iterator<Item = Order> {
         self.shard_indexes().flat_map(move |shard_index| {
             let shard = self.shard(shard_index);
-            let is_first = |slot: &u32| {
-                shard.orders.get(*slot).taken()
-                    && shard.cart(*slot).is_none_or(SubOrderLink::is_first)
-            };
-            let slots = (0..shard.orders.end()).filter(is_first);
+            let is_first =
+                |slot: &OrderSlot| shard.orders.cart(*slot).is_none_or(SubOrderLink::is_first);
+            let slots = shard.orders.slots().filter(is_first);
             slots.map(move |slot| self.whole_order(SubOrderRef { shard_index, slot }))
         })
     }
 
     /// The order with this first sub-order.
     pub(crate) fn whole_order(&self, first: SubOrderRef) -> Order {
-        let stored = |sub_order: SubOrderRef| {
-            let shard = self.shard(sub_order.shard_index);
-            shard.order_at(sub_order.slot)
-        };
+        let stored = |sub_order: SubOrderRef| self.order_at(sub_order).to_sub_order();
         let others = self.sub_orders_of(first).into_iter().skip(1);
         Order::join(stored(first), others.map(stored))
     }
@@ -36,7 +32,7 @@ impl ShardSet<'_> {
 
     /// The order with this first sub-order, prepared for a response.
     pub(crate) fn order_response(&self, first: SubOrderRef) -> Order {
-        let position = || self.shard(first.shard_index).position_at(first.slot);
+        let position = || self.order_at(first).position();
         self.whole_order(first).into_response(position)
     }
 }

@@ -14,7 +14,8 @@ use crate::order::pool::units_in;
 use crate::order::{Order, OrderLines, OrderState, amounts_between};
 use crate::protocol;
 use crate::record::FlowRecord;
-use crate::shard::{DecisionContext, Shard};
+use crate::shard::DecisionContext;
+use crate::shard::state::orders::Orders;
 
 impl ShardSet<'_> {
     /// Builds a decision from `records`, and adds a booking after each record that moves money.
@@ -37,7 +38,7 @@ impl ShardSet<'_> {
         let order = shard.orders.get(first.slot);
         match record {
             FlowRecord::Confirmed { .. } => {
-                order.has_cart() || order.has_extras() || shard.has_price(first.slot)
+                order.has_cart() || order.has_extras() || shard.orders.has_price(first.slot)
             }
             _ => matches!(order.state(), OrderState::Confirmed { .. }),
         }
@@ -80,41 +81,17 @@ impl ShardSet<'_> {
             let own = amounts.iter().filter(is_here).cloned().collect();
             let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
             let shard = self.shard(shard_index);
-            if let Some(booking) = shard.booking(&order.order_id, own, confirmed_at, context.now) {
+            if let Some(booking) = booking(
+                &shard.orders,
+                &order.order_id,
+                own,
+                confirmed_at,
+                context.now,
+            ) {
                 let record = FlowRecord::Booked(Box::new(booking));
                 records.insert(position + 1, (shard_index, record));
             }
         }
-    }
-}
-
-impl Shard {
-    /// The booking of this shard's amounts. `None` if it would change nothing.
-    fn booking(
-        &self,
-        order_id: &OrderId,
-        amounts: SmallVec<[Amount; 1]>,
-        confirmed_at: Option<UnixMs>,
-        at: UnixMs,
-    ) -> Option<Booking> {
-        let refunds = |amount: &Amount| !amount.total.refunded.is_zero();
-        let refund = (confirmed_at.is_some() || amounts.iter().any(refunds)).then(|| {
-            let known = (self.order_slot(order_id)).and_then(|slot| self.refunds.get(slot));
-            let mut refund = Box::new(Refund {
-                confirmed_at,
-                ..known.cloned().unwrap_or_default()
-            });
-            for amount in &amounts {
-                refund.add(amount, true);
-            }
-            refund
-        });
-        (refund.is_some() || !amounts.is_empty()).then(|| Booking {
-            order_id: order_id.clone(),
-            amounts,
-            refund,
-            at,
-        })
     }
 }
 
@@ -146,4 +123,32 @@ fn changed(order: &Order, records: &Records) -> Order {
     let mut order = order.clone();
     order.set_lines(lines);
     order
+}
+
+/// The booking of one shard's amounts. `None` if it would change nothing.
+fn booking(
+    orders: &Orders,
+    order_id: &OrderId,
+    amounts: SmallVec<[Amount; 1]>,
+    confirmed_at: Option<UnixMs>,
+    at: UnixMs,
+) -> Option<Booking> {
+    let refunds = |amount: &Amount| !amount.total.refunded.is_zero();
+    let refund = (confirmed_at.is_some() || amounts.iter().any(refunds)).then(|| {
+        let known = (orders.slot_of(order_id)).and_then(|slot| orders.refund(slot));
+        let mut refund = Box::new(Refund {
+            confirmed_at,
+            ..known.cloned().unwrap_or_default()
+        });
+        for amount in &amounts {
+            refund.add(amount, true);
+        }
+        refund
+    });
+    (refund.is_some() || !amounts.is_empty()).then(|| Booking {
+        order_id: order_id.clone(),
+        amounts,
+        refund,
+        at,
+    })
 }

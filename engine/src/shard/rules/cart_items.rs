@@ -8,10 +8,11 @@
 
 use smallvec::smallvec;
 
-use super::checks::reject;
+use super::checks::{check_open, reject};
 use super::close_order::Cancel;
 use super::exchange::TargetLines;
 use super::grab::purchase_of;
+use super::purchase_limits::LimitRules;
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
@@ -75,11 +76,11 @@ impl ShardSet<'_> {
         grab.check_channel()?;
         let item = &grab.items[0];
         let shard = self.shard_of(&item.promotion_id);
-        let number = shard.check_open(item, grab, context)?;
+        let number = check_open(&shard.promotions, item, grab, context)?;
         let mut purchase = purchase_of(grab, item, context.now);
         // All items of an order count towards the address of its first grab.
-        purchase.ip = self.shard(first.shard_index).ip_of(first.slot);
-        shard.check_limits(number, &purchase, &mut Vec::new())?;
+        purchase.ip = self.order_at(first).ip();
+        LimitRules::of(shard).check_limits(number, &purchase, &mut Vec::new())?;
         let exchange = Exchange {
             take: grab.items.clone(),
             keys: Vec::new(),
@@ -139,10 +140,10 @@ impl ShardSet<'_> {
         let Some(promotion) = self.shard_of(id).promotion(id) else {
             return Ok(self.answer(first));
         };
-        let shard = self.shard(first.shard_index);
-        let mut items = shard.requested_items(first.slot);
+        let view = self.order_at(first);
+        let mut items = view.requested_items();
         items.push(empty_item(id));
-        let mut pools = shard.pool_links(first.slot).to_vec();
+        let mut pools = view.pool_links().to_vec();
         pools.extend(links_of(promotion));
         let target = TargetLines {
             lines: &with_pools(&items, &pools),

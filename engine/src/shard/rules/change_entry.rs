@@ -31,7 +31,7 @@ impl ShardSet<'_> {
         if !is_for_entry || needs_units {
             return reject(Code::OrderWaiting, None);
         }
-        let mut items = self.shard(first.shard_index).requested_items(first.slot);
+        let mut items = self.order_at(first).requested_items();
         let shrinks = !reduce_items(&mut items, &change.items)?.is_empty();
         let quantity = items[0].quantity;
         if quantity == 0 {
@@ -61,7 +61,7 @@ impl ShardSet<'_> {
     /// `None` if the entry is already first.
     fn front_ticket(&self, entry: SubOrderRef, now: UnixMs) -> Result<Option<Ticket>, Rejection> {
         let shard = self.shard(entry.shard_index);
-        let own = shard.promotion_at(shard.orders.get(entry.slot).line.promotion);
+        let own = &shard.promotions[shard.orders.get(entry.slot).line.promotion];
         if own.terms.pending_draw().is_some() {
             return reject(Code::DrawPending, Some(&own.id));
         }

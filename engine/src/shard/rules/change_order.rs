@@ -5,9 +5,11 @@
 //! Invariant: a returned order lists the quantities that it had just before the return. If a change
 //! released them without putting them back in stock, it lists 0 instead.
 
-use super::checks::{check_room, reject};
+use super::checks::{check_capacity, check_room, known_promotion, reject};
 use super::close_order::Closing;
 use super::exchange::TargetLines;
+use super::promotions::quantity_changed;
+use super::purchase_limits::LimitRules;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
@@ -17,7 +19,8 @@ use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::pool::{PoolLink, units_in, with_pools};
 use crate::order::{Item, Items, OrderState};
 use crate::record::{FlowRecord, OrderChanged};
-use crate::shard::{DecisionContext, Shard};
+use crate::shard::DecisionContext;
+use crate::shard::read::order::OrderView;
 
 impl ShardSet<'_> {
     pub(crate) fn decide_change_order(
@@ -36,11 +39,11 @@ impl ShardSet<'_> {
         change: &OrderChange,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let shard = self.shard(first.shard_index);
-        let order = shard.orders.get(first.slot);
+        let view = self.order_at(first);
+        let order = view.stored();
         let state = order.state();
         if !state.live() {
-            return if shard.is_retry(first.slot, change) {
+            return if is_retry(view, change) {
                 Ok(self.answer(first))
             } else {
                 reject(Code::OrderReturned, None)
@@ -49,8 +52,8 @@ impl ShardSet<'_> {
         if !state.holds_units() {
             return self.decide_change_entry(first, change, context);
         }
-        let mut kept = shard.requested_items(first.slot);
-        let mut pools = shard.pool_links(first.slot).to_vec();
+        let mut kept = view.requested_items();
+        let mut pools = view.pool_links().to_vec();
         let mut back = reduce_items(&mut kept, &change.items)?;
         let grown = self.take_items(change, &mut kept, &mut back, &mut pools)?;
         let grows = !grown.is_empty();
@@ -90,7 +93,7 @@ impl ShardSet<'_> {
                 check_pay_by(pay_by, order.granted_at(), context.now)?;
                 changed.pay_by = Some((order.pay_by(), pay_by));
             }
-            let before = shard.pin_of(first.slot);
+            let before = view.pin();
             if let Some(pin) = change.pin.as_ref().filter(|pin| **pin != before) {
                 self.check_new_pin(&kept, pin, context.now)?;
                 changed.pin = Some((before, pin.clone()));
@@ -100,7 +103,7 @@ impl ShardSet<'_> {
             }
         }
         let withdrawn = if change.restock { &[] } else { &back[..] };
-        let extras = shard.extras_at(first.slot);
+        let extras = view.extras();
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
         let mut records = if grows || has_additions && !back.is_empty() {
             let target = TargetLines {
@@ -145,7 +148,9 @@ impl ShardSet<'_> {
                     item.quantity = target.quantity;
                 } else {
                     let shard = self.shard_of(id);
-                    pools.extend(links_of(shard.promotion_at(shard.known_promotion(id)?)));
+                    pools.extend(links_of(
+                        &shard.promotions[known_promotion(&shard.promotions, id)?],
+                    ));
                     kept.push(target.clone());
                 }
             }
@@ -167,7 +172,7 @@ impl ShardSet<'_> {
     /// state of its own sub-order.
     fn change_sub_orders(&self, first: SubOrderRef, whole: &OrderChanged) -> Records {
         let sub_orders = self.sub_orders_of(first);
-        let is_cart = self.shard(first.shard_index).cart(first.slot).is_some();
+        let is_cart = self.order_at(first).cart().is_some();
         let back = |item: Item| {
             let mut back = whole.order_lines.iter();
             let back = back.find(|back| back.promotion_id == item.promotion_id);
@@ -175,11 +180,8 @@ impl ShardSet<'_> {
             Item { quantity, ..item }
         };
         let record = |sub_order: &SubOrderRef| {
-            let shard = self.shard(sub_order.shard_index);
-            let (order, lines) = (
-                shard.orders.get(sub_order.slot),
-                shard.lines_of(sub_order.slot),
-            );
+            let view = self.order_at(*sub_order);
+            let (order, lines) = (view.stored(), view.local_items());
             let state = order.state();
             let changed = OrderChanged {
                 lines: lines.into_iter().map(back).collect(),
@@ -202,9 +204,9 @@ impl ShardSet<'_> {
     fn check_new_pin(&self, items: &Items, pin: &Pin, now: UnixMs) -> Result<(), Rejection> {
         for item in items.iter().filter(|item| item.quantity > 0) {
             let shard = self.shard(self.shard_index_of(&item.promotion_id));
-            let number = shard.known_promotion(&item.promotion_id)?;
-            shard.check_pin(number, item.quantity, pin, None, now)?;
-            shard.check_capacity()?;
+            let number = known_promotion(&shard.promotions, &item.promotion_id)?;
+            LimitRules::of(shard).check_pin(number, item.quantity, pin, None, now)?;
+            check_capacity(shard)?;
         }
         Ok(())
     }
@@ -213,9 +215,12 @@ impl ShardSet<'_> {
     pub(super) fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, FlowRecord) {
         let shard_index = self.shard_index_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
-        let record = self
-            .shard(shard_index)
-            .quantity_changed(&item.promotion_id, units, at);
+        let record = quantity_changed(
+            &self.shard(shard_index).promotions,
+            &item.promotion_id,
+            units,
+            at,
+        );
         (shard_index, record)
     }
 }
@@ -263,33 +268,30 @@ fn check_pay_by(pay_by: UnixMs, granted_at: UnixMs, now: UnixMs) -> Result<(), R
     }
 }
 
-impl Shard {
-    /// Whether `change` is a retry, because this returned order already reflects it. Only a change
-    /// that removes all of the order's units can be such a retry.
-    fn is_retry(&self, slot: u32, change: &OrderChange) -> bool {
-        let items = self.requested_items(slot);
-        let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
-        let targets = change.items.iter().chain(take);
-        let is_named = |item: &Item| {
-            let mut named = targets.clone();
-            named.any(|named| named.promotion_id == item.promotion_id)
-        };
-        // A change that removes all units ignores any new pin, deadline or list position.
-        let mut had_units = items.iter().filter(|item| item.quantity > 0);
-        let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
-        let wants_more =
-            change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
-        // A returned order still lists the units that were restocked, and lists 0 for the others.
-        // The items of a tombstone are unknown.
-        let is_tombstone = self.orders.get(slot).tombstone();
-        let is_returned = |named: &Item| {
-            let mut items = items.iter();
-            let item = items.find(|item| item.promotion_id == named.promotion_id);
-            let is_not_sold_again = || !is_tombstone && item.is_some_and(|item| item.quantity == 0);
-            named.quantity == 0
-                && (is_tombstone || item.is_some())
-                && (change.restock || is_not_sold_again())
-        };
-        targets.clone().all(is_returned) && (keeps_nothing || !wants_more)
-    }
+/// Whether `change` is a retry, because this returned order already reflects it. Only a change
+/// that removes all of the order's units can be such a retry.
+fn is_retry(order: OrderView<'_>, change: &OrderChange) -> bool {
+    let items = order.requested_items();
+    let take = change.exchange.0.iter().flat_map(|exchange| &exchange.take);
+    let targets = change.items.iter().chain(take);
+    let is_named = |item: &Item| {
+        let mut named = targets.clone();
+        named.any(|named| named.promotion_id == item.promotion_id)
+    };
+    // A change that removes all units ignores any new pin, deadline or list position.
+    let mut had_units = items.iter().filter(|item| item.quantity > 0);
+    let keeps_nothing = targets.clone().next().is_some() && had_units.all(is_named);
+    let wants_more = change.pay_by.is_some() || change.pin.is_some() || change.options().to_front;
+    // A returned order still lists the units that were restocked, and lists 0 for the others.
+    // The items of a tombstone are unknown.
+    let is_tombstone = order.stored().tombstone();
+    let is_returned = |named: &Item| {
+        let mut items = items.iter();
+        let item = items.find(|item| item.promotion_id == named.promotion_id);
+        let is_not_sold_again = || !is_tombstone && item.is_some_and(|item| item.quantity == 0);
+        named.quantity == 0
+            && (is_tombstone || item.is_some())
+            && (change.restock || is_not_sold_again())
+    };
+    targets.clone().all(is_returned) && (keeps_nothing || !wants_more)
 }

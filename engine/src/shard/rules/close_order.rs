@@ -4,7 +4,7 @@
 
 use smallvec::smallvec;
 
-use super::checks::reject;
+use super::checks::{check_capacity, known_promotion, reject};
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{Code, Rejection};
@@ -12,7 +12,9 @@ use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::order::pool::{units_in, with_pools};
 use crate::order::{Item, Items, OrderState, ReturnReason};
 use crate::record::{FlowRecord, ReturnedFrom};
-use crate::shard::{DecisionContext, Shard};
+use crate::shard::DecisionContext;
+use crate::shard::read::order::OrderView;
+use crate::shard::state::numbers::OrderSlot;
 
 /// How an order is closed. It applies to all sub-orders of the order.
 #[derive(Debug, Clone, Copy)]
@@ -31,60 +33,16 @@ pub(crate) struct Cancel<'a> {
     pub(crate) missing: Option<&'a [PromotionId]>,
 }
 
-impl Shard {
-    /// The record that closes the sub-order at `slot` with `outcome`, or `None` if nothing needs to
-    /// change.
-    pub(crate) fn closing_record(
-        &self,
-        slot: u32,
-        outcome: Closing,
-        at: UnixMs,
-    ) -> Option<FlowRecord> {
-        let state = self.orders.get(slot).state();
-        match outcome {
-            Closing::Confirmed if state.closed_at().is_some() => None,
-            Closing::Confirmed => Some(FlowRecord::Confirmed {
-                order_id: self.order_id_at(slot),
-                lines: self.lines_of(slot),
-                from: state,
-                at,
-            }),
-            Closing::Returned(reason) => {
-                let from = match state {
-                    OrderState::Tentative => ReturnedFrom::Tentative,
-                    OrderState::Held => ReturnedFrom::Held,
-                    OrderState::Confirmed { at } => ReturnedFrom::Confirmed { at },
-                    OrderState::Returned { .. } => return None,
-                    OrderState::Waiting { ticket } => ReturnedFrom::Waiting { ticket },
-                };
-                let (order_id, mut lines) = (self.order_id_at(slot), self.lines_of(slot));
-                if !state.holds_units() {
-                    lines.iter_mut().for_each(|line| line.quantity = 0);
-                }
-                Some(FlowRecord::Returned {
-                    order_id,
-                    lines,
-                    reason,
-                    missing: Vec::new(),
-                    from,
-                    at,
-                })
-            }
-        }
-    }
-}
-
 impl ShardSet<'_> {
     /// The records that expire an order because the deadline of one sub-order has passed. All
     /// sub-orders expire together. After a forced recovery, the first sub-order may be closed
     /// already. In that case only the given sub-order is closed: as paid if the first is paid, and
     /// otherwise as expired.
-    pub fn expiry_records(&self, shard_index: ShardIndex, slot: u32, now: UnixMs) -> Records {
+    pub fn expiry_records(&self, shard_index: ShardIndex, slot: OrderSlot, now: UnixMs) -> Records {
         let sub_order = SubOrderRef { shard_index, slot };
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        let shard = self.shard(first.shard_index);
         let expired = Closing::Returned(ReturnReason::Expired);
-        match shard.orders.get(first.slot).state() {
+        match self.order_at(first).state() {
             OrderState::Confirmed { .. } => {
                 self.close_sub_orders(&[sub_order], Closing::Confirmed, now)
             }
@@ -102,12 +60,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let sub_order = self.find(order_id, promotion_hint)?;
-        match self
-            .shard(sub_order.shard_index)
-            .orders
-            .get(sub_order.slot)
-            .state()
-        {
+        match self.order_at(sub_order).state() {
             OrderState::Confirmed { .. } => Ok(self.answer(sub_order)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
             OrderState::Waiting { .. } => reject(Code::OrderWaiting, None),
@@ -125,14 +78,14 @@ impl ShardSet<'_> {
         cancel: Cancel<'_>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let shard = self.shard(first.shard_index);
-        let order = shard.orders.get(first.slot);
+        let view = self.order_at(first);
+        let order = view.stored();
         // A cancel returns the whole order, so it must not name only some of the promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || cancel.promotion_ids.contains(&item.promotion_id);
         if !order.tombstone()
             && !cancel.promotion_ids.is_empty()
-            && !shard.requested_items(first.slot).iter().all(is_named)
+            && !view.requested_items().iter().all(is_named)
         {
             return Err(self.mismatch(first));
         }
@@ -169,7 +122,7 @@ impl ShardSet<'_> {
         first: SubOrderRef,
         missing: &[PromotionId],
     ) -> Result<Items, Rejection> {
-        let mut items = self.shard(first.shard_index).requested_items(first.slot);
+        let mut items = self.order_at(first).requested_items();
         if let Some(absent) = missing.iter().find(|id| units_in(&items, id) == 0) {
             return Err(Rejection {
                 promotion_id: Some(absent.clone()),
@@ -208,7 +161,7 @@ impl ShardSet<'_> {
                 missing.extend(ids.filter(|id| units_in(items, id) > 0).cloned());
             }
         }
-        let lines = with_pools(items, self.shard(first.shard_index).pool_links(first.slot));
+        let lines = with_pools(items, self.order_at(first).pool_links());
         let lines = lines.iter().filter(|line| line.quantity > 0);
         records.extend(lines.map(|line| self.withdrawal_record(line, now)));
     }
@@ -230,10 +183,10 @@ impl ShardSet<'_> {
             return Err(self.mismatch(sub_order));
         }
         for id in promotion_ids {
-            self.shard(self.shard_index_of(id)).known_promotion(id)?;
+            known_promotion(&self.shard(self.shard_index_of(id)).promotions, id)?;
         }
         let shard_index = self.shard_index_of(first);
-        self.shard(shard_index).check_capacity()?;
+        check_capacity(self.shard(shard_index))?;
         let nothing = Item {
             promotion_id: first.clone(),
             quantity: 0,
@@ -261,13 +214,51 @@ impl ShardSet<'_> {
     ) -> Records {
         let first = sub_orders[0];
         let record = |sub_order: &SubOrderRef| {
-            let record =
-                self.shard(sub_order.shard_index)
-                    .closing_record(sub_order.slot, outcome, now)?;
+            let record = closing_record(self.order_at(*sub_order), outcome, now)?;
             Some((sub_order.shard_index, record))
         };
         let mut records: Records = sub_orders.iter().filter_map(record).collect();
         records.extend(self.note_told(first, outcome, now));
         records
+    }
+}
+
+/// The record that closes a sub-order with `outcome`, or `None` if nothing needs to
+/// change.
+pub(crate) fn closing_record(
+    order: OrderView<'_>,
+    outcome: Closing,
+    at: UnixMs,
+) -> Option<FlowRecord> {
+    let state = order.state();
+    match outcome {
+        Closing::Confirmed if state.closed_at().is_some() => None,
+        Closing::Confirmed => Some(FlowRecord::Confirmed {
+            order_id: order.id(),
+            lines: order.local_items(),
+            from: state,
+            at,
+        }),
+        Closing::Returned(reason) => {
+            let from = match state {
+                OrderState::Tentative => ReturnedFrom::Tentative,
+                OrderState::Held => ReturnedFrom::Held,
+                OrderState::Confirmed { at } => ReturnedFrom::Confirmed { at },
+                OrderState::Returned { .. } => return None,
+                OrderState::Waiting { ticket } => ReturnedFrom::Waiting { ticket },
+            };
+            let (order_id, mut lines) = (order.id(), order.local_items());
+            if !state.holds_units() {
+                lines.iter_mut().for_each(|line| line.quantity = 0);
+            }
+            Some(FlowRecord::Returned {
+                order_id,
+                lines,
+                reason,
+                missing: Vec::new(),
+                from,
+                at,
+            })
+        }
     }
 }

@@ -5,7 +5,7 @@
 
 use smallvec::smallvec;
 
-use super::checks::reject;
+use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::PoolRules;
 use crate::codec::Since;
@@ -22,11 +22,11 @@ pub(super) fn decide(
     now: UnixMs,
 ) -> Result<Decision, Rejection> {
     let shard = shards.shard(shard_index);
-    let number = shard.known_promotion(promotion_id)?;
+    let number = known_promotion(&shard.promotions, promotion_id)?;
     if shard.promotions.has_had_order(number) || PoolRules::of(shards).is_pool(promotion_id) {
         return reject(Code::PromotionInUse, Some(promotion_id));
     }
-    let promotion = shard.promotion_at(number);
+    let promotion = &shard.promotions[number];
     let delete = FlowRecord::PromotionClosed {
         promotion_id: promotion_id.clone(),
         reason: CloseReason::Deleted,

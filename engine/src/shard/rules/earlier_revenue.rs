@@ -20,7 +20,7 @@ use crate::money::{Coverage, Revenue, RevenueCounted, Total};
 use crate::order::{OrderState, ReturnReason, UnitPrice};
 use crate::promotion::Promotion;
 use crate::record::FlowRecord;
-use crate::shard::Shard;
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::orders::Line;
 
 /// The order slots in one chunk. Recounting a chunk takes about as long as deciding one command.
@@ -32,9 +32,9 @@ pub(crate) struct RevenueCount {
     /// How many chunks have been counted.
     chunks: u32,
     /// By chunk, then by promotion number.
-    subtotals: BTreeMap<u32, Vec<(u32, OrderCount)>>,
+    subtotals: BTreeMap<u32, Vec<(PromotionNumber, OrderCount)>>,
     /// The sums of the subtotals, by promotion number.
-    totals: BTreeMap<u32, OrderCount>,
+    totals: BTreeMap<PromotionNumber, OrderCount>,
     /// The chunks whose subtotals are outdated.
     changed: BTreeSet<u32>,
 }
@@ -52,22 +52,6 @@ struct OrderCount {
     priced: u64,
     /// The number of held or paid lots that have no price.
     unpriced: u64,
-}
-
-impl Shard {
-    /// Whether the revenue of any promotion is not counted yet.
-    pub fn has_uncounted_revenue(&self) -> bool {
-        self.promotions.uncounted().next().is_some()
-    }
-
-    /// If a count has already passed this slot, marks the slot's chunk for a recount.
-    pub(crate) fn note_change_for_revenue(&mut self, slot: u32) {
-        if let Some(count) = &mut self.revenue_count
-            && slot / CHUNK_SLOTS < count.chunks
-        {
-            count.changed.insert(slot / CHUNK_SLOTS);
-        }
-    }
 }
 
 impl ShardSet<'_> {
@@ -98,10 +82,10 @@ impl ShardSet<'_> {
     fn count_chunk(&self, shard_index: ShardIndex, chunk: u32, count: &mut RevenueCount) {
         let shard = self.shard(shard_index);
         let slots = chunk * CHUNK_SLOTS..shard.orders.end().min((chunk + 1) * CHUNK_SLOTS);
-        let mut new: BTreeMap<u32, OrderCount> = BTreeMap::new();
-        for slot in slots.filter(|slot| shard.orders.get(*slot).taken()) {
-            for line in shard.lines(slot).filter(|line| line.quantity > 0) {
-                let is_pool = PoolRules::of(self).is_pool(&shard.promotion_at(line.promotion).id);
+        let mut new: BTreeMap<PromotionNumber, OrderCount> = BTreeMap::new();
+        for slot in shard.orders.slots_in(slots) {
+            for line in shard.orders.lines(slot).filter(|line| line.quantity > 0) {
+                let is_pool = PoolRules::of(self).is_pool(&shard.promotions[line.promotion].id);
                 let subtotal = new.entry(line.promotion).or_default();
                 self.count_line(SubOrderRef { shard_index, slot }, line, is_pool, subtotal);
             }
@@ -126,7 +110,7 @@ impl ShardSet<'_> {
         is_pool: bool,
         count: &mut OrderCount,
     ) {
-        let order = self.shard(sub_order.shard_index).orders.get(sub_order.slot);
+        let order = self.order_at(sub_order).stored();
         let (state, units) = (order.state(), u64::from(line.quantity));
         if order.listing().is_some_and(|listing| !listing.served) {
             return;
@@ -165,13 +149,13 @@ impl ShardSet<'_> {
         mut visit: impl FnMut(Option<UnitPrice>, u32),
     ) {
         let shard = self.shard(sub_order.shard_index);
-        let price = shard.prices.get(line.price);
-        let extras = shard.extras_at(sub_order.slot);
+        let price = shard.promotions.price(line.price);
+        let extras = shard.orders.extras(sub_order.slot);
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
         if !(has_additions || is_pool && price.is_some()) {
             return visit(price, line.quantity);
         }
-        let id = &shard.promotion_at(line.promotion).id;
+        let id = &shard.promotions[line.promotion].id;
         let order = self.whole_order(self.first_sub_order(sub_order).unwrap_or(sub_order));
         for lot in order.lots().filter(|lot| lot.promotion_id == id) {
             visit(lot.price, lot.quantity);
@@ -180,6 +164,14 @@ impl ShardSet<'_> {
 }
 
 impl RevenueCount {
+    /// If the count has already passed this slot, marks the slot's chunk for a recount.
+    pub(crate) fn note_change(&mut self, slot: OrderSlot) {
+        let chunk = slot.0 / CHUNK_SLOTS;
+        if chunk < self.chunks {
+            self.changed.insert(chunk);
+        }
+    }
+
     /// The records for up to `promotions_max` uncounted promotions. The count must be complete.
     pub(crate) fn records(
         &self,
@@ -189,8 +181,8 @@ impl RevenueCount {
         now: UnixMs,
     ) -> Vec<FlowRecord> {
         let shard = shards.shard(shard_index);
-        let record = |number: u32| {
-            let promotion = shard.promotion_at(number);
+        let record = |number: PromotionNumber| {
+            let promotion = &shard.promotions[number];
             let refunds = shard.earlier_refunds.get(&number);
             let refunds = refunds.filter(|_| !PoolRules::of(shards).is_pool(&promotion.id));
             let total = self.totals.get(&number).cloned().unwrap_or_default();

@@ -2,6 +2,7 @@
 //! being served and being dismissed. [`WaitingRules`] chooses the entry.
 
 use super::close_order::Closing;
+use super::purchase_limits::{LimitRules, holders_at};
 use super::shard_set::{Records, ShardSet};
 use super::stock::view::{ListRef, ShardStock};
 use super::stock::waiting::{NextEntry, WaitingRules};
@@ -12,6 +13,7 @@ use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_price
 use crate::promotion::Promotion;
 use crate::protocol;
 use crate::record::{FlowRecord, OrderReplaced};
+use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, Shard};
 use crate::waiting_list::Ticket;
 
@@ -26,18 +28,18 @@ impl ShardSet<'_> {
     pub(super) fn ticket_for(
         &self,
         shard: &Shard,
-        number: u32,
+        number: PromotionNumber,
         grab: &Grab,
         now: UnixMs,
     ) -> Result<Ticket, Rejection> {
-        let promotion @ Promotion { id, terms, .. } = shard.promotion_at(number);
+        let promotion @ Promotion { id, terms, .. } = &shard.promotions[number];
         let pools = terms.pools.iter();
         let pools = pools.filter_map(|pool| self.shard_of(pool).promotion(pool));
         let mut sources = [promotion].into_iter().chain(pools);
         if sources.any(|source| source.terms.limits.ignores_waiting)
-            && let Some(usage) =
-                (shard.pins).entry(&shard.hasher, &shard.texts, number, grab.pin.as_bytes())
-            && let basis @ Basis::Holders(_) = shard.holders_at(shard.waiting.entries_of_pin(usage))
+            && let Some(usage) = shard.buyers.of_pin(number, &grab.pin)
+            && let basis @ Basis::Holders(_) =
+                holders_at(&shard.orders, shard.waiting.entries_of_pin(usage))
         {
             let rejection = Rejection::new(Code::PinLimit, Some(id.clone()));
             return Err(Rejection { basis, ..rejection });
@@ -53,20 +55,20 @@ impl ShardSet<'_> {
         let slot = entry.slot;
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
         let is_over = |part: &SubOrderRef| {
-            self.shard(part.shard_index)
-                .is_entry_over_limit(part.slot, now)
+            LimitRules::of(self.shard(part.shard_index)).is_entry_over_limit(part.slot, now)
         };
         if sub_orders.iter().any(is_over) {
             return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
         }
-        let terms = &self
-            .shard(shard_index)
-            .promotion_at(entry.list.number)
-            .terms;
+        let terms = &self.shard(shard_index).promotions[entry.list.number].terms;
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
         let units = entry.units;
-        let is_shrunk = self.shard(shard_index).as_granted.get(slot).is_some();
+        let is_shrunk = self
+            .shard(shard_index)
+            .orders
+            .original_grant(slot)
+            .is_some();
         let grant = |item: &mut GrantedItem| {
             let promotion = self
                 .shard_of(&item.promotion_id)
@@ -76,7 +78,7 @@ impl ShardSet<'_> {
         };
         let record = |sub_order: &SubOrderRef| {
             let shard = self.shard(sub_order.shard_index);
-            let before = shard.order_at(sub_order.slot);
+            let before = shard.order_at(sub_order.slot).to_sub_order();
             let mut after = before.clone();
             after.state = OrderState::Held;
             (after.granted_at, after.pay_by) = (now, pay_by);
@@ -92,7 +94,7 @@ impl ShardSet<'_> {
             let prices = after
                 .all_items()
                 .iter()
-                .map(|item| shard.price_now(&item.promotion_id));
+                .map(|item| shard.promotions.price_now(&item.promotion_id));
             after.prices = listed_prices(prices);
             if let Some(listing) = after
                 .extras

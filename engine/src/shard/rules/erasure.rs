@@ -5,11 +5,11 @@
 //! found no order that refers to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::once;
 
 use smallvec::smallvec;
 
 use super::checks::reject;
+use super::purchase_limits::LISTED_MAX;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::command::{Answer, Basis, Code, ErasureStep, Rejection};
@@ -17,7 +17,7 @@ use crate::erasure::{ERASED_PINS_SHARD, ErasedOrder, OrdersErased, PinErased, Pi
 use crate::ids::{Pin, ShardIndex};
 use crate::limits::ERASURE_ITEMS_MAX;
 use crate::record::FlowRecord;
-use crate::shard::state::holders::{LISTED_MAX, UsageKind};
+use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{DecisionContext, Shard};
 
 impl<'a> ShardSet<'a> {
@@ -39,9 +39,10 @@ impl<'a> ShardSet<'a> {
         if is_resumed {
             self.check_closed(pin, orders.iter().copied())?;
         } else {
-            self.check_closed(pin, self.sub_orders_at(|shard| shard.possibly_open_of(pin)))?;
+            let open = |shard: &'a Shard| shard.buyers.possibly_open_of(pin, &shard.orders);
+            self.check_closed(pin, self.sub_orders_at(open))?;
         }
-        let Some(first) = orders.first() else {
+        let Some(&first) = orders.first() else {
             return Ok(if may_complete {
                 self.complete_erasure(pin, context)
             } else {
@@ -49,11 +50,11 @@ impl<'a> ShardSet<'a> {
             });
         };
         // Erasing stores placeholder strings before it frees the old strings, so it needs space.
-        let has_capacity = |index: &ShardIndex| self.shard(*index).texts.has_capacity();
+        let has_capacity = |index: &ShardIndex| self.shard(*index).buyers.has_capacity();
         if !step.keys().all(has_capacity) {
             return reject(Code::ShardFull, None);
         }
-        let first_order = self.shard(first.shard_index).order_id_at(first.slot);
+        let first_order = self.order_at(first).id();
         let order_count = u32::try_from(orders.len()).expect("a step is bounded");
         let records = step.into_iter().map(|(shard_index, orders)| {
             let erased = OrdersErased {
@@ -76,23 +77,27 @@ impl<'a> ShardSet<'a> {
     ) -> (Vec<SubOrderRef>, BTreeMap<ShardIndex, Vec<ErasedOrder>>) {
         let (mut orders, mut step) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         let (mut seen, mut items) = (BTreeSet::new(), 0);
-        for found in self.sub_orders_at(|shard| shard.slots_of_pin(pin)) {
+        let referring = |shard: &'a Shard| {
+            let current = shard.buyers.all_orders_of(pin, &shard.orders);
+            current.chain(shard.orders.with_traces_of(pin))
+        };
+        for found in self.sub_orders_at(referring) {
             if seen.contains(&(found.shard_index, found.slot)) {
                 continue;
             }
             let first = self.first_sub_order(found).unwrap_or(found);
-            let was_granted_to_pin = self.shard(first.shard_index).granted_pin(first.slot) == *pin;
+            let was_granted_to_pin = self.order_at(first).granted_pin() == *pin;
             orders.push(first);
             let mut is_full = false;
             for SubOrderRef { shard_index, slot } in self.sub_orders_of(first) {
                 if seen.insert((shard_index, slot)) {
                     let shard = self.shard(shard_index);
                     let order = ErasedOrder {
-                        before: shard.order_at(slot),
+                        before: shard.order_at(slot).to_sub_order(),
                         was_granted_to_pin,
                     };
                     items += order.item_count();
-                    is_full |= items >= ERASURE_ITEMS_MAX || shard.texts.is_nearly_full();
+                    is_full |= items >= ERASURE_ITEMS_MAX || shard.buyers.is_nearly_full();
                     step.entry(shard_index).or_default().push(order);
                 }
             }
@@ -112,8 +117,10 @@ impl<'a> ShardSet<'a> {
         let mut open = BTreeSet::new();
         for SubOrderRef { shard_index, slot } in sub_orders {
             let shard = self.shard(shard_index);
-            if shard.orders.get(slot).state().closed_at().is_none() && shard.pin_of(slot) == *pin {
-                open.insert(shard.order_id_at(slot));
+            if shard.orders.get(slot).state().closed_at().is_none()
+                && shard.order_at(slot).pin() == *pin
+            {
+                open.insert(shard.orders.id(slot));
                 if open.len() == LISTED_MAX {
                     break;
                 }
@@ -145,7 +152,7 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The sub-orders at the slots that `slots_of` finds on each shard. They are found lazily.
-    fn sub_orders_at<I: Iterator<Item = u32>>(
+    fn sub_orders_at<I: Iterator<Item = OrderSlot>>(
         &self,
         slots_of: impl Fn(&'a Shard) -> I,
     ) -> impl Iterator<Item = SubOrderRef> {
@@ -154,35 +161,5 @@ impl<'a> ShardSet<'a> {
                 let slots = slots_of(shard);
                 slots.map(move |slot| SubOrderRef { shard_index, slot })
             })
-    }
-}
-
-impl Shard {
-    /// The slots of the account's current orders. They are followed by the orders that were
-    /// originally granted to the account and changed later, and by those to which it added a key. A
-    /// slot may appear repeatedly.
-    fn slots_of_pin(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        let with_overflow = |head| once(head).chain(self.pins.overflow_of(head));
-        let chained = |usage| self.chained(usage, self.pins.promotion(usage), UsageKind::Pin);
-        let current = self.heads_of(pin).flat_map(with_overflow).flat_map(chained);
-        let changed = self.as_granted.slots_of(pin);
-        (current.chain(changed)).chain(self.extras.slots_with_keys_of(pin))
-    }
-
-    /// The slots of the account's open orders, and of a few closed ones.
-    fn possibly_open_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        self.heads_of(pin).flat_map(|head| self.possibly_open(head))
-    }
-
-    /// The account's usage entries that are heads. See `usage`.
-    pub(crate) fn heads_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
-        self.pins
-            .heads_of_pin(&self.hasher, &self.texts, pin.as_bytes())
-    }
-
-    /// The original buyer of the order whose first sub-order is at `slot`.
-    fn granted_pin(&self, slot: u32) -> Pin {
-        let granted = self.as_granted.get(slot);
-        granted.map_or_else(|| self.pin_of(slot), |granted| granted.pin.clone())
     }
 }

@@ -5,8 +5,8 @@
 //! of the change is recognised. Such a line is dropped only if the order has too many lines. A swap
 //! with `keep_price` does not change the order's number of units at each price.
 
-use super::checks::reject;
-use super::purchase_limits::Purchase;
+use super::checks::{check_capacity, check_on_sale, known_promotion, reject};
+use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Records, ShardSet};
 use super::stock::view::ShardStock;
 use super::stock::waiting::WaitingRules;
@@ -22,6 +22,7 @@ use crate::promotion::Promotion;
 use crate::protocol;
 use crate::record::{FlowRecord, OrderReplaced};
 use crate::shard::DecisionContext;
+use crate::shard::state::numbers::PromotionNumber;
 
 /// The lines that an order will have, including those of pools.
 pub(crate) struct TargetLines<'a> {
@@ -59,7 +60,7 @@ impl ShardSet<'_> {
         let order = self.exchange(&original, change, target, context)?;
         for line in order.lines() {
             if line_of(original.lines(), &line.promotion_id).is_none() {
-                self.shard_of(&line.promotion_id).check_capacity()?;
+                check_capacity(self.shard_of(&line.promotion_id))?;
             }
         }
         self.replacement_records(first, &order, context.now)
@@ -67,7 +68,7 @@ impl ShardSet<'_> {
 
     fn stored_sub_orders(&self, first: SubOrderRef) -> Vec<(ShardIndex, SubOrder)> {
         let stored = |sub_order: &SubOrderRef| {
-            let order = self.shard(sub_order.shard_index).order_at(sub_order.slot);
+            let order = self.order_at(*sub_order).to_sub_order();
             (sub_order.shard_index, order)
         };
         self.sub_orders_of(first).iter().map(stored).collect()
@@ -89,7 +90,8 @@ impl ShardSet<'_> {
             if before.is_none()
                 && self
                     .shard(shard_index)
-                    .order_slot(&after.order_id)
+                    .orders
+                    .slot_of(&after.order_id)
                     .is_some()
             {
                 return reject(Code::AmbiguousOrder, None);
@@ -137,7 +139,7 @@ impl ShardSet<'_> {
         for (position, wanted) in target.lines.iter().enumerate() {
             let id = &wanted.promotion_id;
             let shard = self.shard_of(id);
-            let number = shard.known_promotion(id)?;
+            let number = known_promotion(&shard.promotions, id)?;
             let had = lines.get(position).map_or(0, |line| line.quantity);
             let added = wanted.quantity.saturating_sub(had);
             if added > 0 {
@@ -161,10 +163,13 @@ impl ShardSet<'_> {
                 all: wanted.quantity,
                 own: own_units(id),
             };
-            let prices = paid.take(after.own.saturating_sub(before.own), shard.price_now(id));
-            let price = prices.first_price().or(shard.price_now(id));
+            let prices = paid.take(
+                after.own.saturating_sub(before.own),
+                shard.promotions.price_now(id),
+            );
+            let price = prices.first_price().or(shard.promotions.price_now(id));
             extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
-            let promotion = shard.promotion_at(number);
+            let promotion = &shard.promotions[number];
             if position == lines.len() {
                 lines.push(OrderLine {
                     promotion_id: id.clone(),
@@ -224,13 +229,13 @@ impl ShardSet<'_> {
         change: &OrderChange,
         id: &PromotionId,
         now: UnixMs,
-    ) -> Result<u32, Rejection> {
+    ) -> Result<PromotionNumber, Rejection> {
         let buyer = order.buyer.as_ref().expect("a live order has a buyer");
         let shard = self.shard_of(id);
-        let number = shard.known_promotion(id)?;
-        let promotion = shard.promotion_at(number);
+        let number = known_promotion(&shard.promotions, id)?;
+        let promotion = &shard.promotions[number];
         if !(change.options().keep_price && promotion.has_run_out(now)) {
-            shard.check_on_sale(id, &buyer.channel, false, now)
+            check_on_sale(&shard.promotions, id, &buyer.channel, false, now)
         } else if promotion.terms.channels.contains(buyer.channel) {
             Ok(number)
         } else {
@@ -249,9 +254,7 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Result<(), Rejection> {
         let shard = self.shard_of(promotion_id);
-        let terms = &shard
-            .promotion_at(shard.known_promotion(promotion_id)?)
-            .terms;
+        let terms = &shard.promotions[known_promotion(&shard.promotions, promotion_id)?].terms;
         for pool in &terms.pools {
             self.check_may_take(order, change, pool, now)?;
         }
@@ -288,7 +291,7 @@ impl ShardSet<'_> {
             new_units: added,
             now,
         };
-        shard.check_limits(number, &purchase, keys)
+        LimitRules::of(shard).check_limits(number, &purchase, keys)
     }
 }
 

@@ -6,8 +6,8 @@
 //! of the items are checked last. A grab with `wait` joins the waiting list if it fails only the
 //! stock check.
 
-use super::checks::{attempts_of, check_room, grant_record, reject};
-use super::purchase_limits::Purchase;
+use super::checks::{attempts_of, check_on_sale, check_open, check_room, grant_record, reject};
+use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::{PoolRules, links_of};
 use super::stock::view::ShardStock;
@@ -18,8 +18,12 @@ use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
 use crate::order::pool::{PoolLink, units_in, with_pools};
-use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of};
+use crate::order::{
+    CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of, items_of,
+};
 use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
+use crate::shard::read::order::OrderView;
+use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, ShardMask};
 
 /// What the checks of a grab have found so far.
@@ -29,7 +33,7 @@ struct Placement {
     shards: ShardMask,
     lacks_capacity: bool,
     /// The number of the promotion whose waiting list the grab may join.
-    list: Option<u32>,
+    list: Option<PromotionNumber>,
     /// Whether the grab cannot be granted now, and so must join the waiting list.
     must_wait: bool,
     pools: Vec<PoolLink>,
@@ -64,7 +68,9 @@ impl ShardSet<'_> {
             .take(attempts_of(grab, granted))
         {
             let shard = self.shard(shard_index);
-            shard.count_attempt(&item.promotion_id, grab, context);
+            shard
+                .promotions
+                .count_attempt(&item.promotion_id, grab, context);
         }
     }
 
@@ -104,7 +110,7 @@ impl ShardSet<'_> {
             return self.decide_cart_item(first, grab, context);
         }
         if let Some(SubOrderRef { shard_index, slot }) = self.check_order_id(grab)? {
-            let answer = self.shard(shard_index).granted_answer(slot, true);
+            let answer = self.shard(shard_index).order_at(slot).granted_answer(true);
             return Ok(Decision::Answer(self.complete(answer)));
         }
         grab.check_channel()?;
@@ -112,9 +118,9 @@ impl ShardSet<'_> {
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
             let shard = self.shard(shard_index);
-            let number = (shard.check_open(item, grab, context))
+            let number = check_open(&shard.promotions, item, grab, context)
                 .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
-            let promotion = shard.promotion_at(number);
+            let promotion = &shard.promotions[number];
             if grab.waits() && promotion.terms.waiting_list.is_some() {
                 placement.list = Some(number);
                 placement.must_wait = promotion.terms.pending_draw().is_some();
@@ -170,7 +176,7 @@ impl ShardSet<'_> {
     fn granted_order(&self, order_id: &OrderId) -> Option<SubOrderRef> {
         let mut orders = self.orders(order_id);
         let first = orders.next().filter(|_| orders.next().is_none())?;
-        let order = self.shard(first.shard_index).orders.get(first.slot);
+        let order = self.order_at(first).stored();
         (!order.tombstone() && order.listing().is_none()).then_some(first)
     }
 
@@ -183,12 +189,12 @@ impl ShardSet<'_> {
     fn check_line(
         &self,
         shard_index: ShardIndex,
-        number: u32,
+        number: PromotionNumber,
         purchase: &Purchase<'_>,
         placement: &mut Placement,
     ) -> Result<(), Rejection> {
         let shard = self.shard(shard_index);
-        shard.check_limits(number, purchase, &mut placement.keys)?;
+        LimitRules::of(shard).check_limits(number, purchase, &mut placement.keys)?;
         let stock = WaitingRules::of(self).check_stock(
             ShardStock::of(shard),
             number,
@@ -226,7 +232,13 @@ impl ShardSet<'_> {
         {
             let shard_index = self.shard_index_of(&line.promotion_id);
             let shard = self.shard(shard_index);
-            let number = shard.check_on_sale(&line.promotion_id, &grab.channel, false, now)?;
+            let number = check_on_sale(
+                &shard.promotions,
+                &line.promotion_id,
+                &grab.channel,
+                false,
+                now,
+            )?;
             let purchase = Purchase {
                 caller_limits: CallerLimits::default(),
                 ..purchase_of(grab, line, now)
@@ -314,11 +326,11 @@ impl ShardSet<'_> {
     fn check_order_id(&self, grab: &Grab) -> Result<Option<SubOrderRef>, Rejection> {
         let mut refused = Ok(None);
         for sub_order in self.orders(&grab.order_id) {
-            let shard = self.shard(sub_order.shard_index);
-            let order = shard.orders.get(sub_order.slot);
+            let view = self.order_at(sub_order);
+            let order = view.stored();
             if order.tombstone() {
                 refused = refused.and(reject(Code::OrderReturned, None));
-            } else if !shard.is_same_grab(sub_order.slot, grab) {
+            } else if !is_same_grab(view, grab) {
                 refused = Err(self.mismatch(sub_order));
             } else if order.state().live() {
                 return Ok(Some(sub_order));
@@ -328,4 +340,18 @@ impl ShardSet<'_> {
         }
         refused
     }
+}
+
+/// Whether `grab` is a retry of the order with this first sub-order. A retry has the
+/// same pin and the same items, in any sequence. The IP address and the channel may differ,
+/// because a buyer may retry from another network or device.
+fn is_same_grab(order: OrderView<'_>, grab: &Grab) -> bool {
+    let pin = match order.original_grant() {
+        Some(granted) => granted.pin.as_bytes(),
+        None => order.pin_bytes(),
+    };
+    let items = items_of(&order.items_as_granted());
+    pin == grab.pin.as_bytes()
+        && items.len() == grab.items.len()
+        && items.iter().all(|item| grab.items.contains(item))
 }

@@ -1,8 +1,11 @@
 //! The business rules. They read the shards and return records or a rejection. They never change a
 //! shard. Start at [`shard_set::ShardSet::decide`].
+//!
+//! A rule about one shard is a function of the tables that it reads. Rules that read the same
+//! tables share a type that borrows them, such as [`purchase_limits::LimitRules`]. Only the rules
+//! that follow an order across shards are methods of `ShardSet`.
 
 mod bookings;
-pub(super) mod caller_rate;
 mod cart_items;
 mod change_entry;
 pub(super) mod change_order;
@@ -13,12 +16,12 @@ pub(super) mod earlier_revenue;
 mod entries;
 mod erasure;
 mod exchange;
-pub(super) mod expiry;
 pub(super) mod grab;
 pub(super) mod promotions;
-mod purchase_limits;
+pub(super) mod purchase_limits;
 mod required_shards;
 pub(super) mod retention;
+pub(super) mod schedule;
 pub(super) mod shard_set;
 pub(super) mod stock;
 pub(super) mod sub_orders;

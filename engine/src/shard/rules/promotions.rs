@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use super::checks::{PromotionDecision, reject};
-use super::shard_set::ShardSet;
-use super::stock::pools::PoolRules;
-use crate::command::{Answer, Code, PromotionChange, Rejection};
-use crate::ids::{PromotionId, UnixMs};
+use smallvec::smallvec;
+
+use super::checks::{known_promotion, reject};
+use super::shard_set::{Decision, ShardSet};
+use super::stock::pools::{PoolRules, new_pools};
+use crate::command::{Answer, Code, Command, PromotionChange, Rejection};
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
@@ -15,18 +17,128 @@ use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::protocol;
 use crate::record::{CallOff, FlowRecord, PromotionChanged};
-use crate::shard::state::promotions::PromotionStage;
+use crate::shard::state::buyers::Buyers;
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
+use crate::shard::state::orders::Orders;
+use crate::shard::state::promotions::{PromotionStage, Promotions};
+use crate::shard::state::waiting_lists::WaitingLists;
 use crate::shard::{DecisionContext, Shard};
 
-impl Shard {
-    pub(crate) fn decide_create(
+/// Decides a command about the promotions of one shard.
+pub(super) fn decide(
+    shards: &ShardSet<'_>,
+    shard_index: ShardIndex,
+    command: &Command,
+    context: &DecisionContext,
+) -> Result<Decision, Rejection> {
+    let shard = shards.shard(shard_index);
+    let rules = PromotionRules::of(shard);
+    let respond = |answer| Ok(Decision::Answer(shards.complete(answer)));
+    let decided = match command {
+        Command::CreatePromotion {
+            promotion_id,
+            quantity,
+            terms,
+        } => rules.decide_create(promotion_id, *quantity, terms, context),
+        Command::ChangePromotion {
+            promotion_id,
+            change,
+        } => rules.decide_change(promotion_id, change, context),
+        Command::StopPromotion {
+            promotion_id,
+            stopped,
+        } => rules.decide_stop(promotion_id, *stopped, context),
+        Command::DeletePromotion { promotion_id } => {
+            rules.decide_close(promotion_id, CloseReason::Deleted, context)
+        }
+        Command::EndPromotion { promotion_id } => {
+            rules.decide_close(promotion_id, CloseReason::Ended, context)
+        }
+        Command::CallOff {
+            promotion_id,
+            refund,
+        } => rules.decide_call_off(promotion_id, *refund, context),
+        Command::FindHolders {
+            promotion_id,
+            paid,
+            from,
+        } => {
+            let number = known_promotion(&shard.promotions, promotion_id)?;
+            let from = OrderSlot(*from);
+            let page = find_holders(&shard.promotions, &shard.orders, number, *paid, from);
+            return respond(page);
+        }
+        Command::GetPromotion { promotion_id } => {
+            let number = known_promotion(&shard.promotions, promotion_id)?;
+            let answer = Answer::Promotion {
+                view: Box::new(shard.view_with_kept(number, context)),
+                created: false,
+            };
+            return respond(answer);
+        }
+        Command::ListPromotions {
+            state,
+            after,
+            limit,
+        } => {
+            let page = list_promotions(shard, shards, *state, after.as_ref(), *limit, context);
+            return respond(page);
+        }
+        Command::Grab(_)
+        | Command::Audited(_)
+        | Command::ChangeOrder(_)
+        | Command::Confirm { .. }
+        | Command::Cancel { .. }
+        | Command::FindOrders(_)
+        | Command::ErasePin { .. }
+        | Command::DiscardPromotion { .. }
+        | Command::GetOrder { .. } => {
+            unreachable!("this command is decided over several shards")
+        }
+    };
+    match decided? {
+        PromotionDecision::Record(record) => {
+            if let Some((member, pools)) = new_pools(command) {
+                PoolRules::of(shards).check_pools(member, pools)?;
+            }
+            Ok(Decision::Records(smallvec![(shard_index, record)]))
+        }
+        PromotionDecision::Unchanged(number) => {
+            respond(shard.promotion_answer(number, false, context))
+        }
+    }
+}
+
+enum PromotionDecision {
+    Record(FlowRecord),
+    /// A replay, or something that is already done.
+    Unchanged(PromotionNumber),
+}
+
+/// The changes of promotions. The other tables show how much work a change of limits would be.
+struct PromotionRules<'a> {
+    promotions: &'a Promotions,
+    buyers: &'a Buyers,
+    waiting: &'a WaitingLists,
+}
+
+impl<'a> PromotionRules<'a> {
+    fn of(shard: &'a Shard) -> Self {
+        PromotionRules {
+            promotions: &shard.promotions,
+            buyers: &shard.buyers,
+            waiting: &shard.waiting,
+        }
+    }
+
+    fn decide_create(
         &self,
         promotion_id: &PromotionId,
         quantity: u64,
         terms: &Terms,
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
-        let Some(number) = self.promotion_number(promotion_id) else {
+        let Some(number) = self.promotions.number_of(promotion_id) else {
             if terms
                 .draw
                 .is_some_and(|draw| draw.drawn || terms.waiting_list.is_none())
@@ -49,26 +161,24 @@ impl Shard {
                 promotion: Box::new(promotion),
             }));
         };
-        let known = self.promotion_at(number);
+        let known = &self.promotions[number];
         if matches!(known.closed, Some((CloseReason::Deleted, _))) {
             return reject(Code::Deleted, Some(promotion_id));
         }
         if !known.was_created_with(quantity, terms) {
             return reject(Code::PromotionExists, Some(promotion_id));
         }
-        Ok(PromotionDecision::Answer(
-            self.promotion_answer(number, false, context),
-        ))
+        Ok(PromotionDecision::Unchanged(number))
     }
 
-    pub(crate) fn decide_change(
+    fn decide_change(
         &self,
         promotion_id: &PromotionId,
         change: &PromotionChange,
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
-        let number = self.known_promotion(promotion_id)?;
-        let promotion = self.promotion_at(number);
+        let number = known_promotion(self.promotions, promotion_id)?;
+        let promotion = &self.promotions[number];
         let terms = changed_terms(&promotion.terms, change);
         let has_had_order = self.promotions.has_had_order(number);
         check_change(promotion, change, &terms, has_had_order, context.now)
@@ -77,16 +187,15 @@ impl Shard {
             .or_else(|code| reject(code, Some(promotion_id)))?;
         let same_terms = terms == *promotion.terms;
         if same_terms && add == 0 && promotion.closed.is_none() {
-            return Ok(PromotionDecision::Answer(
-                self.promotion_answer(number, false, context),
-            ));
+            return Ok(PromotionDecision::Unchanged(number));
         }
         let prefix = terms.limits.ipv6_prefix;
         let needs_recount = prefix != promotion.terms.limits.ipv6_prefix
             && prefix.is_some()
-            && self.ips.len() > ORDERS_INDEXED_MAX;
+            && self.buyers.ip_count() > ORDERS_INDEXED_MAX;
         let needs_index = terms.limits.reindexes_period(&promotion.terms.limits)
-            || self.recounts_entries(number, &terms.limits);
+            || terms.limits.ignores_waiting != promotion.terms.limits.ignores_waiting
+                && self.waiting.depends_on(number);
         if (needs_recount || needs_index)
             && self.promotions.order_count(number) > ORDERS_INDEXED_MAX
         {
@@ -109,18 +218,16 @@ impl Shard {
         }))
     }
 
-    pub(crate) fn decide_stop(
+    fn decide_stop(
         &self,
         promotion_id: &PromotionId,
         stopped: bool,
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
         let number = self.open_promotion(promotion_id, context)?;
-        let promotion = self.promotion_at(number);
+        let promotion = &self.promotions[number];
         if promotion.stopped == stopped {
-            return Ok(PromotionDecision::Answer(
-                self.promotion_answer(number, false, context),
-            ));
+            return Ok(PromotionDecision::Unchanged(number));
         }
         Ok(PromotionDecision::Record(FlowRecord::PromotionChanged(
             Box::new(PromotionChanged {
@@ -135,40 +242,17 @@ impl Shard {
         )))
     }
 
-    /// The record that adds `units` to a promotion's quantity. `units` may be negative.
-    pub(crate) fn quantity_changed(
-        &self,
-        promotion_id: &PromotionId,
-        units: i64,
-        at: UnixMs,
-    ) -> FlowRecord {
-        let stopped = self
-            .promotion(promotion_id)
-            .is_some_and(|promotion| promotion.stopped);
-        FlowRecord::PromotionChanged(Box::new(PromotionChanged {
-            promotion_id: promotion_id.clone(),
-            terms_before: None,
-            terms_after: None,
-            add_quantity: units,
-            stopped_before: stopped,
-            stopped_after: stopped,
-            at,
-        }))
-    }
-
     /// Closes a promotion. Does nothing if it is deleted, or already closed for the same reason.
-    pub(crate) fn decide_close(
+    fn decide_close(
         &self,
         promotion_id: &PromotionId,
         reason: CloseReason,
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
-        let number = self.known_promotion(promotion_id)?;
-        let before = self.promotion_at(number).closed;
+        let number = known_promotion(self.promotions, promotion_id)?;
+        let before = self.promotions[number].closed;
         if before.is_some_and(|(before, _)| before == reason || before == CloseReason::Deleted) {
-            return Ok(PromotionDecision::Answer(
-                self.promotion_answer(number, false, context),
-            ));
+            return Ok(PromotionDecision::Unchanged(number));
         }
         let promotion_id = promotion_id.clone();
         Ok(PromotionDecision::Record(FlowRecord::PromotionClosed {
@@ -181,14 +265,14 @@ impl Shard {
 
     /// Records a call-off, and ends the promotion if it is open. Nothing is recorded if the
     /// promotion is already closed and has no units to release.
-    pub(crate) fn decide_call_off(
+    fn decide_call_off(
         &self,
         promotion_id: &PromotionId,
         refund: bool,
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
-        let number = self.known_promotion(promotion_id)?;
-        let promotion = self.promotion_at(number);
+        let number = known_promotion(self.promotions, promotion_id)?;
+        let promotion = &self.promotions[number];
         let (ends, counters) = (promotion.closed.is_none(), &promotion.counters);
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
         Ok(if ends || has_units {
@@ -199,77 +283,8 @@ impl Shard {
                 at: context.now,
             }))
         } else {
-            PromotionDecision::Answer(self.promotion_answer(number, false, context))
+            PromotionDecision::Unchanged(number)
         })
-    }
-
-    /// One page of the promotions in a state, sorted by id.
-    pub(crate) fn list_promotions(
-        &self,
-        shards: &ShardSet<'_>,
-        state: Option<PromotionState>,
-        after: Option<&PromotionId>,
-        limit: usize,
-        context: &DecisionContext,
-    ) -> Answer {
-        let in_state = |number: &u32| {
-            let promotion = self.promotion_at(*number);
-            state.is_none_or(|state| {
-                promotion
-                    .state_with_pools(PoolRules::of(shards).pool_remaining(promotion), context.now)
-                    == state
-            })
-        };
-        let id_of = |number: u32| &self.promotion_at(number).id;
-        let stages = PromotionStage::of_state(state);
-        // Only open promotions may be in another state, so only their scan needs a limit.
-        let is_limited = state.is_some()
-            && stages.contains(&PromotionStage::Open)
-            && context.protocol_version >= protocol::SCAN_LIMITS;
-        let mut open = self.promotions.after(PromotionStage::Open, after);
-        let last = is_limited.then(|| open.nth(PROMOTIONS_SCAN_BUDGET - 1));
-        let last = last.flatten().map(id_of);
-        let first_of = |stage: &PromotionStage| {
-            let numbers = self.promotions.after(*stage, after);
-            let numbers =
-                numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
-            numbers.filter(in_state).take(limit)
-        };
-        let mut numbers: Vec<u32> = stages.iter().flat_map(first_of).collect();
-        numbers.sort_by_key(|number| id_of(*number));
-        let first = numbers.into_iter().take(limit);
-        let views: Vec<_> = first
-            .map(|number| self.view_with_kept(number, context))
-            .collect();
-        match last.filter(|_| views.len() < limit).cloned() {
-            Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
-            None => Answer::Promotions(views),
-        }
-    }
-
-    /// One page of the orders that hold units of a promotion, starting at the slot `from`.
-    pub(crate) fn find_holders(&self, number: u32, paid: bool, from: u32) -> Answer {
-        let mut order_ids = Vec::new();
-        // The promotion may have been reopened. Orders placed since then must not be cancelled.
-        if self.promotion_at(number).closed.is_none() {
-            let next = None;
-            return Answer::Holders { order_ids, next };
-        }
-        let mut slots = self.promotions.orders(number).range(from..);
-        for slot in slots.by_ref().take(HOLDERS_SCAN_BUDGET) {
-            let holds = match self.orders.get(slot).state() {
-                OrderState::Confirmed { .. } => paid,
-                state => state.holds_units(),
-            };
-            if holds && self.line_of(slot, number).quantity > 0 {
-                order_ids.push(self.order_id_at(slot));
-            }
-            if order_ids.len() == HOLDERS_MAX {
-                break;
-            }
-        }
-        let next = slots.next();
-        Answer::Holders { order_ids, next }
     }
 
     /// The number of a promotion that can still be changed.
@@ -277,14 +292,108 @@ impl Shard {
         &self,
         promotion_id: &PromotionId,
         context: &DecisionContext,
-    ) -> Result<u32, Rejection> {
-        let number = self.known_promotion(promotion_id)?;
-        match self.promotion_at(number).state(context.now) {
+    ) -> Result<PromotionNumber, Rejection> {
+        let number = known_promotion(self.promotions, promotion_id)?;
+        match self.promotions[number].state(context.now) {
             PromotionState::Ended => reject(Code::Ended, Some(promotion_id)),
             PromotionState::Deleted => reject(Code::Deleted, Some(promotion_id)),
             _ => Ok(number),
         }
     }
+}
+
+/// The record that adds `units` to a promotion's quantity. `units` may be negative.
+pub(crate) fn quantity_changed(
+    promotions: &Promotions,
+    promotion_id: &PromotionId,
+    units: i64,
+    at: UnixMs,
+) -> FlowRecord {
+    let stopped = promotions
+        .with_id(promotion_id)
+        .is_some_and(|promotion| promotion.stopped);
+    FlowRecord::PromotionChanged(Box::new(PromotionChanged {
+        promotion_id: promotion_id.clone(),
+        terms_before: None,
+        terms_after: None,
+        add_quantity: units,
+        stopped_before: stopped,
+        stopped_after: stopped,
+        at,
+    }))
+}
+
+/// One page of the promotions in a state, sorted by id.
+pub(crate) fn list_promotions(
+    shard: &Shard,
+    shards: &ShardSet<'_>,
+    state: Option<PromotionState>,
+    after: Option<&PromotionId>,
+    limit: usize,
+    context: &DecisionContext,
+) -> Answer {
+    let in_state = |number: &PromotionNumber| {
+        let promotion = &shard.promotions[*number];
+        state.is_none_or(|state| {
+            promotion.state_with_pools(PoolRules::of(shards).pool_remaining(promotion), context.now)
+                == state
+        })
+    };
+    let id_of = |number: PromotionNumber| &shard.promotions[number].id;
+    let stages = PromotionStage::of_state(state);
+    // Only open promotions may be in another state, so only their scan needs a limit.
+    let is_limited = state.is_some()
+        && stages.contains(&PromotionStage::Open)
+        && context.protocol_version >= protocol::SCAN_LIMITS;
+    let mut open = shard.promotions.after(PromotionStage::Open, after);
+    let last = is_limited.then(|| open.nth(PROMOTIONS_SCAN_BUDGET - 1));
+    let last = last.flatten().map(id_of);
+    let first_of = |stage: &PromotionStage| {
+        let numbers = shard.promotions.after(*stage, after);
+        let numbers = numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
+        numbers.filter(in_state).take(limit)
+    };
+    let mut numbers: Vec<_> = stages.iter().flat_map(first_of).collect();
+    numbers.sort_by_key(|number| id_of(*number));
+    let first = numbers.into_iter().take(limit);
+    let views: Vec<_> = first
+        .map(|number| shard.view_with_kept(number, context))
+        .collect();
+    match last.filter(|_| views.len() < limit).cloned() {
+        Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
+        None => Answer::Promotions(views),
+    }
+}
+
+/// One page of the orders that hold units of a promotion, starting at the slot `from`.
+pub(crate) fn find_holders(
+    promotions: &Promotions,
+    orders: &Orders,
+    number: PromotionNumber,
+    paid: bool,
+    from: OrderSlot,
+) -> Answer {
+    let mut order_ids = Vec::new();
+    // The promotion may have been reopened. Orders placed since then must not be cancelled.
+    if promotions[number].closed.is_none() {
+        let next = None;
+        return Answer::Holders { order_ids, next };
+    }
+    let mut slots = promotions.orders_from(number, from);
+    for slot in slots.by_ref().take(HOLDERS_SCAN_BUDGET) {
+        let holds = match orders.get(slot).state() {
+            OrderState::Confirmed { .. } => paid,
+            state => state.holds_units(),
+        };
+        if holds && orders.line(slot, number).quantity > 0 {
+            order_ids.push(orders.id(slot));
+        }
+        if order_ids.len() == HOLDERS_MAX {
+            break;
+        }
+    }
+    let next = slots.next().map(u32::from);
+    Answer::Holders { order_ids, next }
 }
 
 impl Promotion {

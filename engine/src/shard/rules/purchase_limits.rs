@@ -7,9 +7,15 @@ use crate::command::{Basis, CallerLimits, Code, Rejection, lower_of};
 use crate::erasure::ERASED_IP;
 use crate::ids::{Pin, PromotionId, UnixMs};
 use crate::keys::{OrderKey, RequestKey};
+use crate::promotion::Limits;
 use crate::shard::Shard;
-use crate::shard::state::holders::UsageKind;
-use crate::shard::state::limit_usage::PeriodUsage;
+use crate::shard::state::buyers::{Buyers, CHAIN_SCAN_MAX, PeriodUsage, network_of};
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
+use crate::shard::state::orders::Orders;
+use crate::shard::state::promotions::Promotions;
+
+/// The most orders that a rejection lists.
+pub(crate) const LISTED_MAX: usize = 10;
 
 /// A request for units of one promotion, from a grab or an exchange. It also identifies the buyer.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +31,23 @@ pub(crate) struct Purchase<'a> {
     pub(crate) now: UnixMs,
 }
 
-impl Shard {
+/// The purchase limits of one shard's promotions. A rejection lists the orders that used a limit.
+pub(crate) struct LimitRules<'a> {
+    promotions: &'a Promotions,
+    buyers: &'a Buyers,
+    orders: &'a Orders,
+}
+
+impl<'a> LimitRules<'a> {
+    #[inline]
+    pub(crate) fn of(shard: &'a Shard) -> Self {
+        LimitRules {
+            promotions: &shard.promotions,
+            buyers: &shard.buyers,
+            orders: &shard.orders,
+        }
+    }
+
     /// Checks that the purchase has every key that the promotion limits. Then checks the limits per
     /// order, pin, IP address and key, in that sequence. `keys` holds the order's hashed keys. This
     /// function appends any new keys.
@@ -36,12 +58,12 @@ impl Shard {
     #[inline(always)]
     pub(crate) fn check_limits(
         &self,
-        number: u32,
+        number: PromotionNumber,
         purchase: &Purchase<'_>,
         keys: &mut Vec<OrderKey>,
     ) -> Result<(), Rejection> {
         let known_keys = keys.len();
-        if !self.promotion_at(number).terms.limits.per_key.is_empty() {
+        if !self.promotions[number].terms.limits.per_key.is_empty() {
             self.add_keys(number, purchase.keys, keys)?;
         }
         self.check_usage(number, purchase, keys, known_keys)
@@ -49,14 +71,17 @@ impl Shard {
 
     /// Whether serving a waiting sub-order would exceed a limit. Only limits that ignore waiting
     /// orders are checked, because the other limits already count this order.
-    pub(crate) fn is_entry_over_limit(&self, slot: u32, now: UnixMs) -> bool {
+    pub(crate) fn is_entry_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
-        let keys = self.extras_at(slot).map_or(&[][..], |extras| &extras.keys);
-        let mut uncounted = self.lines(slot).filter(|line| !self.counts(*line, state));
+        let keys = self.orders.keys(slot);
+        let mut uncounted = self
+            .orders
+            .lines(slot)
+            .filter(|line| !line.counts(state, self.promotions));
         uncounted.any(|line| {
             let purchase = Purchase {
-                pin: &self.pin_of(slot),
-                ip: self.ip_of(slot),
+                pin: &Pin::from_stored(self.buyers.pin_of(&line)),
+                ip: self.buyers.ip_of(&line),
                 keys: &[],
                 caller_limits: CallerLimits::default(),
                 order_units: line.quantity,
@@ -76,12 +101,12 @@ impl Shard {
     #[inline(always)]
     fn check_usage(
         &self,
-        number: u32,
+        number: PromotionNumber,
         purchase: &Purchase<'_>,
         keys: &[OrderKey],
         known_keys: usize,
     ) -> Result<(), Rejection> {
-        let promotion = self.promotion_at(number);
+        let promotion = &self.promotions[number];
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
         if limits
             .per_order
@@ -104,7 +129,7 @@ impl Shard {
             purchase.now,
         )?;
         if let Some(limit) = lower_of(limits.per_ip, caller_limits.per_ip)
-            && let Some(basis) = self.ip_over_limit(number, purchase, limit)
+            && let Some(basis) = self.ip_over_limit(number, limits, purchase, limit)
         {
             return reject_with(Code::IpLimit, id, basis);
         }
@@ -117,18 +142,30 @@ impl Shard {
     /// If the purchase would exceed the IP address's `limit`, returns the orders that count towards
     /// that limit.
     #[inline]
-    fn ip_over_limit(&self, number: u32, purchase: &Purchase<'_>, limit: u32) -> Option<Basis> {
+    fn ip_over_limit(
+        &self,
+        number: PromotionNumber,
+        limits: &Limits,
+        purchase: &Purchase<'_>,
+        limit: u32,
+    ) -> Option<Basis> {
         let (ip, new_units) = (purchase.ip, purchase.new_units);
         if ip == ERASED_IP {
             return (purchase.order_units > limit).then_some(Basis::NoOrder);
         }
-        if let Some((period, start)) = self.period_of(number, purchase.now) {
-            let ip = self.counted_ip(number, ip);
+        let prefix = limits.ipv6_prefix;
+        if let Some((period, start)) = self.period_of(number, limits, purchase.now) {
+            let ip = network_of(ip, prefix).map_or(ip, IpAddr::V6);
             return is_over(period.ips.units_since(ip, start), new_units, limit)
-                .then(|| self.holders_at(period.ips.slots_since(ip, start)));
+                .then(|| holders_at(self.orders, period.ips.slots_since(ip, start)));
         }
-        is_over(self.units_from(number, ip).into(), new_units, limit)
-            .then(|| self.holders(number, self.entries_from(number, ip), UsageKind::Ip))
+        let used = self.buyers.units_from(number, ip, prefix);
+        is_over(used.into(), new_units, limit).then(|| {
+            self.holders(
+                number,
+                self.buyers.orders_from(number, ip, prefix, self.orders),
+            )
+        })
     }
 
     /// If adding `new_units` would exceed the pin's `limit`, returns the orders that count towards
@@ -136,30 +173,45 @@ impl Shard {
     #[inline]
     fn pin_over_limit(
         &self,
-        number: u32,
-        pin: Option<u32>,
+        number: PromotionNumber,
+        pin: Option<UsageSlot>,
         new_units: u32,
         limit: u32,
         now: UnixMs,
     ) -> Option<Basis> {
-        if !is_over(self.pins.used(pin).0.into(), new_units, limit) {
+        let Some(pin) = pin else {
+            return (new_units > limit).then_some(Basis::NoOrder);
+        };
+        if !is_over(self.buyers.units_of(pin).into(), new_units, limit) {
             return None;
         }
-        let Some((pin, (period, start))) = pin.zip(self.period_of(number, now)) else {
-            return Some(self.holders(number, pin, UsageKind::Pin));
+        let limits = &self.promotions[number].terms.limits;
+        let Some((period, start)) = self.period_of(number, limits, now) else {
+            return Some(self.holders(number, self.buyers.orders_of(pin, self.orders)));
         };
         is_over(period.pins.units_since(pin, start), new_units, limit)
-            .then(|| self.holders_at(period.pins.slots_since(pin, start)))
+            .then(|| holders_at(self.orders, period.pins.slots_since(pin, start)))
+    }
+
+    /// Those of a buyer's newest orders that hold units of a promotion.
+    fn holders(&self, number: PromotionNumber, newest: impl Iterator<Item = OrderSlot>) -> Basis {
+        let holds_units = |slot: &OrderSlot| {
+            let line = self.orders.line(*slot, number);
+            line.quantity > 0 && line.counts(self.orders.get(*slot).state(), self.promotions)
+        };
+        holders_at(self.orders, newest.take(CHAIN_SCAN_MAX).filter(holds_units))
     }
 
     /// A promotion's usage by time, and the start of its current limit period. `None` unless the
     /// promotion has `period_ms`.
     #[inline]
-    fn period_of(&self, number: u32, now: UnixMs) -> Option<(&PeriodUsage, UnixMs)> {
-        let limits = &self.promotion_at(number).terms.limits;
-        let period = limits
-            .period_ms
-            .and_then(|_| self.limit_usage.periods.get(&number))?;
+    fn period_of(
+        &self,
+        number: PromotionNumber,
+        limits: &Limits,
+        now: UnixMs,
+    ) -> Option<(&PeriodUsage, UnixMs)> {
+        let period = limits.period_ms.and_then(|_| self.buyers.period(number))?;
         Some((period, limits.period_start(now)))
     }
 
@@ -168,12 +220,12 @@ impl Shard {
     #[inline(never)]
     fn check_keys(
         &self,
-        number: u32,
+        number: PromotionNumber,
         purchase: &Purchase<'_>,
         keys: &[OrderKey],
         known_keys: usize,
     ) -> Result<(), Rejection> {
-        let promotion = self.promotion_at(number);
+        let promotion = &self.promotions[number];
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
         let start = limits.period_start(purchase.now);
         for limit in &limits.per_key {
@@ -187,7 +239,7 @@ impl Shard {
             } else {
                 purchase.order_units
             };
-            let used = self.limit_usage.keys.units_since(keys[at].hash, start);
+            let used = self.buyers.key_units_since(keys[at].hash, start);
             if is_over(used, new_units, limit.units) {
                 return reject_with(Code::KeyLimit, id, Basis::Key(limit.name.clone()));
             }
@@ -198,11 +250,11 @@ impl Shard {
     /// Appends the hash of each key that the promotion limits, unless `keys` already has that key.
     fn add_keys(
         &self,
-        number: u32,
+        number: PromotionNumber,
         given: &[RequestKey],
         keys: &mut Vec<OrderKey>,
     ) -> Result<(), Rejection> {
-        let promotion = self.promotion_at(number);
+        let promotion = &self.promotions[number];
         for limit in &promotion.terms.limits.per_key {
             if keys
                 .iter()
@@ -223,31 +275,30 @@ impl Shard {
     /// caller's unit limit. Then checks the limit on unpaid orders.
     pub(crate) fn check_pin(
         &self,
-        number: u32,
+        number: PromotionNumber,
         new_units: u32,
         pin: &Pin,
         caller_limit: Option<u32>,
         now: UnixMs,
     ) -> Result<(), Rejection> {
-        let promotion = self.promotion_at(number);
+        let promotion = &self.promotions[number];
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
         let per_pin = lower_of(limits.per_pin, caller_limit);
         if per_pin.is_none() && limits.unpaid_per_pin.is_none() {
             return Ok(());
         }
-        let entry = self
-            .pins
-            .entry(&self.hasher, &self.texts, number, pin.as_bytes());
+        let usage = self.buyers.of_pin(number, pin);
         // All erased orders share one placeholder, but they count towards no limit.
-        let entry = entry.filter(|_| !pin.is_erased());
+        let usage = usage.filter(|_| !pin.is_erased());
         if let Some(limit) = per_pin
-            && let Some(basis) = self.pin_over_limit(number, entry, new_units, limit, now)
+            && let Some(basis) = self.pin_over_limit(number, usage, new_units, limit, now)
         {
             return reject_with(Code::PinLimit, id, basis);
         }
         if let Some(limit) = limits.unpaid_per_pin {
-            let (_, expired) = self.pins.used(entry);
-            let abandoned = self.abandoned_orders(entry.filter(|_| limits.unpaid_counts_cancels));
+            let expired = usage.map_or(0, |usage| self.buyers.expired_orders(usage));
+            let counted = usage.filter(|_| limits.unpaid_counts_cancels);
+            let abandoned = counted.map_or(0, |usage| self.buyers.abandoned_orders(usage));
             if expired + abandoned >= limit {
                 return reject(Code::UnpaidLimit, Some(id));
             }
@@ -266,4 +317,21 @@ fn reject_with(code: Code, promotion_id: &PromotionId, basis: Basis) -> Result<(
         promotion_id: Some(promotion_id.clone()),
         basis,
     })
+}
+
+/// The first few distinct orders at these slots.
+pub(crate) fn holders_at(orders: &Orders, slots: impl Iterator<Item = OrderSlot>) -> Basis {
+    let mut distinct = Vec::new();
+    for slot in slots {
+        if distinct.len() == LISTED_MAX {
+            break;
+        }
+        if !distinct.contains(&slot) {
+            distinct.push(slot);
+        }
+    }
+    if distinct.is_empty() {
+        return Basis::NoOrder;
+    }
+    Basis::Holders(distinct.iter().map(|slot| orders.id(*slot)).collect())
 }

@@ -15,6 +15,7 @@ use crate::codec::Since;
 use crate::command::{CancelScope, Command};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::CartRole;
+use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{Prefetcher, ShardMask};
 
 impl<'a> ShardSet<'a> {
@@ -118,7 +119,7 @@ impl<'a> ShardSet<'a> {
             return self.shards_of_sub_order(order.shard_index, order.slot);
         }
         let sub_orders = self.shard_indexes().filter_map(|shard| {
-            let slot = self.shard(shard).order_slot(order_id)?;
+            let slot = self.shard(shard).orders.slot_of(order_id)?;
             Some(self.shards_of_sub_order(shard, slot))
         });
         sub_orders.fold(ShardMask::NONE, |all, shards| all | shards)
@@ -141,8 +142,8 @@ impl<'a> ShardSet<'a> {
     }
 
     /// The shard of one sub-order, and the shards that this sub-order refers to.
-    fn shards_of_sub_order(&self, shard: ShardIndex, slot: u32) -> ShardMask {
-        let others = match self.shard(shard).cart(slot).map(|cart| &cart.role) {
+    fn shards_of_sub_order(&self, shard: ShardIndex, slot: OrderSlot) -> ShardMask {
+        let others = match self.shard(shard).orders.cart(slot).map(|cart| &cart.role) {
             Some(CartRole::First { items }) => {
                 self.shards_of(items.iter().map(|item| &item.promotion_id))
             }

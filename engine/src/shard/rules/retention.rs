@@ -12,8 +12,7 @@ use crate::limits::PURGE_SCAN_BUDGET;
 use crate::order::SubOrder;
 use crate::promotion::CloseReason;
 use crate::record::FlowRecord;
-use crate::shard::Shard;
-use crate::shard::state::promotions::PromotionStage;
+use crate::shard::state::numbers::OrderSlot;
 
 /// How long closed orders and promotions are kept, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,20 +32,6 @@ impl Retention {
             closed_ms,
             while_open_ms: closed_ms,
         }
-    }
-}
-
-impl Shard {
-    /// The record that purges one promotion. That promotion has no orders and is past its
-    /// retention. After the record is applied, the next call finds the next such promotion.
-    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<FlowRecord> {
-        let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
-        let first = |stage| self.promotions.due(stage, closed_by).next();
-        let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
-        Some(FlowRecord::PromotionForgotten {
-            promotion: Box::new(promotion.clone()),
-            at: now,
-        })
     }
 }
 
@@ -73,17 +58,20 @@ impl ShardSet<'_> {
             if slot >= end || orders >= orders_max {
                 break;
             }
-            if let Some(next) = shard.closing_times.skip(slot, retention.closed_ms, now) {
+            if let Some(next) = shard.orders.skip_retained(slot, retention.closed_ms, now) {
                 slot = next.min(end);
                 continue;
             }
-            let sub_order = SubOrderRef { shard_index, slot };
-            if shard.orders.get(slot).taken()
+            let sub_order = SubOrderRef {
+                shard_index,
+                slot: OrderSlot(slot),
+            };
+            if shard.orders.get(sub_order.slot).taken()
                 && self.is_past_retention(sub_order, now, retention)
                 && self.first_sub_order(sub_order).is_none()
             {
                 for sub_order in self.sub_orders_of(sub_order) {
-                    let order = self.shard(sub_order.shard_index).order_at(sub_order.slot);
+                    let order = self.order_at(sub_order).to_sub_order();
                     orders += order.purge_weight();
                     match purged
                         .iter_mut()
@@ -108,8 +96,8 @@ impl ShardSet<'_> {
     /// paid order also counts towards its buyer's limits. It is therefore kept until all its
     /// promotions have been closed for at least `closed_ms`.
     fn is_past_retention(&self, sub_order: SubOrderRef, now: UnixMs, retention: Retention) -> bool {
-        let shard = self.shard(sub_order.shard_index);
-        let state = shard.orders.get(sub_order.slot).state();
+        let view = self.order_at(sub_order);
+        let state = view.state();
         let is_past = |closed: Option<UnixMs>, ms: u64| {
             closed.is_some_and(|closed| now >= closed.plus_ms(ms))
         };
@@ -121,7 +109,7 @@ impl ShardSet<'_> {
             return true;
         }
         let kept_ms = if state.live() { retention.closed_ms } else { 0 };
-        shard.order_items(sub_order.slot).iter().all(|item| {
+        view.items().iter().all(|item| {
             let id = &item.promotion_id;
             let promotion = self.shard(self.shard_index_of(id)).promotion(id);
             // After a forced recovery, the promotion may be missing on that shard.

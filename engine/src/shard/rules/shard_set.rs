@@ -11,23 +11,21 @@
 //! - An order id is unique across all promotions. Only legacy orders may share an id, because each
 //!   shard once had its own log. Such orders are distinguished by a promotion id.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
-use super::checks::PromotionDecision;
 use super::close_order::Cancel;
-use super::discard;
-use super::stock::pools::{PoolRules, new_pools};
+use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
+use super::{discard, promotions};
 use crate::codec::Since;
 use crate::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::order::listed_prices;
-use crate::order::{GrantedItem, GrantedItems};
+use crate::order::{GrantedItem, GrantedItems, listed_prices};
 use crate::record::FlowRecord;
 use crate::routing::{SHARDS, shard_of};
-use crate::shard::ShardMask;
-use crate::shard::state::prefetch::Prefetcher;
-use crate::shard::{DecisionContext, Shard};
+use crate::shard::read::order::OrderView;
+use crate::shard::read::prefetch::Prefetcher;
+use crate::shard::{DecisionContext, Shard, ShardMask};
 
 /// The records of one decision, usually just one. If the decision changes an order, the record of
 /// the order's first shard comes first.
@@ -138,27 +136,7 @@ impl<'a> ShardSet<'a> {
                 let sub_order = self.find(order_id, promotion_hint.as_ref());
                 sub_order.map(|sub_order| self.answer(sub_order))
             }
-            Command::ListPromotions {
-                state,
-                after,
-                limit,
-            } => {
-                let shard = self.shard(shard_index);
-                let listed = shard.list_promotions(self, *state, after.as_ref(), *limit, context);
-                Ok(Decision::Answer(self.complete(listed)))
-            }
-            _ => match self
-                .shard(shard_index)
-                .decide_about_promotions(command, context)?
-            {
-                PromotionDecision::Record(record) => {
-                    if let Some((member, pools)) = new_pools(command) {
-                        PoolRules::of(self).check_pools(member, pools)?;
-                    }
-                    Ok(Decision::Records(smallvec![(shard_index, record)]))
-                }
-                PromotionDecision::Answer(answer) => Ok(Decision::Answer(self.complete(answer))),
-            },
+            _ => promotions::decide(self, shard_index, command, context),
         }
     }
 
@@ -183,6 +161,10 @@ impl<'a> ShardSet<'a> {
 
     pub(crate) fn shard_of(&self, promotion_id: &PromotionId) -> &'a Shard {
         self.shard(self.shard_index_of(promotion_id))
+    }
+
+    pub(crate) fn order_at(&self, sub_order: SubOrderRef) -> OrderView<'a> {
+        self.shard(sub_order.shard_index).order_at(sub_order.slot)
     }
 
     /// The shards that are in this set.
@@ -238,7 +220,7 @@ impl<'a> ShardSet<'a> {
                 });
             }
         };
-        shard.order_slot(order_id).map_or(Answer::Done, |slot| {
+        shard.orders.slot_of(order_id).map_or(Answer::Done, |slot| {
             Answer::Order(Box::new(
                 self.order_response(SubOrderRef { shard_index, slot }),
             ))
@@ -250,7 +232,9 @@ impl<'a> ShardSet<'a> {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
                 let shard = self.shard(self.shard_index_of(&item.promotion_id));
-                shard.price_in(shard.order_slot(order_id)?, item)
+                shard
+                    .order_at(shard.orders.slot_of(order_id)?)
+                    .price_of(item)
             };
             listed_prices(items.iter().map(price))
         };

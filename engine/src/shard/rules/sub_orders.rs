@@ -8,37 +8,18 @@ use super::checks::reject;
 use super::shard_set::ShardSet;
 use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::order::{CartRole, SubOrderLink};
-use crate::shard::Shard;
+use crate::order::CartRole;
+use crate::shard::state::numbers::OrderSlot;
 
 /// The location of a sub-order: the items of an order that one shard stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SubOrderRef {
     pub(crate) shard_index: ShardIndex,
-    pub(crate) slot: u32,
+    pub(crate) slot: OrderSlot,
 }
 
 /// The sub-orders of one order; most have one.
 type SubOrders = SmallVec<[SubOrderRef; 1]>;
-
-impl Shard {
-    /// The slot of a sub-order, if it belongs to the same order as the one with `link`.
-    fn linked_slot(&self, order_id: &OrderId, link: &SubOrderLink) -> Option<u32> {
-        let slot = self.order_slot(order_id);
-        slot.filter(|slot| {
-            self.cart(*slot)
-                .is_some_and(|cart| cart.is_same_order(link))
-        })
-    }
-
-    /// Whether the order whose first sub-order is at `slot` has an item of this promotion.
-    fn has_item(&self, slot: u32, id: &PromotionId) -> bool {
-        match self.cart(slot).map(|cart| &cart.role) {
-            Some(CartRole::First { items }) => items.iter().any(|item| item.promotion_id == *id),
-            _ => (self.lines(slot)).any(|line| self.promotion_at(line.promotion).id == *id),
-        }
-    }
-}
 
 impl ShardSet<'_> {
     /// Finds the order that has this id and includes the promotion `promotion_hint`. Without a
@@ -56,10 +37,13 @@ impl ShardSet<'_> {
         for sub_order in self.orders(order_id) {
             // Prefer a real order to a tombstone.
             match found {
-                Some(known) if !self.is_tombstone(known) && !self.is_tombstone(sub_order) => {
+                Some(known)
+                    if !self.order_at(known).stored().tombstone()
+                        && !self.order_at(sub_order).stored().tombstone() =>
+                {
                     return reject(Code::AmbiguousOrder, None);
                 }
-                Some(_) if self.is_tombstone(sub_order) => {}
+                Some(_) if self.order_at(sub_order).stored().tombstone() => {}
                 _ => found = Some(sub_order),
             }
         }
@@ -75,7 +59,7 @@ impl ShardSet<'_> {
     fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<SubOrderRef> {
         let cancelled = || {
             self.orders(order_id)
-                .find(|sub_order| self.is_tombstone(*sub_order))
+                .find(|sub_order| self.order_at(*sub_order).stored().tombstone())
         };
         self.order_with(order_id, promotion_hint).or_else(cancelled)
     }
@@ -87,24 +71,18 @@ impl ShardSet<'_> {
         promotion_hint: &PromotionId,
     ) -> Option<SubOrderRef> {
         let shard_index = self.shard_index_of(promotion_hint);
-        let slot = self.shard(shard_index).order_slot(order_id)?;
+        let slot = self.shard(shard_index).orders.slot_of(order_id)?;
         let sub_order = SubOrderRef { shard_index, slot };
         let order = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        let shard = self.shard(order.shard_index);
-        shard.has_item(order.slot, promotion_hint).then_some(order)
-    }
-
-    fn is_tombstone(&self, sub_order: SubOrderRef) -> bool {
-        self.shard(sub_order.shard_index)
-            .orders
-            .get(sub_order.slot)
-            .tombstone()
+        self.order_at(order)
+            .has_item(promotion_hint)
+            .then_some(order)
     }
 
     /// The first sub-order of each order with this id.
     pub(crate) fn orders(&self, order_id: &OrderId) -> impl Iterator<Item = SubOrderRef> {
         let sub_order = move |shard_index: ShardIndex| {
-            let slot = self.shard(shard_index).order_slot(order_id)?;
+            let slot = self.shard(shard_index).orders.slot_of(order_id)?;
             Some(SubOrderRef { shard_index, slot })
         };
         let sub_orders = self.order_shards.iter().filter_map(sub_order);
@@ -114,26 +92,29 @@ impl ShardSet<'_> {
     /// The first sub-order of the order that `sub_order` belongs to. `None` if `sub_order` is
     /// itself the first, or if the first no longer exists.
     pub(crate) fn first_sub_order(&self, sub_order: SubOrderRef) -> Option<SubOrderRef> {
-        let shard = self.shard(sub_order.shard_index);
-        let link = shard.cart(sub_order.slot)?;
+        let view = self.order_at(sub_order);
+        let link = view.cart()?;
         let CartRole::Other { first_promotion } = &link.role else {
             return None;
         };
         let shard_index = self.shard_index_of(first_promotion);
-        let order_id = shard.order_id_at(sub_order.slot);
-        let slot = self.shard(shard_index).linked_slot(&order_id, link)?;
+        let order_id = view.id();
+        let slot = self
+            .shard(shard_index)
+            .orders
+            .linked_slot(&order_id, link)?;
         Some(SubOrderRef { shard_index, slot })
     }
 
     /// All sub-orders of an order, starting with the given first one.
     pub(crate) fn sub_orders_of(&self, first: SubOrderRef) -> SubOrders {
         let mut sub_orders: SubOrders = smallvec![first];
-        let shard = self.shard(first.shard_index);
-        let Some(link) = shard.cart(first.slot) else {
+        let view = self.order_at(first);
+        let Some(link) = view.cart() else {
             return sub_orders;
         };
         if let CartRole::First { items } = &link.role {
-            let order_id = shard.order_id_at(first.slot);
+            let order_id = view.id();
             for shard_index in items
                 .iter()
                 .map(|item| self.shard_index_of(&item.promotion_id))
@@ -141,7 +122,7 @@ impl ShardSet<'_> {
                 if sub_orders
                     .iter()
                     .all(|sub_order| sub_order.shard_index != shard_index)
-                    && let Some(slot) = self.shard(shard_index).linked_slot(&order_id, link)
+                    && let Some(slot) = self.shard(shard_index).orders.linked_slot(&order_id, link)
                 {
                     sub_orders.push(SubOrderRef { shard_index, slot });
                 }

@@ -4,25 +4,33 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use crate::shard::Shard;
-
 /// Values that only wait to be dropped.
 pub type Discarded = Vec<Arc<dyn Any + Send + Sync>>;
 
-impl Shard {
-    /// Whether a sequencer owns this shard. Only then does it have Bloom filters.
+/// What a shard has discarded since the sequencer last collected it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Discards {
+    /// `None` if no sequencer owns the shard, as in a replay.
+    tables: Option<Discarded>,
+}
+
+impl Discards {
+    pub(crate) fn attach_sequencer(&mut self) {
+        self.tables.get_or_insert_default();
+    }
+
     pub(crate) fn has_sequencer(&self) -> bool {
-        self.key_filters.is_some()
+        self.tables.is_some()
     }
 
     /// Keeps a table until the sequencer collects it. Without a sequencer, frees it at once.
-    pub(crate) fn discard(&mut self, table: Option<impl Any + Send + Sync>) {
-        if let Some(table) = table.filter(|_| self.has_sequencer()) {
-            self.discarded.push(Arc::new(table));
+    pub(crate) fn push(&mut self, table: Option<impl Any + Send + Sync>) {
+        if let Some((tables, table)) = self.tables.as_mut().zip(table) {
+            tables.push(Arc::new(table));
         }
     }
 
-    pub(crate) fn take_discarded(&mut self) -> Discarded {
-        std::mem::take(&mut self.discarded)
+    pub(crate) fn take(&mut self) -> Discarded {
+        self.tables.as_mut().map(std::mem::take).unwrap_or_default()
     }
 }

@@ -7,6 +7,8 @@
 //! Invariant: a node's `from` is at most its first key, and greater than all keys in earlier nodes.
 //! This does not hold for the first child of a node, because that child also receives lower keys.
 
+use super::numbers::OrderSlot;
+
 /// The most entries of a leaf, and the most children of any other node.
 const FANOUT: usize = 32;
 
@@ -14,7 +16,7 @@ const FANOUT: usize = 32;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EntryKey {
     pub(crate) rank: [u64; 2],
-    pub(crate) slot: u32,
+    pub(crate) slot: OrderSlot,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -250,7 +252,7 @@ mod tests {
             let inserts = (random(0) % 8 == 0) == (step >= 5_000);
             let key = EntryKey {
                 rank: [if step % 3 == 0 { u64::MAX } else { random(1) }, step],
-                slot: 0,
+                slot: OrderSlot::MIN,
             };
             if inserts {
                 let units = 1 + (random(2) % 500) as u32;

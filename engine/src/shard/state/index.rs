@@ -13,6 +13,11 @@
 //!
 //! Invariant: a partition is sorted by tag, and there is no gap between an entry and its home.
 
+use std::hash::{BuildHasher, Hash, Hasher};
+
+use foldhash::SharedSeed;
+use foldhash::quality::SeedableRandomState;
+
 /// When the average partition exceeds this many entries, the next partition is split. It has up to
 /// twice as many. Partitions are merged below a quarter of this average.
 const PARTITION_ENTRIES: usize = 1_024;
@@ -38,6 +43,30 @@ const LINES_AHEAD: usize = 2;
 /// Marks an empty position. This value sorts after every entry. No entry can equal it, because
 /// slots are below `u32::MAX`.
 const GAP: u64 = u64::MAX;
+
+/// Hashes client-chosen keys with a secret seed, to prevent hash flooding.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyHasher(SeedableRandomState);
+
+impl KeyHasher {
+    pub(crate) fn new(seed: u64) -> Self {
+        KeyHasher(SeedableRandomState::with_seed(
+            seed,
+            SharedSeed::global_fixed(),
+        ))
+    }
+
+    pub(crate) fn hash(&self, bytes: &[u8]) -> u64 {
+        let mut hasher = self.0.build_hasher();
+        hasher.write(bytes);
+        hasher.finish()
+    }
+
+    /// The hash of a key with several parts.
+    pub(crate) fn hash_value(&self, key: impl Hash) -> u64 {
+        self.0.hash_one(key)
+    }
+}
 
 /// An index of slots by the hash of their keys.
 #[derive(Debug, Clone)]

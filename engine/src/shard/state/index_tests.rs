@@ -1,7 +1,6 @@
 //! The index finds its slots, and its partitions stay small.
 
 use super::*;
-use crate::shard::state::usage::KeyHasher;
 
 /// Hashes with many collisions in their upper or lower half.
 fn hash_of(slot: u32) -> u64 {

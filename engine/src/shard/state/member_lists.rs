@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use super::entry_tree::{EntryKey, EntryTree};
+use super::numbers::PromotionNumber;
 use super::waiting_lists::{Age, WaitingEntries};
 use crate::ids::PromotionId;
 use crate::promotion::Promotion;
@@ -41,7 +42,7 @@ const QUEUE_BYTES: usize = 1024;
 pub(super) struct MemberLists {
     by_pool: BTreeMap<PromotionId, PoolLists>,
     /// By promotion number: what each list has added to `by_pool`.
-    summaries: BTreeMap<u32, ListSummary>,
+    summaries: BTreeMap<PromotionNumber, ListSummary>,
     /// The number of queues in `by_pool`.
     queue_count: usize,
 }
@@ -52,7 +53,7 @@ pub(crate) struct PoolLists {
     /// The first entry of each list that has no pending draw.
     pub(crate) first_entries: BTreeSet<(Age, EntryKey)>,
     /// The last ticket of each list, with the number of its promotion.
-    pub(crate) last_tickets: BTreeSet<(Ticket, u32)>,
+    pub(crate) last_tickets: BTreeSet<(Ticket, PromotionNumber)>,
     /// The units that the lists would claim if their pools had unlimited stock.
     pub(crate) claim_max: u64,
     /// The number of strict lists that have a candidate.
@@ -133,7 +134,7 @@ pub(crate) fn queue_key(member: &Promotion) -> Vec<PromotionId> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ListSummary {
     first_entry: Option<(Age, EntryKey)>,
-    last_ticket: (Ticket, u32),
+    last_ticket: (Ticket, PromotionNumber),
     claim_max: u64,
     /// The smallest quantity of any entry.
     units_min: u32,
@@ -152,7 +153,7 @@ impl MemberLists {
     /// because they are fixed while the promotion has orders.
     pub(super) fn update(
         &mut self,
-        number: u32,
+        number: PromotionNumber,
         member: &Promotion,
         entries: Option<&WaitingEntries>,
     ) {
@@ -225,7 +226,7 @@ impl PoolLists {
 }
 
 impl ListSummary {
-    fn of(number: u32, member: &Promotion, entries: &WaitingEntries) -> Self {
+    fn of(number: PromotionNumber, member: &Promotion, entries: &WaitingEntries) -> Self {
         let may_serve = member.closed.is_none()
             && !member.stopped
             && member.terms.waiting_list.is_some()

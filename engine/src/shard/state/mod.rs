@@ -1,29 +1,31 @@
-//! The tables that hold a shard's orders, promotions and usage in memory.
+//! The four tables of a shard, and the containers that they are built from.
+//!
+//! | table | holds | a row is found by |
+//! |---|---|---|
+//! | [`promotions::Promotions`] | terms, counters, prices, rate windows | `PromotionNumber` |
+//! | [`orders::Orders`] | sub-orders, by id and by deadline | `OrderSlot` |
+//! | [`buyers::Buyers`] | what each pin, address and key has bought | `UsageSlot` |
+//! | [`waiting_lists::WaitingLists`] | the waiting orders, in sequence | `PromotionNumber` |
+//!
+//! Invariant: a table's fields are private, and no table knows the shard. If an operation needs
+//! another table, that table is an argument. `apply` keeps the tables consistent with each other.
 
-mod abandoned;
 pub(super) mod attempts;
+pub(super) mod buyers;
+pub(super) mod caller_rate;
 pub(super) mod caller_windows;
-pub(super) mod chunk;
-pub(super) mod closing_times;
+mod chunk;
 pub(super) mod discarded;
 pub(super) mod entry_tree;
-pub(super) mod extras;
-pub(super) mod holders;
 pub(super) mod index;
-pub(super) mod known_keys;
-pub(super) mod limit_usage;
+mod known_keys;
 pub(super) mod member_lists;
-pub(super) mod networks;
+pub(super) mod numbers;
 pub(super) mod orders;
-pub(super) mod original_grants;
-pub(super) mod prefetch;
 pub(super) mod prices;
 pub(super) mod promotions;
-pub(super) mod removed_limits;
 mod size;
 pub(super) mod slab;
-pub(super) mod slot_map;
-pub(super) mod texts;
-pub(super) mod timed_usage;
-pub(super) mod usage;
+mod slot_map;
+mod texts;
 pub(super) mod waiting_lists;

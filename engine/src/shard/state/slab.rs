@@ -2,6 +2,7 @@
 //! waits for a large table to be copied when it grows.
 
 use super::chunk::{ChunkedVec, Chunks};
+use super::numbers::RowNumber;
 
 const CHUNK_SLOTS: usize = 1024;
 
@@ -11,17 +12,17 @@ thread_local! {
     pub(crate) static SLOT_READS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// A slab of `T`. A freed slot is handed out again.
+/// A slab of `T`, with slot numbers of type `N`. A freed slot is handed out again.
 #[derive(Debug, Clone)]
-pub(crate) struct Slab<T> {
+pub(crate) struct Slab<N, T> {
     chunks: Chunks<T>,
     /// What a free slot holds.
     nothing: T,
     used: u32,
-    free: ChunkedVec<u32>,
+    free: ChunkedVec<N>,
 }
 
-impl<T: Copy + Default> Slab<T> {
+impl<N: RowNumber, T: Copy + Default> Slab<N, T> {
     pub(crate) fn new() -> Self {
         Slab {
             chunks: Chunks::default(),
@@ -32,12 +33,12 @@ impl<T: Copy + Default> Slab<T> {
     }
 
     /// The slot that the next value is put into.
-    pub(crate) fn next_slot(&self) -> u32 {
-        self.free.last().copied().unwrap_or(self.used)
+    pub(crate) fn next_slot(&self) -> N {
+        self.free.last().copied().unwrap_or(N::from(self.used))
     }
 
     /// Puts `value` into a free slot and returns its number.
-    pub(crate) fn insert(&mut self, value: T) -> u32 {
+    pub(crate) fn insert(&mut self, value: T) -> N {
         let slot = if let Some(slot) = self.free.pop() {
             slot
         } else {
@@ -45,33 +46,33 @@ impl<T: Copy + Default> Slab<T> {
                 self.chunks.grow();
             }
             self.used += 1;
-            self.used - 1
+            N::from(self.used - 1)
         };
         self.chunks
-            .take_slot(slot as usize / CHUNK_SLOTS, CHUNK_SLOTS);
+            .take_slot(slot.index() / CHUNK_SLOTS, CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot
     }
 
     /// Frees a slot; its content becomes the default.
-    pub(crate) fn remove(&mut self, slot: u32) -> T {
+    pub(crate) fn remove(&mut self, slot: N) -> T {
         let value = std::mem::take(self.get_mut(slot));
-        self.chunks.free_slot(slot as usize / CHUNK_SLOTS);
+        self.chunks.free_slot(slot.index() / CHUNK_SLOTS);
         self.free.push(slot);
         value
     }
 
-    pub(crate) fn get(&self, slot: u32) -> &T {
+    pub(crate) fn get(&self, slot: N) -> &T {
         #[cfg(test)]
         SLOT_READS.set(SLOT_READS.get() + 1);
-        let slot = slot as usize;
+        let slot = slot.index();
         let items = self.chunks.items(slot / CHUNK_SLOTS);
         items.get(slot % CHUNK_SLOTS).unwrap_or(&self.nothing)
     }
 
     /// Mutable access to an occupied slot.
-    pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
-        let slot = slot as usize;
+    pub(crate) fn get_mut(&mut self, slot: N) -> &mut T {
+        let slot = slot.index();
         &mut self.chunks.items_mut(slot / CHUNK_SLOTS)[slot % CHUNK_SLOTS]
     }
 
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn an_empty_chunk_is_freed_and_allocated_again() {
-        let mut slab = Slab::new();
+        let mut slab = Slab::<u32, u8>::new();
         let slots: Vec<u32> = (0..3 * CHUNK_SLOTS).map(|_| slab.insert(7_u8)).collect();
         for slot in &slots[1..] {
             slab.remove(*slot);

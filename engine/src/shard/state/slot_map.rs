@@ -3,25 +3,28 @@
 //! Invariant: each hash table covers a short range of slots, so no insertion or removal rehashes
 //! more than [`CHUNK_SLOTS`] entries.
 
+use std::hash::Hash;
 use std::ops::Index;
 
 use fxhash::FxHashMap;
+
+use super::numbers::RowNumber;
 
 /// The number of slots that one hash table covers. This equals the capacity of a table with 512
 /// buckets, so the table wastes no memory when every order has a value.
 const CHUNK_SLOTS: usize = 448;
 
 #[derive(Debug, Clone)]
-pub(crate) struct SlotMap<T> {
-    chunks: Vec<FxHashMap<u32, T>>,
+pub(crate) struct SlotMap<N, T> {
+    chunks: Vec<FxHashMap<N, T>>,
     len: usize,
 }
 
-fn chunk_of(slot: u32) -> usize {
-    slot as usize / CHUNK_SLOTS
+fn chunk_of(slot: impl RowNumber) -> usize {
+    slot.index() / CHUNK_SLOTS
 }
 
-impl<T> SlotMap<T> {
+impl<N: RowNumber + Eq + Hash, T> SlotMap<N, T> {
     pub(crate) fn new() -> Self {
         SlotMap {
             chunks: Vec::new(),
@@ -33,15 +36,15 @@ impl<T> SlotMap<T> {
         self.len
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&T> {
+    pub(crate) fn get(&self, slot: N) -> Option<&T> {
         self.chunks.get(chunk_of(slot))?.get(&slot)
     }
 
-    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, slot: N) -> Option<&mut T> {
         self.chunks.get_mut(chunk_of(slot))?.get_mut(&slot)
     }
 
-    pub(crate) fn insert(&mut self, slot: u32, value: T) {
+    pub(crate) fn insert(&mut self, slot: N, value: T) {
         let chunk = chunk_of(slot);
         if chunk >= self.chunks.len() {
             self.chunks.resize_with(chunk + 1, FxHashMap::default);
@@ -50,7 +53,7 @@ impl<T> SlotMap<T> {
     }
 
     /// Removes a value. A table that is mostly empty afterwards releases its memory.
-    pub(crate) fn remove(&mut self, slot: u32) -> Option<T> {
+    pub(crate) fn remove(&mut self, slot: N) -> Option<T> {
         let chunk = self.chunks.get_mut(chunk_of(slot))?;
         let removed = chunk.remove(&slot)?;
         self.len -= 1;
@@ -61,10 +64,10 @@ impl<T> SlotMap<T> {
     }
 }
 
-impl<T> Index<u32> for SlotMap<T> {
+impl<N: RowNumber + Eq + Hash, T> Index<N> for SlotMap<N, T> {
     type Output = T;
 
-    fn index(&self, slot: u32) -> &T {
+    fn index(&self, slot: N) -> &T {
         self.get(slot).expect("the order is marked as having one")
     }
 }
@@ -75,7 +78,7 @@ mod tests {
 
     #[test]
     fn no_table_grows_with_the_number_of_values_and_empty_ones_are_freed() {
-        let largest = |map: &SlotMap<u32>| map.chunks.iter().map(FxHashMap::capacity).max();
+        let largest = |map: &SlotMap<u32, u32>| map.chunks.iter().map(FxHashMap::capacity).max();
         let mut map = SlotMap::new();
         (0..20_000).for_each(|slot| map.insert(slot, slot + 1));
         assert_eq!((map.len(), largest(&map)), (20_000, Some(CHUNK_SLOTS)));

@@ -39,7 +39,7 @@ struct Class {
     free: ChunkedVec<u32>,
 }
 
-/// The strings of one shard.
+/// The strings of one table.
 #[derive(Debug, Clone)]
 pub(crate) struct Texts {
     classes: Vec<Class>,
@@ -103,9 +103,9 @@ impl Texts {
         }
     }
 
-    /// Whether there is space for the strings of one more record, whatever their lengths. Order
-    /// ids, pins and addresses of the same length share a size class. So a class can fill up before
-    /// the shard reaches its order limit.
+    /// Whether there is space for the strings of one more record, whatever their lengths. An
+    /// order can add a pin and an address for each item. So a class can fill up before the shard
+    /// reaches its order limit.
     pub(crate) fn has_capacity(&self) -> bool {
         let room = |class: &Class| {
             self.class_texts_max - class.used as usize + class.free.len() >= RECORD_TEXTS_MAX

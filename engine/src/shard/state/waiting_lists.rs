@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry_tree::{EntryKey, EntryTree};
 use super::member_lists::{MemberLists, PoolLists};
+use super::numbers::{OrderSlot, PromotionNumber, UsageSlot};
 use super::orders::Line;
 use super::size::map_bytes;
 use crate::ids::{PromotionId, UnixMs};
@@ -24,14 +25,14 @@ const MOVED: u64 = 0;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WaitingLists {
     /// By promotion number.
-    lists: BTreeMap<u32, WaitingEntries>,
+    lists: BTreeMap<PromotionNumber, WaitingEntries>,
     /// By the number of a pool on this shard: the pool's members that have waiting entries, and how
     /// many entries each has.
-    members: BTreeMap<u32, BTreeMap<PromotionId, u32>>,
+    members: BTreeMap<PromotionNumber, BTreeMap<PromotionId, u32>>,
     /// One pair for each waiting entry: the slot of its pin's usage, and its order slot.
-    by_pin: BTreeSet<(u32, u32)>,
+    by_pin: BTreeSet<(UsageSlot, OrderSlot)>,
     /// Every line that an entry has for a pool: the pool's number, and the sub-order's slot.
-    pool_lines: BTreeSet<(u32, u32)>,
+    pool_lines: BTreeSet<(PromotionNumber, OrderSlot)>,
     /// The lists of this shard's pool members, by pool.
     member_lists: MemberLists,
 }
@@ -39,7 +40,7 @@ pub(crate) struct WaitingLists {
 /// A waiting order on its first shard.
 #[derive(Clone, Copy)]
 pub(crate) struct WaitingOrder<'a> {
-    pub(crate) slot: u32,
+    pub(crate) slot: OrderSlot,
     pub(crate) order_id: &'a [u8],
     pub(crate) ticket: Ticket,
     /// The requested item.
@@ -132,45 +133,50 @@ impl WaitingLists {
         !self.members.is_empty()
     }
 
-    pub(crate) fn get(&self, promotion: u32) -> Option<&WaitingEntries> {
+    pub(crate) fn get(&self, promotion: PromotionNumber) -> Option<&WaitingEntries> {
         self.lists.get(&promotion)
     }
 
     /// Whether an entry waits for units of this promotion, on its own list or on a member's list.
-    pub(crate) fn depends_on(&self, promotion: u32) -> bool {
+    pub(crate) fn depends_on(&self, promotion: PromotionNumber) -> bool {
         self.lists.contains_key(&promotion) || self.members.contains_key(&promotion)
     }
 
     /// The number of a promotion's entries.
-    pub(crate) fn len_of(&self, promotion: u32) -> u32 {
+    pub(crate) fn len_of(&self, promotion: PromotionNumber) -> u32 {
         self.get(promotion).map_or(0, |entries| entries.tree.len())
     }
 
     /// The slots of a pin's entries on one list, given the slot of its usage.
-    pub(crate) fn entries_of_pin(&self, pin: u32) -> impl Iterator<Item = u32> {
-        let entries = self.by_pin.range((pin, 0)..=(pin, u32::MAX));
+    pub(crate) fn entries_of_pin(&self, pin: UsageSlot) -> impl Iterator<Item = OrderSlot> {
+        let entries = self
+            .by_pin
+            .range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX));
         entries.map(|(_, slot)| *slot)
     }
 
     /// The slots of the waiting sub-orders that have a line of this promotion.
-    pub(crate) fn slots_with(&self, promotion: u32) -> impl Iterator<Item = u32> {
+    pub(crate) fn slots_with(&self, promotion: PromotionNumber) -> impl Iterator<Item = OrderSlot> {
         let own = self
             .get(promotion)
             .into_iter()
             .flat_map(|entries| entries.tree.keys());
         let pooled = self
             .pool_lines
-            .range((promotion, 0)..=(promotion, u32::MAX));
+            .range((promotion, OrderSlot::MIN)..=(promotion, OrderSlot::MAX));
         own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
     }
 
     /// The promotions that have entries, starting at the number `from`.
-    pub(crate) fn promotions(&self, from: u32) -> impl Iterator<Item = u32> {
+    pub(crate) fn promotions(
+        &self,
+        from: PromotionNumber,
+    ) -> impl Iterator<Item = PromotionNumber> {
         self.lists.range(from..).map(|(number, _)| *number)
     }
 
     /// The members of a pool that have entries.
-    pub(crate) fn members_of(&self, pool: u32) -> impl Iterator<Item = &PromotionId> {
+    pub(crate) fn members_of(&self, pool: PromotionNumber) -> impl Iterator<Item = &PromotionId> {
         self.members.get(&pool).into_iter().flat_map(BTreeMap::keys)
     }
 
@@ -213,7 +219,7 @@ impl WaitingLists {
     }
 
     /// Updates the index by pool after a promotion or its list has changed.
-    pub(crate) fn index_member(&mut self, number: u32, promotion: &Promotion) {
+    pub(crate) fn index_member(&mut self, number: PromotionNumber, promotion: &Promotion) {
         if !promotion.terms.pools.is_empty() {
             let entries = self.lists.get(&number);
             self.member_lists.update(number, promotion, entries);
@@ -223,9 +229,9 @@ impl WaitingLists {
     /// Adds the line that a member's waiting order has for a pool, or removes it.
     pub(crate) fn index_pool_line(
         &mut self,
-        pool: u32,
+        pool: PromotionNumber,
         member: &PromotionId,
-        slot: u32,
+        slot: OrderSlot,
         add: bool,
     ) {
         if add {

@@ -14,6 +14,7 @@ use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
 use crate::promotion::Promotion;
 use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::state::numbers::PromotionNumber;
 use crate::waiting_list::Kept;
 
 /// A pool with units to spare and more queues than this shows no kept units, so that its grabs stay
@@ -21,7 +22,7 @@ use crate::waiting_list::Kept;
 const SPARE_POOL_QUEUES_MAX: usize = SHARDS as usize;
 
 /// A promotion's shard and number, and the units that it now keeps.
-pub(crate) type KeptChange = (ShardIndex, u32, Option<Kept>);
+pub(crate) type KeptChange = (ShardIndex, PromotionNumber, Option<Kept>);
 
 /// Computes the kept units of a set of shards.
 #[derive(Clone, Copy)]

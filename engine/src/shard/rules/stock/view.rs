@@ -4,6 +4,7 @@ use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::promotion::Promotion;
 use crate::shard::read::published::Dirty;
 use crate::shard::rules::shard_set::ShardSet;
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::promotions::Promotions;
 use crate::shard::state::waiting_lists::WaitingLists;
 use crate::shard::{Shard, ShardMask};
@@ -12,7 +13,7 @@ use crate::shard::{Shard, ShardMask};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ListRef {
     pub(crate) shard_index: ShardIndex,
-    pub(crate) number: u32,
+    pub(crate) number: PromotionNumber,
 }
 
 /// The promotions and the waiting lists of one shard.
@@ -32,12 +33,12 @@ impl<'a> ShardStock<'a> {
     }
 
     #[inline]
-    pub(super) fn promotion_at(self, number: u32) -> &'a Promotion {
-        &self.promotions[number as usize]
+    pub(super) fn promotion_at(self, number: PromotionNumber) -> &'a Promotion {
+        &self.promotions[number]
     }
 
     pub(super) fn promotion(self, id: &PromotionId) -> Option<&'a Promotion> {
-        Some(self.promotion_at(self.promotions.number_of(id)?))
+        self.promotions.with_id(id)
     }
 }
 
@@ -100,7 +101,7 @@ impl<'a> Stock<'a> {
     }
 
     /// The list of the entry at `slot`.
-    pub(super) fn list_of_entry(self, shard_index: ShardIndex, slot: u32) -> ListRef {
+    pub(super) fn list_of_entry(self, shard_index: ShardIndex, slot: OrderSlot) -> ListRef {
         let number = self.0.shard(shard_index).orders.get(slot).line.promotion;
         ListRef {
             shard_index,
@@ -109,7 +110,7 @@ impl<'a> Stock<'a> {
     }
 
     /// The order id of the entry at `slot`.
-    pub(super) fn order_id_of_entry(self, shard_index: ShardIndex, slot: u32) -> OrderId {
-        self.0.shard(shard_index).order_id_at(slot)
+    pub(super) fn order_id_of_entry(self, shard_index: ShardIndex, slot: OrderSlot) -> OrderId {
+        self.0.shard(shard_index).orders.id(slot)
     }
 }

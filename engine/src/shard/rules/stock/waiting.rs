@@ -20,6 +20,7 @@ use crate::record::{FlowRecord, PromotionChanged};
 use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
+use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::waiting_lists::{Age, WaitingEntries};
 use crate::waiting_list::Ticket;
 
@@ -31,7 +32,7 @@ pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 pub(crate) struct NextEntry {
     pub(super) age: Age,
     pub(crate) list: ListRef,
-    pub(crate) slot: u32,
+    pub(crate) slot: OrderSlot,
     pub(crate) units: u32,
     /// Whether enough units are free. Only the head of a strict list may not fit.
     pub(crate) fits: bool,
@@ -86,7 +87,7 @@ impl<'a> WaitingRules<'a> {
     pub(crate) fn check_stock(
         self,
         shard: ShardStock<'_>,
-        number: u32,
+        number: PromotionNumber,
         units: u32,
         now: UnixMs,
     ) -> Result<(), Rejection> {
@@ -106,7 +107,12 @@ impl<'a> WaitingRules<'a> {
     }
 
     /// The units that the entries of a promotion's own list could use now.
-    pub(super) fn claimed_by(self, shard: ShardStock<'_>, number: u32, now: Option<UnixMs>) -> u64 {
+    pub(super) fn claimed_by(
+        self,
+        shard: ShardStock<'_>,
+        number: PromotionNumber,
+        now: Option<UnixMs>,
+    ) -> u64 {
         shard.waiting.get(number).map_or(0, |entries| {
             let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
             entries.units.min(free.unwrap_or(0).into())
@@ -188,7 +194,7 @@ impl<'a> WaitingRules<'a> {
     pub(crate) fn next_ticket(
         self,
         shard: ShardStock<'_>,
-        number: u32,
+        number: PromotionNumber,
         now: UnixMs,
     ) -> Result<Ticket, Rejection> {
         let promotion @ Promotion { id, terms, .. } = shard.promotion_at(number);
@@ -208,7 +214,7 @@ impl<'a> WaitingRules<'a> {
             let first = if shard_index == from.shard_index {
                 from.number
             } else {
-                0
+                PromotionNumber::MIN
             };
             let numbers = shard.waiting.promotions(first);
             numbers.map(move |number| ListRef {

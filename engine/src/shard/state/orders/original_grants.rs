@@ -4,16 +4,17 @@
 
 use std::collections::BTreeSet;
 
-use super::size::entries_bytes;
-use super::slot_map::SlotMap;
 use crate::ids::Pin;
 use crate::order::AsGranted;
+use crate::shard::state::numbers::OrderSlot;
+use crate::shard::state::size::entries_bytes;
+use crate::shard::state::slot_map::SlotMap;
 
 #[derive(Debug, Clone)]
 pub(crate) struct OriginalGrants {
-    by_slot: SlotMap<AsGranted>,
+    by_slot: SlotMap<OrderSlot, AsGranted>,
     /// The original buyer and the slot of each order, for erasures.
-    by_pin: BTreeSet<(Pin, u32)>,
+    by_pin: BTreeSet<(Pin, OrderSlot)>,
 }
 
 impl OriginalGrants {
@@ -24,33 +25,33 @@ impl OriginalGrants {
         }
     }
 
-    pub(crate) fn get(&self, slot: u32) -> Option<&AsGranted> {
+    pub(crate) fn get(&self, slot: OrderSlot) -> Option<&AsGranted> {
         self.by_slot.get(slot)
     }
 
     /// Adds the grant of an order that has none here.
-    pub(crate) fn insert(&mut self, slot: u32, granted: AsGranted) {
+    pub(crate) fn insert(&mut self, slot: OrderSlot, granted: AsGranted) {
         self.by_pin.insert((granted.pin.clone(), slot));
         self.by_slot.insert(slot, granted);
     }
 
-    pub(crate) fn remove(&mut self, slot: u32) -> Option<AsGranted> {
+    pub(crate) fn remove(&mut self, slot: OrderSlot) -> Option<AsGranted> {
         let granted = self.by_slot.remove(slot)?;
         self.by_pin.remove(&(granted.pin.clone(), slot));
         Some(granted)
     }
 
     /// The slots of the changed orders that were granted to this account.
-    pub(crate) fn slots_of(&self, pin: &Pin) -> impl Iterator<Item = u32> {
+    pub(crate) fn slots_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
         let grants = self
             .by_pin
-            .range((pin.clone(), 0)..=(pin.clone(), u32::MAX));
+            .range((pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX));
         grants.map(|(_, slot)| *slot)
     }
 
     /// The approximate memory. The lists of items are assumed to be short.
     pub(crate) fn bytes(&self) -> usize {
         entries_bytes::<(u32, AsGranted)>(self.by_slot.len())
-            + entries_bytes::<(Pin, u32)>(self.by_pin.len())
+            + entries_bytes::<(Pin, OrderSlot)>(self.by_pin.len())
     }
 }

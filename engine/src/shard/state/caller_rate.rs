@@ -7,12 +7,13 @@ use std::iter::zip;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::caller_windows::{Allowance, CallerWindows, LimitedCaller};
+use super::index::KeyHasher;
+use super::numbers::PromotionNumber;
 use crate::command::Grab;
 use crate::ids::UnixMs;
 use crate::promotion::Terms;
-use crate::shard::state::caller_windows::{Allowance, CallerWindows, LimitedCaller};
-use crate::shard::state::usage::KeyHasher;
-use crate::shard::{Shard, ip_bytes, network_of};
+use crate::shard::{ip_bytes, network_of};
 
 /// A shard's rate limit windows. Its clones and its published promotions share them. The shard's
 /// actor uses them, and so do the threads that refuse grabs early.
@@ -45,7 +46,7 @@ impl CallerAttempts {
     #[inline(never)]
     pub(crate) fn callers(
         &self,
-        number: u32,
+        number: PromotionNumber,
         generation: u32,
         terms: &Terms,
         grab: &Grab,
@@ -94,17 +95,5 @@ impl Callers<'_> {
 
     fn lock(&self) -> MutexGuard<'_, [CallerWindows; 2]> {
         (self.tables.windows.lock()).unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Shard {
-    /// The callers of a grab, if the promotion with this number and these terms has a rate limit
-    /// per caller.
-    #[inline]
-    pub(crate) fn callers(&self, number: u32, terms: &Terms, grab: &Grab) -> Option<Callers<'_>> {
-        terms.caller_rate.as_ref()?;
-        let generation = self.promotions.generation(number);
-        self.caller_attempts
-            .callers(number, generation, terms, grab)
     }
 }

@@ -1,24 +1,26 @@
-//! Time-driven changes on one shard: payment deadlines, draws and the ends of promotions.
+//! Time-driven changes of promotions: their draws, their ends, and their purge.
 
 use std::sync::Arc;
 
+use super::retention::Retention;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::promotion::{CloseReason, Terms};
 use crate::record::{FlowRecord, PromotionChanged};
 use crate::shard::Shard;
-use crate::shard::state::promotions::PromotionStage;
+use crate::shard::state::promotions::{PromotionStage, Promotions};
 
-impl Shard {
-    /// The slot of an order whose payment deadline has passed. Close that order before calling this
-    /// again, or the same slot is returned.
-    pub fn first_due(&self, now: UnixMs) -> Option<u32> {
-        self.deadlines.first_due(now)
-    }
+/// The records that become due for a shard's promotions as time passes.
+pub struct ScheduleRules<'a> {
+    promotions: &'a Promotions,
+}
 
-    /// Whether any order has a payment deadline.
-    pub fn has_unpaid_orders(&self) -> bool {
-        self.deadlines.next_bucket(0).is_some()
+impl<'a> ScheduleRules<'a> {
+    #[inline]
+    pub fn of(shard: &'a Shard) -> Self {
+        ScheduleRules {
+            promotions: &shard.promotions,
+        }
     }
 
     /// At most `limit` records that close promotions whose end time has passed.
@@ -72,6 +74,18 @@ impl Shard {
         Some(FlowRecord::PromotionReopened {
             changed: Box::new(changed),
             ended_at: promotion.closed?.1,
+        })
+    }
+
+    /// The record that purges one promotion. That promotion has no orders and is past its
+    /// retention. After the record is applied, the next call finds the next such promotion.
+    pub fn promotion_purge_record(&self, now: UnixMs, retention: Retention) -> Option<FlowRecord> {
+        let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
+        let first = |stage| self.promotions.due(stage, closed_by).next();
+        let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
+        Some(FlowRecord::PromotionForgotten {
+            promotion: Box::new(promotion.clone()),
+            at: now,
         })
     }
 }

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use smallvec::SmallVec;
 
-use super::index::Search;
-use super::known_keys::ShardFilters;
 use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::{Item, SubOrder};
 use crate::promotion::{Promotion, Terms};
 use crate::record::FlowRecord;
 use crate::shard::key_filter::{Key, KeyFilter};
+use crate::shard::state::index::Search;
+use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{Shard, ip_bytes};
 
 /// Commands or records whose memory is fetched together.
@@ -31,7 +31,7 @@ const GRAB_KEYS: usize = 3;
 pub struct Prefetcher<'a> {
     searches: SmallVec<[Search<'a>; GRAB_KEYS * PREFETCH_MAX]>,
     /// Each promotion by its shard and number.
-    promotions: SmallVec<[(&'a Shard, u32); PREFETCH_MAX]>,
+    promotions: SmallVec<[(&'a Shard, PromotionNumber); PREFETCH_MAX]>,
     /// During a rebuild, each key is in two filters.
     filters: SmallVec<[&'a AtomicU64; 2 * GRAB_KEYS * PREFETCH_MAX]>,
 }
@@ -92,10 +92,10 @@ impl<'a> Prefetcher<'a> {
         load_all(searches().map(Search::prefetch_partition).chain(filters));
         let promotions = || {
             let promotions = self.promotions.iter();
-            promotions.map(|(shard, number)| &shard.promotions[*number as usize])
+            promotions.map(|(shard, number)| &shard.promotions[*number])
         };
         let attempts = self.promotions.iter();
-        load_all(attempts.map(|(shard, number)| shard.attempts_of(*number).prefetch()));
+        load_all(attempts.map(|(shard, number)| shard.promotions.attempts(*number).prefetch()));
         load_all(promotions().map(load_promotion));
         load_all(searches().map(Search::prefetch_entries));
         load_all(promotions().map(|promotion| load_terms(&promotion.terms)));
@@ -104,8 +104,7 @@ impl<'a> Prefetcher<'a> {
 
     /// Adds the lookup of an order id on `shard`.
     pub(crate) fn order(&mut self, shard: &'a Shard, order_id: &OrderId) {
-        let hash = shard.hasher.hash(order_id.as_bytes());
-        self.searches.push(shard.order_index.search(hash));
+        self.searches.push(shard.orders.search(order_id));
     }
 
     fn grab<'p>(
@@ -125,24 +124,24 @@ impl<'a> Prefetcher<'a> {
                 continue;
             };
             let pin = pin.as_bytes();
-            self.searches
-                .push(shard.pins.search(&shard.hasher, number, pin));
-            self.searches
-                .push(shard.ips.search(&shard.hasher, number, ip));
+            let [of_pin, of_ip] = shard.buyers.searches(number, pin, ip);
+            self.searches.push(of_pin);
+            self.searches.push(of_ip);
             self.promotion(shard, number);
-            for ShardFilters { buyers, .. } in shard.filters_to_fill() {
+            for buyers in shard.buyers.filters().iter() {
                 self.filter_key(buyers, buyers.pin(id, pin));
                 self.filter_key(buyers, buyers.ip(id, ip));
             }
         }
-        for ShardFilters { orders, .. } in shard.filters_to_fill() {
+        for (_, orders) in shard.orders.filters().iter() {
             self.filter_key(orders, orders.order(order_id));
         }
     }
 
     /// Adds a promotion, unless it is already there. In a sale, many grabs name the same one.
-    fn promotion(&mut self, shard: &'a Shard, number: u32) {
-        let is_same = |known: &(&Shard, u32)| known.1 == number && std::ptr::eq(known.0, shard);
+    fn promotion(&mut self, shard: &'a Shard, number: PromotionNumber) {
+        let is_same =
+            |known: &(&Shard, PromotionNumber)| known.1 == number && std::ptr::eq(known.0, shard);
         if !self.promotions.iter().any(is_same) {
             self.promotions.push((shard, number));
         }
@@ -157,7 +156,7 @@ impl<'a> Prefetcher<'a> {
 
 /// Loads the memory that each filter will read to insert its keys. All words are located first, so
 /// that the loads follow each other closely and more of their cache misses overlap.
-pub(super) fn prefetch_keys(filters: [(&KeyFilter, &[Key]); 2]) {
+pub(crate) fn prefetch_keys(filters: [(&KeyFilter, &[Key]); 2]) {
     let mut words = Vec::with_capacity(filters.iter().map(|(_, keys)| keys.len()).sum());
     for (filter, keys) in filters {
         words.extend(keys.iter().filter_map(|key| filter.word_for(*key)));
@@ -171,9 +170,8 @@ fn load_promotion(promotion: &Promotion) -> u64 {
 }
 
 /// Searches the index of a promotion's orders for the position of the next order.
-fn load_order_index((shard, number): (&Shard, u32)) -> u64 {
-    let orders = shard.promotions.orders(number);
-    u64::from(orders.contains(shard.orders.next_slot()))
+fn load_order_index((shard, number): (&Shard, PromotionNumber)) -> u64 {
+    u64::from(shard.promotions.has_order(number, shard.orders.next_slot()))
 }
 
 /// Reads the terms that a grab reads. They span several cache lines.

@@ -10,12 +10,14 @@ use std::collections::btree_map::Range;
 use crossbeam::atomic::AtomicCell;
 
 use crate::ids::UnixMs;
+use crate::shard::state::numbers::OrderSlot;
+use crate::shard::state::size::entries_bytes;
 
 /// Units of one order that were granted at one time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimedUnits {
     pub(crate) at: UnixMs,
-    pub(crate) slot: u32,
+    pub(crate) slot: OrderSlot,
     pub(crate) units: u32,
 }
 
@@ -24,7 +26,7 @@ pub(crate) struct TimedUnits {
 pub(crate) struct TimedUsage<B> {
     totals: BTreeMap<B, Total>,
     /// Units by buyer, time and order slot.
-    grants: BTreeMap<(B, UnixMs, u32), u32>,
+    grants: BTreeMap<(B, UnixMs, OrderSlot), u32>,
 }
 
 #[derive(Debug, Default)]
@@ -99,13 +101,13 @@ impl<B: Ord + Copy> TimedUsage<B> {
             return 0;
         };
         let Earlier { than, units } = total.earlier.load();
-        let key = |at: u64| (buyer, UnixMs(at), 0);
+        let key = |at: u64| (buyer, UnixMs(at), OrderSlot::MIN);
         let mut between = (self.grants).range(key(than.min(start.0))..key(than.max(start.0)));
         let mut recent = self.grants_since(buyer, start);
         let (mut between_units, mut recent_units) = (0, 0);
         let units = loop {
             #[cfg(test)]
-            super::slab::SLOT_READS.set(super::slab::SLOT_READS.get() + 1);
+            crate::shard::state::slab::SLOT_READS.with(|reads| reads.set(reads.get() + 1));
             match (between.next(), recent.next()) {
                 (None, _) if than <= start.0 => break units + between_units,
                 (None, _) => break units - between_units,
@@ -121,13 +123,14 @@ impl<B: Ord + Copy> TimedUsage<B> {
         total.units - units
     }
 
-    fn grants_since(&self, buyer: B, start: UnixMs) -> Range<'_, (B, UnixMs, u32), u32> {
-        (self.grants).range((buyer, start, 0)..=(buyer, UnixMs(u64::MAX), u32::MAX))
+    fn grants_since(&self, buyer: B, start: UnixMs) -> Range<'_, (B, UnixMs, OrderSlot), u32> {
+        (self.grants)
+            .range((buyer, start, OrderSlot::MIN)..=(buyer, UnixMs(u64::MAX), OrderSlot::MAX))
     }
 
     /// The order slots of a buyer's grants at `start` or later, newest first. An order appears once
     /// for each of its grants.
-    pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = u32> {
+    pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = OrderSlot> {
         let grants = self.grants_since(buyer, start);
         grants.rev().map(|((.., slot), _)| *slot)
     }
@@ -138,8 +141,8 @@ impl<B: Ord + Copy> TimedUsage<B> {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        super::size::entries_bytes::<(B, Total)>(self.totals.len())
-            + super::size::entries_bytes::<(B, UnixMs, u64)>(self.grants.len())
+        entries_bytes::<(B, Total)>(self.totals.len())
+            + entries_bytes::<(B, UnixMs, u64)>(self.grants.len())
     }
 }
 
@@ -154,8 +157,8 @@ mod tests {
     #[test]
     fn a_query_reads_neither_a_long_history_nor_a_long_period() {
         let mut usage = TimedUsage::default();
-        for slot in 0..2_000 {
-            let (at, units) = (UnixMs(slot.into()), 1);
+        for slot in (0..2_000).map(OrderSlot) {
+            let (at, units) = (UnixMs(slot.0.into()), 1);
             usage.count((), TimedUnits { at, slot, units }, true);
         }
         let query = |start| {
@@ -179,7 +182,7 @@ mod tests {
                     let (buyer, grant) = grants.swap_remove(removed % grants.len());
                     usage.count(buyer, grant, false);
                 }
-                for slot in 0..units {
+                for slot in (0..units).map(OrderSlot) {
                     let grant = TimedUnits { at: UnixMs(at), slot, units };
                     usage.count(buyer, grant, true);
                     grants.push((buyer, grant));
