@@ -31,8 +31,8 @@ pub const POOLS_MAX: usize = 4;
 /// The most keys in one request, and the most kinds of key that a promotion limits.
 pub const KEYS_MAX: usize = 4;
 
-/// The most entries that a waiting list may allow. A shard has capacity for several such lists.
-pub const WAITING_ENTRIES_MAX: u32 = 10_000_000;
+/// The most orders that a waiting list may allow. A shard has capacity for several such lists.
+pub const WAITING_ORDERS_MAX: u32 = 10_000_000;
 
 /// The most units in one item, one promotion or one change of quantity. 2³¹ fits every client's
 /// integer type, and the sum of two such values does not overflow.
@@ -74,8 +74,8 @@ pub const EXPIRY_BUDGET: usize = 1024;
 /// It then takes a few milliseconds, which bounds the delay for a new command.
 pub const EXPIRY_BUDGET_IDLE: usize = 6144;
 
-/// The budget of one batch for serving or dismissing waiting entries, counted in record items. A
-/// typical entry costs six. One list gets at most half, so a large draw cannot starve other lists.
+/// The budget of one batch for serving or dismissing waiting orders, counted in record items. A
+/// typical order costs six. One list gets at most half, so a large draw cannot starve other lists.
 pub const WAITING_BUDGET: usize = 8192;
 
 /// The most waiting lists that one batch takes from a scan of all lists, and from the unfinished

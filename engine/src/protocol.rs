@@ -84,7 +84,7 @@ pub const MOVED_REVENUE: u16 = 16;
 /// channel that is no longer declared.
 pub const ORDER_OPTIONS: u16 = 16;
 
-/// Responses report kept units, the sell-out behind a rate limit, and the units that a shrunk entry
+/// Responses report kept units, the sell-out behind a rate limit, and the units that a shrunk order
 /// was served.
 pub const STOCK_DETAILS: u16 = 16;
 

@@ -92,7 +92,7 @@ fn main() {
     for (name, placement) in [
         ("placed with a response: grabs", Placement::Grab),
         ("placed with a response: joins of a list", Placement::Join),
-        ("placed with a response: entries of a draw", Placement::Draw),
+        ("placed with a response: orders of a draw", Placement::Draw),
     ] {
         row(name, "", &|| placement.place(ORDERS));
     }

@@ -1,12 +1,12 @@
 //! Compares joining a waiting list with a plain grab. Both include building the response, because
-//! that is where an entry's position is looked up.
+//! that is where an order's position is looked up.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::GrabOptions;
-use qiang_engine::limits::WAITING_ENTRIES_MAX;
+use qiang_engine::limits::WAITING_ORDERS_MAX;
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::waiting_list::{Draw, WaitingList};
@@ -20,9 +20,9 @@ use crate::{ORDERS, ROUND, clock};
 pub enum Placement {
     /// A grant, by a promotion without a waiting list.
     Grab,
-    /// An entry at the end of a waiting list.
+    /// An order at the end of a waiting list.
     Join,
-    /// An entry of a draw, which is sorted in by its rank.
+    /// An order of a draw, which is sorted in by its rank.
     Draw,
 }
 
@@ -47,7 +47,7 @@ impl Placement {
     }
 
     fn empty_shard(self) -> Shard {
-        let max = WAITING_ENTRIES_MAX;
+        let max = WAITING_ORDERS_MAX;
         let terms = Terms {
             limits: limits(),
             waiting_list: (self != Placement::Grab).then_some(WaitingList::of(max)),
@@ -95,12 +95,12 @@ pub fn positions() -> (usize, Duration) {
     let context = DecisionContext::at(NOW);
     let took = clock(|| {
         for number in scattered() {
-            let Ok(Decision::Answer(Answer::Waiting(entry))) =
+            let Ok(Decision::Answer(Answer::Waiting(order))) =
                 decide(&shard, &commands[number], &context)
             else {
                 panic!("order {number} does not wait");
             };
-            assert_eq!(entry.position, u32::try_from(number + 1).ok());
+            assert_eq!(order.position, u32::try_from(number + 1).ok());
         }
     });
     (ROUND, took)

@@ -62,7 +62,7 @@ pub fn refuse(
     if let Err(code) = published.check_on_sale(grab, context.now) {
         return uncounted(code);
     }
-    // Only the shard actor knows the waiting entries.
+    // Only the shard actor knows the waiting orders.
     if grab.waits() && terms.waiting_list.is_some() {
         return None;
     }

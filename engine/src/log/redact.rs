@@ -95,7 +95,7 @@ impl ErasedPins {
                 previous_pin.take_if(|pin| self.covers(index, pin));
             }
             OrderEventKind::Waiting { .. }
-            | OrderEventKind::EntryChanged { .. }
+            | OrderEventKind::WaitingChanged { .. }
             | OrderEventKind::Confirmed
             | OrderEventKind::Returned { .. } => {}
         }

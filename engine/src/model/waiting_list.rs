@@ -1,4 +1,4 @@
-//! Waiting lists and draws: their terms, and the order in which their entries are served.
+//! Waiting lists and draws: their terms, and the sequence in which their orders are served.
 //!
 //! Invariant: the seed of a draw is readable outside the engine only after the draw.
 
@@ -12,12 +12,12 @@ use crate::ids::{OrderId, PromotionId, UnixMs};
 /// The terms of a promotion's waiting list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct WaitingList {
-    /// The most entries.
+    /// The most waiting orders.
     pub max: u32,
-    /// Whether free units are reserved for the first entry until its full quantity is available.
+    /// Whether free units are reserved for the first order until its full quantity is available.
     pub strict: bool,
-    /// The payment timeout for served entries. If set, it overrides the promotion's timeout, and
-    /// served entries are [offers](Listing::is_offer).
+    /// The payment timeout for served orders. If set, it overrides the promotion's timeout, and
+    /// served orders are [offers](Listing::is_offer).
     pub payment_timeout_ms: Option<u64>,
 }
 
@@ -32,7 +32,7 @@ impl WaitingList {
     }
 }
 
-/// The remaining units of a promotion that no grab may take, because entries wait for them.
+/// The remaining units of a promotion that no grab may take, because orders wait for them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
     pub units: u64,
@@ -45,7 +45,7 @@ pub struct Kept {
 /// A SHA-256 hash, or the seed of a draw.
 pub type Bytes32 = [u8; 32];
 
-/// A lottery among the entries that join a waiting list before a given time.
+/// A lottery among the orders that join a waiting list before a given time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Draw {
     /// The time of the draw. Nothing is granted before it.
@@ -73,13 +73,13 @@ impl Draw {
         self.drawn.then_some(self.seed)
     }
 
-    /// The rank of an entry. Lower ranks are served first.
+    /// The rank of an order. Lower ranks are served first.
     pub(crate) fn rank(&self, order_id: &[u8]) -> Bytes32 {
         let hash = Sha256::new().chain_update(self.seed).chain_update(order_id);
         hash.finalize().into()
     }
 
-    /// The rank of an entry, once the draw has taken place.
+    /// The rank of an order, once the draw has taken place.
     pub fn revealed_rank(&self, order_id: &OrderId) -> Option<Bytes32> {
         self.drawn.then(|| self.rank(order_id.as_bytes()))
     }
@@ -93,16 +93,16 @@ impl fmt::Debug for Draw {
     }
 }
 
-/// The sequence number of a waiting entry. Among the lists that share a pool, a later entry has a
+/// The sequence number of a waiting order. Among the lists that share a pool, a later order has a
 /// higher ticket. The upper bits hold the time, so a ticket can be compared with a draw's time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// The ticket of every entry in a draw. These entries are ordered by their rank instead.
+    /// The ticket of every order in a draw. These orders are sorted by their rank instead.
     pub const DRAW: Ticket = Ticket(0);
 
-    /// Marks an entry that was moved to the front. Among those, the highest ticket is served first.
+    /// Marks an order that was moved to the front. Among those, the highest ticket is served first.
     const MOVED: u64 = 1 << 62;
 
     /// A lower bound for the tickets that are issued at `time`. Times fit 46 bits.
@@ -110,17 +110,17 @@ impl Ticket {
         Ticket(time.0 << 16)
     }
 
-    /// The ticket of an entry that joins at `now`, behind the entry with the ticket `last`.
+    /// The ticket of an order that joins at `now`, behind the order with the ticket `last`.
     pub(crate) fn next(last: Ticket, now: UnixMs) -> Self {
         Ticket(last.max(Self::first_at(now)).0 + 1)
     }
 
-    /// The ticket of an entry that is moved ahead of the entry with the ticket `first`.
+    /// The ticket of an order that is moved ahead of the order with the ticket `first`.
     pub(crate) fn ahead_of(first: Ticket, now: UnixMs) -> Self {
         Ticket(first.0.max(Self::MOVED | Self::first_at(now).0) + 1)
     }
 
-    /// Whether its entry was moved to the front.
+    /// Whether its waiting order was moved to the front.
     pub(crate) fn is_moved(self) -> bool {
         self.0 >= Self::MOVED
     }
@@ -198,7 +198,7 @@ impl From<(bool, Stage)> for Listing {
     }
 }
 
-/// The form in an order's slot, without the served units. The `u8` is 0 for an entry that was not
+/// The form in an order's slot, without the served units. The `u8` is 0 for an order that was not
 /// served, and otherwise 1 to 4.
 impl From<Listing> for (bool, u8) {
     fn from(listing: Listing) -> Self {

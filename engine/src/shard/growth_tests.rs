@@ -128,7 +128,7 @@ fn refusal_of(shard: &mut Shard, grab: Grab) -> Option<Code> {
 }
 
 #[test]
-fn a_change_of_count_waiting_reads_only_the_entries_of_its_promotion() {
+fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
     let mut shard = shard_with(&["B"]);
     create(&mut shard, "pool", 9, Terms::default());
     let terms = Terms {
@@ -142,9 +142,9 @@ fn a_change_of_count_waiting_reads_only_the_entries_of_its_promotion() {
         keys: Vec::new(),
     };
     for order in ["o-1", "o-2"] {
-        let mut entry = grab("member", order, "alice");
-        entry.options = Since(Some(Box::new(options.clone())));
-        execute(&mut shard, &Command::Grab(entry)).unwrap();
+        let mut order = grab("member", order, "alice");
+        order.options = Since(Some(Box::new(options.clone())));
+        execute(&mut shard, &Command::Grab(order)).unwrap();
     }
     hold_others(&mut shard, "B");
     for id in ["member", "pool"] {

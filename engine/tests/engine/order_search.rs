@@ -111,7 +111,7 @@ fn the_entries_of_a_list_are_found_by_position_but_only_after_the_draw() {
         "create A quantity=0 list=99 draw=+5{}",
         entries.collect::<String>()
     ));
-    let by_rank = Some(Position::Entry { rank: [0; 2] });
+    let by_rank = Some(Position::Waiting { rank: [0; 2] });
     assert_eq!(find_entries(&mut sale, by_rank), (vec![], None));
     assert!(matches!(
         find_entries(&mut sale, None).1,

@@ -218,7 +218,10 @@ fn a_search_follows_the_order_of_a_list_only_with_protocol_15() {
         let Ok(Answer::FoundOrders { next, .. }) = results[0] else {
             panic!("{results:?}")
         };
-        assert_eq!(matches!(next, Some(Position::Entry { .. })), version == 15);
+        assert_eq!(
+            matches!(next, Some(Position::Waiting { .. })),
+            version == 15
+        );
         search.from = next;
         assert_eq!(Command::FindOrders(search).min_protocol_version(), version);
     }

@@ -57,7 +57,7 @@ mod tests {
         let numbers = [
             ("Units of a promotion", engine::QUANTITY_MAX),
             ("Price in cents", CENTS_MAX),
-            ("Orders on a waiting", engine::WAITING_ENTRIES_MAX.into()),
+            ("Orders on a waiting", engine::WAITING_ORDERS_MAX.into()),
             ("Payment timeout", engine::PAYMENT_TIMEOUT_MS_MAX),
             ("Rate limit window", engine::WINDOW_MS_MAX),
             ("Shards", engine::SHARDS.into()),

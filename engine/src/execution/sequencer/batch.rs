@@ -77,7 +77,7 @@ impl<R> Sequencer<R> {
     /// this batch has a record, its commit proves that this node was still the leader. With neither
     /// a lease nor a record, the replies become `unavailable`.
     pub fn end_batch(&mut self, has_lease: bool) {
-        self.batch.changed_entries.clear();
+        self.batch.changed_waiting.clear();
         self.release_awaiting_lease(has_lease);
         let Some(write_session) = self.write_session.filter(|_| !self.batch.is_empty()) else {
             debug_assert!(

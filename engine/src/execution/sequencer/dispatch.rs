@@ -214,8 +214,8 @@ impl<R> Sequencer<R> {
             }
             if chunk >= first_awaiting_commit {
                 let reply = self.batch.replies.len();
-                let entries = changed_entries(&chunks[chunk], &outcomes);
-                (self.batch.changed_entries).extend(entries.map(|position| (reply, position)));
+                let changed = changed_waiting(&chunks[chunk], &outcomes);
+                (self.batch.changed_waiting).extend(changed.map(|position| (reply, position)));
             }
             if chunk < first_awaiting_commit {
                 self.batch
@@ -229,7 +229,7 @@ impl<R> Sequencer<R> {
 }
 
 /// The positions of the chunk's changes that left an order waiting.
-fn changed_entries(chunk: &CommandChunk, outcomes: &CommandResults) -> impl Iterator<Item = usize> {
+fn changed_waiting(chunk: &CommandChunk, outcomes: &CommandResults) -> impl Iterator<Item = usize> {
     (0..outcomes.len()).filter(move |position| {
         matches!(&outcomes[*position], Ok(Answer::Order(order)) if order.state.is_waiting())
             && matches!(chunk.commands()[*position].inner(), Command::ChangeOrder(_))

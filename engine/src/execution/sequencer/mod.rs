@@ -108,7 +108,7 @@ struct CurrentBatch<R> {
     /// Replies that wait for the batch's change set.
     replies: Vec<DeferredReply<R>>,
     /// The changes that left an order waiting, as positions in `replies` and in their outcomes.
-    changed_entries: Vec<(usize, usize)>,
+    changed_waiting: Vec<(usize, usize)>,
 }
 
 impl<R> CurrentBatch<R> {
@@ -179,7 +179,7 @@ impl<R> Sequencer<R> {
                 changes: 0,
                 awaiting_lease: Vec::new(),
                 replies: Vec::new(),
-                changed_entries: Vec::new(),
+                changed_waiting: Vec::new(),
             },
             submitted: dispatch::Submitted::default(),
             actions: Vec::new(),

@@ -2,10 +2,10 @@
 //! same log entry. This runs on the sequencer's thread, because pools can connect any shards.
 //!
 //! Invariants:
-//! - An entry *fits* if enough units are free for it. Among the lists that share a promotion, the
-//!   oldest entry that fits is served first. Units kept for the first entry of a strict list never
-//!   go to a newer entry.
-//! - If a batch skips a list that has an entry to serve or to dismiss, a later batch visits it.
+//! - An order *fits* if enough units are free for it. Among the lists that share a promotion, the
+//!   oldest order that fits is served first. Units kept for the first order of a strict list never
+//!   go to a newer order.
+//! - If a batch skips a list that has an order to serve or to dismiss, a later batch visits it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,7 +17,7 @@ use crate::command::Answer;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
 use crate::shard::{
-    Candidate, KeptUnits, ListRef, NextEntry, Records, ScheduleRules, ShardSet, WaitingRules,
+    Candidate, KeptUnits, ListRef, NextOrder, Records, ScheduleRules, ShardSet, WaitingRules,
 };
 
 /// The lists that later batches must visit, even if those batches do not change them.
@@ -27,7 +27,7 @@ pub(super) struct ListsToVisit {
     unfinished: BTreeSet<ListRef>,
     /// Where the scan of all lists continues. `None` unless a scan is running.
     scan_from: Option<ListRef>,
-    /// The time of the next scan. It is the earliest start of a promotion for which entries wait.
+    /// The time of the next scan. It is the earliest start of a promotion for which orders wait.
     scan_at: Option<UnixMs>,
 }
 
@@ -48,47 +48,47 @@ impl ListsToVisit {
     }
 }
 
-/// Merges the entries of competing lists, oldest first. The list of a pool's member is included
+/// Merges the orders of competing lists, oldest first. The list of a pool's member is included
 /// only once one of its candidates is the oldest.
 #[derive(Default)]
 struct OldestFirst {
     included: BTreeSet<ListRef>,
-    /// The next entry of each included list.
-    entries: BinaryHeap<Reverse<NextEntry>>,
+    /// The next order of each included list.
+    orders: BinaryHeap<Reverse<NextOrder>>,
     /// The next candidate of each queue.
     candidates: BinaryHeap<Reverse<Candidate>>,
     kept: KeptUnits,
-    /// Promotions whose next entry is postponed to the next batch. No other entry may take their
-    /// units before then.
+    /// Promotions whose next waiting order is postponed to the next batch. No other order may take
+    /// their units before then.
     postponed: BTreeSet<PromotionId>,
     postponed_lists: Vec<ListRef>,
 }
 
 impl OldestFirst {
-    /// Takes the oldest entry that may be served now.
-    fn pop(&mut self, rules: WaitingRules<'_>, now: UnixMs) -> Option<NextEntry> {
+    /// Takes the oldest order that may be served now.
+    fn pop(&mut self, rules: WaitingRules<'_>, now: UnixMs) -> Option<NextOrder> {
         loop {
             self.include_candidates(rules, now);
-            let Reverse(expected) = self.entries.pop()?;
-            // Look the entry up again: another list may have taken units from a shared pool.
-            let entry = rules.next_entry(expected.list, &self.kept, now);
-            if entry != Some(expected) {
-                self.entries.extend(entry.map(Reverse));
+            let Reverse(expected) = self.orders.pop()?;
+            // Look the order up again: another list may have taken units from a shared pool.
+            let order = rules.next_order(expected.list, &self.kept, now);
+            if order != Some(expected) {
+                self.orders.extend(order.map(Reverse));
             } else if self.must_wait(rules, expected.list) {
                 self.postpone(rules, expected.list);
             } else if expected.fits {
-                return entry;
+                return order;
             } else {
                 rules.keep_units(expected, &mut self.kept);
             }
         }
     }
 
-    /// Includes every list that may have an older entry than the included lists.
+    /// Includes every list that may have an older order than the included lists.
     fn include_candidates(&mut self, rules: WaitingRules<'_>, now: UnixMs) {
         while let Some(&Reverse(candidate)) = self.candidates.peek()
             && self
-                .entries
+                .orders
                 .peek()
                 .is_none_or(|oldest| candidate.may_precede(oldest.0))
         {
@@ -106,13 +106,13 @@ impl OldestFirst {
 
     fn include(&mut self, rules: WaitingRules<'_>, list: ListRef, now: UnixMs) {
         if self.included.insert(list) {
-            self.push_next_entry(rules, list, now);
+            self.push_next_order(rules, list, now);
         }
     }
 
-    fn push_next_entry(&mut self, rules: WaitingRules<'_>, list: ListRef, now: UnixMs) {
-        let entry = rules.next_entry(list, &self.kept, now);
-        self.entries.extend(entry.map(Reverse));
+    fn push_next_order(&mut self, rules: WaitingRules<'_>, list: ListRef, now: UnixMs) {
+        let order = rules.next_order(list, &self.kept, now);
+        self.orders.extend(order.map(Reverse));
     }
 
     fn must_wait(&self, rules: WaitingRules<'_>, list: ListRef) -> bool {
@@ -126,18 +126,18 @@ impl OldestFirst {
 
     /// The lists from which the next batch must continue.
     fn into_unfinished(self) -> impl Iterator<Item = ListRef> {
-        let entries = self.entries.into_iter().map(|entry| entry.0.list);
+        let orders = self.orders.into_iter().map(|order| order.0.list);
         let candidates = self
             .candidates
             .into_iter()
             .map(|candidate| candidate.0.list);
-        entries.chain(candidates).chain(self.postponed_lists)
+        orders.chain(candidates).chain(self.postponed_lists)
     }
 }
 
 impl<R> Sequencer<R> {
-    /// Performs the draws that are due, serves the entries for which enough units are free, and
-    /// dismisses the entries of closed lists. Call it last in every batch. Work that exceeds the
+    /// Performs the draws that are due, serves the orders for which enough units are free, and
+    /// dismisses the orders of closed lists. Call it last in every batch. Work that exceeds the
     /// budget is left to the next batch.
     pub fn serve_waiting_lists(&mut self) -> Result<(), Fatal> {
         if self.write_session.is_none() || !self.resolve_legacy_orders()? {
@@ -160,17 +160,17 @@ impl<R> Sequencer<R> {
         for list in &lists {
             oldest.include(rules, *list, now);
         }
-        let budget = self.serve_entries(oldest)?;
-        self.dismiss_entries(lists, budget)?;
-        self.refresh_changed_entries();
+        let budget = self.serve_orders(oldest)?;
+        self.dismiss_orders(lists, budget)?;
+        self.refresh_changed_waiting();
         Ok(())
     }
 
-    /// Updates the responses to changes of entries. Such a change may have got its entry served or
-    /// dismissed in the same log entry.
-    fn refresh_changed_entries(&mut self) {
+    /// Updates the responses to changes of waiting orders. Such a change may have got its order
+    /// served or dismissed in the same log entry.
+    fn refresh_changed_waiting(&mut self) {
         let shards = ShardSet::new(self.replica.shards());
-        for (reply, position) in self.batch.changed_entries.drain(..) {
+        for (reply, position) in self.batch.changed_waiting.drain(..) {
             if let Ok(Answer::Order(order)) = &mut self.batch.replies[reply].outcomes[position]
                 && let Some(current) = shards.current_order(order)
             {
@@ -208,24 +208,24 @@ impl<R> Sequencer<R> {
         Ok(())
     }
 
-    /// Serves entries, oldest first. Returns the unused budget.
-    fn serve_entries(&mut self, mut oldest: OldestFirst) -> Result<usize, Fatal> {
+    /// Serves waiting orders, oldest first. Returns the unused budget.
+    fn serve_orders(&mut self, mut oldest: OldestFirst) -> Result<usize, Fatal> {
         let (now, mut budget) = (self.batch.context.now, WAITING_BUDGET);
         let mut spent: BTreeMap<ListRef, usize> = BTreeMap::new();
         while budget > 0
-            && let Some(entry) = oldest.pop(WaitingRules::of(&self.shard_set()), now)
+            && let Some(order) = oldest.pop(WaitingRules::of(&self.shard_set()), now)
         {
-            let spent = spent.entry(entry.list).or_default();
+            let spent = spent.entry(order.list).or_default();
             if *spent >= WAITING_BUDGET / 2 {
-                oldest.postpone(WaitingRules::of(&self.shard_set()), entry.list);
+                oldest.postpone(WaitingRules::of(&self.shard_set()), order.list);
                 continue;
             }
-            let records = self.shard_set().serving_records(entry, &self.batch.context);
+            let records = self.shard_set().serving_records(order, &self.batch.context);
             // Charge at least two items per record, so that the budget also bounds the records.
             let items = self.accept_items(&records)?.max(2 * records.len());
             *spent += items;
             budget = budget.saturating_sub(items);
-            oldest.push_next_entry(WaitingRules::of(&self.shard_set()), entry.list, now);
+            oldest.push_next_order(WaitingRules::of(&self.shard_set()), order.list, now);
         }
         self.lists_to_visit
             .unfinished
@@ -233,11 +233,7 @@ impl<R> Sequencer<R> {
         Ok(budget)
     }
 
-    fn dismiss_entries(
-        &mut self,
-        lists: BTreeSet<ListRef>,
-        mut budget: usize,
-    ) -> Result<(), Fatal> {
+    fn dismiss_orders(&mut self, lists: BTreeSet<ListRef>, mut budget: usize) -> Result<(), Fatal> {
         let now = self.batch.context.now;
         for list in lists {
             while let Some(records) = self.shard_set().dismissal_records(list, now) {

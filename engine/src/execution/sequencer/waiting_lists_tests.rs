@@ -164,7 +164,7 @@ fn is_served(sequencer: &Sequencer<()>, order: &str) -> bool {
 }
 
 #[test]
-fn sold_out_members_with_entries_add_no_work_to_their_pool() {
+fn sold_out_members_with_orders_add_no_work_to_their_pool() {
     let reads_with = |members: usize| {
         let sequencer = &mut leader();
         create(sequencer, "hall", 9, Terms::default());
@@ -186,7 +186,7 @@ fn sold_out_members_with_entries_add_no_work_to_their_pool() {
 }
 
 #[test]
-fn a_release_finds_the_oldest_fitting_entry_without_visiting_all_lists_of_the_pool() {
+fn a_release_finds_the_oldest_fitting_order_without_visiting_all_lists_of_the_pool() {
     let reads_with = |members: usize| {
         let sequencer = &mut leader();
         create(sequencer, "hall", 9, Terms::default());
@@ -221,7 +221,7 @@ fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
         create(old, id, 0, with_list(&[]));
         grab(old, id, id, true);
     }
-    // The old leader has released units, but has not served the entries.
+    // The old leader has released units, but has not served the orders.
     let (mut replica, released) = (old.replica.clone(), ids.iter().step_by(100));
     for id in released.clone().map(|id| id.parse().unwrap()) {
         let shard = replica.shard_mut(shard_of(&id).shard_index());
@@ -247,7 +247,7 @@ fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
 }
 
 #[test]
-fn after_a_clock_is_set_back_entries_are_served_once_their_pool_starts_again() {
+fn after_a_clock_is_set_back_orders_are_served_once_their_pool_starts_again() {
     let sequencer = &mut leader();
     idle_batch_at(sequencer, 60_000);
     let starts_at = Some(UnixMs(50_000));
@@ -290,7 +290,7 @@ fn strict_lists_that_keep_units_of_the_same_pools_are_not_visited_by_a_grab() {
 }
 
 #[test]
-fn an_entry_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
+fn an_order_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
     let sequencer = &mut leader();
     create(sequencer, "hall", 0, Terms::default());
     let draw = Some(Draw::new(UnixMs(9_000), [7; 32]));
@@ -371,7 +371,7 @@ fn a_release_does_not_visit_the_other_lists_of_an_ample_pool() {
 }
 
 #[test]
-fn a_pool_that_becomes_ample_when_a_strict_entry_leaves_serves_the_blocked_entry() {
+fn a_pool_that_becomes_ample_when_a_strict_order_leaves_serves_the_blocked_order() {
     let sequencer = &mut leader();
     create(sequencer, "hall", 4, Terms::default());
     let mut strict = with_list(&["hall"]);
@@ -416,7 +416,7 @@ fn a_resumed_ample_pool_serves_more_lists_than_fit_in_one_batch() {
 }
 
 #[test]
-fn entries_are_served_at_the_start_of_a_pool_that_became_ample_before_it() {
+fn orders_are_served_at_the_start_of_a_pool_that_became_ample_before_it() {
     let sequencer = &mut leader();
     idle_batch_at(sequencer, 60_000);
     let starts_at = Some(UnixMs(50_000));

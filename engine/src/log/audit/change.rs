@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::order::{AuditedEntry, AuditedOrder, OrderEffect};
+use super::order::{AuditedOrder, AuditedWaitingOrder, OrderEffect};
 use crate::command::{Answer, AuditedCommand, ErasureStep, OrderStage};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::promotion::{CloseReason, Promotion, Terms};
@@ -30,7 +30,7 @@ pub enum AuditedChange {
         is_complete: bool,
     },
     /// A waiting order shrank or was moved.
-    Entry(AuditedEntry),
+    Waiting(AuditedWaitingOrder),
     /// An exchange of paid units that moved revenue between promotions.
     Exchange {
         order: AuditedOrder,
@@ -105,9 +105,10 @@ impl AuditedChange {
             Answer::Promotion { view, .. } => records
                 .find_map(|record| AuditedPromotion::of(record, &view.promotion))
                 .map(Self::Promotion),
-            Answer::Order(order) if order.state.is_waiting() => {
-                records.next().and_then(AuditedEntry::of).map(Self::Entry)
-            }
+            Answer::Order(order) if order.state.is_waiting() => records
+                .next()
+                .and_then(AuditedWaitingOrder::of)
+                .map(Self::Waiting),
             Answer::Order(order) => {
                 let effect = OrderEffect::of(records.clone(), &order.order_id);
                 Some(match &audited.called_off {
@@ -148,7 +149,7 @@ impl AuditedChange {
             Self::Order(order) | Self::Exchange { order, .. } => {
                 order.pools.contains(id) || order.items.iter().any(|item| item.promotion_id == *id)
             }
-            Self::Entry(entry) => entry.promotion_ids.contains(id),
+            Self::Waiting(order) => order.promotion_ids.contains(id),
             Self::CallOff(progress) => progress.promotion_id == *id,
             Self::Erasure { .. } | Self::Sites { .. } => false,
         }
@@ -157,7 +158,7 @@ impl AuditedChange {
     pub fn concerns_order(&self, id: &OrderId) -> bool {
         match self {
             Self::Order(order) | Self::Exchange { order, .. } => order.order_id == *id,
-            Self::Entry(entry) => entry.order_id == *id,
+            Self::Waiting(order) => order.order_id == *id,
             Self::Erasure { order_ids, .. } => order_ids.contains(id),
             Self::Promotion(_) | Self::CallOff(_) | Self::Sites { .. } => false,
         }

@@ -20,7 +20,7 @@ pub use change::{
 };
 pub use list::{AuditEntry, Direction, EntryList, EntryResult, merge};
 pub(crate) use mark::AuditMark;
-pub use order::{AuditedEntry, AuditedItem, AuditedOrder};
+pub use order::{AuditedItem, AuditedOrder, AuditedWaitingOrder};
 
 use crate::ids::{ShardIndex, UnixMs};
 use crate::sites::{SiteMode, SiteSwitch};
@@ -116,8 +116,10 @@ impl AuditTrail {
             AuditedChange::Erasure { .. } | AuditedChange::Exchange { .. } => {
                 (&mut self.refunds, REFUNDS_BYTES_MAX)
             }
-            AuditedChange::Entry(entry) if entry.is_moved => (&mut self.refunds, REFUNDS_BYTES_MAX),
-            AuditedChange::Order(_) | AuditedChange::Entry(_) => {
+            AuditedChange::Waiting(order) if order.is_moved => {
+                (&mut self.refunds, REFUNDS_BYTES_MAX)
+            }
+            AuditedChange::Order(_) | AuditedChange::Waiting(_) => {
                 (&mut self.other_orders, OTHER_ORDERS_BYTES_MAX)
             }
         };

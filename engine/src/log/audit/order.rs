@@ -47,7 +47,7 @@ pub struct AuditedItem {
 
 /// A change of an order that is on a waiting list, and stays there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditedEntry {
+pub struct AuditedWaitingOrder {
     pub order_id: OrderId,
     /// The promotion that the order waits for, followed by that promotion's pools.
     pub promotion_ids: Vec<PromotionId>,
@@ -57,7 +57,7 @@ pub struct AuditedEntry {
     pub is_moved: bool,
 }
 
-impl AuditedEntry {
+impl AuditedWaitingOrder {
     /// Describes a change of a waiting order. `record` must come from the order's first shard.
     pub(super) fn of(record: &FlowRecord) -> Option<Self> {
         let FlowRecord::OrderReplaced(replaced) = record else {
@@ -65,12 +65,14 @@ impl AuditedEntry {
         };
         let (before, after) = (replaced.before.as_ref()?, &replaced.after);
         let lines = after.all_items().iter();
-        replaced.changes_entry().then(|| AuditedEntry {
-            order_id: after.order_id.clone(),
-            promotion_ids: lines.map(|line| line.promotion_id.clone()).collect(),
-            quantity: (before.items[0].quantity, after.items[0].quantity),
-            is_moved: replaced.moves_entry(),
-        })
+        replaced
+            .changes_waiting_order()
+            .then(|| AuditedWaitingOrder {
+                order_id: after.order_id.clone(),
+                promotion_ids: lines.map(|line| line.promotion_id.clone()).collect(),
+                quantity: (before.items[0].quantity, after.items[0].quantity),
+                is_moved: replaced.moves_to_front(),
+            })
     }
 }
 

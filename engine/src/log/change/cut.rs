@@ -156,7 +156,7 @@ fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> 
                 .collect()
         }
         FlowRecord::OrderReplaced(replaced)
-            if !replaced.is_grant() && !replaced.changes_entry() =>
+            if !replaced.is_grant() && !replaced.changes_waiting_order() =>
         {
             replaced.units().map(|(id, ..)| of(id, None)).collect()
         }

@@ -71,7 +71,7 @@ impl ChangeEvent {
                 OrderEventKind::Waiting { .. } => "order.waiting",
                 OrderEventKind::Confirmed => "order.confirmed",
                 OrderEventKind::Returned { .. } => "order.returned",
-                OrderEventKind::Changed { .. } | OrderEventKind::EntryChanged { .. } => {
+                OrderEventKind::Changed { .. } | OrderEventKind::WaitingChanged { .. } => {
                     "order.changed"
                 }
             },

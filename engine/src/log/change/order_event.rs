@@ -69,7 +69,7 @@ pub enum OrderEventKind {
         ticket: Ticket,
     },
     /// A waiting order has fewer units or another position.
-    EntryChanged {
+    WaitingChanged {
         /// Whether it was moved to the front of its list.
         is_moved: bool,
     },

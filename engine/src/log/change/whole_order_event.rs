@@ -28,7 +28,7 @@ pub(super) fn replaced(
         let units = |order: &Order| line_of(&order.items, id).map_or(0, |item| item.quantity);
         let (had, has) = (units(&before), units(&after));
         (had > 0 || has > 0).then(|| EventItem {
-            released: if first.changes_entry() {
+            released: if first.changes_waiting_order() {
                 0
             } else {
                 had.saturating_sub(has)
@@ -71,9 +71,9 @@ fn kind_of(
             channel: after.buyer.as_ref().map(|buyer| buyer.channel),
             pay_by: after.pay_by,
         }
-    } else if replaced.changes_entry() {
-        let is_moved = replaced.moves_entry();
-        OrderEventKind::EntryChanged { is_moved }
+    } else if replaced.changes_waiting_order() {
+        let is_moved = replaced.moves_to_front();
+        OrderEventKind::WaitingChanged { is_moved }
     } else if let OrderState::Returned { reason, .. } = after.state {
         // If the units had been restocked, the record would be `Returned`, not `OrderReplaced`.
         let restocked = false;

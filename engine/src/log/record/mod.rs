@@ -205,18 +205,19 @@ impl OrderReplaced {
     /// Whether a waiting order was served.
     pub fn is_grant(&self) -> bool {
         let before = self.before.as_ref();
-        before.is_some_and(|before| before.state.is_waiting()) && !self.changes_entry()
+        before.is_some_and(|before| before.state.is_waiting()) && !self.changes_waiting_order()
     }
 
     /// Whether a waiting order shrank or was moved, and still waits.
-    pub fn changes_entry(&self) -> bool {
+    pub fn changes_waiting_order(&self) -> bool {
         self.after.state.is_waiting()
     }
 
     /// Whether a waiting order was moved to the front of its list.
-    pub fn moves_entry(&self) -> bool {
+    pub fn moves_to_front(&self) -> bool {
         let before = self.before.as_ref();
-        self.changes_entry() && before.is_some_and(|before| before.state != self.after.state)
+        self.changes_waiting_order()
+            && before.is_some_and(|before| before.state != self.after.state)
     }
 
     /// The keys that readers see: all keys of a served order, or the keys that an exchange added.

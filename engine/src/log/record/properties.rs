@@ -36,7 +36,7 @@ impl FlowRecord {
             {
                 protocol::STOCK_DETAILS
             }
-            FlowRecord::OrderReplaced(replaced) if replaced.changes_entry() => {
+            FlowRecord::OrderReplaced(replaced) if replaced.changes_waiting_order() => {
                 protocol::LIST_OPTIONS
             }
             // Other records can also hold values of a newer protocol. But those values come from

@@ -185,7 +185,7 @@ pub enum Code {
     PayByOutOfBounds,
     /// The pin has reached the limit of orders that expired unpaid.
     UnpaidLimit,
-    /// The waiting list has as many entries as it allows.
+    /// The waiting list has as many orders as it allows.
     WaitingListFull,
     /// The promotion grants nothing before its draw.
     DrawPending,

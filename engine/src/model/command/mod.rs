@@ -164,7 +164,9 @@ impl Command {
             Command::DiscardPromotion { .. } => return protocol::DISCARDS,
             Command::ErasePin { .. } => return protocol::ERASURE,
             Command::ChangePromotion { change, .. } => return change.min_protocol_version(),
-            Command::FindOrders(search) if matches!(search.from, Some(Position::Entry { .. })) => {
+            Command::FindOrders(search)
+                if matches!(search.from, Some(Position::Waiting { .. })) =>
+            {
                 return protocol::LIST_OPTIONS;
             }
             Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),

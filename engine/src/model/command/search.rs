@@ -73,8 +73,9 @@ pub enum Position {
         slot: u32,
     },
     /// In the waiting list of the filter's promotion. Since protocol 15.
-    Entry {
-        /// Continue at the first entry with at least this sort key. All replicas use the same keys.
+    Waiting {
+        /// Continue at the first waiting order with at least this sort key. All replicas use the
+        /// same keys.
         rank: [u64; 2],
     },
 }
@@ -88,7 +89,7 @@ impl Position {
                 let buckets_before = bucket.saturating_sub(1);
                 UnixMs(buckets_before.saturating_mul(1 << DEADLINE_BUCKET_MS_LOG2))
             }
-            Position::Slot { .. } | Position::Entry { .. } => UnixMs(u64::MAX),
+            Position::Slot { .. } | Position::Waiting { .. } => UnixMs(u64::MAX),
         }
     }
 }

@@ -98,7 +98,7 @@ impl SubOrder {
         self.extras.as_deref().unwrap_or(&NO_EXTRAS)
     }
 
-    /// Whether the order was ever granted units. False for a tombstone or an unserved entry.
+    /// Whether the order was ever granted units. False for a tombstone or an unserved order.
     pub fn was_granted(&self) -> bool {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }

@@ -25,7 +25,7 @@ pub struct Order {
     /// The buyer's items, in the order of the request. The quantity is 0 if all units of the item
     /// were released. A tombstone has one item, with quantity 0.
     pub items: OrderLines,
-    /// When it was granted. For a tombstone, when it was cancelled. For an unserved entry of a
+    /// When it was granted. For a tombstone, when it was cancelled. For an unserved order of a
     /// waiting list, when it joined.
     pub granted_at: UnixMs,
     /// The payment deadline. It equals `granted_at` if the order was never granted.
@@ -122,7 +122,7 @@ impl Order {
         &self.items[0].promotion_id
     }
 
-    /// Whether the order was ever granted units. False for a tombstone or an unserved entry.
+    /// Whether the order was ever granted units. False for a tombstone or an unserved order.
     pub fn was_granted(&self) -> bool {
         self.buyer.is_some() && self.extras().listing.is_none_or(|listing| listing.served)
     }

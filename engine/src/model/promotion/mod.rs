@@ -144,7 +144,7 @@ impl Terms {
             .max(list.min_protocol_version())
     }
 
-    /// Whether a pending draw is outside the sale. A draw before the start would have no entries,
+    /// Whether a pending draw is outside the sale. A draw before the start would have no orders,
     /// and a draw after the end would have no winners.
     pub fn has_draw_outside_sale(&self) -> bool {
         self.pending_draw().is_some_and(|draw| {
@@ -364,11 +364,11 @@ pub struct PromotionView {
     pub promotion: Promotion,
     /// Attempts in the current rate window.
     pub attempts: u64,
-    /// The number of waiting entries, if the promotion has a waiting list.
+    /// The number of waiting orders, if the promotion has a waiting list.
     pub waiting: Since<14, u32>,
     /// The lowest remaining stock among its pools, if it has any. A purged pool counts as 0.
     pub pool_remaining: Since<14, u64>,
-    /// The units that are kept for waiting entries, if any are. Only reads report them, because the
+    /// The units that are kept for waiting orders, if any are. Only reads report them, because the
     /// lists are served after the commands of a batch.
     pub kept: Since<16, Kept>,
 }

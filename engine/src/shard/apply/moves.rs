@@ -215,14 +215,14 @@ impl Shard {
         let is_first = other_shard_of.is_none();
         if is_first {
             self.mark_dirty(order.line.promotion);
-            let entry = WaitingOrder {
+            let waiting = WaitingOrder {
                 slot,
                 order_id: self.orders.id_bytes(slot),
                 ticket,
                 item: order.line,
                 promotion: &self.promotions[order.line.promotion],
             };
-            self.waiting.index_entry(&entry, add);
+            self.waiting.index_order(&waiting, add);
         }
         if !is_first || order.has_more_lines() {
             let own = || self.promotions[order.line.promotion].id.clone();

@@ -293,7 +293,7 @@ impl Shard {
             .as_ref()
             .zip(changed.terms_after.as_ref())
         {
-            self.recount_entries(number, if forward { &new.limits } else { &old.limits });
+            self.recount_waiting(number, if forward { &new.limits } else { &old.limits });
         }
         self.change_promotion(&changed.promotion_id, |promotion| {
             let (terms, stopped, add) = if forward {
@@ -334,7 +334,7 @@ impl Shard {
     }
 
     /// Recounts a promotion's waiting orders for `limits`, which are about to take effect.
-    fn recount_entries(&mut self, number: PromotionNumber, limits: &Limits) {
+    fn recount_waiting(&mut self, number: PromotionNumber, limits: &Limits) {
         if limits.ignores_waiting == self.promotions[number].terms.limits.ignores_waiting
             || !self.waiting.depends_on(number)
         {

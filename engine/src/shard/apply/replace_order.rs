@@ -1,5 +1,5 @@
 //! Applies and reverts the replacement of a sub-order. That happens in an exchange, and when an
-//! entry of a waiting list is served or changed.
+//! order of a waiting list is served or changed.
 
 use super::moves::Units;
 use crate::record::OrderReplaced;

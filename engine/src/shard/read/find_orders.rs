@@ -3,7 +3,7 @@
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
 //! bucket. Closed and waiting orders are found by scanning the slots, or only those of the filter's
-//! promotion. The entries of one waiting list are found in list order.
+//! promotion. The orders of one waiting list are found in list order.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -12,9 +12,9 @@ use crate::order::{OrderState, SubOrderLink};
 use crate::protocol;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
-use crate::shard::state::entry_tree::EntryTree;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::orders::bucket_number;
+use crate::shard::state::rank_tree::RankTree;
 use crate::shard::{DecisionContext, Shard};
 
 impl ShardSet<'_> {
@@ -26,7 +26,7 @@ impl ShardSet<'_> {
             _ if context.protocol_version >= protocol::LIST_OPTIONS
                 && self.is_one_list(&search.filter) =>
             {
-                Position::Entry { rank: [0; 2] }
+                Position::Waiting { rank: [0; 2] }
             }
             Some(OrderStage::Confirmed | OrderStage::Returned | OrderStage::Waiting)
                 if search.filter.pay_before.is_none() =>
@@ -51,7 +51,7 @@ impl ShardSet<'_> {
             let Some(position) = next else { break };
             let found_max = match position {
                 Position::Due { .. } => ORDERS_FOUND_MAX,
-                Position::Slot { .. } | Position::Entry { .. } => {
+                Position::Slot { .. } | Position::Waiting { .. } => {
                     ORDERS_FOUND_MAX.min(search.wanted)
                 }
             };
@@ -86,13 +86,13 @@ impl ShardSet<'_> {
             }
             // The deadline buckets have already yielded all held orders.
             Position::Slot { shard_index, .. } => exists(shard_index) && !filter.is_held_only(),
-            Position::Entry { .. } => self.entries_of(filter).is_some(),
+            Position::Waiting { .. } => self.list_of(filter).is_some(),
         }
     }
 
     /// The waiting list that a filter selects. `None` while a draw is pending, because the ranking
     /// is secret until the draw.
-    fn entries_of(&self, filter: &OrderFilter) -> Option<&EntryTree> {
+    fn list_of(&self, filter: &OrderFilter) -> Option<&RankTree> {
         let id = filter.promotion_id.as_ref()?;
         let shard = self.shard_of(id);
         let number = shard.promotions.number_of(id)?;
@@ -102,14 +102,14 @@ impl ShardSet<'_> {
     }
 
     /// Whether all matching orders are on one waiting list. That may be false for a pool, because a
-    /// filter by pool also matches the entries on the lists of the pool's members.
+    /// filter by pool also matches the orders on the lists of the pool's members.
     fn is_one_list(&self, filter: &OrderFilter) -> bool {
         let has_members = |id| {
             let shard = self.shard_of(id);
             let number = shard.promotions.number_of(id);
             number.is_some_and(|number| shard.waiting.members_of(number).next().is_some())
         };
-        self.entries_of(filter).is_some() && !filter.promotion_id.as_ref().is_some_and(has_members)
+        self.list_of(filter).is_some() && !filter.promotion_id.as_ref().is_some_and(has_members)
     }
 
     /// Returns the sub-order at a position, if there is one, and the next position.
@@ -157,17 +157,16 @@ impl ShardSet<'_> {
                 let taken = found.filter(|slot| shard.orders.get(*slot).taken());
                 (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
             }
-            Position::Entry { rank } => {
-                let (entries, shard_index) =
-                    (self.entries_of(filter), self.first_shard_index(filter));
-                let found = entries.and_then(|entries| entries.find(|key| key.rank >= rank));
-                let next = found.and_then(|found| entries?.find(|key| key.rank > found.rank));
+            Position::Waiting { rank } => {
+                let (list, shard_index) = (self.list_of(filter), self.first_shard_index(filter));
+                let found = list.and_then(|list| list.find(|key| key.rank >= rank));
+                let next = found.and_then(|found| list?.find(|key| key.rank > found.rank));
                 (
                     found.map(|key| SubOrderRef {
                         shard_index,
                         slot: key.slot,
                     }),
-                    next.map(|key| Position::Entry { rank: key.rank }),
+                    next.map(|key| Position::Waiting { rank: key.rank }),
                 )
             }
         }

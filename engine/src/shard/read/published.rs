@@ -40,7 +40,7 @@ pub struct PublishedPromotion {
     /// The promotion. Its counters are stale, so use `counters` instead.
     promotion: Promotion,
     counters: AtomicCell<Counters>,
-    /// The number of entries on its waiting list.
+    /// The number of orders on its waiting list.
     waiting: AtomicU32,
     /// Its number on the shard.
     number: PromotionNumber,
@@ -59,7 +59,7 @@ pub(crate) struct SharedCounters {
     /// units. Any thread may read it. Only one thread at a time writes it: the actor during a job,
     /// or the sequencer's thread between jobs.
     uncommitted_changes: AtomicU32,
-    /// The committed units that are kept for waiting entries.
+    /// The committed units that are kept for waiting orders.
     kept: RwLock<Option<Arc<Kept>>>,
     /// The units in `kept`. Nearly all readers find 0 here, and so take no lock.
     kept_units: AtomicU64,
@@ -109,7 +109,7 @@ impl RefusalBasis {
 pub(crate) struct Dirty {
     pub(crate) number: PromotionNumber,
     before: Option<RefusalBasis>,
-    /// The most free units that its strict list can have kept for the first entry.
+    /// The most free units that its strict list can have kept for the first order.
     pub(crate) kept_max: u64,
 }
 
@@ -134,7 +134,7 @@ pub struct ViewUpdate {
 
 #[derive(Debug)]
 enum UpdateKind {
-    /// Only the counters and the number of waiting entries have changed.
+    /// Only the counters and the number of waiting orders have changed.
     Counters(Counters, u32),
     /// A new promotion, or one whose version or revenue changed. The field holds the previously
     /// published promotion, if any.
@@ -232,18 +232,18 @@ impl PublishedPromotion {
         self.counters.load()
     }
 
-    /// The committed number of waiting entries, if the promotion has a waiting list.
+    /// The committed number of waiting orders, if the promotion has a waiting list.
     pub fn waiting(&self) -> Option<u32> {
         let list = self.promotion.terms.waiting_list;
         list.map(|_| self.waiting.load(Ordering::Acquire))
     }
 
-    /// The committed number of units that are kept for waiting entries.
+    /// The committed number of units that are kept for waiting orders.
     pub fn kept_units(&self) -> u64 {
         self.shared.kept_units.load(Ordering::Acquire)
     }
 
-    /// The committed units that are kept for waiting entries, if any are.
+    /// The committed units that are kept for waiting orders, if any are.
     pub fn kept(&self) -> Option<Kept> {
         if self.kept_units() == 0 {
             return None;
@@ -308,12 +308,12 @@ impl Shard {
     /// Notes that a promotion is about to be changed, or was just created.
     pub(crate) fn mark_dirty(&mut self, number: PromotionNumber) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
-            let kept_max = self.waiting.get(number).and_then(|entries| {
+            let kept_max = self.waiting.get(number).and_then(|orders| {
                 let strict = self
                     .promotions
                     .get(number)
                     .filter(|one| one.has_strict_list())?;
-                Some(entries.units.min(strict.counters.remaining))
+                Some(orders.units.min(strict.counters.remaining))
             });
             self.dirty.push(Dirty {
                 number,

@@ -50,7 +50,7 @@ impl ShardSet<'_> {
             };
         }
         if !state.holds_units() {
-            return self.decide_change_entry(first, change, context);
+            return self.decide_change_waiting(first, change, context);
         }
         let mut kept = view.requested_items();
         let mut pools = view.pool_links().to_vec();

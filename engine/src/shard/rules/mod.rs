@@ -7,13 +7,12 @@
 
 mod bookings;
 mod cart_items;
-mod change_entry;
 pub(super) mod change_order;
+mod change_waiting;
 pub(super) mod checks;
 pub(super) mod close_order;
 mod discard;
 pub(super) mod earlier_revenue;
-mod entries;
 mod erasure;
 mod exchange;
 pub(super) mod grab;
@@ -25,3 +24,4 @@ pub(super) mod schedule;
 pub(super) mod shard_set;
 pub(super) mod stock;
 pub(super) mod sub_orders;
+mod waiting_orders;

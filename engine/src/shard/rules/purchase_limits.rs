@@ -71,7 +71,7 @@ impl<'a> LimitRules<'a> {
 
     /// Whether serving a waiting sub-order would exceed a limit. Only limits that ignore waiting
     /// orders are checked, because the other limits already count this order.
-    pub(crate) fn is_entry_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
+    pub(crate) fn is_waiting_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.orders.keys(slot);
         let mut uncounted = self

@@ -1,7 +1,7 @@
 //! Indexes the waiting lists of a shard's pool members by pool, so that no rule has to visit all
 //! lists of a pool.
 //!
-//! A *candidate* is an entry that may be the next of its list, depending on the stock of the pools.
+//! A *candidate* is an order that may be the next of its list, depending on the stock of the pools.
 //! A member that is sold out or stopped has no candidates. Members with the same pools share one
 //! queue of candidates, because the pools' stock limits all of them alike.
 //!
@@ -17,14 +17,14 @@
 //! Invariants:
 //! - The index depends only on this shard, and never on the state of a pool or on the time.
 //! - If a list can use some free units, its queue has a candidate that fits those units. That
-//!   candidate is not newer than the list's next entry.
+//!   candidate is not newer than the list's next order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
-use super::entry_tree::{EntryKey, EntryTree};
 use super::numbers::PromotionNumber;
-use super::waiting_lists::{Age, WaitingEntries};
+use super::rank_tree::{RankKey, RankTree};
+use super::waiting_lists::{Age, WaitingOrders};
 use crate::ids::PromotionId;
 use crate::promotion::Promotion;
 use crate::waiting_list::Ticket;
@@ -50,8 +50,8 @@ pub(super) struct MemberLists {
 /// The lists on this shard that take units from one pool.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PoolLists {
-    /// The first entry of each list that has no pending draw.
-    pub(crate) first_entries: BTreeSet<(Age, EntryKey)>,
+    /// The first order of each list that has no pending draw.
+    pub(crate) first_orders: BTreeSet<(Age, RankKey)>,
     /// The last ticket of each list, with the number of its promotion.
     pub(crate) last_tickets: BTreeSet<(Ticket, PromotionNumber)>,
     /// The units that the lists would claim if their pools had unlimited stock.
@@ -66,7 +66,7 @@ pub(crate) struct PoolLists {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Queue {
     /// Oldest first.
-    pub(crate) candidates: EntryTree,
+    pub(crate) candidates: RankTree,
     /// The units that the normal lists could use, by the fewest free units that a list needs.
     claims: Steps,
     /// The units that the strict lists could use, by the total quantity that a list needs.
@@ -133,13 +133,13 @@ pub(crate) fn queue_key(member: &Promotion) -> Vec<PromotionId> {
 /// One list's share of [`PoolLists`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ListSummary {
-    first_entry: Option<(Age, EntryKey)>,
+    first_order: Option<(Age, RankKey)>,
     last_ticket: (Ticket, PromotionNumber),
     claim_max: u64,
-    /// The smallest quantity of any entry.
+    /// The smallest quantity of any waiting order.
     units_min: u32,
     /// Each candidate's key in its queue, and the free units that it needs.
-    candidates: Vec<(EntryKey, u32)>,
+    candidates: Vec<(RankKey, u32)>,
     /// For a strict list with a candidate: its share of [`Queue::keeps`].
     keeps: Vec<(u32, u64)>,
 }
@@ -155,9 +155,9 @@ impl MemberLists {
         &mut self,
         number: PromotionNumber,
         member: &Promotion,
-        entries: Option<&WaitingEntries>,
+        orders: Option<&WaitingOrders>,
     ) {
-        let new = entries.map(|entries| ListSummary::of(number, member, entries));
+        let new = orders.map(|orders| ListSummary::of(number, member, orders));
         if self.summaries.get(&number) == new.as_ref() {
             return;
         }
@@ -190,7 +190,7 @@ impl MemberLists {
 
 impl PoolLists {
     fn add(&mut self, list: &ListSummary, pools: &[PromotionId]) {
-        self.first_entries.extend(list.first_entry);
+        self.first_orders.extend(list.first_order);
         self.last_tickets.insert(list.last_ticket);
         if list.candidates.is_empty() {
             return;
@@ -205,8 +205,8 @@ impl PoolLists {
     }
 
     fn remove(&mut self, list: &ListSummary, pools: &[PromotionId]) {
-        if let Some(first) = &list.first_entry {
-            self.first_entries.remove(first);
+        if let Some(first) = &list.first_order {
+            self.first_orders.remove(first);
         }
         self.last_tickets.remove(&list.last_ticket);
         if list.candidates.is_empty() {
@@ -226,7 +226,7 @@ impl PoolLists {
 }
 
 impl ListSummary {
-    fn of(number: PromotionNumber, member: &Promotion, entries: &WaitingEntries) -> Self {
+    fn of(number: PromotionNumber, member: &Promotion, orders: &WaitingOrders) -> Self {
         let may_serve = member.closed.is_none()
             && !member.stopped
             && member.terms.waiting_list.is_some()
@@ -239,29 +239,29 @@ impl ListSummary {
         let own = u32::try_from(stock).unwrap_or(u32::MAX);
         let is_strict = member.has_strict_list();
         let units_max = if is_strict && own > 0 {
-            member.entry_units_max()
+            member.order_units_max()
         } else {
             own
         };
-        let mut candidates = candidates(member, &entries.tree, units_max);
+        let mut candidates = candidates(member, &orders.tree, units_max);
         let mut keeps = Vec::new();
         if is_strict {
-            keeps = keeps_of(&candidates, &entries.tree, own);
+            keeps = keeps_of(&candidates, &orders.tree, own);
             // The head keeps the units of one pool even if another pool has none.
             candidates.truncate(1);
             if let Some((_, units)) = candidates.first_mut() {
                 *units = 0;
             }
         } else if let Some((_, units)) = candidates.last_mut() {
-            // The limit may have cut off smaller entries. The last candidate takes the smallest
+            // The limit may have cut off smaller orders. The last candidate takes the smallest
             // quantity, so that the list is still found.
-            *units = entries.tree.units_min();
+            *units = orders.tree.units_min();
         }
         ListSummary {
-            first_entry: entries.first_entry(member),
-            last_ticket: (entries.last_ticket(), number),
-            claim_max: entries.units.min(stock),
-            units_min: entries.tree.units_min(),
+            first_order: orders.first_order(member),
+            last_ticket: (orders.last_ticket(), number),
+            claim_max: orders.units.min(stock),
+            units_min: orders.tree.units_min(),
             candidates,
             keeps,
         }
@@ -272,26 +272,26 @@ impl ListSummary {
     }
 }
 
-/// The first entry of at most `units_max` units, then the first smaller entry, and so on.
-fn candidates(member: &Promotion, entries: &EntryTree, units_max: u32) -> Vec<(EntryKey, u32)> {
-    let queued = |(key, units): (EntryKey, u32)| {
+/// The first waiting order of at most `units_max` units, then the first smaller order, and so on.
+fn candidates(member: &Promotion, orders: &RankTree, units_max: u32) -> Vec<(RankKey, u32)> {
+    let queued = |(key, units): (RankKey, u32)| {
         let rank = Age::of(key, member).queue_rank();
-        (EntryKey { rank, ..key }, units)
+        (RankKey { rank, ..key }, units)
     };
-    let smaller = |(_, units): &(EntryKey, u32)| entries.next_fit(None, units.checked_sub(1)?);
-    let found = successors(entries.next_fit(None, units_max), smaller);
+    let smaller = |(_, units): &(RankKey, u32)| orders.next_fit(None, units.checked_sub(1)?);
+    let found = successors(orders.next_fit(None, units_max), smaller);
     found.take(CANDIDATES_MAX).map(queued).collect()
 }
 
 /// What a strict list with `own` remaining units keeps, as steps by the total quantity of its
 /// pools. Its head is the first of the `candidates` that does not exceed that quantity. The last
-/// candidate also stands for the smaller entries that the limit has cut off.
-fn keeps_of(candidates: &[(EntryKey, u32)], entries: &EntryTree, own: u32) -> Vec<(u32, u64)> {
+/// candidate also stands for the smaller orders that the limit has cut off.
+fn keeps_of(candidates: &[(RankKey, u32)], orders: &RankTree, own: u32) -> Vec<(u32, u64)> {
     let mut steps = Vec::new();
     let mut below = 0;
     for &(_, units) in candidates.iter().rev() {
         let total = if steps.is_empty() {
-            entries.units_min()
+            orders.units_min()
         } else {
             units
         };

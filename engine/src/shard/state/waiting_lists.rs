@@ -1,37 +1,37 @@
 //! The waiting orders of a shard, indexed by promotion, by pin and by pool.
 //!
-//! The entries of a draw are sorted by their random rank as they are inserted. So the draw itself
+//! The orders of a draw are sorted by their random rank as they are inserted. So the draw itself
 //! only reveals the ranking, and takes constant time.
 //!
-//! Invariant: the index depends only on the waiting orders. A list exists while it has an entry.
+//! Invariant: the index depends only on the waiting orders. A list exists while it has an order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::entry_tree::{EntryKey, EntryTree};
 use super::member_lists::{MemberLists, PoolLists};
 use super::numbers::{OrderSlot, PromotionNumber, UsageSlot};
 use super::orders::Line;
+use super::rank_tree::{RankKey, RankTree};
 use super::size::map_bytes;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::Promotion;
 use crate::waiting_list::{Draw, Ticket};
 
-/// `rank[0]` of an entry that is sorted by its ticket. Such entries sort after those of a draw.
+/// `rank[0]` of an order that is sorted by its ticket. Such orders sort after those of a draw.
 const BY_TICKET: u64 = u64::MAX;
 
-/// `rank[0]` of an entry that was moved to the front.
+/// `rank[0]` of an order that was moved to the front.
 const MOVED: u64 = 0;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WaitingLists {
     /// By promotion number.
-    lists: BTreeMap<PromotionNumber, WaitingEntries>,
-    /// By the number of a pool on this shard: the pool's members that have waiting entries, and how
-    /// many entries each has.
+    lists: BTreeMap<PromotionNumber, WaitingOrders>,
+    /// By the number of a pool on this shard: the pool's members that have waiting orders, and how
+    /// many orders each has.
     members: BTreeMap<PromotionNumber, BTreeMap<PromotionId, u32>>,
-    /// One pair for each waiting entry: the slot of its pin's usage, and its order slot.
+    /// One pair for each waiting order: the slot of its pin's usage, and its order slot.
     by_pin: BTreeSet<(UsageSlot, OrderSlot)>,
-    /// Every line that an entry has for a pool: the pool's number, and the sub-order's slot.
+    /// Every line that a waiting order has for a pool: the pool's number, and the sub-order's slot.
     pool_lines: BTreeSet<(PromotionNumber, OrderSlot)>,
     /// The lists of this shard's pool members, by pool.
     member_lists: MemberLists,
@@ -50,14 +50,14 @@ pub(crate) struct WaitingOrder<'a> {
 }
 
 impl WaitingOrder<'_> {
-    fn key(&self) -> EntryKey {
+    fn key(&self) -> RankKey {
         let rank = match self.ticket {
             Ticket::DRAW => self.rank_in_draw(),
             ticket if ticket.is_moved() => [MOVED, !ticket.0],
             ticket => [BY_TICKET, ticket.0],
         };
         let slot = self.slot;
-        EntryKey { rank, slot }
+        RankKey { rank, slot }
     }
 
     fn rank_in_draw(&self) -> [u64; 2] {
@@ -72,23 +72,23 @@ impl WaitingOrder<'_> {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct WaitingEntries {
-    pub(crate) tree: EntryTree,
-    /// The units that all entries wait for.
+pub(crate) struct WaitingOrders {
+    pub(crate) tree: RankTree,
+    /// The units that all orders wait for.
     pub(crate) units: u64,
 }
 
-/// The sort key that orders the entries of different lists. Older entries sort first.
+/// The sort key for the orders of different lists. Older orders sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Age {
-    /// The entry's ticket. Entries of a draw count as having joined at the time of the draw.
-    /// Entries moved to the front count as older than all others.
+    /// The order's ticket. Orders of a draw count as having joined at the time of the draw.
+    /// Orders moved to the front count as older than all others.
     joined: Ticket,
     rank: [u64; 2],
 }
 
 impl Age {
-    pub(crate) fn of(key: EntryKey, promotion: &Promotion) -> Self {
+    pub(crate) fn of(key: RankKey, promotion: &Promotion) -> Self {
         let joined = match (key.ticket(), promotion.terms.draw) {
             (ticket, _) if ticket.is_moved() => Ticket(0),
             (Ticket::DRAW, Some(draw)) => Ticket::first_at(draw.at).max(Ticket(1)),
@@ -100,23 +100,23 @@ impl Age {
 
     /// A shorter key in the same order, for a queue of candidates.
     pub(crate) fn queue_rank(self) -> [u64; 2] {
-        // Moved entries differ in the second word of their rank, and those of a draw in the first.
+        // Moved orders differ in the second word of their rank, and those of a draw in the first.
         let ([MOVED, rank] | [rank, _]) = self.rank;
         [self.joined.0, rank]
     }
 }
 
-impl WaitingEntries {
-    /// The first entry and its age. `None` while a draw is pending.
-    pub(crate) fn first_entry(&self, promotion: &Promotion) -> Option<(Age, EntryKey)> {
+impl WaitingOrders {
+    /// The first order and its age. `None` while a draw is pending.
+    pub(crate) fn first_order(&self, promotion: &Promotion) -> Option<(Age, RankKey)> {
         let key = self.tree.first_fit(u32::MAX)?;
         let is_known = promotion.terms.pending_draw().is_none();
         is_known.then(|| (Age::of(key, promotion), key))
     }
 
-    /// The ticket that a new entry must exceed.
+    /// The ticket that a new order must exceed.
     pub(crate) fn last_ticket(&self) -> Ticket {
-        let last = self.tree.last().map(EntryKey::ticket);
+        let last = self.tree.last().map(RankKey::ticket);
         last.filter(|ticket| !ticket.is_moved())
             .unwrap_or(Ticket::DRAW)
     }
@@ -133,26 +133,26 @@ impl WaitingLists {
         !self.members.is_empty()
     }
 
-    pub(crate) fn get(&self, promotion: PromotionNumber) -> Option<&WaitingEntries> {
+    pub(crate) fn get(&self, promotion: PromotionNumber) -> Option<&WaitingOrders> {
         self.lists.get(&promotion)
     }
 
-    /// Whether an entry waits for units of this promotion, on its own list or on a member's list.
+    /// Whether an order waits for units of this promotion, on its own list or on a member's list.
     pub(crate) fn depends_on(&self, promotion: PromotionNumber) -> bool {
         self.lists.contains_key(&promotion) || self.members.contains_key(&promotion)
     }
 
-    /// The number of a promotion's entries.
+    /// The number of a promotion's waiting orders.
     pub(crate) fn len_of(&self, promotion: PromotionNumber) -> u32 {
-        self.get(promotion).map_or(0, |entries| entries.tree.len())
+        self.get(promotion).map_or(0, |orders| orders.tree.len())
     }
 
-    /// The slots of a pin's entries on one list, given the slot of its usage.
-    pub(crate) fn entries_of_pin(&self, pin: UsageSlot) -> impl Iterator<Item = OrderSlot> {
-        let entries = self
+    /// The slots of a pin's orders on one list, given the slot of its usage.
+    pub(crate) fn orders_of_pin(&self, pin: UsageSlot) -> impl Iterator<Item = OrderSlot> {
+        let orders = self
             .by_pin
             .range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX));
-        entries.map(|(_, slot)| *slot)
+        orders.map(|(_, slot)| *slot)
     }
 
     /// The slots of the waiting sub-orders that have a line of this promotion.
@@ -160,14 +160,14 @@ impl WaitingLists {
         let own = self
             .get(promotion)
             .into_iter()
-            .flat_map(|entries| entries.tree.keys());
+            .flat_map(|orders| orders.tree.keys());
         let pooled = self
             .pool_lines
             .range((promotion, OrderSlot::MIN)..=(promotion, OrderSlot::MAX));
         own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
     }
 
-    /// The promotions that have entries, starting at the number `from`.
+    /// The promotions that have waiting orders, starting at the number `from`.
     pub(crate) fn promotions(
         &self,
         from: PromotionNumber,
@@ -175,7 +175,7 @@ impl WaitingLists {
         self.lists.range(from..).map(|(number, _)| *number)
     }
 
-    /// The members of a pool that have entries.
+    /// The members of a pool that have waiting orders.
     pub(crate) fn members_of(&self, pool: PromotionNumber) -> impl Iterator<Item = &PromotionId> {
         self.members.get(&pool).into_iter().flat_map(BTreeMap::keys)
     }
@@ -188,31 +188,31 @@ impl WaitingLists {
     /// The position of an order on its list. `None` while the draw is pending.
     pub(crate) fn position(&self, order: &WaitingOrder<'_>) -> Option<u32> {
         let is_known = order.promotion.terms.pending_draw().is_none();
-        let entries = self.get(order.item.promotion).filter(|_| is_known)?;
-        Some(entries.tree.position(order.key()))
+        let orders = self.get(order.item.promotion).filter(|_| is_known)?;
+        Some(orders.tree.position(order.key()))
     }
 
     /// The approximate memory of the lists.
     pub(crate) fn bytes(&self) -> usize {
-        map_bytes::<(EntryKey, u32, u32)>(self.by_pin.len())
+        map_bytes::<(RankKey, u32, u32)>(self.by_pin.len())
             + map_bytes::<u32>(self.pool_lines.len())
             + self.member_lists.bytes()
     }
 
     /// Adds an order to its list, or removes it.
-    pub(crate) fn index_entry(&mut self, order: &WaitingOrder<'_>, add: bool) {
+    pub(crate) fn index_order(&mut self, order: &WaitingOrder<'_>, add: bool) {
         let item = order.item;
-        let entries = self.lists.entry(item.promotion).or_default();
+        let orders = self.lists.entry(item.promotion).or_default();
         if add {
-            entries.tree.insert(order.key(), item.quantity);
-            entries.units += u64::from(item.quantity);
+            orders.tree.insert(order.key(), item.quantity);
+            orders.units += u64::from(item.quantity);
             self.by_pin.insert((item.pin, order.slot));
         } else {
-            entries.tree.remove(order.key());
-            entries.units -= u64::from(item.quantity);
+            orders.tree.remove(order.key());
+            orders.units -= u64::from(item.quantity);
             self.by_pin.remove(&(item.pin, order.slot));
         }
-        if entries.tree.len() == 0 {
+        if orders.tree.len() == 0 {
             self.lists.remove(&item.promotion);
         }
         self.index_member(item.promotion, order.promotion);
@@ -221,8 +221,8 @@ impl WaitingLists {
     /// Updates the index by pool after a promotion or its list has changed.
     pub(crate) fn index_member(&mut self, number: PromotionNumber, promotion: &Promotion) {
         if !promotion.terms.pools.is_empty() {
-            let entries = self.lists.get(&number);
-            self.member_lists.update(number, promotion, entries);
+            let orders = self.lists.get(&number);
+            self.member_lists.update(number, promotion, orders);
         }
     }
 
@@ -240,9 +240,9 @@ impl WaitingLists {
             self.pool_lines.remove(&(pool, slot));
         }
         let members = self.members.entry(pool).or_default();
-        let entries = members.entry(member.clone()).or_default();
-        *entries = if add { *entries + 1 } else { *entries - 1 };
-        if *entries == 0 {
+        let orders = members.entry(member.clone()).or_default();
+        *orders = if add { *orders + 1 } else { *orders - 1 };
+        if *orders == 0 {
             members.remove(member);
         }
         if members.is_empty() {
@@ -251,7 +251,7 @@ impl WaitingLists {
     }
 }
 
-impl EntryKey {
+impl RankKey {
     pub(crate) fn ticket(self) -> Ticket {
         match self.rank {
             [BY_TICKET, ticket] => Ticket(ticket),

@@ -46,8 +46,8 @@ impl Clients {
                 cancel(self.pick(*pick, model), *reason, *refund, model)
             }
             Step::Change(pick, change) => change_of(self.pick(*pick, model), change, model, now),
-            Step::ChangeEntry(pick, keep, to_front) => {
-                entry_change(&self.pick(*pick, model), *keep, *to_front, model)
+            Step::ChangeWaiting(pick, keep, to_front) => {
+                waiting_change(&self.pick(*pick, model), *keep, *to_front, model)
             }
             Step::Swap(pick, units, id, keys) => {
                 swap(&self.pick(*pick, model), *units, id, keys, model)
@@ -163,7 +163,7 @@ fn items_of<'m>(
         .filter(|item| item.quantity > 0)
 }
 
-fn entry_change(order_id: &OrderId, keep: Option<u32>, to_front: bool, model: &Model) -> Command {
+fn waiting_change(order_id: &OrderId, keep: Option<u32>, to_front: bool, model: &Model) -> Command {
     let mut change = sale::change_of(order_id.as_str());
     if let Some((item, keep)) = items_of(order_id, model).next().zip(keep) {
         change.items = sale::items(item.promotion_id.as_str(), keep);

@@ -82,7 +82,7 @@ impl Coverage {
                     );
                     self.note_if(replaced.after.extras().listing.unwrap().is_offer, "offered");
                 }
-                FlowRecord::OrderReplaced(replaced) if replaced.moves_entry() => {
+                FlowRecord::OrderReplaced(replaced) if replaced.moves_to_front() => {
                     self.note_if(true, "moved");
                 }
                 FlowRecord::OrderReplaced(replaced) if replaced.before.is_none() => {
@@ -150,7 +150,7 @@ impl Coverage {
             &waiting,
             &share_a_pool,
         );
-        note("served_before_a_larger_entry", &waiting, &|a, b| {
+        note("served_before_a_larger_order", &waiting, &|a, b| {
             list(a) == list(b) && size(a) < size(b)
         });
         note("draw_with_winners_and_losers", &waiting, &|a, b| {

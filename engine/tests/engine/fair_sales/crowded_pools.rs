@@ -68,7 +68,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => command.prop_map(Step::Promotion),
         2 => order.prop_map(|pick| Step::Cancel(pick, ReturnReason::User, true)),
         1 => (entry(), prop::option::of(1..3_u32), any::<bool>())
-            .prop_map(|(pick, keep, to_front)| Step::ChangeEntry(pick, keep, to_front)),
+            .prop_map(|(pick, keep, to_front)| Step::ChangeWaiting(pick, keep, to_front)),
     ]
     .boxed()
 }

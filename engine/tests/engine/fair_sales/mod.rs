@@ -157,7 +157,7 @@ impl Scenario<'_> {
         let without_grab = competes.then(|| served(&self.model));
         let outcome = self.model.execute(command, &self.context);
         if let (Some(without_grab), Ok(Answer::Granted(_))) = (without_grab, &outcome)
-            && !self.model.would_return_an_entry(self.context.now)
+            && !self.model.would_return_a_waiting_order(self.context.now)
         {
             assert_eq!(served(&self.model), without_grab, "after {command:?}");
         }
@@ -261,7 +261,7 @@ proptest! {
 #[test]
 fn scenarios_cover_every_rule() {
     let (mut runner, mut coverage) = (TestRunner::deterministic(), Coverage::default());
-    let all = "served_mixed_sizes served_before_a_larger_entry served_two_lists_of_a_pool \
+    let all = "served_mixed_sizes served_before_a_larger_order served_two_lists_of_a_pool \
         served_while_another_list_of_the_pool_waits draw_with_winners_and_losers units_claimed \
         retry_while_waiting long_list not_served expired created_with_pools_and_grabbed \
         exchange_adds_shard_among_other_changes exchange_of_paid_order purged_with_extras \

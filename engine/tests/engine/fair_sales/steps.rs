@@ -69,7 +69,7 @@ pub enum Step {
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
     /// Shrinks an entry to this quantity, or moves it to the front, or both.
-    ChangeEntry(Pick, Option<u32>, bool),
+    ChangeWaiting(Pick, Option<u32>, bool),
     /// Swaps up to this many units of the first item for units of a promotion, at their prices.
     Swap(Pick, u32, PromotionId, Vec<RequestKey>),
     Find(Option<PromotionId>, Option<OrderStage>),
@@ -278,11 +278,11 @@ fn pick() -> impl Strategy<Value = Pick> {
     ]
 }
 
-fn entry_change() -> impl Strategy<Value = Step> {
+fn waiting_change() -> impl Strategy<Value = Step> {
     let pick = prop_oneof![6 => (0..60usize).prop_map(Pick::Waiting), 1 => pick()];
     let keep = option::of(select(&[0, 1, 1, 1, 2][..]));
     (pick, keep, any::<bool>())
-        .prop_map(|(pick, keep, front)| Step::ChangeEntry(pick, keep, front))
+        .prop_map(|(pick, keep, front)| Step::ChangeWaiting(pick, keep, front))
         .boxed()
 }
 
@@ -319,7 +319,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(promotion_id, state)| Step::Find(promotion_id, state)),
         2 => select(&PINS[..]).prop_map(Step::Erase),
         8 => promotion_step(),
-        5 => entry_change(),
+        5 => waiting_change(),
     ]
     .boxed()
 }

@@ -142,7 +142,7 @@ fn a_period_cannot_be_started_on_too_many_orders_but_can_be_changed() {
 }
 
 #[test]
-fn the_units_of_waiting_entries_may_exceed_32_bits() {
+fn the_units_of_waiting_orders_may_exceed_32_bits() {
     let limits = Limits {
         ipv6_prefix: Some(64),
         ..Limits::default()

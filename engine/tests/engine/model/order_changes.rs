@@ -20,7 +20,7 @@ impl Model {
     pub(super) fn change_order(&mut self, change: &OrderChange, now: UnixMs) -> Outcome {
         let order = self.known(&change.order_id)?.clone();
         if waits(&order) {
-            return self.change_entry(order, change, now);
+            return self.change_waiting(order, change, now);
         }
         if !change.options().keep_price {
             return self.change_units(order, change, now);
@@ -59,7 +59,7 @@ impl Model {
         prices
     }
 
-    fn change_entry(&mut self, entry: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
+    fn change_waiting(&mut self, entry: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
         let to_front = change.options().to_front;
         if change.items.is_empty() && !to_front
             || change.exchange.0.is_some()

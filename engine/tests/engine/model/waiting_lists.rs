@@ -123,7 +123,7 @@ impl Model {
     }
 
     /// The first entry that fits `free` units. For a strict list, the first that could ever fit.
-    fn next_entry(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
+    fn next_order(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
         let total = |id| {
             self.sales[&id]
                 .original
@@ -159,7 +159,7 @@ impl Model {
             if list == id && self.can_serve(list, now)
                 || self.pools_of(list).contains(id) && self.may_claim_pools(list, now)
             {
-                let Some(next) = self.next_entry(list, self.available(list)) else {
+                let Some(next) = self.next_order(list, self.available(list)) else {
                     continue;
                 };
                 let pools = self.pools_of(list).iter().cloned();
@@ -232,7 +232,7 @@ impl Model {
                 let free = sources.map(|id| self.remaining(&id) - kept.get(&id).unwrap_or(&0));
                 free.min().unwrap()
             };
-            let next = |list| self.next_entry(list, free(list));
+            let next = |list| self.next_order(list, free(list));
             let lists = self.sales.keys();
             let lists = lists.filter(|list| self.can_serve(list, now) && !blocked.contains(*list));
             let oldest = lists.filter_map(next).min_by_key(|entry| self.age(entry));
@@ -260,7 +260,7 @@ impl Model {
     }
 
     /// Whether serving the lists now would return an entry because it is over a limit.
-    pub fn would_return_an_entry(&self, now: UnixMs) -> bool {
+    pub fn would_return_a_waiting_order(&self, now: UnixMs) -> bool {
         let mut after = self.clone();
         let served = after.serve(now).len();
         after.order_ids(waits).len() + served < self.order_ids(waits).len()

@@ -3,7 +3,7 @@
 //! Invariant: a new field goes last, because the CSV export has its columns in this order.
 
 use qiang_engine::limits::{
-    PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX, WAITING_ENTRIES_MAX, WINDOW_MS_MAX,
+    PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX, WAITING_ORDERS_MAX, WINDOW_MS_MAX,
 };
 
 use super::Form::{self, Code, Count, Duration, Ids, KeyLimits, Limit, Money, Time, YesOrNo};
@@ -113,7 +113,7 @@ fields! {
     Kind: field("kind", "kind", Code(0, u32::MAX as u64), ["Kind number", "类型编号"])
         .flag("kind", "KIND", "The shop's own number for the kind of promotion")
         .column("类型编号", "");
-    WaitingList: field("waiting_list", "waiting_list.max", Count(1, WAITING_ENTRIES_MAX as u64),
+    WaitingList: field("waiting_list", "waiting_list.max", Count(1, WAITING_ORDERS_MAX as u64),
             ["Waiting list size", "候补人数上限"])
         .flag("waiting-list", "ORDERS", "Keep a waiting list of at most this many orders, or none")
         .column("候补人数上限", "waitinglistmax 候补人数上限 候补上限");

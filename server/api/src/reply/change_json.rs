@@ -231,7 +231,7 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
             restocked: release.map(|release| release.restocked),
             position: None,
         },
-        OrderEventKind::EntryChanged { is_moved } => OrderFactsJson::Changed {
+        OrderEventKind::WaitingChanged { is_moved } => OrderFactsJson::Changed {
             previous_pin: None,
             pay_by: None,
             reason: None,
@@ -262,7 +262,7 @@ fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32
         order.kind,
         OrderEventKind::Returned { .. }
             | OrderEventKind::Changed { .. }
-            | OrderEventKind::EntryChanged { .. }
+            | OrderEventKind::WaitingChanged { .. }
     );
     (
         may_release.then_some(item.released),

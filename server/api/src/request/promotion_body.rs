@@ -8,7 +8,7 @@ use qiang_engine::command::{ExtraTermsChange, PromotionChange, Revision};
 use qiang_engine::ids::deserialize_id;
 use qiang_engine::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, PAYMENT_TIMEOUT_MS_MAX, POOLS_MAX, QUANTITY_MAX, SKUS_MAX,
-    TITLE_BYTES_MAX, WAITING_ENTRIES_MAX, WINDOW_MS_MAX,
+    TITLE_BYTES_MAX, WAITING_ORDERS_MAX, WINDOW_MS_MAX,
 };
 use qiang_engine::promotion::{CallerRate, Channels, Limits, Price, Rate, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
@@ -117,7 +117,7 @@ struct RateBody {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WaitingListBody {
-    max: BoundedUint<1, { WAITING_ENTRIES_MAX as u64 }>,
+    max: BoundedUint<1, { WAITING_ORDERS_MAX as u64 }>,
     strict: Option<bool>,
     payment_timeout_ms: Option<BoundedUint<1, PAYMENT_TIMEOUT_MS_MAX>>,
 }

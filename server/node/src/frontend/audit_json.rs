@@ -13,7 +13,7 @@ use qiang_api::reply::audit_view::{AuditEntryJson, FieldChange};
 use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::reply::time::Time;
 use qiang_engine::audit::{
-    AuditEntry, AuditedChange, AuditedEntry, AuditedItem, AuditedOrder, AuditedPromotion,
+    AuditEntry, AuditedChange, AuditedItem, AuditedOrder, AuditedPromotion, AuditedWaitingOrder,
     CallOffProgress, PromotionValues,
 };
 use qiang_engine::command::OrderStage;
@@ -30,7 +30,7 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
         TrailChange::Sales(AuditedChange::Order(order) | AuditedChange::Exchange { order, .. }) => {
             of_order(order)
         }
-        TrailChange::Sales(AuditedChange::Entry(entry)) => of_entry(entry),
+        TrailChange::Sales(AuditedChange::Waiting(entry)) => of_entry(entry),
         TrailChange::Sales(AuditedChange::CallOff(progress)) => of_call_off(progress),
         TrailChange::Sales(AuditedChange::Erasure {
             order_ids,
@@ -133,7 +133,7 @@ fn of_order(order: &AuditedOrder) -> Described {
     (subject, [before, after])
 }
 
-fn of_entry(entry: &AuditedEntry) -> Described {
+fn of_entry(entry: &AuditedWaitingOrder) -> Described {
     let (list, (before, after)) = (entry.promotion_ids[0].as_str(), entry.quantity);
     let item = json!({
         "promotion_id": list, "quantity": after, "released": 0, "price_cents": null, "currency": null,

@@ -64,7 +64,7 @@ impl TrailChange {
             Self::Sales(AuditedChange::Exchange { order, is_refund }) => {
                 order_action(order, *is_refund)
             }
-            Self::Sales(AuditedChange::Entry(_)) => "order.changed",
+            Self::Sales(AuditedChange::Waiting(_)) => "order.changed",
             Self::Sales(AuditedChange::Erasure { .. }) => "buyer.erased",
             Self::Sales(AuditedChange::Sites { is_alone: true, .. }) => "cluster.continued_alone",
             Self::Sales(AuditedChange::Sites { .. }) => "cluster.rejoined",

@@ -50,7 +50,7 @@ fn of_order(event: &OrderEvent, counts_exchanges: bool) -> Vec<(CountKind, u64)>
     match event.kind {
         OrderEventKind::Granted { .. } => vec![(CountKind::Orders, 1), (CountKind::Granted, units)],
         OrderEventKind::Waiting { .. } => vec![(CountKind::Waiting, 1)],
-        OrderEventKind::EntryChanged { .. } => Vec::new(),
+        OrderEventKind::WaitingChanged { .. } => Vec::new(),
         OrderEventKind::Confirmed => vec![(CountKind::Confirmed, units)],
         OrderEventKind::Returned { release, paid, .. } => {
             let has_expired = release.reason == ReturnReason::Expired;

@@ -250,7 +250,7 @@ impl LaterChanges {
             OrderEventKind::Confirmed => return self.payments += 1,
             OrderEventKind::Returned { release, .. } => Some(release),
             OrderEventKind::Changed { release, .. } => release,
-            OrderEventKind::Waiting { .. } | OrderEventKind::EntryChanged { .. } => None,
+            OrderEventKind::Waiting { .. } | OrderEventKind::WaitingChanged { .. } => None,
         };
         match release.map(|release| release.reason) {
             Some(ReturnReason::Expired) => {}

@@ -240,7 +240,7 @@ impl CounterChange {
                 order: placed.grant.order_id.to_string(),
                 items: items_of(&placed.grant.items),
             },
-            FlowRecord::OrderReplaced(replaced) if replaced.changes_entry() => {
+            FlowRecord::OrderReplaced(replaced) if replaced.changes_waiting_order() => {
                 CounterChange::Nothing
             }
             FlowRecord::OrderReplaced(replaced) => Self::from_replaced(replaced),

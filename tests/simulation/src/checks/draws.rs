@@ -80,7 +80,7 @@ impl DrawChecker {
     fn apply_order(&mut self, event: &OrderEvent, counts: &mut DrawCounts) -> Result<(), String> {
         let order_id = &event.order_id;
         let is_grant = matches!(event.kind, OrderEventKind::Granted { .. });
-        if let OrderEventKind::EntryChanged { is_moved } = event.kind {
+        if let OrderEventKind::WaitingChanged { is_moved } = event.kind {
             let list = self.waiting.get(order_id);
             if let Some(followed) = list.and_then(|id| self.draws.get_mut(id)) {
                 followed.change_entry(event, is_moved);

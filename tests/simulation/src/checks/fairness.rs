@@ -126,7 +126,7 @@ impl FairnessChecker {
         let mut entries = self.entries.iter();
         let waited = entries.position(|entry| entry.order_id == event.order_id);
         let is_grant = matches!(event.kind, OrderEventKind::Granted { .. });
-        if let OrderEventKind::EntryChanged { is_moved } = event.kind {
+        if let OrderEventKind::WaitingChanged { is_moved } = event.kind {
             if let Some(entry) = waited.map(|position| &mut self.entries[position]) {
                 entry.size = event.items[0].quantity.unwrap_or_default().into();
                 if is_moved {

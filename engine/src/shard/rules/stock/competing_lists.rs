@@ -4,30 +4,30 @@
 //! Invariants:
 //! - Members that are sold out or stopped are not visited. Neither are the members of a queue whose
 //!   pools have no free units. If only some of those pools have none, only strict lists are.
-//! - An *ample* pool has enough units for all entries, so its stock limits none of them.
+//! - An *ample* pool has enough units for all waiting orders, so its stock limits none of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use super::view::ListRef;
-use super::waiting::{KeptUnits, NextEntry, WaitingRules};
+use super::waiting::{KeptUnits, NextOrder, WaitingRules};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::promotion::Promotion;
-use crate::shard::state::entry_tree::EntryKey;
 use crate::shard::state::member_lists::{PoolLists, Queue, queue_key};
+use crate::shard::state::rank_tree::RankKey;
 use crate::waiting_list::Ticket;
 
 /// A position in a queue of candidates. Older candidates sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Candidate {
-    pub(super) key: EntryKey,
+    pub(super) key: RankKey,
     pub(crate) list: ListRef,
 }
 
 impl Candidate {
-    /// Whether this candidate's list may have to be served before `entry`.
-    pub(crate) fn may_precede(self, entry: NextEntry) -> bool {
-        self.key.rank <= entry.age.queue_rank()
+    /// Whether this candidate's list may have to be served before `order`.
+    pub(crate) fn may_precede(self, order: NextOrder) -> bool {
+        self.key.rank <= order.age.queue_rank()
     }
 }
 
@@ -58,7 +58,7 @@ impl<'a> WaitingRules<'a> {
     pub(super) fn candidate_in(
         self,
         (shard_index, pools, queue): (ShardIndex, &[PromotionId], &Queue),
-        after: Option<EntryKey>,
+        after: Option<RankKey>,
         kept: &KeptUnits,
         now: Option<UnixMs>,
     ) -> Option<Candidate> {
@@ -71,8 +71,8 @@ impl<'a> WaitingRules<'a> {
         Some(self.candidate_at(shard_index, key))
     }
 
-    fn candidate_at(self, shard_index: ShardIndex, key: EntryKey) -> Candidate {
-        let list = self.stock.list_of_entry(shard_index, key.slot);
+    fn candidate_at(self, shard_index: ShardIndex, key: RankKey) -> Candidate {
+        let list = self.stock.list_of_order(shard_index, key.slot);
         Candidate { key, list }
     }
 
@@ -111,7 +111,7 @@ impl<'a> WaitingRules<'a> {
             .sum()
     }
 
-    /// The units of a pool that the entries of its members could use now. Together, members with
+    /// The units of a pool that the orders of its members could use now. Together, members with
     /// the same pools claim at most the units that are free in all of those pools. But the heads of
     /// strict lists keep this pool's units even if another pool has none.
     ///
@@ -140,7 +140,7 @@ impl<'a> WaitingRules<'a> {
         let tickets = promotion.sources().flat_map(|source| {
             let own = self
                 .list_of(source)
-                .and_then(|list| Some(self.entries_on(list)?.last_ticket()));
+                .and_then(|list| Some(self.orders_on(list)?.last_ticket()));
             let members = self.member_lists(source);
             members
                 .filter_map(|(_, lists)| Some(lists.last_tickets.last()?.0))
@@ -149,25 +149,25 @@ impl<'a> WaitingRules<'a> {
         tickets.max().unwrap_or(Ticket::DRAW)
     }
 
-    /// The oldest entry on the lists that compete for the units of a promotion or its pools. Lists
+    /// The oldest order on the lists that compete for the units of a promotion or its pools. Lists
     /// with a pending draw are ignored.
-    pub(crate) fn first_competing_entry(
+    pub(crate) fn first_competing_order(
         self,
         promotion: &Promotion,
-    ) -> Option<(ShardIndex, EntryKey)> {
+    ) -> Option<(ShardIndex, RankKey)> {
         let first_of = |list: ListRef| {
             let first = self
-                .entries_on(list)?
-                .first_entry(self.promotion_of(list)?)?;
+                .orders_on(list)?
+                .first_order(self.promotion_of(list)?)?;
             Some((list.shard_index, first))
         };
-        let entries = promotion.sources().flat_map(|source| {
+        let orders = promotion.sources().flat_map(|source| {
             let members = self.member_lists(source);
             let members =
-                members.filter_map(|(index, lists)| Some((index, *lists.first_entries.first()?)));
+                members.filter_map(|(index, lists)| Some((index, *lists.first_orders.first()?)));
             members.chain(self.list_of(source).and_then(first_of))
         });
-        let (shard_index, (_, key)) = entries.min_by_key(|(_, (age, _))| *age)?;
+        let (shard_index, (_, key)) = orders.min_by_key(|(_, (age, _))| *age)?;
         Some((shard_index, key))
     }
 
@@ -196,10 +196,10 @@ impl<'a> WaitingRules<'a> {
         self.connected_lists(unfinished, margin, now)
     }
 
-    /// Whether a promotion with `remaining` units has enough for every entry that depends on it. It
-    /// then blocks no entry. `margin` covers the units that strict lists kept before this batch.
+    /// Whether a promotion with `remaining` units has enough for every order that waits for it. It
+    /// then blocks no order. `margin` covers the units that strict lists kept before this batch.
     fn is_ample(self, list: ListRef, remaining: u64, margin: u64) -> bool {
-        let own = self.entries_on(list).map_or(0, |entries| entries.units);
+        let own = self.orders_on(list).map_or(0, |orders| orders.units);
         let id = &self
             .stock
             .shard(list.shard_index)
@@ -208,7 +208,7 @@ impl<'a> WaitingRules<'a> {
         remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
     }
 
-    /// The promotions whose changes in this batch may require serving or dismissing an entry. Any
+    /// The promotions whose changes in this batch may require serving or dismissing an order. Any
     /// change of a strict list that keeps units counts, because it may have freed them.
     fn changed_lists(self, margin: u64, now: UnixMs) -> impl Iterator<Item = ListRef> {
         self.stock.changed().filter_map(move |(list, dirty)| {
@@ -219,7 +219,7 @@ impl<'a> WaitingRules<'a> {
                 before.is_none_or(|old| old < remaining && !self.is_ample(list, old, margin))
             };
             let has_next =
-                || remaining > 0 && self.next_entry(list, &KeptUnits::new(), now).is_some();
+                || remaining > 0 && self.next_order(list, &KeptUnits::new(), now).is_some();
             let must_visit = dirty.kept_max > 0
                 || shard.waiting.depends_on(list.number) && (may_unblock() || has_next());
             must_visit.then_some(list)

@@ -1,4 +1,4 @@
-//! The units that are kept for waiting entries, as readers see them. Every replica computes them
+//! The units that are kept for waiting orders, as readers see them. Every replica computes them
 //! after each log entry that may have changed them, and publishes them with the counters.
 //!
 //! Invariant: a grab of one unit is refused as sold out exactly if all remaining units of its
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::competing_lists::Candidate;
 use super::view::{ListRef, Stock};
-use super::waiting::{KeptUnits, NextEntry, WaitingRules};
+use super::waiting::{KeptUnits, NextOrder, WaitingRules};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
 use crate::promotion::Promotion;
@@ -78,7 +78,7 @@ impl<'a> KeptRules<'a> {
             let others = queues.flat_map(|(_, pools, _)| pools);
             affected.extend(others.filter_map(|id| self.waiting.list_of(id)));
         }
-        // Its state and its total quantity decide which entry is the head of a strict list.
+        // Its state and its total quantity decide which order is the head of a strict list.
         if before.is_none() {
             affected.extend(self.waiting.strict_members(&promotion.id));
         }
@@ -106,11 +106,11 @@ impl<'a> KeptRules<'a> {
         if remaining == 0 {
             return None;
         }
-        let own = self.waiting.next_entry_at(list, &KeptUnits::new(), None);
-        let (units, entry) = if promotion.terms.pools.is_empty() {
+        let own = self.waiting.next_order_at(list, &KeptUnits::new(), None);
+        let (units, order) = if promotion.terms.pools.is_empty() {
             let units = self.waiting.claimed_by(shard, list.number, None);
             let by_members = self.kept_by_members(promotion, units);
-            let member = (by_members > 0).then(|| self.oldest_member_entry(promotion));
+            let member = (by_members > 0).then(|| self.oldest_member_order(promotion));
             (
                 units + by_members,
                 own.into_iter().chain(member.flatten()).min()?,
@@ -120,12 +120,12 @@ impl<'a> KeptRules<'a> {
             let head = own.filter(|_| promotion.has_strict_list())?;
             (head.units.into(), head)
         };
-        let index = entry.list.shard_index;
+        let index = order.list.shard_index;
         let owner = self.stock.shard(index);
         (units > 0).then(|| Kept {
             units: units.min(remaining),
-            order_id: self.stock.order_id_of_entry(index, entry.slot),
-            promotion_id: owner.promotion_at(entry.list.number).id.clone(),
+            order_id: self.stock.order_id_at(index, order.slot),
+            promotion_id: owner.promotion_at(order.list.number).id.clone(),
         })
     }
 
@@ -143,8 +143,8 @@ impl<'a> KeptRules<'a> {
         self.waiting.claimed_by_members(&pool.id, None)
     }
 
-    /// The oldest entry for which the members of a pool claim units.
-    fn oldest_member_entry(self, pool: &Promotion) -> Option<NextEntry> {
+    /// The oldest waiting order for which the members of a pool claim units.
+    fn oldest_member_order(self, pool: &Promotion) -> Option<NextOrder> {
         let none = KeptUnits::new();
         let oldest_in = |queue| {
             let first = self.waiting.candidate_in(queue, None, &none, None);
@@ -153,7 +153,7 @@ impl<'a> KeptRules<'a> {
                     .candidate_in(queue, Some(after.key), &none, None)
             };
             let mut candidates = std::iter::successors(first, next);
-            candidates.find_map(|candidate| self.waiting.next_entry_at(candidate.list, &none, None))
+            candidates.find_map(|candidate| self.waiting.next_order_at(candidate.list, &none, None))
         };
         self.waiting.queues_of(&pool.id).filter_map(oldest_in).min()
     }

@@ -14,7 +14,7 @@ use crate::shard::ShardMask;
 use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;
 
-/// If more than this many members of a pool have waiting entries, a grab requires all shards. That
+/// If more than this many members of a pool have waiting orders, a grab requires all shards. That
 /// many members occupy a large share of the shards anyway.
 const MEMBERS_ROUTED_MAX: usize = 8;
 

@@ -100,8 +100,8 @@ impl<'a> Stock<'a> {
         })
     }
 
-    /// The list of the entry at `slot`.
-    pub(super) fn list_of_entry(self, shard_index: ShardIndex, slot: OrderSlot) -> ListRef {
+    /// The list of the order at `slot`.
+    pub(super) fn list_of_order(self, shard_index: ShardIndex, slot: OrderSlot) -> ListRef {
         let number = self.0.shard(shard_index).orders.get(slot).line.promotion;
         ListRef {
             shard_index,
@@ -109,8 +109,8 @@ impl<'a> Stock<'a> {
         }
     }
 
-    /// The order id of the entry at `slot`.
-    pub(super) fn order_id_of_entry(self, shard_index: ShardIndex, slot: OrderSlot) -> OrderId {
+    /// The order id of the waiting order at `slot`.
+    pub(super) fn order_id_at(self, shard_index: ShardIndex, slot: OrderSlot) -> OrderId {
         self.0.shard(shard_index).orders.id(slot)
     }
 }

@@ -1,13 +1,13 @@
-//! The rules for waiting lists: how many units a list claims, and which entry is next.
+//! The rules for waiting lists: how many units a list claims, and which order is next.
 //!
-//! Entries are served at the end of a batch. If many units are released at once, serving takes
-//! several batches. Meanwhile the entries *claim* the free units, so that no grab can take them. A
+//! Orders are served at the end of a batch. If many units are released at once, serving takes
+//! several batches. Meanwhile the orders *claim* the free units, so that no grab can take them. A
 //! strict list claims the free units even if they are too few for its *head*. That is its first
-//! entry which does not exceed the total quantity of the promotion or of one of its pools.
+//! order which does not exceed the total quantity of the promotion or of one of its pools.
 //!
 //! Invariants:
 //! - The lists claim at least as many units as they would get if they were served now.
-//! - When a list is removed or closed, all its entries are dismissed. That can also take several
+//! - When a list is removed or closed, all its orders are dismissed. That can also take several
 //!   batches. The list cannot be restored or reopened until it is empty.
 
 use std::collections::BTreeMap;
@@ -21,15 +21,15 @@ use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
-use crate::shard::state::waiting_lists::{Age, WaitingEntries};
+use crate::shard::state::waiting_lists::{Age, WaitingOrders};
 use crate::waiting_list::Ticket;
 
-/// By promotion: the free units that are kept for the first entries of strict lists.
+/// By promotion: the free units that are kept for the first orders of strict lists.
 pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;
 
-/// The next entry to serve on a waiting list. Older entries sort first.
+/// The next order to serve on a waiting list. Older orders sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct NextEntry {
+pub(crate) struct NextOrder {
     pub(super) age: Age,
     pub(crate) list: ListRef,
     pub(crate) slot: OrderSlot,
@@ -62,8 +62,8 @@ impl Promotion {
         is_selling.then(|| remaining - kept.get(&self.id).unwrap_or(&0))
     }
 
-    /// The largest entry that it could ever serve without more stock.
-    pub(crate) fn entry_units_max(&self) -> u32 {
+    /// The largest waiting order that it could ever serve without more stock.
+    pub(crate) fn order_units_max(&self) -> u32 {
         u32::try_from(self.total_quantity()).unwrap_or(u32::MAX)
     }
 }
@@ -82,7 +82,7 @@ impl<'a> WaitingRules<'a> {
         WaitingRules { stock }
     }
 
-    /// Checks that a promotion has `units` in stock, not counting units claimed by waiting entries.
+    /// Checks that a promotion has `units` in stock, not counting units claimed by waiting orders.
     #[inline]
     pub(crate) fn check_stock(
         self,
@@ -106,16 +106,16 @@ impl<'a> WaitingRules<'a> {
         Ok(())
     }
 
-    /// The units that the entries of a promotion's own list could use now.
+    /// The units that the orders of a promotion's own list could use now.
     pub(super) fn claimed_by(
         self,
         shard: ShardStock<'_>,
         number: PromotionNumber,
         now: Option<UnixMs>,
     ) -> u64 {
-        shard.waiting.get(number).map_or(0, |entries| {
-            let free = self.free_for(shard.promotion_at(number), entries, &KeptUnits::new(), now);
-            entries.units.min(free.unwrap_or(0).into())
+        shard.waiting.get(number).map_or(0, |orders| {
+            let free = self.free_for(shard.promotion_at(number), orders, &KeptUnits::new(), now);
+            orders.units.min(free.unwrap_or(0).into())
         })
     }
 
@@ -129,7 +129,7 @@ impl<'a> WaitingRules<'a> {
             .get(list.number)
     }
 
-    pub(super) fn entries_on(self, list: ListRef) -> Option<&'a WaitingEntries> {
+    pub(super) fn orders_on(self, list: ListRef) -> Option<&'a WaitingOrders> {
         self.stock.shard(list.shard_index).waiting.get(list.number)
     }
 
@@ -143,11 +143,11 @@ impl<'a> WaitingRules<'a> {
     }
 
     /// The units that are available to a list now. `None` if the list is not on sale, or has no
-    /// [next entry](WaitingRules::next_entry).
+    /// [next order](WaitingRules::next_order).
     pub(super) fn free_for(
         self,
         promotion: &Promotion,
-        entries: &WaitingEntries,
+        orders: &WaitingOrders,
         kept: &KeptUnits,
         now: Option<UnixMs>,
     ) -> Option<u32> {
@@ -155,14 +155,14 @@ impl<'a> WaitingRules<'a> {
         let own = promotion.free_units(kept, now)?;
         let free = own.min(self.free_in_pools(&promotion.terms.pools, kept, now)?);
         let units_max = self.next_units_max(promotion, free);
-        entries.tree.has_fit(units_max).then_some(free)
+        orders.tree.has_fit(units_max).then_some(free)
     }
 
-    /// The most units that the next entry of a list may want, if `free` units are available.
+    /// The most units that the next order of a list may want, if `free` units are available.
     pub(super) fn next_units_max(self, promotion: &Promotion, free: u32) -> u32 {
         if promotion.has_strict_list() {
             let in_pools = self.total_in_pools(&promotion.terms.pools);
-            promotion.entry_units_max().min(in_pools)
+            promotion.order_units_max().min(in_pools)
         } else {
             free
         }
@@ -173,7 +173,7 @@ impl<'a> WaitingRules<'a> {
         let total = |id| {
             self.stock
                 .promotion(id)
-                .map_or(0, Promotion::entry_units_max)
+                .map_or(0, Promotion::order_units_max)
         };
         pools.iter().map(total).min().unwrap_or(u32::MAX)
     }
@@ -207,7 +207,7 @@ impl<'a> WaitingRules<'a> {
         Ok(Ticket::next(self.last_competing_ticket(promotion), now))
     }
 
-    /// The lists that have entries, in order, starting at `from`.
+    /// The lists that have orders, sorted, starting at `from`.
     pub(crate) fn lists(self, from: ListRef) -> impl Iterator<Item = ListRef> {
         let shards = self.stock.included_shards().skip(from.shard_index.index());
         shards.flat_map(move |(shard_index, shard)| {
@@ -224,7 +224,7 @@ impl<'a> WaitingRules<'a> {
         })
     }
 
-    /// The start time of a promotion, if that is after `now`. Entries can wait for such a promotion
+    /// The start time of a promotion, if that is after `now`. Orders can wait for such a promotion
     /// only after a clock was set back.
     pub(crate) fn future_start(self, list: ListRef, now: UnixMs) -> Option<UnixMs> {
         self.promotion_of(list)?
@@ -242,30 +242,30 @@ impl<'a> WaitingRules<'a> {
         promotion.sources()
     }
 
-    /// A list's first entry for which enough units are free. For a strict list, this is its head,
+    /// A list's first order for which enough units are free. For a strict list, this is its head,
     /// even if too few units are free.
-    pub(crate) fn next_entry(
+    pub(crate) fn next_order(
         self,
         list: ListRef,
         kept: &KeptUnits,
         now: UnixMs,
-    ) -> Option<NextEntry> {
-        self.next_entry_at(list, kept, Some(now))
+    ) -> Option<NextOrder> {
+        self.next_order_at(list, kept, Some(now))
     }
 
-    /// Like [`WaitingRules::next_entry`]. Without `now`, start and end times are ignored.
-    pub(super) fn next_entry_at(
+    /// Like [`WaitingRules::next_order`]. Without `now`, start and end times are ignored.
+    pub(super) fn next_order_at(
         self,
         list: ListRef,
         kept: &KeptUnits,
         now: Option<UnixMs>,
-    ) -> Option<NextEntry> {
-        let entries = self.entries_on(list)?;
+    ) -> Option<NextOrder> {
+        let orders = self.orders_on(list)?;
         let promotion = self.promotion_of(list)?;
-        let free = self.free_for(promotion, entries, kept, now)?;
+        let free = self.free_for(promotion, orders, kept, now)?;
         let units_max = self.next_units_max(promotion, free);
-        let (key, units) = entries.tree.next_fit(None, units_max)?;
-        Some(NextEntry {
+        let (key, units) = orders.tree.next_fit(None, units_max)?;
+        Some(NextOrder {
             age: Age::of(key, promotion),
             list,
             slot: key.slot,
@@ -274,33 +274,33 @@ impl<'a> WaitingRules<'a> {
         })
     }
 
-    /// Keeps the free units of each source for an entry that does not fit, up to its quantity. An
-    /// entry that lacks the promotion's own units keeps fewer, because each order that returns such
-    /// a unit also returns a unit of every pool.
-    pub(crate) fn keep_units(self, entry: NextEntry, kept: &mut KeptUnits) {
+    /// Keeps the free units of each source for a waiting order that does not fit, up to its
+    /// quantity. An order that lacks the promotion's own units keeps fewer, because each order that
+    /// returns such a unit also returns a unit of every pool.
+    pub(crate) fn keep_units(self, order: NextOrder, kept: &mut KeptUnits) {
         let free = |id: &PromotionId, kept: &KeptUnits| {
             let source = self.stock.promotion(id);
             source.and_then(|it| it.free_units(kept, None)).unwrap_or(0)
         };
-        let promotion = (self.stock.shard(entry.list.shard_index)).promotion_at(entry.list.number);
-        let wanted = entry.units.min(free(&promotion.id, kept));
+        let promotion = (self.stock.shard(order.list.shard_index)).promotion_at(order.list.number);
+        let wanted = order.units.min(free(&promotion.id, kept));
         for id in promotion.sources() {
             let units = wanted.min(free(id, kept));
             *kept.entry(id.clone()).or_default() += units;
         }
     }
 
-    /// If a list can never be served, returns its first entry. A list can never be served if it was
-    /// removed, or if its promotion or one of the pools is closed. For a closed pool, the entries
+    /// If a list can never be served, returns its first order. A list can never be served if it was
+    /// removed, or if its promotion or one of the pools is closed. For a closed pool, the orders
     /// of its members are dismissed too.
-    pub(crate) fn entry_to_dismiss(self, list: ListRef) -> Option<SubOrderRef> {
+    pub(crate) fn order_to_dismiss(self, list: ListRef) -> Option<SubOrderRef> {
         let shard_index = list.shard_index;
         let shard = self.stock.shard(shard_index);
         let promotion = shard.promotion_at(list.number);
         if promotion.closed.is_some()
             && let Some(member) = shard.waiting.members_of(list.number).next()
         {
-            return self.entry_to_dismiss(self.list_of(member)?);
+            return self.order_to_dismiss(self.list_of(member)?);
         }
         let is_closed = |id: &PromotionId| {
             let source = self.stock.promotion(id);
@@ -309,16 +309,16 @@ impl<'a> WaitingRules<'a> {
         let is_over = promotion.closed.is_some()
             || promotion.terms.pools.iter().any(is_closed)
             || promotion.terms.waiting_list.is_none();
-        let entries = shard.waiting.get(list.number).filter(|_| is_over)?;
-        let slot = entries.tree.first_fit(u32::MAX)?.slot;
+        let orders = shard.waiting.get(list.number).filter(|_| is_over)?;
+        let slot = orders.tree.first_fit(u32::MAX)?.slot;
         Some(SubOrderRef { shard_index, slot })
     }
 }
 
 impl ShardStock<'_> {
-    /// Whether a record would interrupt the dismissal of a list's entries. Restoring the list does
-    /// that, and so does reopening its promotion or a pool. The remaining entries would then get
-    /// units that should have gone to the dismissed entries. Such a record must wait until the list
+    /// Whether a record would interrupt the dismissal of a list's orders. Restoring the list does
+    /// that, and so does reopening its promotion or a pool. The remaining orders would then get
+    /// units that should have gone to the dismissed orders. Such a record must wait until the list
     /// is empty.
     #[inline]
     pub(crate) fn interrupts_dismissal(self, record: &FlowRecord) -> bool {
@@ -327,12 +327,12 @@ impl ShardStock<'_> {
                 .promotions
                 .number_of(&changed.promotion_id)
                 .is_some_and(|number| self.waiting.depends_on(number)),
-            FlowRecord::PromotionChanged(changed) => self.restores_list_with_entries(changed),
+            FlowRecord::PromotionChanged(changed) => self.restores_list_with_orders(changed),
             _ => false,
         }
     }
 
-    fn restores_list_with_entries(self, changed: &PromotionChanged) -> bool {
+    fn restores_list_with_orders(self, changed: &PromotionChanged) -> bool {
         let (Some(before), Some(after)) = (&changed.terms_before, &changed.terms_after) else {
             return false;
         };

@@ -157,7 +157,7 @@ impl Listing {
                 next
             }
             Some(ListPosition::Entry(rank)) => {
-                let from = Position::Entry { rank };
+                let from = Position::Waiting { rank };
                 let (entries, next) = self
                     .closed_orders(service, from, None, limit, budget)
                     .await?;
@@ -370,7 +370,7 @@ impl Listing {
                         },
                     )
                 }
-                Some(next @ Position::Entry { rank }) => (next, ListPosition::Entry(rank)),
+                Some(next @ Position::Waiting { rank }) => (next, ListPosition::Entry(rank)),
                 Some(Position::Due { .. }) | None => return Ok((orders, None)),
             };
             if orders.len() >= limit || Instant::now() >= budget.until {

@@ -1,59 +1,59 @@
-//! The entries of one waiting list, in a B-tree. Each node stores its entry count and its smallest
-//! quantity. So it takes logarithmic time to find an entry's position, or the first entry that
+//! The orders of one waiting list, in a B-tree. Each node stores its order count and its smallest
+//! quantity. So it takes logarithmic time to find an order's position, or the first order that
 //! wants at most a given number of units.
 //!
-//! Nodes are removed when they become empty, and never merged. Entries mostly leave from the front.
+//! Nodes are removed when they become empty, and never merged. Orders mostly leave from the front.
 //!
 //! Invariant: a node's `from` is at most its first key, and greater than all keys in earlier nodes.
 //! This does not hold for the first child of a node, because that child also receives lower keys.
 
 use super::numbers::OrderSlot;
 
-/// The most entries of a leaf, and the most children of any other node.
+/// The most orders of a leaf, and the most children of any other node.
 const FANOUT: usize = 32;
 
-/// The sort key of an entry. The order's slot makes it unique.
+/// The sort key of an order. The order's slot makes it unique.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct EntryKey {
+pub(crate) struct RankKey {
     pub(crate) rank: [u64; 2],
     pub(crate) slot: OrderSlot,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct ListEntry {
-    key: EntryKey,
+struct RankedOrder {
+    key: RankKey,
     units: u32,
 }
 
-/// A sorted set of entries, or a subtree of one.
+/// A sorted set of orders, or a subtree of one.
 #[derive(Debug, Clone)]
-pub(crate) struct EntryTree {
-    from: EntryKey,
+pub(crate) struct RankTree {
+    from: RankKey,
     len: u32,
-    /// The smallest quantity of any entry in this subtree.
+    /// The smallest quantity of any order in this subtree.
     units_min: u32,
     children: Children,
 }
 
 #[derive(Debug, Clone)]
 enum Children {
-    Entries(Vec<ListEntry>),
-    Trees(Vec<EntryTree>),
+    Orders(Vec<RankedOrder>),
+    Trees(Vec<RankTree>),
 }
 
-impl Default for EntryTree {
+impl Default for RankTree {
     fn default() -> Self {
-        Self::of(Children::Entries(Vec::new()))
+        Self::of(Children::Orders(Vec::new()))
     }
 }
 
-impl EntryTree {
+impl RankTree {
     fn of(children: Children) -> Self {
         let from = match &children {
-            Children::Entries(entries) => entries.first().map(|entry| entry.key),
+            Children::Orders(orders) => orders.first().map(|order| order.key),
             Children::Trees(trees) => trees.first().map(|tree| tree.from),
         };
-        let mut tree = EntryTree {
+        let mut tree = RankTree {
             from: from.unwrap_or_default(),
             len: 0,
             units_min: u32::MAX,
@@ -67,25 +67,25 @@ impl EntryTree {
         self.len
     }
 
-    /// Adds an entry whose key is new.
-    pub(crate) fn insert(&mut self, key: EntryKey, units: u32) {
-        if let Some(right) = self.insert_and_split(ListEntry { key, units }) {
+    /// Adds an order whose key is new.
+    pub(crate) fn insert(&mut self, key: RankKey, units: u32) {
+        if let Some(right) = self.insert_and_split(RankedOrder { key, units }) {
             *self = Self::of(Children::Trees(vec![std::mem::take(self), right]));
         }
     }
 
     /// Returns the upper half of this node if it had to be split.
-    fn insert_and_split(&mut self, entry: ListEntry) -> Option<Self> {
+    fn insert_and_split(&mut self, order: RankedOrder) -> Option<Self> {
         self.len += 1;
-        self.units_min = self.units_min.min(entry.units);
+        self.units_min = self.units_min.min(order.units);
         let upper = match &mut self.children {
-            Children::Entries(entries) => {
-                entries.insert(count_while(entries, |other| other.key < entry.key), entry);
-                Children::Entries(split_if_full(entries)?)
+            Children::Orders(orders) => {
+                orders.insert(count_while(orders, |other| other.key < order.key), order);
+                Children::Orders(split_if_full(orders)?)
             }
             Children::Trees(trees) => {
-                let child = child_for(trees, entry.key);
-                let right = trees[child].insert_and_split(entry)?;
+                let child = child_for(trees, order.key);
+                let right = trees[child].insert_and_split(order)?;
                 trees.insert(child + 1, right);
                 Children::Trees(split_if_full(trees)?)
             }
@@ -94,10 +94,10 @@ impl EntryTree {
         Some(Self::of(upper))
     }
 
-    /// Removes the entry with this key, if there is one.
-    pub(crate) fn remove(&mut self, key: EntryKey) {
+    /// Removes the order with this key, if there is one.
+    pub(crate) fn remove(&mut self, key: RankKey) {
         match &mut self.children {
-            Children::Entries(entries) => entries.retain(|entry| entry.key != key),
+            Children::Orders(orders) => orders.retain(|order| order.key != key),
             Children::Trees(trees) => {
                 let child = child_for(trees, key);
                 trees[child].remove(key);
@@ -105,23 +105,23 @@ impl EntryTree {
                     trees.remove(child);
                 }
                 if trees.is_empty() {
-                    self.children = Children::Entries(Vec::new());
+                    self.children = Children::Orders(Vec::new());
                 }
             }
         }
         self.recount();
     }
 
-    /// The position of the entry with this key, from 1.
-    pub(crate) fn position(&self, key: EntryKey) -> u32 {
-        // Count from the end, which is cheapest for a new entry because it is usually last.
+    /// The position of the order with this key, from 1.
+    pub(crate) fn position(&self, key: RankKey) -> u32 {
+        // Count from the end, which is cheapest for a new order because it is usually last.
         self.len - self.count_after(key)
     }
 
-    fn count_after(&self, key: EntryKey) -> u32 {
+    fn count_after(&self, key: RankKey) -> u32 {
         match &self.children {
-            Children::Entries(entries) => {
-                (entries.len() - count_while(entries, |entry| entry.key <= key)) as u32
+            Children::Orders(orders) => {
+                (orders.len() - count_while(orders, |order| order.key <= key)) as u32
             }
             Children::Trees(trees) => {
                 let child = child_for(trees, key);
@@ -131,31 +131,31 @@ impl EntryTree {
         }
     }
 
-    /// Whether an entry has at most this many units.
+    /// Whether an order has at most this many units.
     pub(crate) fn has_fit(&self, units_max: u32) -> bool {
         self.len > 0 && self.units_min <= units_max
     }
 
-    /// The smallest quantity of any entry.
+    /// The smallest quantity of any order.
     pub(crate) fn units_min(&self) -> u32 {
         self.units_min
     }
 
-    /// The first entry that has at most this many units.
-    pub(crate) fn first_fit(&self, units_max: u32) -> Option<EntryKey> {
+    /// The first order that has at most this many units.
+    pub(crate) fn first_fit(&self, units_max: u32) -> Option<RankKey> {
         self.next_fit(None, units_max).map(|(key, _)| key)
     }
 
-    /// The first entry behind `after` that has at most `units_max` units, and its units.
+    /// The first order behind `after` that has at most `units_max` units, and its units.
     pub(crate) fn next_fit(
         &self,
-        after: Option<EntryKey>,
+        after: Option<RankKey>,
         units_max: u32,
-    ) -> Option<(EntryKey, u32)> {
+    ) -> Option<(RankKey, u32)> {
         match &self.children {
-            Children::Entries(entries) => {
-                let mut entries = entries.iter().map(|entry| (entry.key, entry.units));
-                entries.find(|(key, units)| *units <= units_max && Some(*key) > after)
+            Children::Orders(orders) => {
+                let mut orders = orders.iter().map(|order| (order.key, order.units));
+                orders.find(|(key, units)| *units <= units_max && Some(*key) > after)
             }
             Children::Trees(trees) => {
                 let later = &trees[after.map_or(0, |after| child_for(trees, after))..];
@@ -165,16 +165,16 @@ impl EntryTree {
         }
     }
 
-    /// All entries, in order.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = EntryKey> {
+    /// All orders, sorted.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = RankKey> {
         std::iter::successors(self.find(|_| true), |last| self.find(|key| key > *last))
     }
 
-    /// The first entry that satisfies `is_reached`. All later entries must satisfy it too.
-    pub(crate) fn find(&self, is_reached: impl Fn(EntryKey) -> bool + Copy) -> Option<EntryKey> {
+    /// The first order that satisfies `is_reached`. All later orders must satisfy it too.
+    pub(crate) fn find(&self, is_reached: impl Fn(RankKey) -> bool + Copy) -> Option<RankKey> {
         match &self.children {
-            Children::Entries(entries) => {
-                let mut keys = entries.iter().map(|entry| entry.key);
+            Children::Orders(orders) => {
+                let mut keys = orders.iter().map(|order| order.key);
                 keys.find(|key| is_reached(*key))
             }
             Children::Trees(trees) => {
@@ -184,9 +184,9 @@ impl EntryTree {
         }
     }
 
-    pub(crate) fn last(&self) -> Option<EntryKey> {
+    pub(crate) fn last(&self) -> Option<RankKey> {
         match &self.children {
-            Children::Entries(entries) => entries.last().map(|entry| entry.key),
+            Children::Orders(orders) => orders.last().map(|order| order.key),
             Children::Trees(trees) => trees.last()?.last(),
         }
     }
@@ -194,9 +194,9 @@ impl EntryTree {
     fn recount(&mut self) {
         let add = |(len, min): (u32, u32), (more, units): (u32, u32)| (len + more, min.min(units));
         (self.len, self.units_min) = match &self.children {
-            Children::Entries(entries) => {
-                let entries = entries.iter().map(|entry| (1, entry.units));
-                entries.fold((0, u32::MAX), add)
+            Children::Orders(orders) => {
+                let orders = orders.iter().map(|order| (1, order.units));
+                orders.fold((0, u32::MAX), add)
             }
             Children::Trees(trees) => {
                 let trees = trees.iter().map(|tree| (tree.len, tree.units_min));
@@ -207,11 +207,11 @@ impl EntryTree {
 }
 
 /// The child that holds this key, or would hold it.
-fn child_for(trees: &[EntryTree], key: EntryKey) -> usize {
+fn child_for(trees: &[RankTree], key: RankKey) -> usize {
     count_while(&trees[1..], |tree| tree.from <= key)
 }
 
-/// A binary search that tries the end first, where new entries usually belong.
+/// A binary search that tries the end first, where new orders usually belong.
 fn count_while<T>(sorted: &[T], is_before: impl Fn(&T) -> bool) -> usize {
     if sorted.last().is_none_or(&is_before) {
         sorted.len()
@@ -236,21 +236,21 @@ mod tests {
     use super::*;
     use crate::routing::murmur_hash_64a;
 
-    fn depth(tree: &EntryTree) -> usize {
+    fn depth(tree: &RankTree) -> usize {
         match &tree.children {
-            Children::Entries(_) => 1,
+            Children::Orders(_) => 1,
             Children::Trees(trees) => 1 + trees.iter().map(depth).max().unwrap(),
         }
     }
 
     #[test]
     fn the_tree_agrees_with_a_sorted_map_while_it_grows_and_empties() {
-        let (mut tree, mut model) = (EntryTree::default(), BTreeMap::new());
+        let (mut tree, mut model) = (RankTree::default(), BTreeMap::new());
         for step in 0..12_000_u64 {
             let random = |salt| murmur_hash_64a(&step.to_le_bytes(), salt);
             // The first half mostly inserts, and the second half mostly removes.
             let inserts = (random(0) % 8 == 0) == (step >= 5_000);
-            let key = EntryKey {
+            let key = RankKey {
                 rank: [if step % 3 == 0 { u64::MAX } else { random(1) }, step],
                 slot: OrderSlot::MIN,
             };

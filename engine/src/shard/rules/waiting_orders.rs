@@ -1,11 +1,11 @@
 //! The decisions about a waiting order that involve its buyer or its sub-orders: joining a list,
-//! being served and being dismissed. [`WaitingRules`] chooses the entry.
+//! being served and being dismissed. [`WaitingRules`] chooses the order.
 
 use super::close_order::Closing;
 use super::purchase_limits::{LimitRules, holders_at};
 use super::shard_set::{Records, ShardSet};
 use super::stock::view::{ListRef, ShardStock};
-use super::stock::waiting::{NextEntry, WaitingRules};
+use super::stock::waiting::{NextOrder, WaitingRules};
 use super::sub_orders::SubOrderRef;
 use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::UnixMs;
@@ -23,7 +23,7 @@ impl ShardSet<'_> {
     /// The ticket for a grab that joins a waiting list. A *source* is the promotion or one of its
     /// pools. The grab is rejected in two cases:
     ///
-    /// - The pin already has an entry, and the limits of a source ignore waiting orders.
+    /// - The pin is already on the list, and the limits of a source ignore waiting orders.
     /// - The list is full.
     pub(super) fn ticket_for(
         &self,
@@ -39,7 +39,7 @@ impl ShardSet<'_> {
         if sources.any(|source| source.terms.limits.ignores_waiting)
             && let Some(usage) = shard.buyers.of_pin(number, &grab.pin)
             && let basis @ Basis::Holders(_) =
-                holders_at(&shard.orders, shard.waiting.entries_of_pin(usage))
+                holders_at(&shard.orders, shard.waiting.orders_of_pin(usage))
         {
             let rejection = Rejection::new(Code::PinLimit, Some(id.clone()));
             return Err(Rejection { basis, ..rejection });
@@ -49,21 +49,21 @@ impl ShardSet<'_> {
 
     /// The records that grant a waiting order its units, at current prices. If the grant would
     /// exceed a limit, the records close the order as `NotServed` instead.
-    pub(crate) fn serving_records(&self, entry: NextEntry, context: &DecisionContext) -> Records {
+    pub(crate) fn serving_records(&self, order: NextOrder, context: &DecisionContext) -> Records {
         let now = context.now;
-        let shard_index = entry.list.shard_index;
-        let slot = entry.slot;
+        let shard_index = order.list.shard_index;
+        let slot = order.slot;
         let sub_orders = self.sub_orders_of(SubOrderRef { shard_index, slot });
         let is_over = |part: &SubOrderRef| {
-            LimitRules::of(self.shard(part.shard_index)).is_entry_over_limit(part.slot, now)
+            LimitRules::of(self.shard(part.shard_index)).is_waiting_over_limit(part.slot, now)
         };
         if sub_orders.iter().any(is_over) {
             return self.close_sub_orders(&sub_orders, NOT_SERVED, now);
         }
-        let terms = &self.shard(shard_index).promotions[entry.list.number].terms;
+        let terms = &self.shard(shard_index).promotions[order.list.number].terms;
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
-        let units = entry.units;
+        let units = order.units;
         let is_shrunk = self
             .shard(shard_index)
             .orders
@@ -120,9 +120,9 @@ impl ShardSet<'_> {
         sub_orders.iter().map(record).collect()
     }
 
-    /// The records that dismiss one entry, if the list can never be served.
+    /// The records that dismiss one order, if the list can never be served.
     pub(crate) fn dismissal_records(&self, list: ListRef, now: UnixMs) -> Option<Records> {
-        let entry = WaitingRules::of(self).entry_to_dismiss(list)?;
-        Some(self.close_sub_orders(&self.sub_orders_of(entry), NOT_SERVED, now))
+        let order = WaitingRules::of(self).order_to_dismiss(list)?;
+        Some(self.close_sub_orders(&self.sub_orders_of(order), NOT_SERVED, now))
     }
 }

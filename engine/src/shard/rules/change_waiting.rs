@@ -17,7 +17,7 @@ use crate::shard::DecisionContext;
 use crate::waiting_list::Ticket;
 
 impl ShardSet<'_> {
-    pub(super) fn decide_change_entry(
+    pub(super) fn decide_change_waiting(
         &self,
         first: SubOrderRef,
         change: &OrderChange,
@@ -25,10 +25,10 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let (to_front, now) = (change.options().to_front, context.now);
         let may_shrink = context.protocol_version >= protocol::LIST_OPTIONS;
-        let is_for_entry = to_front || may_shrink && !change.items.is_empty();
+        let is_for_list = to_front || may_shrink && !change.items.is_empty();
         let needs_units =
             change.exchange.0.is_some() || change.pay_by.is_some() || change.pin.is_some();
-        if !is_for_entry || needs_units {
+        if !is_for_list || needs_units {
             return reject(Code::OrderWaiting, None);
         }
         let mut items = self.order_at(first).requested_items();
@@ -57,17 +57,17 @@ impl ShardSet<'_> {
             .map(Decision::Records)
     }
 
-    /// The ticket that puts an entry ahead of all others, on its own list and on competing lists.
-    /// `None` if the entry is already first.
-    fn front_ticket(&self, entry: SubOrderRef, now: UnixMs) -> Result<Option<Ticket>, Rejection> {
-        let shard = self.shard(entry.shard_index);
-        let own = &shard.promotions[shard.orders.get(entry.slot).line.promotion];
+    /// The ticket that puts an order ahead of all others, on its own list and on competing lists.
+    /// `None` if the order is already first.
+    fn front_ticket(&self, moved: SubOrderRef, now: UnixMs) -> Result<Option<Ticket>, Rejection> {
+        let shard = self.shard(moved.shard_index);
+        let own = &shard.promotions[shard.orders.get(moved.slot).line.promotion];
         if own.terms.pending_draw().is_some() {
             return reject(Code::DrawPending, Some(&own.id));
         }
-        let first = WaitingRules::of(self).first_competing_entry(own);
+        let first = WaitingRules::of(self).first_competing_order(own);
         let other =
-            first.filter(|(index, key)| (*index, key.slot) != (entry.shard_index, entry.slot));
+            first.filter(|(index, key)| (*index, key.slot) != (moved.shard_index, moved.slot));
         Ok(other.map(|(_, key)| Ticket::ahead_of(key.ticket(), now)))
     }
 }
