@@ -42,6 +42,12 @@ groups:
         annotations:
           summary: "{{ $labels.job }} is failing grabs with {{ $labels.result }}"
 
+      - alert: QiangConfirmsFail
+        expr: sum by (job, result) (increase(qiang_order_updates_total{operation="confirm", result=~"overloaded|unavailable|outcome_unknown"}[1m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} is failing payment confirmations with {{ $labels.result }}"
+
       - alert: QiangOverloaded
         expr: sum by (job, instance) (increase(qiang_grabs_total{result="overloaded"}[1m])) > 0
         labels: {severity: critical}

@@ -122,6 +122,19 @@ tests:
             exp_annotations: {summary: "n1 has reached its connection limit and is closing new connections"}
       - {eval_time: 2m, alertname: QiangGrabsFail}
 
+  - name: a confirm that fails counts, one that comes too late does not
+    interval: 5s
+    input_series:
+      - {series: 'qiang_order_updates_total{job="qiang", operation="confirm", result="order_returned"}', values: 0+5x30}
+      - {series: 'qiang_order_updates_total{job="qiang", operation="confirm", result="unavailable"}', values: 0x5 1x24}
+    alert_rule_test:
+      - {eval_time: 25s, alertname: QiangConfirmsFail}
+      - eval_time: 30s
+        alertname: QiangConfirmsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang, result: unavailable}
+            exp_annotations: {summary: "qiang is failing payment confirmations with unavailable"}
+
   - name: a node warns before its memory is full, and a larger node does not
     interval: 5s
     input_series:

@@ -19,12 +19,12 @@ use qiang_engine::command::{CallerLimits, Grab, Granted};
 use qiang_engine::order::{Item, Items};
 use qiang_engine::promotion::{Channel, PromotionState, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Refusal};
+use qiang_engine::{Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Refusal, ShardId};
 use qiang_raft::offline;
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::{
-    ClusterChange, Environment, Flow, FlowError, FlowQuery, GroupStatus, Node, NodeInfo,
-    NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC,
+    ClusterChange, CommandResult, Environment, Flow, FlowError, FlowQuery, GroupStatus, ListKind,
+    Node, NodeInfo, NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC, only_result,
 };
 use qiang_storage::FIRST_START_FORMAT;
 use qiang_storage::{GroupId, GroupLog, node_number};
@@ -58,6 +58,26 @@ fn dc(id: u64) -> &'static str {
         _ if id == WITNESS => WITNESS_DC,
         1 | 2 => "a",
         _ => "b",
+    }
+}
+
+trait ExecuteOne {
+    async fn execute_one(
+        &self,
+        shard: ShardId,
+        command: Command,
+        by: tokio::time::Instant,
+    ) -> CommandResult;
+}
+
+impl ExecuteOne for Node {
+    async fn execute_one(
+        &self,
+        shard: ShardId,
+        command: Command,
+        by: tokio::time::Instant,
+    ) -> CommandResult {
+        only_result(self.execute(ListKind::Shard(shard), [command], by).await)
     }
 }
 
@@ -218,7 +238,7 @@ impl Cluster {
             quantity,
             terms: Box::new(Terms::default()),
         };
-        let answer = self.nodes[&by].execute(shard, create, deadline()).await;
+        let answer = self.nodes[&by].execute_one(shard, create, deadline()).await;
         assert!(matches!(answer, Ok(Answer::Promotion { .. })), "{answer:?}");
     }
 
@@ -232,7 +252,11 @@ impl Cluster {
                 quantity: 1,
                 terms: Box::default(),
             });
-            let outcomes = self.nodes[&1].execute_in_order(creates.collect(), deadline());
+            let outcomes = self.nodes[&1].execute(
+                ListKind::Transaction,
+                creates.collect::<Vec<_>>(),
+                deadline(),
+            );
             let outcomes = outcomes.await;
             assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
         }
@@ -253,7 +277,7 @@ impl Cluster {
     async fn grab(&self, by: u64, order: &str, id: &str) -> Result<Granted, Refusal> {
         let shard = shard_of(&promotion(id));
         match self.nodes[&by]
-            .execute(shard, grab(order, id), deadline())
+            .execute_one(shard, grab(order, id), deadline())
             .await?
         {
             Answer::Granted(granted) => Ok(granted),
@@ -317,8 +341,10 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
     let leader = cluster.nodes[&3].cluster().placement.leader;
     cluster.stop(node_number(leader.expect("a leader"))).await;
     // All grabs have the same order id, so only the first to be decided succeeds.
-    let grabs = ids.iter().map(|id| grab("o-1", id)).collect();
-    let outcomes = cluster.nodes[&3].execute_in_order(grabs, deadline()).await;
+    let grabs: Vec<_> = ids.iter().map(|id| grab("o-1", id)).collect();
+    let outcomes = cluster.nodes[&3]
+        .execute(ListKind::Transaction, grabs, deadline())
+        .await;
     let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
     assert_eq!(granted, [0], "{outcomes:?}");
 }

@@ -28,7 +28,10 @@ fn pool_id() -> PromotionId {
 
 async fn accept(node: &Node, commands: Vec<Command>) {
     let deadline = Instant::now() + Duration::from_mins(1);
-    for result in node.execute_in_order(commands, deadline).await {
+    for result in node
+        .execute(crate::ListKind::Transaction, commands, deadline)
+        .await
+    {
         result.unwrap();
     }
 }
@@ -41,7 +44,8 @@ async fn create(node: &Node, promotion_id: PromotionId, terms: Terms) {
         terms: Box::new(terms),
     };
     let deadline = Instant::now() + Duration::from_mins(1);
-    node.execute(shard, command, deadline).await.unwrap();
+    let results = node.execute(crate::ListKind::Shard(shard), [command], deadline);
+    crate::only_result(results.await).unwrap();
 }
 
 /// Creates promotions with different prices. Every third one has a pool.

@@ -18,7 +18,7 @@
 use std::sync::atomic::Ordering;
 
 use qiang_engine::command::{Code, CommandResult, Grab};
-use qiang_engine::shard::DecisionContext;
+use qiang_engine::shard::{DecisionContext, PublishedPromotion};
 use qiang_engine::{
     Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal, protocol,
 };
@@ -27,9 +27,51 @@ use crate::clock::agreed_time::AgreedTime;
 use crate::commands::read_view::ReadView;
 use crate::group::shard_group::ShardGroup;
 use crate::lease::liveness::Lease;
-use crate::mailbox::command_list::shard_index_of;
+use crate::mailbox::command_list::{PerCommand, shard_index_of};
 use crate::mailbox::undecided::may_overtake;
 use crate::options::PolicyCell;
+
+/// How many grabs in a row are checked in vain before only a sample is checked: at the start, and
+/// after an early refusal.
+const FIRST_CHECKS: i64 = 4;
+const CHECKS_AFTER_REFUSAL: i64 = 64;
+
+/// The sample has the first command of each list, and one in this many grabs.
+const CHECK_ONE_IN: i64 = 32;
+
+/// No grab is checked behind this many commands, because a refusal is compared with all of them.
+const UNSUBMITTED_MAX: usize = 256;
+
+/// Selects the grabs that are checked for an early refusal. While stock is available, the check
+/// only costs time.
+#[derive(Debug)]
+pub struct RefusalSampler {
+    /// Negative while only a sample is checked.
+    checks_left: i64,
+}
+
+impl Default for RefusalSampler {
+    fn default() -> Self {
+        let checks_left = FIRST_CHECKS;
+        RefusalSampler { checks_left }
+    }
+}
+
+impl RefusalSampler {
+    /// Whether to check the next grab, which follows `unsubmitted` commands in its list.
+    #[inline]
+    pub fn selects(&mut self, unsubmitted: usize) -> bool {
+        self.checks_left -= 1;
+        let is_due = self.checks_left >= 0 || self.checks_left % CHECK_ONE_IN == 0;
+        unsubmitted == 0 || is_due && unsubmitted < UNSUBMITTED_MAX
+    }
+
+    /// Records that the selected grab was refused.
+    #[inline]
+    pub fn on_refused(&mut self) {
+        self.checks_left = CHECKS_AFTER_REFUSAL;
+    }
+}
 
 /// The inputs of an early response.
 #[derive(Clone)]
@@ -56,12 +98,55 @@ impl EarlyResponder {
         match command {
             Command::Grab(grab) => {
                 let shard_index = shard_index_of(sent_to, command);
-                let rejection = self.refuse(group, shard_index, grab, unsubmitted)?;
+                let count = |promotion: &PublishedPromotion, now| {
+                    promotion.count_early_attempt(grab, now);
+                };
+                let rejection = self.refuse(group, shard_index, grab, unsubmitted, 0, count)?;
                 Some(Err(Refusal::Rejected(rejection)))
             }
             Command::GetPromotion { promotion_id } => self.read(group, promotion_id),
             _ => None,
         }
+    }
+
+    /// Answers all commands from one state of the read view, or none of them. This is possible for
+    /// a list of only reads, or of only grabs.
+    pub fn answer_all(
+        &self,
+        group: &ShardGroup,
+        commands: &[Command],
+    ) -> Option<PerCommand<CommandResult>> {
+        let revealed_index = || group.revealed_index.load(Ordering::Acquire);
+        let revealed_before = revealed_index();
+        if !group.is_read_view_current() {
+            return None;
+        }
+        let only_reads = commands.first()?.is_read();
+        let mut attempts = Vec::new();
+        let mut results = PerCommand::new();
+        for command in commands {
+            results.push(match command {
+                Command::GetPromotion { promotion_id } if only_reads => {
+                    self.read(group, promotion_id)?
+                }
+                Command::Grab(grab) if !only_reads => {
+                    let (shard, uncounted) = (shard_index_of(None, command), attempts.len());
+                    let defer = |_: &PublishedPromotion, now| attempts.push((grab, now));
+                    let rejection = self.refuse(group, shard, grab, &[], uncounted, defer)?;
+                    Err(Refusal::Rejected(rejection))
+                }
+                _ => return None,
+            });
+        }
+        if revealed_index() != revealed_before {
+            return None;
+        }
+        // Only now is it certain that no actor will count these attempts too.
+        for (grab, now) in attempts {
+            let count = |promotion: &PublishedPromotion| promotion.count_early_attempt(grab, now);
+            (self.read_view).with_promotion(&grab.items[0].promotion_id, count);
+        }
+        Some(results)
     }
 
     fn read(&self, group: &ShardGroup, promotion_id: &PromotionId) -> Option<CommandResult> {
@@ -99,15 +184,20 @@ impl EarlyResponder {
         Some(answer.ok_or_else(|| Refusal::Rejected(not_found())))
     }
 
+    /// Calls `on_attempt` if the refused grab counts towards the rate limit. `uncounted` is the
+    /// number of earlier attempts that the caller has yet to count.
     fn refuse(
         &self,
         group: &ShardGroup,
         shard_index: ShardIndex,
         grab: &Grab,
         unsubmitted: &[Command],
+        uncounted: usize,
+        on_attempt: impl FnOnce(&PublishedPromotion, UnixMs),
     ) -> Option<Rejection> {
         let term = group.leader_term()?;
-        let overtaken = group.mailbox.overtaken_by(&grab.order_id)? + unsubmitted.len() as u64;
+        let overtaken =
+            group.mailbox.overtaken_by(&grab.order_id)? + (unsubmitted.len() + uncounted) as u64;
         let item = grab.items.first()?;
         let context = self.decision_context(group);
         let (mut rejection, has_pools) =
@@ -131,7 +221,7 @@ impl EarlyResponder {
                         return None;
                     }
                     if refused.counts_as_attempt {
-                        published.count_early_attempt(grab, context.now);
+                        on_attempt(published, context.now);
                     }
                     Some((refused.rejection, !published.terms().pools.is_empty()))
                 })??;

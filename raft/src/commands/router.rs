@@ -4,16 +4,15 @@
 //! Invariant: a relay node forwards only to the leader, so a command is relayed at most once.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::RaftMetrics;
 use qiang_engine::routing::SHARDS;
-use qiang_engine::{Command, Refusal, ShardId};
+use qiang_engine::{Command, Refusal};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::early_response::EarlyResponder;
+use crate::commands::early_response::{EarlyResponder, RefusalSampler};
 use crate::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
 use crate::commands::relay::Relay;
 use crate::commands::retry::{AttemptResult, RetryState, are_final};
@@ -32,15 +31,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(40);
 /// How long a relay node waits for the leader. It exceeds any timeout on the originating node.
 const RELAY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Limits the search for early refusals in a list. The search stops once the grabs that it passed
-/// on outnumber the refused grabs by this much. The sale is then probably running, and further
-/// checks would only delay its grabs.
-const UNREFUSED_SURPLUS_MAX: usize = 4;
-
-/// The search also stops after it has passed on this many grabs, because each refusal is compared
-/// with all of them.
-const UNREFUSED_MAX: usize = 256;
-
 /// The node to which commands are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
@@ -49,20 +39,22 @@ pub(super) enum Target {
     Relay(u64),
 }
 
+/// One element for each command of a list, up to the last that was answered early. `None` stands
+/// for a command that goes to the sequencer.
+type EarlyResults = PerCommand<Option<CommandResult>>;
+
 /// Merges the early results of a list with the sequencer's results. Positions without an early
 /// result are filled from `decided`, in order.
-fn merge(
-    early: Vec<Option<CommandResult>>,
-    decided: PerCommand<CommandResult>,
-) -> PerCommand<CommandResult> {
+fn merge(early: EarlyResults, decided: PerCommand<CommandResult>) -> PerCommand<CommandResult> {
     if early.is_empty() {
         return decided;
     }
+    let mut results = PerCommand::with_capacity(early.len() + decided.len());
     let mut decided = decided.into_iter();
     let first = early
         .into_iter()
         .filter_map(|early| early.or_else(|| decided.next()));
-    let mut results: PerCommand<_> = first.collect();
+    results.extend(first);
     results.extend(decided);
     results
 }
@@ -91,48 +83,18 @@ impl Router {
         self.groups.shards.is_confirmed_leader(term, lease)
     }
 
-    /// Executes the commands of `list` on the leader, in order. All are for `shard`.
+    /// Executes commands on the leader, in order.
     pub async fn execute(
         &self,
-        shard: ShardId,
-        list: &Arc<CommandList>,
+        kind: ListKind,
+        mut commands: PerCommand<Command>,
         deadline: Instant,
     ) -> PerCommand<CommandResult> {
-        let commands = list.commands();
-        if shard.0 >= SHARDS {
-            return RetryState::new(commands).finish();
+        if matches!(kind, ListKind::Shard(shard) if shard.0 >= SHARDS) {
+            return RetryState::new(&commands).finish();
         }
-        let kind = ListKind::Shard(shard);
-        if let [command] = commands
-            && let Some(result) = self.answer_command(kind, command, &[])
-        {
-            return smallvec![result];
-        }
-        self.route(kind, list, deadline).await
-    }
-
-    /// Executes independent requests on the leader, in order. Unlike the commands of
-    /// [`Router::execute_in_order`], they need not take effect at one point in time. So grabs can
-    /// be refused early.
-    pub async fn execute_batch(
-        &self,
-        commands: Vec<Command>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
-        let mut commands = PerCommand::from_vec(commands);
-        let refused = self.refuse_early(ListKind::Batch, &mut commands);
-        let decided = self.route_all(ListKind::Batch, commands, deadline).await;
-        merge(refused, decided)
-    }
-
-    /// Executes commands for any shards on the leader, in order.
-    pub async fn execute_in_order(
-        &self,
-        commands: Vec<Command>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
-        self.route_all(ListKind::Transaction, commands.into(), deadline)
-            .await
+        let early = self.take_answered(kind, &mut commands);
+        merge(early, self.route(kind, commands, deadline).await)
     }
 
     /// Sends a [batch](ListKind::Batch) to the leader, without a waiting task. `on_complete`
@@ -149,7 +111,7 @@ impl Router {
         if self.leader(0) != Some(self.groups.node_id) {
             let router = self.clone();
             let request_task = async move {
-                let outcomes = router.route_all(ListKind::Batch, commands.into(), deadline);
+                let outcomes = router.route(ListKind::Batch, commands.into(), deadline);
                 on_complete(outcomes.await);
             };
             return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
@@ -178,8 +140,8 @@ impl Router {
         mailbox.wake();
     }
 
-    /// Like [`Router::route`], for any number of commands.
-    async fn route_all(
+    /// Sends the commands to the leader, and retries those that get no final result.
+    async fn route(
         &self,
         kind: ListKind,
         commands: PerCommand<Command>,
@@ -188,17 +150,7 @@ impl Router {
         if commands.is_empty() {
             return PerCommand::new();
         }
-        self.route(kind, &CommandList::new(commands), deadline)
-            .await
-    }
-
-    /// Sends the list to the leader, and retries the commands that get no final result.
-    async fn route(
-        &self,
-        kind: ListKind,
-        list: &Arc<CommandList>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
+        let list = &CommandList::new(commands);
         let (target, commands) = (self.target(0), list.commands());
         match self.attempt(target, kind, list, deadline).await {
             AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
@@ -277,75 +229,46 @@ impl Router {
         command: &Command,
         unsubmitted: &[Command],
     ) -> Option<CommandResult> {
-        self.answer_command(ListKind::Batch, command, unsubmitted)
+        (self.early).answer(&self.groups.shards, None, command, unsubmitted)
     }
 
-    fn answer_command(
-        &self,
-        kind: ListKind,
-        command: &Command,
-        unsubmitted: &[Command],
-    ) -> Option<CommandResult> {
-        self.early.answer(
-            &self.groups.shards,
-            kind.shard_index(),
-            command,
-            unsubmitted,
-        )
-    }
-
-    /// Answers a forwarded list without the sequencer, if it has only reads.
-    ///
-    /// The list may be a transaction, so no other client's change may come between its reads.
-    /// Therefore either all reads are answered from one state of the read view, or none is.
-    fn answer_reads(
-        &self,
-        kind: ListKind,
-        commands: &[Command],
-    ) -> Option<PerCommand<CommandResult>> {
-        let revealed_index = || self.groups.shards.revealed_index.load(Ordering::Acquire);
-        let before = revealed_index();
-        let read = |command: &Command| {
-            let is_read = command.is_read();
-            is_read.then(|| self.answer_command(kind, command, &[]))?
-        };
-        let all: Option<PerCommand<_>> = commands.iter().map(read).collect();
-        all.filter(|_| revealed_index() == before)
-    }
-
-    /// Removes the grabs that can be refused early. The returned vector has one element for each
-    /// original position, up to the last refusal. An element is `None` if that command stays in the
-    /// list.
-    fn refuse_early(
-        &self,
-        kind: ListKind,
-        commands: &mut PerCommand<Command>,
-    ) -> Vec<Option<CommandResult>> {
-        let mut early = Vec::new();
-        let mut unrefused = Vec::new();
-        let mut refused = 0;
-        for (at, command) in commands.iter().enumerate() {
-            match command {
-                Command::Grab(_) => {}
-                // These cannot change the result of a grab that is certain to be refused.
-                Command::Confirm { .. } => continue,
-                command if command.is_read() => continue,
-                _ => break,
+    /// Removes the commands that this node can answer without the sequencer, and returns their
+    /// results. A transaction takes effect at one point in time, so it is answered only as a whole.
+    fn take_answered(&self, kind: ListKind, commands: &mut PerCommand<Command>) -> EarlyResults {
+        let group = &self.groups.shards;
+        let mut early = EarlyResults::new();
+        if group.leader_term().is_none() {
+            return early;
+        }
+        if kind == ListKind::Transaction || commands.iter().all(Command::is_read) {
+            if let Some(results) = self.early.answer_all(group, commands) {
+                commands.clear();
+                early.extend(results.into_iter().map(Some));
             }
-            if let Some(result) = self.answer_command(kind, command, &unrefused) {
-                early.resize(at, None);
+            return early;
+        }
+        let mut sampler = RefusalSampler::default();
+        let (list, mut kept) = (commands.as_mut_slice(), 0);
+        for at in 0..list.len() {
+            if matches!(list[at], Command::Grab(_))
+                && sampler.selects(kept)
+                && let Some(result) =
+                    (self.early).answer(group, kind.shard_index(), &list[at], &list[..kept])
+            {
+                sampler.on_refused();
+                if early.len() < at {
+                    early.resize(at, None);
+                }
+                early.reserve(list.len() - at);
                 early.push(Some(result));
-                refused += 1;
-            } else if unrefused.len() + 1 < UNREFUSED_MAX.min(refused + UNREFUSED_SURPLUS_MAX) {
-                unrefused.push(command.clone());
-            } else {
-                break;
+                continue;
             }
+            if kept < at {
+                list.swap(kept, at);
+            }
+            kept += 1;
         }
-        if refused > 0 {
-            let mut early = early.iter();
-            commands.retain(|_| early.next().is_none_or(Option::is_none));
-        }
+        commands.truncate(kept);
         early
     }
 
@@ -386,17 +309,8 @@ impl Router {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
-        if let Some(results) = self.answer_reads(kind, &commands) {
-            return answer(to, ForwardResponse::Decided(results));
-        }
-        // Grabs do not depend on one point in time, but the other commands of a transaction may.
-        let is_grab = |command: &Command| matches!(command, Command::Grab(_));
-        let refused = if kind == ListKind::Batch || commands.iter().all(is_grab) {
-            self.refuse_early(kind, &mut commands)
-        } else {
-            Vec::new()
-        };
-        let respond = move |decided| answer(to, ForwardResponse::Decided(merge(refused, decided)));
+        let early = self.take_answered(kind, &mut commands);
+        let respond = move |decided| answer(to, ForwardResponse::Decided(merge(early, decided)));
         if commands.is_empty() {
             return respond(PerCommand::new());
         }

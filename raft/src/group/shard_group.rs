@@ -275,7 +275,7 @@ impl ShardGroup {
     }
 
     /// Publishes the sequencer's progress and statistics.
-    pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>) {
+    pub fn publish(&self, sequencer: &mut Sequencer<ReplySender>, may_sell: bool) {
         let index = sequencer.applied_index();
         let skipped_entries = &sequencer.replica().skipped_entries;
         let publish_applied = || {
@@ -315,13 +315,11 @@ impl ShardGroup {
                 published.decisions.fetch_add(count, Ordering::Relaxed);
             }
         }
-        let is_paused = self.paused.load(Ordering::Acquire);
-        let decides = sequencer.deciding() && !is_paused && self.permit.allows_sales();
-        if !decides && self.deciding.load(Ordering::Relaxed) {
+        if !may_sell && self.deciding.load(Ordering::Relaxed) {
             let ended_at = self.write_session_ended_at.lock();
             *ended_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        self.deciding.store(decides, Ordering::Relaxed);
+        self.deciding.store(may_sell, Ordering::Relaxed);
         let decided_at = sequencer.context().now.0;
         self.decided_at.store(decided_at, Ordering::Release);
         self.pending.store(sequencer.pending(), Ordering::Relaxed);

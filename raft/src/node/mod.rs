@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::async_runtime::watch::WatchSender;
-use qiang_engine::{Answer, Command, Refusal, ShardId, UnixMs};
+use qiang_engine::{Command, UnixMs};
 use qiang_storage::{Store, node_number};
 use tokio::task::JoinHandle as Task;
 use tokio::time::Instant;
@@ -25,6 +25,7 @@ use crate::clock::agreed_time::AgreedTime;
 use crate::clock::uptime::{ExpiryHold, Uptime};
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::state::MetaState;
+use crate::commands::messages::ListKind;
 use crate::commands::read_view::ReadView;
 use crate::commands::router::Router;
 use crate::control::ControlPlane;
@@ -34,7 +35,7 @@ use crate::control::upgrade::Upgrade;
 use crate::flows::compactor::disk_need;
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
-use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand, only_result};
+use crate::mailbox::command_list::{CommandResult, PerCommand};
 use crate::options::{NodeOptions, Policy, PolicyCell};
 use crate::peer::Tls;
 use crate::runtime::watch;
@@ -136,47 +137,17 @@ impl Node {
         tasks.push(task);
     }
 
-    /// Executes a command for `shard` on the leader. Waits for a leader until `deadline`.
-    pub async fn execute(
+    /// Executes commands on the leader, in order. Waits for a leader until `deadline`.
+    pub fn execute(
         &self,
-        shard: ShardId,
-        command: Command,
+        kind: ListKind,
+        commands: impl Into<PerCommand<Command>>,
         deadline: Instant,
-    ) -> Result<Answer, Refusal> {
-        let list = CommandList::new([command]);
-        only_result(self.execute_list(shard, &list, deadline).await)
+    ) -> impl Future<Output = PerCommand<CommandResult>> {
+        self.inner.router.execute(kind, commands.into(), deadline)
     }
 
-    /// Executes each command of `list`, like [`Node::execute`].
-    pub async fn execute_list(
-        &self,
-        shard: ShardId,
-        list: &Arc<CommandList>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
-        self.inner.router.execute(shard, list, deadline).await
-    }
-
-    /// Executes commands for any shards on the leader, in order.
-    pub async fn execute_in_order(
-        &self,
-        commands: Vec<Command>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
-        self.inner.router.execute_in_order(commands, deadline).await
-    }
-
-    /// Like [`Node::execute_in_order`], but grabs can be refused early. So the commands may take
-    /// effect at different times, with the changes of other clients between them.
-    pub async fn execute_batch(
-        &self,
-        commands: Vec<Command>,
-        deadline: Instant,
-    ) -> PerCommand<CommandResult> {
-        self.inner.router.execute_batch(commands, deadline).await
-    }
-
-    /// Like [`Node::execute_batch`], but without a waiting task. `on_complete` receives all
+    /// Executes a [batch](ListKind::Batch) without a waiting task. `on_complete` receives all
     /// results, on the thread that produces the last one.
     ///
     /// If the sequencer never responds, the callback is never called. So the caller must enforce
@@ -220,12 +191,6 @@ impl Node {
     /// disagrees with most other clocks.
     pub fn now(&self) -> UnixMs {
         self.inner.clock.now()
-    }
-
-    /// A clock that reads like [`Node::now`] but does not keep the node alive.
-    pub fn clock(&self) -> Box<dyn Fn() -> UnixMs + Send + Sync> {
-        let time = self.inner.clock.clone();
-        Box::new(move || time.now())
     }
 
     /// Clock skew by node number: how many milliseconds each clock is ahead of the agreed time.

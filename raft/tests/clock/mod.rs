@@ -15,7 +15,7 @@ use qiang_raft::{
     Environment, Flow, FlowQuery, Node, NodeInfo, NodeOptions, Policy, StartMode, Timing,
 };
 
-use crate::{deadline, promotion, until};
+use crate::{ExecuteOne, deadline, promotion, until};
 
 pub fn options(dir: &Path) -> NodeOptions {
     NodeOptions {
@@ -69,7 +69,7 @@ pub async fn create(node: &Node, id: &str, quantity: u64) {
         quantity,
         terms: Box::new(Terms::default()),
     };
-    let answer = node.execute(shard, create, deadline()).await;
+    let answer = node.execute_one(shard, create, deadline()).await;
     assert!(
         matches!(answer, Ok(Answer::Promotion { created: true, .. })),
         "{answer:?}"
@@ -92,7 +92,10 @@ pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal
         flags: Since(None),
     };
     let shard = shard_of(&promotion(id));
-    match node.execute(shard, Command::Grab(grab), deadline()).await? {
+    match node
+        .execute_one(shard, Command::Grab(grab), deadline())
+        .await?
+    {
         Answer::Granted(granted) => Ok(granted),
         other => panic!("a grab was answered {other:?}"),
     }
@@ -149,7 +152,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
         },
     ];
     for command in over {
-        node.execute(shard, command, deadline())
+        node.execute_one(shard, command, deadline())
             .await
             .expect("done");
     }
@@ -158,7 +161,7 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
             order_id: order_id.clone(),
             promotion_hint: None,
         };
-        node.execute(shard, ask, deadline()).await.is_ok()
+        node.execute_one(shard, ask, deadline()).await.is_ok()
     };
     let before = flows(&node, "A").await;
 

@@ -7,7 +7,7 @@ use qiang_engine::{Command, OrderId, Pin};
 use qiang_raft::{FlowQuery, Node, StartMode};
 use qiang_storage::GroupId;
 
-use crate::{Cluster, deadline, promotion, until};
+use crate::{Cluster, ExecuteOne, deadline, promotion, until};
 
 /// The node's flows and change events about the order `old`, as text.
 async fn shown(node: &Node) -> Result<[String; 2], String> {
@@ -61,7 +61,7 @@ async fn an_erasure_arrives_with_a_snapshot() {
     };
     let shard = shard_of(&promotion("A"));
     for command in [confirm, step.clone(), step] {
-        let response = cluster.nodes[&1].execute(shard, command, deadline());
+        let response = cluster.nodes[&1].execute_one(shard, command, deadline());
         response.await.expect("accepted");
     }
     let log = |node: &Node| node.store().log(GroupId(0)).expect("its log");

@@ -9,7 +9,7 @@ use qiang_engine::{Command, Refusal, protocol};
 use qiang_raft::ClusterChange;
 use tokio::time::Instant;
 
-use crate::{Cluster, deadline, grab, promotion, until};
+use crate::{Cluster, ExecuteOne, deadline, grab, promotion, until};
 
 /// A command that may not be forwarded is retried until its deadline.
 const REFUSED_AFTER: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ async fn a_follower_forwards_no_newer_command() {
         keys: Vec::new(),
     })));
     let (shard, soon) = (shard_of(&promotion("A")), Instant::now() + REFUSED_AFTER);
-    let refused = cluster.nodes[&2].execute(shard, Command::Grab(waiting), soon);
+    let refused = cluster.nodes[&2].execute_one(shard, Command::Grab(waiting), soon);
     assert_eq!(refused.await, Err(Refusal::Unavailable));
     let granted = cluster.grab(2, "o-1", "A").await.expect("a grab");
     assert!(!granted.replayed);
@@ -61,7 +61,7 @@ async fn changes_by_a_named_token_succeed_without_an_audit_trail() {
             stopped: version == 0,
         };
         let shard = shard_of(&promotion("A"));
-        let stopped = node.execute(shard, stop.audited(Some("admin")), deadline());
+        let stopped = node.execute_one(shard, stop.audited(Some("admin")), deadline());
         stopped.await.expect("a change");
     }
     let trails = cluster.nodes[&1].audit_trails().await.expect("a replica");

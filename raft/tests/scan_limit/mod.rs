@@ -10,7 +10,7 @@ use qiang_engine::{Command, OrderId};
 use qiang_raft::{FlowQuery, ScanLimit};
 use qiang_storage::GroupId;
 
-use crate::{Cluster, deadline, promotion, until};
+use crate::{Cluster, ExecuteOne, deadline, promotion, until};
 
 /// A change of the large promotion takes 260 KiB, so this many exceed the limit of 64 MiB.
 const CHANGES: usize = 320;
@@ -34,7 +34,7 @@ async fn fill_log(cluster: &Cluster, id: &str) {
         }),
     });
     for command in [create].into_iter().chain(changes) {
-        let done = cluster.nodes[&1].execute(shard_of(&promotion(id)), command, deadline());
+        let done = cluster.nodes[&1].execute_one(shard_of(&promotion(id)), command, deadline());
         done.await.expect("a change");
     }
 }
@@ -81,7 +81,7 @@ async fn the_pages_of_promotion_states_list_each_promotion_once() {
     let ids = cluster.create_many(PROMOTIONS).await;
     let promotion_id = ids[0].clone();
     let end = Command::EndPromotion { promotion_id };
-    let ended = leader.execute(shard_of(&ids[0]), end, deadline()).await;
+    let ended = leader.execute_one(shard_of(&ids[0]), end, deadline()).await;
     ended.expect("it ends");
     let (first, next) = cluster.first_states_page().await;
     assert_eq!((first.len(), next.as_ref()), (1_024, Some(&ids[1_024])));

@@ -11,9 +11,6 @@ export const STEPS = 90;
 /** Readings that are further apart belong to different visits of the page. */
 const GAP_MS_MAX = 15_000;
 
-/** The routes whose latency a buyer feels. Long polls and downloads would hide it. */
-const SALE_ROUTE = /route="(grabs|grabs_batch|batch|order_confirm|order_cancel)"/;
-
 /**
  * @typedef {Map<number, number>} Histogram Cumulative counts by upper bound in seconds.
  * @typedef {{ at: number, requests: Histogram, syncs: Histogram, written: number, free: number | null }} Sample
@@ -33,8 +30,7 @@ export function addSample(text, at) {
     if (name === "qiang_storage_bytes_total") sample.written = Number(value);
     if (name === "qiang_storage_free_bytes") sample.free = Number(value);
     if (name === "qiang_storage_sync_duration_seconds_bucket") addBucket(sample.syncs, labels, value);
-    if (name === "qiang_request_duration_seconds_bucket" && SALE_ROUTE.test(labels))
-      addBucket(sample.requests, labels, value);
+    if (name === "qiang_sale_duration_seconds_bucket") addBucket(sample.requests, labels, value);
   }
   const oldest = at - STEPS * STEP_MS - GAP_MS_MAX;
   samples = [...samples.filter((old) => old.at > oldest && old.at < at), sample];

@@ -6,14 +6,16 @@
 //! 2. `fast_path`: event-loop threads that serve sale requests in both protocols.
 //! 3. `http`, `redis`: the two protocols. Neither imports the other.
 //! 4. `frontend`: what the protocols share, such as connections and authorization.
-//! 5. [`auth`]: tokens, roles, TLS, and the `Host` and `Origin` checks.
-//! 6. `metrics`, then `timeline` (sales over time).
-//! 7. [`service`]: the operations of a node, independent of any protocol.
-//! 8. [`settings`], `process` (memory and CPU use) and `striped` (per-thread counters).
+//! 5. [`sale`]: prepares, admits and finishes every sale request. Then `access_log`.
+//! 6. [`auth`]: tokens, roles, TLS, and the `Host` and `Origin` checks.
+//! 7. `metrics`, then `timeline` (sales over time).
+//! 8. [`service`]: the operations of a node, independent of any protocol.
+//! 9. [`settings`], `process` (memory and CPU use) and `striped` (per-thread counters).
 
 // `println!` and `eprintln!` panic on a closed pipe.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod access_log;
 pub mod auth;
 mod fast_path;
 mod frontend;
@@ -21,6 +23,7 @@ mod http;
 mod metrics;
 mod process;
 mod redis;
+pub mod sale;
 pub mod serve;
 pub mod service;
 pub mod settings;

@@ -26,9 +26,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::cluster_start::{NodeStart, load_secrets};
 use self::reload::Reloadable;
+use crate::access_log::AccessLog;
 use crate::auth::{Auth, AuthError};
 use crate::fast_path::FastPath;
-use crate::frontend::access_log::AccessLog;
 use crate::frontend::{ServerContext, ServerLimits, Workers};
 use crate::service::Service;
 use crate::settings::node_config::NodeConfig;
@@ -165,15 +165,14 @@ pub async fn run(
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
-    let mut service = Service::new(
+    let service = Service::new(
         node.clone(),
         Duration::from_millis(config.http.request_timeout_ms),
     );
-    let (timeline, recording) =
-        Timeline::start(&mut service).map_err(|source| ServeError::System {
-            doing: "start the timeline thread",
-            source,
-        })?;
+    let (timeline, recording) = Timeline::start(&service).map_err(|source| ServeError::System {
+        doing: "start the timeline thread",
+        source,
+    })?;
     let (context, phase) = ServerContext::new(
         service,
         timeline,

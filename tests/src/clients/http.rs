@@ -3,6 +3,7 @@
 //! Invariant: every response must match the OpenAPI document, and every error must be a complete
 //! `application/problem+json` document.
 
+use super::batched::{batch_of, only_result};
 use super::elections::{Resend, can_resend};
 use crate::contract;
 use crate::faults::disturbances::Disturbances;
@@ -24,6 +25,7 @@ pub struct Client {
     token: Option<String>,
     /// Whether the node is part of a cluster, which can have an election at any time.
     pub(crate) expects_elections: bool,
+    batches_sales: bool,
     pub(crate) disturbances: Disturbances,
 }
 
@@ -42,6 +44,7 @@ impl Client {
             address: address.to_owned(),
             token: None,
             expects_elections: false,
+            batches_sales: false,
             disturbances: Disturbances::of_this_test(),
         }
     }
@@ -51,6 +54,25 @@ impl Client {
     pub fn with_token(&self, token: &str) -> Self {
         Self {
             token: Some(token.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// A copy of this client that sends grabs, confirms and cancels through `POST /v1/batch`, as
+    /// the client libraries do.
+    #[must_use]
+    pub fn batched(&self) -> Self {
+        Self {
+            batches_sales: true,
+            ..self.clone()
+        }
+    }
+
+    /// A copy of this client that sends each request to its own route.
+    #[must_use]
+    pub fn unbatched(&self) -> Self {
+        Self {
+            batches_sales: false,
             ..self.clone()
         }
     }
@@ -158,6 +180,35 @@ impl Client {
         body: Option<impl Into<Vec<u8>>>,
     ) -> Result<Response, ureq::Error> {
         let body: Option<Vec<u8>> = body.map(Into::into);
+        let batchable = body
+            .as_ref()
+            .filter(|_| self.batches_sales && method == "POST");
+        let mut response = match batchable.and_then(|body| batch_of(path, body)) {
+            Some(batch) => {
+                let batch = batch.to_string();
+                only_result(self.exchange(method, "/v1/batch", media, Some(batch.as_bytes()))?)
+            }
+            None => self.exchange(method, path, media, body.as_deref())?,
+        };
+        if self.expects_elections && can_resend(method, path, response.status) {
+            response.resend = Some(Box::new(Resend {
+                client: self.clone(),
+                method: method.to_owned(),
+                path: path.to_owned(),
+                media: media.to_owned(),
+                body,
+            }));
+        }
+        Ok(response)
+    }
+
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        media: &str,
+        body: Option<&[u8]>,
+    ) -> Result<Response, ureq::Error> {
         let mut builder = Request::builder()
             .method(method)
             .uri(format!("http://{}{path}", self.address));
@@ -166,11 +217,9 @@ impl Client {
         }
         let request = format!(
             "{method} {path} {}",
-            shortened(&String::from_utf8_lossy(
-                body.as_deref().unwrap_or_default()
-            ))
+            shortened(&String::from_utf8_lossy(body.unwrap_or_default()))
         );
-        let mut raw = match body.as_deref() {
+        let mut raw = match body {
             Some(body) => self
                 .agent
                 .run(builder.header("content-type", media).body(body)?)?,
@@ -191,20 +240,12 @@ impl Client {
             .with_config()
             .limit(RESPONSE_BYTES_MAX)
             .read_to_string()?;
-        let status = raw.status().as_u16();
-        let resend = (self.expects_elections && can_resend(method, path, status)).then(|| Resend {
-            client: self.clone(),
-            method: method.to_owned(),
-            path: path.to_owned(),
-            media: media.to_owned(),
-            body,
-        });
         let response = Response {
-            status,
+            status: raw.status().as_u16(),
             headers,
             text,
             request,
-            resend: resend.map(Box::new),
+            resend: None,
         };
         contract::check(method, path, &response);
         Ok(response)

@@ -1,6 +1,7 @@
 //! Clients for each of a node's interfaces.
 
 pub(crate) mod api;
+mod batched;
 pub(crate) mod browser;
 pub(crate) mod changes;
 pub(crate) mod cli;

@@ -122,6 +122,7 @@ impl Cluster {
     /// Takes ownership of a node from [`Self::start_joining`] that the test has added itself.
     pub fn adopt(&mut self, mut node: Node) {
         node.expect_elections();
+        node.batch_sales();
         self.nodes.insert(node.id(), node);
     }
 

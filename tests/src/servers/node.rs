@@ -421,6 +421,12 @@ impl Node {
         self.client.expects_elections = true;
     }
 
+    /// Makes this node's client [send its sales in batches](Client::batched). A
+    /// [`Cluster`](crate::Cluster) does this for its nodes.
+    pub fn batch_sales(&mut self) {
+        self.client = self.client.batched();
+    }
+
     /// Runs `qiang serve` on this node's data until it exits. Use it for starts that must fail.
     #[track_caller]
     pub fn serve_and_fail(&self, bootstrap: bool) -> Run {

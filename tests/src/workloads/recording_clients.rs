@@ -96,7 +96,7 @@ impl RecordingClient {
 
     fn call(&mut self, sequence: u64) {
         // Use a new connection, so that a broken earlier connection cannot affect this call.
-        let node = Client::new(&self.address);
+        let node = Client::new(&self.address).batched();
         let (recorder, number) = (&self.recorder, self.number);
         match self.random.below(10) {
             0..=3 => {

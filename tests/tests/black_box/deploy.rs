@@ -140,6 +140,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         return;
     }
     let mut node = Node::start();
+    node.batch_sales();
     node.promotion("phone").quantity(10).per_pin(3).create();
     let prometheus = Prometheus::scraping(&node);
     node.grab("o-1", "alice").of("phone", 3).granted();

@@ -29,13 +29,42 @@ const MAINTENANCE_INTERVAL_BEHIND: Duration = Duration::from_millis(10);
 /// readings. Those voters have just elected it, so they normally respond within one heartbeat.
 const CLOCK_READINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why this node may not sell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SalesBlock {
+    /// It is not the leader, or has not applied all earlier entries.
+    NoWriteSession,
+    /// Another cluster sells instead.
+    Superseded,
+    LeaderTransfer,
+    /// Its sales permit has expired, or it has had none yet.
+    NoPermit,
+    NoClockReadings,
+}
+
 impl SequencerTask {
-    /// Whether to run a batch now. If not, the task sleeps until a log event or a command arrives.
+    /// Why this node may not sell, or `None` if it may. Batches, early responses and the published
+    /// status all follow this.
+    pub(super) fn sales_block(&self, sequencer: &Sequencer<ReplySender>) -> Option<SalesBlock> {
+        if !sequencer.deciding() {
+            Some(SalesBlock::NoWriteSession)
+        } else if self.group.permit.is_refused() {
+            Some(SalesBlock::Superseded)
+        } else if self.group.paused.load(Ordering::Acquire) {
+            Some(SalesBlock::LeaderTransfer)
+        } else if !self.group.permit.allows_sales() {
+            Some(SalesBlock::NoPermit)
+        } else if self.context.waits_for_clocks {
+            Some(SalesBlock::NoClockReadings)
+        } else {
+            None
+        }
+    }
+
+    /// Whether a leader that may sell runs a batch now. If not, the task sleeps until a log event
+    /// or a command arrives.
     pub(super) fn should_run_batch(&self, sequencer: &Sequencer<ReplySender>) -> bool {
-        let is_paused = self.group.paused.load(Ordering::Acquire);
-        let must_wait =
-            is_paused || !self.group.permit.allows_sales() || self.context.waits_for_clocks;
-        sequencer.ready() && !must_wait && sequencer.should_propose(self.group.mailbox.depth())
+        sequencer.ready() && sequencer.should_propose(self.group.mailbox.depth())
     }
 
     /// Runs one batch. Returns whether it had any command.

@@ -62,7 +62,7 @@ impl SequencerTask {
     async fn unload(&mut self, sequencer: &mut Sequencer<ReplySender>) -> Result<(), Fatal> {
         // Finish the earlier entries, so that their replies do not wait for the snapshot.
         self.group.publish_leader_term(None);
-        self.group.publish(sequencer);
+        self.group.publish(sequencer, false);
         sequencer.take_actions(&mut self.actions);
         self.apply_actions();
         blocking_in_place(|| {
@@ -118,7 +118,7 @@ impl SequencerTask {
         self.group.revealed_index.store(0, Ordering::Release);
         // Publish the empty state first, because the group may restart while the old one is freed.
         self.group.publish_leader_term(None);
-        self.group.publish(sequencer);
+        self.group.publish(sequencer, false);
         blocking_in_place(|| {
             self.context.read_view.clear();
             let mut actions = old.abandon();

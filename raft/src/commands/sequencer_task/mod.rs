@@ -24,6 +24,7 @@ use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::{Fatal, Refusal, Replica};
 use tokio::time::Instant;
 
+use self::batch::SalesBlock;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::steady_time::SteadyTime;
 use crate::clock::uptime::Uptime;
@@ -207,22 +208,32 @@ impl SequencerTask {
         if self.context.waits_for_clocks && sequencer.deciding() {
             self.context.waits_for_clocks = self.lacks_clock_readings();
         }
-        let had_commands = if self.should_run_batch(sequencer) {
-            self.no_quorum_since = None;
-            self.run_batch(sequencer)?
-        } else if !sequencer.deciding() {
-            self.seek_write_session()?;
-            refuse_queued(&self.group)
-        } else {
+        let block = self.sales_block(sequencer);
+        let had_commands = match block {
+            None if self.should_run_batch(sequencer) => {
+                self.no_quorum_since = None;
+                self.run_batch(sequencer)?
+            }
+            Some(SalesBlock::NoWriteSession) => {
+                self.seek_write_session()?;
+                refuse_queued(&self.group)
+            }
+            Some(SalesBlock::Superseded) => refuse_queued(&self.group),
+            Some(SalesBlock::LeaderTransfer) => {
+                self.no_quorum_since = None;
+                false
+            }
             // Refuse the queued commands, which would otherwise be decided long after their callers
             // have timed out.
-            (self.group.permit.is_refused() || self.has_lost_quorum()) && refuse_queued(&self.group)
+            None | Some(SalesBlock::NoPermit | SalesBlock::NoClockReadings) => {
+                self.has_lost_quorum() && refuse_queued(&self.group)
+            }
         };
         sequencer.take_actions(&mut self.actions);
         let had_actions = !self.actions.is_empty();
         // Publish before replying. A client that has its reply must be able to read the flow of its
         // command.
-        self.group.publish(sequencer);
+        self.group.publish(sequencer, block.is_none());
         if had_actions {
             self.injected_delays.before_acting().await;
         }
@@ -234,15 +245,14 @@ impl SequencerTask {
         read_view_index.store(sequencer.applied_index(), Ordering::Release);
         // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
-        let may_sell = self.group.permit.allows_sales() && !self.context.waits_for_clocks;
-        let accepts_writes = sequencer.deciding() && may_sell;
-        let leadership = self.leadership.filter(|_| accepts_writes);
+        let may_sell = self.sales_block(sequencer).is_none();
+        let leadership = self.leadership.filter(|_| may_sell);
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
         self.manage_memory(sequencer);
         let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
-        let has_more = has_work && self.should_run_batch(sequencer);
+        let has_more = has_work && may_sell && self.should_run_batch(sequencer);
         Ok(had_events || had_commands || had_actions || has_more)
     }
 
@@ -303,8 +313,7 @@ impl SequencerTask {
     /// Called while this leader cannot propose. Returns whether it has been without a quorum, or
     /// without a required data centre, for [`NO_QUORUM_TIMEOUT`].
     fn has_lost_quorum(&mut self) -> bool {
-        let can_commit = || self.has_lease() && !self.group.sites.is_holding();
-        if self.group.paused.load(Ordering::Acquire) || can_commit() {
+        if self.has_lease() && !self.group.sites.is_holding() {
             self.no_quorum_since = None;
             return false;
         }

@@ -1,8 +1,7 @@
-//! Parses the body of `POST /v1/batch`. Also defines `ParsedBatch`, which all batch routes use.
+//! Parses the body of `POST /v1/batch`.
 //!
 //! Invariant: each element is parsed separately, so an invalid element does not fail the others.
 
-use qiang_engine::command::Grab;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -12,7 +11,7 @@ use super::json::{List, Object, parse, present};
 use super::order_body::{parse_batch_cancel, parse_batch_confirm};
 use crate::Problem;
 use crate::limits::BATCH_GRABS_MAX;
-use crate::request::sale_request::BatchRequest;
+use crate::request::sale_request::{Operation, SaleRequest};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,59 +31,6 @@ struct ElementBody<'a> {
     cancel: Option<&'a RawValue>,
 }
 
-/// One element of `requests`.
-#[derive(Debug)]
-pub struct Element {
-    /// Whether the element is a grab. It is also true for an invalid grab, because the metrics
-    /// count those too.
-    pub is_grab: bool,
-    pub request: Result<BatchRequest, Problem>,
-}
-
-/// A parsed batch: the elements to execute, and the errors of the others.
-#[derive(Debug)]
-pub struct ParsedBatch<T> {
-    /// The elements to execute, in request order.
-    pub valid: Vec<T>,
-    /// The position and the error of each invalid element, sorted by position.
-    pub invalid: Vec<(usize, Problem)>,
-}
-
-impl<T> ParsedBatch<T> {
-    pub fn of(elements: impl ExactSizeIterator<Item = Result<T, Problem>>) -> Self {
-        let mut batch = ParsedBatch {
-            valid: Vec::with_capacity(elements.len()),
-            invalid: Vec::new(),
-        };
-        for (position, element) in elements.enumerate() {
-            match element {
-                Ok(element) => batch.valid.push(element),
-                Err(problem) => batch.invalid.push((position, problem)),
-            }
-        }
-        batch
-    }
-
-    /// Runs `check` on each valid element, and moves the elements that fail to `invalid`.
-    pub fn checked(self, check: impl Fn(&T) -> Result<(), Problem>) -> Self {
-        let positions = 0..self.count();
-        let (mut valid, mut invalid) =
-            (self.valid.into_iter(), self.invalid.into_iter().peekable());
-        ParsedBatch::of(positions.map(|position| {
-            if let Some((_, problem)) = invalid.next_if(|(at, _)| *at == position) {
-                return Err(problem);
-            }
-            let element = valid.next().expect("an element is valid or invalid");
-            check(&element).map(|()| element)
-        }))
-    }
-
-    /// The number of elements, valid or not.
-    pub fn count(&self) -> usize {
-        self.valid.len() + self.invalid.len()
-    }
-}
-
 /// Parses a batch of grabs, confirms and cancels.
 ///
 /// # Errors
@@ -92,13 +38,9 @@ impl<T> ParsedBatch<T> {
 pub fn parse_requests(
     body: &[u8],
     declared: &dyn DeclaredChannels,
-) -> Result<Vec<Element>, Problem> {
-    let on_grab = |grab: Result<Grab, Problem>| Element {
-        is_grab: true,
-        request: grab.map(BatchRequest::Grab),
-    };
+) -> Result<Vec<SaleRequest>, Problem> {
     let on_other = |element: &RawValue| parse_element(element, declared);
-    match parse_plain_requests(body, declared, on_grab, on_other) {
+    match parse_plain_requests(body, declared, SaleRequest::grab, on_other) {
         Some(elements) => Ok(elements),
         None => parse_any_requests(body, declared),
     }
@@ -108,30 +50,30 @@ pub fn parse_requests(
 fn parse_any_requests(
     body: &[u8],
     declared: &dyn DeclaredChannels,
-) -> Result<Vec<Element>, Problem> {
+) -> Result<Vec<SaleRequest>, Problem> {
     let Object(batch) = parse::<Object<RequestsBody<'_>>>(body)?;
     let parse = |element| parse_element(element, declared);
     Ok(batch.requests.0.into_iter().map(parse).collect())
 }
 
-fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> Element {
+fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> SaleRequest {
     let body = parse::<Object<ElementBody<'_>>>(element.get().as_bytes());
-    let mut is_grab = false;
-    let request = body.and_then(
-        |Object(body)| match (body.grab, body.confirm, body.cancel) {
-            (Some(grab), None, None) => {
-                is_grab = true;
-                parse_grab(grab.get().as_bytes(), declared).map(BatchRequest::Grab)
-            }
-            (None, Some(confirm), None) => parse_batch_confirm(confirm.get().as_bytes()),
-            (None, None, Some(cancel)) => parse_batch_cancel(cancel.get().as_bytes()),
-            _ => {
-                let what = "a request must have exactly one of the fields grab, confirm and cancel";
-                Err(Problem::invalid("", what))
-            }
-        },
-    );
-    Element { is_grab, request }
+    let fields = body.map(|Object(body)| [body.grab, body.confirm, body.cancel]);
+    let (operation, command) = match fields {
+        Ok([Some(grab), None, None]) => {
+            return SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared));
+        }
+        Ok([None, Some(it), None]) => {
+            (Operation::Confirm, parse_batch_confirm(it.get().as_bytes()))
+        }
+        Ok([None, None, Some(it)]) => (Operation::Cancel, parse_batch_cancel(it.get().as_bytes())),
+        Ok(_) => {
+            let what = "a request must have exactly one of the fields grab, confirm and cancel";
+            (Operation::Other, Err(Problem::invalid("", what)))
+        }
+        Err(problem) => (Operation::Other, Err(problem)),
+    };
+    SaleRequest { operation, command }
 }
 
 #[cfg(test)]

@@ -18,11 +18,11 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::batch_body::ParsedBatch;
 use super::channels::{ChannelName, DeclaredChannels, check_channel};
 use super::json::{BoundedUint, List, Object, parse};
 use super::keys::KeysBody;
 use super::query::check_in_path;
+use super::sale_request::SaleRequest;
 use crate::Problem;
 use crate::limits::BATCH_GRABS_MAX;
 
@@ -153,17 +153,16 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
 pub fn parse_batch(
     body: &[u8],
     declared: &dyn DeclaredChannels,
-) -> Result<ParsedBatch<Grab>, Problem> {
+) -> Result<Vec<SaleRequest>, Problem> {
     if let Some(grabs) = plain::read_batch(body) {
         let grabs = grabs.into_iter().map(|grab| grab_of(grab, declared));
-        return Ok(ParsedBatch::of(grabs));
+        return Ok(grabs.map(SaleRequest::grab).collect());
     }
     // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;
     let grabs = batch.grabs.0.into_iter();
-    Ok(ParsedBatch::of(
-        grabs.map(|grab| parse_grab(grab.get().as_bytes(), declared)),
-    ))
+    let grabs = grabs.map(|grab| parse_grab(grab.get().as_bytes(), declared));
+    Ok(grabs.map(SaleRequest::grab).collect())
 }
 
 /// Parses a mixed batch in one pass. `on_grab` converts each grab that is in the simple form, and

@@ -10,7 +10,7 @@ fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
     super::parse_grab(body, &Vec::<Channel>::new())
 }
 
-fn parse_batch(body: &[u8]) -> Result<ParsedBatch<Grab>, Problem> {
+fn parse_batch(body: &[u8]) -> Result<Vec<SaleRequest>, Problem> {
     super::parse_batch(body, &Vec::<Channel>::new())
 }
 
@@ -236,19 +236,19 @@ fn an_invalid_batch_element_does_not_fail_the_others() {
         json!({"grabs": [grab(), {"order_id": 5}, "text", with("/colour", json!(1)), grab()]});
     let read = parse_batch(batch.to_string().as_bytes()).unwrap();
     let fields: Vec<_> = read
-        .invalid
         .iter()
-        .map(|(position, problem)| (*position, problem.field()))
+        .enumerate()
+        .filter_map(|(at, grab)| Some((at, grab.command.as_ref().err()?.field())))
         .collect();
     assert_eq!(fields, [(1, "order_id"), (2, ""), (3, "colour")]);
-    assert_eq!((read.valid.len(), read.count()), (2, 5));
+    assert_eq!(read.len(), 5);
 }
 
 #[test]
 fn a_malformed_batch_is_rejected_entirely() {
     let batch = |count: usize| json!({"grabs": vec![json!(1); count]}).to_string();
-    assert_eq!(parse_batch(batch(8192).as_bytes()).unwrap().count(), 8192);
-    assert_eq!(parse_batch(br#"{"grabs":[]}"#).unwrap().count(), 0);
+    assert_eq!(parse_batch(batch(8192).as_bytes()).unwrap().len(), 8192);
+    assert_eq!(parse_batch(br#"{"grabs":[]}"#).unwrap().len(), 0);
     for (body, field) in [
         (batch(8193).as_str(), "grabs"),
         ("{}", "grabs"),

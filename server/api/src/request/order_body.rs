@@ -4,14 +4,14 @@
 //! In a batch, both are JSON fields of each element.
 
 use qiang_engine::limits::ITEMS_MAX;
-use qiang_engine::{OrderId, PromotionId};
+use qiang_engine::{Command, OrderId, PromotionId};
 use serde::Deserialize;
 
 use super::json::{List, Object, parse, present};
 use super::query::{Query, path_id};
 use crate::Problem;
 use crate::request::cancel_reason::CancelReason;
-use crate::request::sale_request::{BatchRequest, CancelOrder};
+use crate::request::sale_request::CancelOrder;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -122,7 +122,7 @@ pub fn parse_cancel(
     body.for_order(order_id, promotion_id)
 }
 
-pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<BatchRequest, Problem> {
+pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<Command, Problem> {
     let Object(body) = parse::<Object<BatchCancelBody>>(body)?;
     let cancel = CancelBody {
         reason: body.reason,
@@ -132,14 +132,14 @@ pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<BatchRequest, Problem> {
         missing: body.missing,
     };
     let cancel = cancel.for_order(body.order_id, body.promotion_id)?;
-    Ok(BatchRequest::Cancel(cancel))
+    Ok(cancel.into_command())
 }
 
-pub(super) fn parse_batch_confirm(body: &[u8]) -> Result<BatchRequest, Problem> {
+pub(super) fn parse_batch_confirm(body: &[u8]) -> Result<Command, Problem> {
     let Object(body) = parse::<Object<BatchConfirmBody>>(body)?;
-    Ok(BatchRequest::Confirm {
+    Ok(Command::Confirm {
         order_id: body.order_id,
-        promotion_id: body.promotion_id,
+        promotion_hint: body.promotion_id,
     })
 }
 

@@ -1,53 +1,58 @@
 //! The requests of a sale, in the protocol-independent form that the node executes.
 
+use hyper::Method;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CancelScope, Grab};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::{Command, OrderId, PromotionId};
 
-/// One request of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BatchRequest {
-    /// Reserves stock.
-    Grab(Grab),
-    /// Marks an order as paid.
-    Confirm {
-        /// The order that was paid.
-        order_id: OrderId,
-        /// One of the order's promotions. It is needed only for data from older versions, in which
-        /// several orders can have the same id.
-        promotion_id: Option<PromotionId>,
-    },
-    /// Releases an order's units.
-    Cancel(CancelOrder),
+use crate::{Problem, Route};
+
+/// What a sale request does. The metrics count results by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    Grab,
+    Confirm,
+    Cancel,
+    /// Any other change of an order.
+    Change,
+    /// A read, or an element of a batch that names no operation.
+    Other,
 }
 
-impl BatchRequest {
-    pub fn order_id(&self) -> &OrderId {
-        match self {
-            BatchRequest::Grab(Grab { order_id, .. })
-            | BatchRequest::Confirm { order_id, .. }
-            | BatchRequest::Cancel(CancelOrder { order_id, .. }) => order_id,
+impl Operation {
+    /// The operation of a single request.
+    #[inline]
+    pub fn of(route: Route<'_>, method: &Method) -> Self {
+        match route {
+            Route::Grabs => Operation::Grab,
+            Route::OrderConfirm(_) => Operation::Confirm,
+            Route::OrderCancel(_) => Operation::Cancel,
+            Route::Order(_) if method == Method::PATCH => Operation::Change,
+            _ => Operation::Other,
+        }
+    }
+}
+
+/// A parsed request. An invalid request has an operation too, because the metrics count it.
+#[derive(Debug)]
+pub struct SaleRequest {
+    pub operation: Operation,
+    pub command: Result<Command, Problem>,
+}
+
+impl SaleRequest {
+    #[inline]
+    pub(super) fn grab(grab: Result<Grab, Problem>) -> Self {
+        SaleRequest {
+            operation: Operation::Grab,
+            command: grab.map(Command::Grab),
         }
     }
 
-    pub fn is_grab(&self) -> bool {
-        matches!(self, BatchRequest::Grab(_))
-    }
-
-    /// The engine's command.
-    pub fn to_command(&self) -> Command {
-        match self.clone() {
-            BatchRequest::Grab(grab) => Command::Grab(grab),
-            BatchRequest::Confirm {
-                order_id,
-                promotion_id,
-            } => Command::Confirm {
-                order_id,
-                promotion_hint: promotion_id,
-            },
-            BatchRequest::Cancel(cancel) => cancel.into_command(),
-        }
+    /// The order of a valid request.
+    pub fn order_id(&self) -> Option<OrderId> {
+        self.command.as_ref().ok()?.order_id().cloned()
     }
 }
 

@@ -14,10 +14,10 @@ use qiang_api::{Problem, Route};
 use tracing::Instrument;
 
 use super::http::CallerCache;
-use super::http_request::SaleRequest;
-use crate::frontend::access_log::AccessEntry;
+use super::http_request::HttpRequest;
+use crate::access_log::request_ids::RequestIds;
+use crate::access_log::request_trace::RequestTrace;
 use crate::frontend::panics::catch_async;
-use crate::frontend::request_ids::RequestIds;
 use crate::frontend::{ServerContext, batches};
 
 /// A batch that has no response yet.
@@ -28,44 +28,39 @@ impl<'a> RunningBatch<'a> {
     pub(super) fn new(
         context: &'a ServerContext,
         cache: &mut CallerCache,
-        request: &SaleRequest<'_>,
+        request: &HttpRequest<'_>,
         started_at: Instant,
     ) -> Self {
         let caller = &request.caller;
         let identity = cache.identify(context, caller).clone();
         let authorized = context.authorize(&identity, Route::Batch, &Method::POST, caller);
         let body = authorized.map(|()| request.body.to_vec());
-        let mut ids = RequestIds::new(request.request_id, request.traceparent);
+        let mut trace = RequestTrace {
+            ids: RequestIds::new(request.request_id, request.traceparent),
+            method: Some("POST"),
+            identity,
+            ..RequestTrace::default()
+        };
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
-                    let handled = catch_async(batches::mixed(context, &identity, body));
-                    handled.instrument(ids.span()).await.flatten()
+                    let served = batches::serve(context, Route::Batch, &trace, started_at, body);
+                    let handled = catch_async(served);
+                    handled.instrument(trace.ids.span()).await.flatten()
                 }
                 Err(problem) => Err(problem.clone()),
             };
             let mut reply = outcome.unwrap_or_else(Problem::into_reply);
             let route = Route::Batch.name();
             if reply.status == 500 {
-                ids.log_internal_error(route);
+                trace.ids.log_internal_error(route);
             }
-            ids.echo(&mut reply);
-            let took = started_at.elapsed();
-            (context.metrics).on_request(route, reply.status, reply.code, took);
-            if let Some(log) = &context.access_log {
-                let entry = AccessEntry {
-                    method: Some("POST"),
-                    route,
-                    may_wait: false,
-                    status: reply.status,
-                    code: reply.code,
-                    took,
-                    token_name: identity.name(),
-                    ids: &ids,
-                };
+            trace.ids.echo(&mut reply);
+            let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
+            context.record_request(Some(&trace), route, response, took, |_, log| {
                 let body = body.as_deref().unwrap_or_default();
-                log.record(&entry, || batches::mixed_orders(context, body, log));
-            }
+                log.batch_orders(|| batches::parse(context, Route::Batch, body))
+            });
             reply
         }))
     }

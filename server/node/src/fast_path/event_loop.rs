@@ -24,7 +24,8 @@ use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::stream::ClientStream;
 use crate::frontend::{Phase, ServerContext};
 use crate::http::serve_by_hyper;
-use crate::service::{RedisNode, Submission, SubmissionResults};
+use crate::sale::{Submission, SubmissionResults};
+use crate::service::RedisNode;
 
 /// The poll token of the inbox.
 pub(super) const INBOX: Token = Token(usize::MAX);
@@ -84,7 +85,7 @@ impl<'a> EventLoop<'a> {
             is_stopping: false,
             token_generation: context.auth.token_generation(),
             redis_master: None,
-            submission: Submission::new(&context.service, Instant::now()),
+            submission: Submission::new(&context.sale, Instant::now()),
             checked_at: Instant::now(),
             headers: HeaderCache::default(),
         }

@@ -3,25 +3,29 @@
 //!
 //! Invariant: clients get the same responses as from hyper. Only the latency differs.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hyper::Method;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+use qiang_api::Route;
 use qiang_api::reply::response::Reply;
-use qiang_api::{Problem, Route};
-use qiang_engine::Answer;
+use qiang_api::request::sale_request::Operation;
+use qiang_engine::{Answer, UnixMs};
 
-use super::http_request::{self, HttpParse, SaleRequest};
+use super::http_request::{self, HttpParse, HttpRequest};
 use super::parsed::{Parsed, ResponseFormat};
+use crate::access_log::LoggedOrders;
+use crate::access_log::request_ids::RequestIds;
+use crate::access_log::request_trace::RequestTrace;
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, ClientIdentity, Permission, TokenCache};
 use crate::frontend::availability::{AvailabilityRequest, add_shared_headers};
 use crate::frontend::panics::catch;
-use crate::frontend::request_ids::RequestIds;
-use crate::frontend::request_trace::RequestTrace;
 use crate::frontend::{ServerContext, sale};
+use crate::metrics::Latency;
+use crate::sale::{Completion, Failure};
 
 /// Header values shared by all responses of one event-loop iteration.
 #[derive(Debug, Default)]
@@ -29,6 +33,8 @@ pub(super) struct HeaderCache {
     /// The value of `Date`.
     date: String,
     second: i64,
+    /// The cluster's time. Reading it for each refusal would be costly.
+    pub(super) agreed_time: UnixMs,
     /// The leader's address, if another node is the leader.
     leader: Option<HeaderValue>,
     /// Scratch buffer that holds a body until its length is known.
@@ -38,6 +44,7 @@ pub(super) struct HeaderCache {
 impl HeaderCache {
     pub(super) fn refresh(&mut self, context: &ServerContext) {
         self.leader = context.leader_elsewhere();
+        self.agreed_time = context.service.now();
         let now = Timestamp::now();
         if now.as_second() != self.second {
             self.second = now.as_second();
@@ -96,24 +103,26 @@ pub(super) fn parse<'a>(
     let (route, caller) = (request.route, &request.caller);
     let identity = cache.identify(context, caller);
     let admitted = context.authorize(identity, route, &request.method, caller);
-    let parse = || sale::parse(context, identity, route, request.query, request.body);
-    let command = admitted.and_then(|()| catch(parse).flatten());
+    let parse = || sale::parse(context, route, request.query, request.body);
+    let mut command = admitted.and_then(|()| catch(parse).flatten());
+    let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
     let method = if request.method == Method::GET {
         "GET"
     } else {
         "POST"
     };
-    let trace = RequestTrace::start(context, ids, Some(method), identity, || match &command {
+    let trace = RequestTrace::start(log, ids, Some(method), identity, || match &command {
         Ok(command) => command.order_id().cloned(),
         Err(_) => sale::order_in_path(route),
     });
-    let is_grab = route == Route::Grabs;
+    context.sale.prepare(identity, &mut command);
+    let operation = Operation::of(route, &request.method);
     let format = HttpFormat {
         route: route.name(),
-        is_grab,
+        operation,
         // Admins get extra details only when a grab is refused.
-        to_admin: is_grab && identity.may(Permission::Administer),
+        to_admin: operation == Operation::Grab && identity.may(Permission::Administer),
         trace,
     };
     Parsed::Sale {
@@ -128,7 +137,7 @@ pub(super) fn parse<'a>(
 pub(super) fn write_availability(
     context: &ServerContext,
     cache: &mut CallerCache,
-    request: &SaleRequest<'_>,
+    request: &HttpRequest<'_>,
     started_at: Instant,
     headers: &mut HeaderCache,
     out: &mut Vec<u8>,
@@ -148,16 +157,16 @@ pub(super) fn write_availability(
     };
     let mut reply = catch(try_reply).ok()??;
     add_shared_headers(&context.auth, identity, caller, &mut reply);
-    let took = started_at.elapsed();
-    (context.metrics).on_request(route.name(), reply.status, reply.code, took);
+    let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
-    if let Some(trace) = RequestTrace::start(context, ids, Some("GET"), identity, || None) {
-        // A shared cache would pass the ids to other clients.
-        if !context.is_made_public(route) {
-            trace.ids.echo(&mut reply);
-        }
-        trace.log(context, route.name(), reply.status, reply.code, took);
+    let trace = RequestTrace::start(log, ids, Some("GET"), identity, || None);
+    // A shared cache would pass the ids to other clients.
+    if let Some(trace) = trace.as_ref().filter(|_| !context.is_made_public(route)) {
+        trace.ids.echo(&mut reply);
     }
+    let (response, took) = ((reply.status, reply.code), started_at.elapsed().into());
+    let trace = trace.as_deref();
+    context.record_request(trace, route.name(), response, took, LoggedOrders::traced);
     reply.write(&headers.date, body, out);
     Some(())
 }
@@ -167,7 +176,7 @@ pub(super) fn write_availability(
 pub(super) struct HttpFormat {
     /// The route's name in the metrics.
     route: &'static str,
-    is_grab: bool,
+    operation: Operation,
     to_admin: bool,
     trace: Option<Box<RequestTrace>>,
 }
@@ -178,16 +187,22 @@ impl HttpFormat {
     pub(super) fn write(
         mut self,
         context: &ServerContext,
-        outcome: Result<Answer, Problem>,
+        outcome: Result<Answer, Failure>,
         closes: bool,
-        took: Duration,
+        took: Latency,
         headers: &mut HeaderCache,
         out: &mut Vec<u8>,
     ) {
+        let completion = Completion {
+            took,
+            now: headers.agreed_time,
+            to_admin: self.to_admin,
+        };
+        let outcome = (context.sale).finish(self.operation, outcome, &completion, None);
         let body = &mut headers.body;
         let mut reply_to = |outcome| {
             body.clear();
-            sale::reply(context, outcome, self.is_grab, self.to_admin, body)
+            sale::reply(context, outcome, body)
         };
         let mut reply = catch(|| reply_to(outcome)).unwrap_or_else(|bug| reply_to(Err(bug)));
         if reply.status == 500 {
@@ -196,11 +211,10 @@ impl HttpFormat {
         }
         reply.leader.clone_from(&headers.leader);
         reply.close |= closes;
-        let metrics = &context.metrics;
-        metrics.on_request(self.route, reply.status, reply.code, took);
-        if let Some(trace) = self.trace {
+        let (trace, response) = (self.trace.as_deref(), (reply.status, reply.code));
+        context.record_request(trace, self.route, response, took, LoggedOrders::traced);
+        if let Some(trace) = trace {
             trace.ids.echo(&mut reply);
-            trace.log(context, self.route, reply.status, reply.code, took);
         }
         reply.write(&headers.date, body, out);
     }

@@ -8,9 +8,9 @@ use std::mem::MaybeUninit;
 use hyper::Method;
 use qiang_api::Route;
 
+use crate::access_log::request_ids::{REQUEST_ID, TRACEPARENT};
 use crate::auth::host::HostCache;
 use crate::auth::{Caller, SEC_FETCH_SITE};
-use crate::frontend::request_ids::{REQUEST_ID, TRACEPARENT};
 use crate::frontend::sale::{REQUEST_BYTES_MAX, is_for_fast_path, needs_hyper};
 
 /// How the request line of a sale request starts.
@@ -28,7 +28,7 @@ const HEADERS_MAX: usize = 32;
 )]
 pub(super) enum HttpParse<'a> {
     /// A complete sale request.
-    Sale(SaleRequest<'a>),
+    Sale(HttpRequest<'a>),
     /// An incomplete request that may be a sale request.
     Incomplete,
     /// Any other request.
@@ -37,7 +37,7 @@ pub(super) enum HttpParse<'a> {
 
 /// The parts of a sale request.
 #[derive(Debug)]
-pub(super) struct SaleRequest<'a> {
+pub(super) struct HttpRequest<'a> {
     pub(super) method: Method,
     pub(super) route: Route<'a>,
     pub(super) query: Option<&'a str>,
@@ -125,7 +125,7 @@ fn read<'a>(input: &'a [u8], hosts: &mut HostCache) -> Option<HttpParse<'a>> {
     }
     caller.is_host_private = !hosts.is_public_name(caller.host?)?;
     Some(match input.get(head..end) {
-        Some(body) => HttpParse::Sale(SaleRequest {
+        Some(body) => HttpParse::Sale(HttpRequest {
             method,
             route,
             query,

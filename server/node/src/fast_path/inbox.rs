@@ -13,7 +13,7 @@ use mio::{Registry, Token, Waker};
 use crate::frontend::connection::client::ClientInfo;
 use crate::frontend::connection::stream::ClientStream;
 use crate::redis::Session;
-use crate::service::SubmissionResults;
+use crate::sale::SubmissionResults;
 
 /// A message to a fast-path thread.
 #[expect(clippy::large_enum_variant, reason = "nearly all messages are results")]

@@ -4,7 +4,7 @@ use qiang_api::Problem;
 use qiang_engine::Command;
 
 use super::http::HttpFormat;
-use super::http_request::SaleRequest;
+use super::http_request::HttpRequest;
 use crate::redis::RedisFormat;
 
 /// What the start of a connection's input contains.
@@ -18,9 +18,9 @@ pub(super) enum Parsed<'a> {
         format: ResponseFormat,
     },
     /// A complete request for availability. It needs no command.
-    Availability(SaleRequest<'a>),
+    Availability(HttpRequest<'a>),
     /// A complete `POST /v1/batch`. Its handler sends its commands.
-    Batch(SaleRequest<'a>),
+    Batch(HttpRequest<'a>),
     /// An incomplete request.
     Incomplete,
     /// Any other request.

@@ -1,9 +1,12 @@
 //! The request type that route handlers receive.
 
+use std::time::Instant;
+
 use hyper::Method;
 use hyper::header::HeaderMap;
 
 use super::connection::idle::OpenConnection;
+use crate::access_log::request_trace::RequestTrace;
 use crate::auth::ClientIdentity;
 
 /// A fully received request.
@@ -18,6 +21,9 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) tracker: &'a OpenConnection,
     /// The sender, with the name and the roles of its token.
     pub(crate) identity: &'a ClientIdentity,
+    pub(crate) trace: &'a RequestTrace,
+    /// When the headers arrived.
+    pub(crate) started_at: Instant,
 }
 
 impl<'a> ApiRequest<'a> {

@@ -7,9 +7,7 @@
 
 use hyper::Method;
 use qiang_api::request::route::ClusterRoute;
-use qiang_api::request::sale_request::BatchRequest;
 use qiang_api::{Problem, Route};
-use qiang_engine::command::OrderChange;
 
 use super::ServerContext;
 use crate::auth::{Caller, ClientIdentity, Denied, Permission};
@@ -22,7 +20,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::OrderConfirm(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
         // For a batch or an order change, this is only a first check. Every role that may send one
-        // has `CancelOrders`. The handler then authorizes each element or field.
+        // has `CancelOrders`. `Sale::prepare` then authorizes each command.
         Route::Batch | Route::OrderCancel(_) | Route::Order(_) => Permission::CancelOrders,
         Route::Orders | Route::OrdersCsv => Permission::FindOrders,
         Route::PinErase(_) => Permission::EraseBuyers,
@@ -83,56 +81,6 @@ pub(crate) fn authorize_route(
 ) -> Result<(), Problem> {
     let needed = required_permission(route, method);
     Ok(needed.map_or(Ok(()), |needed| identity.check(needed))?)
-}
-
-/// Checks that the client may set the `refund` flag of a cancel. Without the flag, the engine
-/// refuses to cancel a paid order. The engine checks the order's state and cancels it atomically,
-/// so a concurrent payment cannot be refunded by accident.
-///
-/// # Errors
-/// 403.
-pub(crate) fn authorize_refund(identity: &ClientIdentity, refund: bool) -> Result<(), Problem> {
-    if refund {
-        identity.check(Permission::RefundOrders)?;
-    }
-    Ok(())
-}
-
-/// Checks a change of an order. A role that may grab may also exchange units, because a cancel and
-/// a new grab would have the same result. Any other change needs `ChangeOrders`.
-///
-/// # Errors
-/// 403.
-pub(crate) fn authorize_order_change(
-    identity: &ClientIdentity,
-    change: &OrderChange,
-) -> Result<(), Problem> {
-    let only_exchanges = change.exchange.0.is_some()
-        && change.options.0.is_none()
-        && change.restock
-        && change.pay_by.is_none()
-        && change.pin.is_none();
-    if !(only_exchanges && identity.may(Permission::Grab)) {
-        identity.check(Permission::ChangeOrders)?;
-    }
-    authorize_refund(identity, change.refund)
-}
-
-/// Checks one element of `POST /v1/batch`.
-///
-/// # Errors
-/// 403.
-pub(crate) fn authorize_element(
-    identity: &ClientIdentity,
-    request: &BatchRequest,
-) -> Result<(), Problem> {
-    let (route, refund) = match request {
-        BatchRequest::Grab(_) => (Route::Grabs, false),
-        BatchRequest::Confirm { .. } => (Route::OrderConfirm(""), false),
-        BatchRequest::Cancel(cancel) => (Route::OrderCancel(""), cancel.refund),
-    };
-    authorize_route(identity, route, &Method::POST)?;
-    authorize_refund(identity, refund)
 }
 
 impl ServerContext {

@@ -6,12 +6,14 @@ use std::time::Duration;
 use hyper::header::HeaderValue;
 use tokio::sync::{Semaphore, watch};
 
-use super::access_log::AccessLog;
 use super::connection::idle::Connections;
 use super::connection::workers::Workers;
 use super::event_feed::EventFeed;
+use crate::access_log::request_trace::RequestTrace;
+use crate::access_log::{AccessLog, LoggedOrders, ResponseCode};
 use crate::auth::Auth;
-use crate::metrics::Metrics;
+use crate::metrics::{Latency, Metrics};
+use crate::sale::Sale;
 use crate::service::Service;
 use crate::settings::node_config::HttpSection;
 use crate::timeline::Timeline;
@@ -60,6 +62,7 @@ pub(crate) enum Phase {
 /// The state shared by all request handlers.
 pub(crate) struct ServerContext {
     pub(crate) service: Service,
+    pub(crate) sale: Arc<Sale>,
     pub(crate) timeline: &'static Timeline,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: ServerLimits,
@@ -87,11 +90,15 @@ impl ServerContext {
     ) -> (Arc<Self>, watch::Sender<Phase>) {
         let phase = watch::Sender::new(Phase::Serving);
         let connection_permits = Arc::new(Semaphore::new(settings.connection_limit()));
-        let metrics = Metrics::new(service.clone(), timeline, connection_permits.clone());
+        let sale = Arc::new(Sale::new(service.clone()).observed(timeline, access_log.clone()));
+        let (permits, scraped) = (connection_permits.clone(), sale.clone());
+        let in_flight = Box::new(move || scraped.grabs_in_flight());
+        let metrics = Metrics::new(service.clone(), timeline, permits, &sale.metrics, in_flight);
         // The node id and the start time identify this process.
         let origin = format!("{}-{}", service.node().node_id(), service.now().0);
         let context = Arc::new(ServerContext {
             service,
+            sale,
             timeline,
             metrics: Arc::new(metrics),
             settings,
@@ -104,6 +111,22 @@ impl ServerContext {
             phase: phase.subscribe(),
         });
         (context, phase)
+    }
+
+    /// Counts a completed request of either protocol, and passes it to the access log.
+    #[inline]
+    pub(crate) fn record_request(
+        &self,
+        trace: Option<&RequestTrace>,
+        route: &'static str,
+        response: ResponseCode,
+        took: Latency,
+        orders: impl FnOnce(&RequestTrace, &AccessLog) -> LoggedOrders,
+    ) {
+        self.metrics.on_request(route, response.0, response.1, took);
+        if let (Some(trace), Some(log)) = (trace, &self.access_log) {
+            log.record(trace, route, response, took, || orders(trace, log));
+        }
     }
 
     /// The number of open connections.

@@ -1,8 +1,7 @@
-//! What the HTTP and Redis protocols share: the server context, connection tracking,
-//! authorization and the access log.
+//! What the HTTP and Redis protocols share: the server context, connection tracking and
+//! authorization.
 
 pub(crate) mod accept;
-pub(crate) mod access_log;
 mod api_request;
 pub(crate) mod audit_json;
 pub(crate) mod authorization;
@@ -12,11 +11,8 @@ pub(crate) mod body;
 pub(crate) mod connection;
 mod context;
 pub(crate) mod event_feed;
-pub(crate) mod grabs;
 pub(crate) mod panics;
 mod protocol_gate;
-pub(crate) mod request_ids;
-pub(crate) mod request_trace;
 pub(crate) mod sale;
 
 pub(crate) use api_request::ApiRequest;

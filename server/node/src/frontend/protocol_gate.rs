@@ -21,10 +21,7 @@ impl ServerContext {
     ///
     /// # Errors
     /// 503 during a rolling upgrade.
-    #[inline]
     pub(crate) fn check_protocol(&self, command: &Command) -> Result<(), Problem> {
-        #[cfg(test)]
-        super::panics::fail_point("parse", command.order_id());
         self.require_protocol(command.min_protocol_version())
     }
 
@@ -62,18 +59,7 @@ impl ServerContext {
     ///
     /// # Errors
     /// 503 during a rolling upgrade.
-    #[inline]
     pub(crate) fn require_protocol(&self, needed: u16) -> Result<(), Problem> {
-        if needed <= OLDEST || needed <= self.service.node().protocol_version() {
-            return Ok(());
-        }
-        Err(upgrade_needed(needed))
+        self.service.require_protocol(needed)
     }
-}
-
-#[cold]
-fn upgrade_needed(protocol: u16) -> Problem {
-    Problem::unavailable_because(format!(
-        "this request needs peer protocol {protocol}, which the cluster uses only after all its nodes are upgraded; nothing was done"
-    ))
 }

@@ -8,21 +8,19 @@ use hyper::Method;
 use qiang_api::reply::json_writer::write_json;
 use qiang_api::reply::order_view::{GrantedJson, OrderJson, WaitingJson};
 use qiang_api::reply::promotion_view::PromotionJson;
-use qiang_api::reply::response::{Media, Reply};
+use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::json::check_no_body;
 use qiang_api::request::order_body::{parse_cancel, parse_order_target};
 use qiang_api::request::query::{Query, path_id};
+use qiang_api::request::sale_request::{Operation, SaleRequest};
 use qiang_api::{Problem, Route};
 use qiang_engine::command::{Code, Rejection};
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::{Answer, Command, OrderId, UnixMs};
 
-use super::ServerContext;
-use super::authorization::authorize_refund;
-use super::grabs::redact;
-use crate::auth::ClientIdentity;
-use crate::service::audit_cancel;
+use super::{ApiRequest, ServerContext};
+use crate::sale::{SaleList, success_label};
 
 /// Maximum request size on the fast path. It is enough for a grab of 32 items with the longest ids,
 /// or for a batch of about 100 grabs. Larger requests go to hyper, so that they delay no others.
@@ -74,14 +72,12 @@ pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
     }
 }
 
-/// Parses a [sale request](is_sale_request). The caller has already authorized its route.
+/// Parses a [sale request](is_sale_request).
 ///
 /// # Errors
-/// 400 for an invalid field or parameter, which the error names; 403 for a refund without the
-/// permission; 503 for a request that the cluster does not support yet.
+/// 400 for an invalid field or parameter, which the error names.
 pub(crate) fn parse(
     context: &ServerContext,
-    identity: &ClientIdentity,
     route: Route<'_>,
     query: Option<&str>,
     body: &[u8],
@@ -90,7 +86,8 @@ pub(crate) fn parse(
         Route::Grabs => {
             Query::parse(query)?.finish()?;
             let grab = Command::Grab(parse_grab(body, &context.service)?);
-            context.check_protocol(&grab)?;
+            #[cfg(test)]
+            super::panics::fail_point("parse", grab.order_id());
             grab
         }
         Route::OrderConfirm(id) => {
@@ -103,11 +100,7 @@ pub(crate) fn parse(
         }
         Route::OrderCancel(id) => {
             let (order_id, promotion_id) = parse_order_target(id, query)?;
-            let cancel = parse_cancel(order_id, promotion_id, body)?;
-            authorize_refund(identity, cancel.refund)?;
-            let cancel = cancel.into_command();
-            context.check_protocol(&cancel)?;
-            audit_cancel(cancel, identity.name())
+            parse_cancel(order_id, promotion_id, body)?.into_command()
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
@@ -123,31 +116,43 @@ pub(crate) fn parse(
     })
 }
 
+/// Serves a single request that hyper has received.
+pub(crate) async fn serve(
+    context: &ServerContext,
+    route: Route<'_>,
+    request: ApiRequest<'_>,
+    command: Result<Command, Problem>,
+) -> ApiResult {
+    let operation = Operation::of(route, request.method);
+    let list = [SaleRequest { operation, command }].into();
+    let (mut head, mut body) = (None, Vec::with_capacity(RESULT_BYTES));
+    let encode = |result| head = Some(reply(context, result, &mut body));
+    let (sale, trace, started_at) = (&context.sale, request.trace, request.started_at);
+    sale.serve(trace, started_at, SaleList::Single, list, encode)
+        .await?;
+    let (head, body) = (head.expect("a request has a result"), body.into());
+    Ok(Reply { body, ..head })
+}
+
 /// Builds the HTTP response to a sale request. The body is appended to `body`, so that one buffer
-/// can serve many responses. If `is_grab`, the result is counted in the metrics of grabs.
+/// can serve many responses.
+#[inline]
 pub(crate) fn reply(
     context: &ServerContext,
     outcome: Result<Answer, Problem>,
-    is_grab: bool,
-    to_admin: bool,
     body: &mut Vec<u8>,
 ) -> Reply {
     let now = || context.service.now();
-    let reply = match outcome.and_then(|answer| write_answer(&answer, now, body)) {
+    match outcome.and_then(|answer| write_answer(&answer, now, body)) {
         Ok(code) => Reply {
             code,
             ..Reply::new(success_status(code), Media::Json, Bytes::new())
         },
         Err(problem) => {
-            let problem = redact(problem, to_admin);
             problem.write(body);
             problem.head()
         }
-    };
-    if is_grab {
-        context.metrics.on_grab(reply.code);
     }
-    reply
 }
 
 /// Appends an answer as a JSON object, and returns its metric label.
@@ -173,16 +178,6 @@ pub(crate) fn write_answer(
     Ok(success_label(answer))
 }
 
-/// The metric label of a successful request.
-pub(crate) fn success_label(answer: &Answer) -> &'static str {
-    match answer {
-        Answer::Granted(granted) if granted.replayed => "replayed",
-        Answer::Granted(_) => "granted",
-        Answer::Waiting(_) => "waiting",
-        _ => "ok",
-    }
-}
-
 /// The HTTP status of a successful request with this metric label.
 #[inline]
 pub(crate) fn success_status(label: &str) -> u16 {
@@ -193,7 +188,7 @@ pub(crate) fn success_status(label: &str) -> u16 {
 ///
 /// # Errors
 /// 404 for an order that an old log left in the tentative state.
-pub(crate) fn order_json(order: &Order) -> Result<OrderJson<'_>, Problem> {
+fn order_json(order: &Order) -> Result<OrderJson<'_>, Problem> {
     if order.state == OrderState::Tentative {
         return Err(Rejection::new(Code::OrderNotFound, None).into());
     }

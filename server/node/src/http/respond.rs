@@ -12,20 +12,23 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, Response};
 use qiang_api::reply::response::ApiResult;
 use qiang_api::reply::streamed::{ReplyBody, abort_on};
-use qiang_api::request::grab_body::{parse_batch, parse_grab};
+use qiang_api::request::grab_body::parse_grab;
+use qiang_api::request::sale_request::Operation;
 use qiang_api::{Problem, Route};
 use tracing::Instrument;
 
 use super::router::{check_method, dispatch};
+use crate::access_log::request_ids::RequestIds;
+use crate::access_log::request_trace::RequestTrace;
+use crate::access_log::{AccessLog, LoggedOrders};
 use crate::auth::{Caller, TokenCache, host};
-use crate::frontend::access_log::{AccessEntry, AccessLog, LoggedOrders};
 use crate::frontend::availability;
 use crate::frontend::body::{discard, read_body};
 use crate::frontend::connection::idle::OpenConnection;
 use crate::frontend::panics::catch_async;
-use crate::frontend::request_ids::RequestIds;
-use crate::frontend::sale::order_in_path;
+use crate::frontend::sale::{is_sale_request, order_in_path};
 use crate::frontend::{ApiRequest, ServerContext, batches};
+use crate::sale::Failure;
 
 /// Produces the response to a request. `tracker` and `token_cache` belong to its connection.
 pub(super) async fn respond(
@@ -38,7 +41,6 @@ pub(super) async fn respond(
     let (head, body) = request.into_parts();
     let route = Route::of(head.uri.path());
     let caller = Caller::of(&head.headers);
-    let mut ids = RequestIds::of(&head.headers);
     let identify = || {
         let mut cache = token_cache.lock().unwrap_or_else(PoisonError::into_inner);
         context.auth.identify(caller.token(), &mut cache).clone()
@@ -63,6 +65,13 @@ pub(super) async fn respond(
             Err(problem)
         }
     };
+    let mut trace = RequestTrace {
+        ids: RequestIds::of(&head.headers),
+        method: Some(method_name(&head.method)),
+        identity,
+        may_wait: route.may_wait(),
+        order_id: None,
+    };
     let outcome = match &body {
         Ok(body) => {
             let request = ApiRequest {
@@ -72,46 +81,43 @@ pub(super) async fn respond(
                 headers: &head.headers,
                 body,
                 tracker,
-                identity: &identity,
+                identity: &trace.identity,
+                trace: &trace,
+                started_at: started,
             };
             let handled = catch_async(dispatch_until_revoked(context, route, request));
-            handled.instrument(ids.span()).await.flatten()
+            handled.instrument(trace.ids.span()).await.flatten()
         }
-        Err(problem) => Err(problem.clone()),
+        Err(problem) => {
+            if is_sale_request(route, &head.method, head.uri.query()) {
+                let (sale, operation) = (&context.sale, Operation::of(route, &head.method));
+                let failure = Err(Failure::Problem(problem.clone()));
+                let completion = sale.completion(started, false);
+                drop(sale.finish(operation, failure, &completion, None));
+            }
+            Err(problem.clone())
+        }
     };
     let mut reply = outcome.unwrap_or_else(Problem::into_reply);
     if route.is_availability() {
         // These responses may reach the public, so they do not name the leader's address.
-        availability::add_shared_headers(&context.auth, &identity, &caller, &mut reply);
+        availability::add_shared_headers(&context.auth, &trace.identity, &caller, &mut reply);
     } else {
         reply.leader = context.leader_elsewhere();
     }
     let has_failed = reply.status == 500;
     if has_failed {
-        ids.log_internal_error(route.name());
+        trace.ids.log_internal_error(route.name());
     }
     // Do not echo ids on a public route, because a shared cache would pass them to other clients. A
     // 500 response is never cached, so it does include them.
     if has_failed || !context.is_made_public(route) {
-        ids.echo(&mut reply);
+        trace.ids.echo(&mut reply);
     }
-    let (status, code, took) = (reply.status, reply.code, started.elapsed());
-    context.metrics.on_request(route.name(), status, code, took);
-    if let Some(log) = &context.access_log {
-        let entry = AccessEntry {
-            method: Some(method_name(&head.method)),
-            route: route.name(),
-            may_wait: route.may_wait(),
-            status,
-            code,
-            took,
-            token_name: identity.name(),
-            ids: &ids,
-        };
-        log.record(&entry, || {
-            orders(context, route, body.as_deref().unwrap_or_default(), log)
-        });
-    }
+    let (response, took) = ((reply.status, reply.code), started.elapsed().into());
+    context.record_request(Some(&trace), route.name(), response, took, |_, log| {
+        orders(context, route, body.as_deref().unwrap_or_default(), log)
+    });
     reply.into_response()
 }
 
@@ -157,17 +163,10 @@ async fn dispatch_until_revoked(
 
 /// The method for the access log. A client can send any word as the method, so unusual methods are
 /// logged as `OTHER`.
-fn method_name(method: &Method) -> &str {
-    match *method {
-        Method::GET
-        | Method::HEAD
-        | Method::OPTIONS
-        | Method::POST
-        | Method::PUT
-        | Method::PATCH
-        | Method::DELETE => method.as_str(),
-        _ => "OTHER",
-    }
+fn method_name(method: &Method) -> &'static str {
+    let known = ["GET", "POST", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE"];
+    let name = known.into_iter().find(|name| method == name);
+    name.unwrap_or("OTHER")
 }
 
 /// The orders that a request is about, for the access log.
@@ -175,13 +174,9 @@ fn orders(context: &ServerContext, route: Route<'_>, body: &[u8], log: &AccessLo
     let service = &context.service;
     match route {
         Route::Grabs => LoggedOrders::one(parse_grab(body, service).ok().map(|it| it.order_id)),
-        Route::GrabsBatch => log.batch_orders(|| {
-            let grabs = parse_batch(body, service)
-                .into_iter()
-                .flat_map(|it| it.valid);
-            grabs.map(|grab| grab.order_id)
-        }),
-        Route::Batch => batches::mixed_orders(context, body, log),
+        Route::GrabsBatch | Route::Batch => {
+            log.batch_orders(|| batches::parse(context, route, body))
+        }
         _ => LoggedOrders::one(order_in_path(route)),
     }
 }

@@ -12,10 +12,10 @@ use qiang_api::{Problem, Route};
 use super::routes::promotions::{self, import, sheets};
 use super::routes::{
     audit, availability, changes, cluster, config, console, downloads, events, feed_snapshot,
-    flows, health, openapi, orders, pins, sale, timeline, token,
+    flows, health, openapi, orders, pins, timeline, token,
 };
 use crate::frontend::availability::preflight;
-use crate::frontend::sale::is_sale_request;
+use crate::frontend::sale::{self, is_sale_request};
 use crate::frontend::{ApiRequest, ServerContext, batches};
 
 /// Calls the handler of a request whose method has been checked.
@@ -30,18 +30,25 @@ pub(super) async fn dispatch(
         body,
         ..
     } = request;
+    let serve_sale = || {
+        sale::serve(
+            context,
+            route,
+            request,
+            sale::parse(context, route, query, body),
+        )
+    };
     match route {
-        Route::Order(id) if method == Method::PATCH => orders::change(context, id, request).await,
+        Route::Order(id) if method == Method::PATCH => {
+            sale::serve(context, route, request, orders::parse_change(id, request)).await
+        }
         Route::Grabs | Route::Order(_) | Route::OrderConfirm(_) | Route::OrderCancel(_) => {
-            Ok(sale::serve(context, route, request).await)
+            serve_sale().await
         }
-        Route::Promotion(_) if is_sale_request(route, method, query) => {
-            Ok(sale::serve(context, route, request).await)
-        }
-        Route::GrabsBatch => batches::grabs(context, request).await,
-        Route::Batch => {
+        Route::Promotion(_) if is_sale_request(route, method, query) => serve_sale().await,
+        Route::GrabsBatch | Route::Batch => {
             Query::parse(query)?.finish()?;
-            batches::mixed(context, request.identity, body).await
+            batches::serve(context, route, request.trace, request.started_at, body).await
         }
         Route::Orders => orders::list(context, query).await,
         Route::OrdersCsv => downloads::orders(context, query).await,

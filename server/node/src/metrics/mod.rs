@@ -10,6 +10,7 @@ mod page;
 mod process;
 mod promotions;
 mod redundancy;
+mod sale;
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use self::count::Count;
 use self::labelled::{Label, Labelled};
 use self::node::NodeCollector;
 use self::process::ProcessCollector;
+pub(crate) use self::sale::SaleMetrics;
 use crate::service::Service;
 use crate::striped::Striped;
 use crate::timeline::Timeline;
@@ -43,7 +45,6 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Labelled<RequestLabels, Count>,
     durations: Labelled<RouteLabel, Durations>,
-    grabs: Labelled<ResultLabel, Count>,
     refused_connections: Counter,
 }
 
@@ -59,9 +60,20 @@ struct RouteLabel {
     route: Label,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ResultLabel {
-    result: Label,
+/// A duration with its histogram bucket, which is found once for all metrics of a request or batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Latency {
+    pub(crate) us: u64,
+    bucket: usize,
+}
+
+impl From<Duration> for Latency {
+    #[inline]
+    fn from(took: Duration) -> Self {
+        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let bucket = DURATION_BOUNDS_US.partition_point(|bound| *bound < us);
+        Latency { us, bucket }
+    }
 }
 
 impl Metrics {
@@ -71,27 +83,15 @@ impl Metrics {
         service: Service,
         timeline: &'static Timeline,
         connections: Arc<Semaphore>,
+        sale: &SaleMetrics,
+        grabs_in_flight: Box<dyn Fn() -> u64 + Send + Sync>,
     ) -> Self {
         let mut root = Registry::default();
         root.register_collector(Box::new(ProcessCollector));
         let registry = root.sub_registry_with_prefix("qiang");
         let requests = Labelled::<RequestLabels, Count>::default();
         let durations = Labelled::<RouteLabel, Durations>::default();
-        let grabs = Labelled::<ResultLabel, Count>::default();
         let refused_connections = Counter::default();
-        // Export these from the start, so that `rate()` does not miss the first burst.
-        for result in [
-            "granted",
-            "sold_out",
-            "overloaded",
-            "memory_full",
-            "disk_full",
-            "unavailable",
-            "outcome_unknown",
-        ] {
-            let result = Label(result);
-            grabs.with(&ResultLabel { result }, |_| {});
-        }
         registry.register(
             "requests",
             "Requests completed, by route, status and code",
@@ -102,11 +102,7 @@ impl Metrics {
             "Latency from receiving the request headers to the response, by route",
             durations.family(),
         );
-        registry.register(
-            "grabs",
-            "Grabs completed, by result; each grab of a batch counts",
-            grabs.family(),
-        );
+        sale.register(registry);
         registry.register(
             "connections_refused",
             "Connections closed because the connection limit was reached",
@@ -123,12 +119,12 @@ impl Metrics {
             timeline,
             connections,
             connections_max,
+            grabs_in_flight,
         }));
         Metrics {
             registry: root,
             requests,
             durations,
-            grabs,
             refused_connections,
         }
     }
@@ -139,7 +135,7 @@ impl Metrics {
         route: &'static str,
         status: u16,
         code: &'static str,
-        took: Duration,
+        took: Latency,
     ) {
         let route = Label(route);
         let labels = RequestLabels {
@@ -150,12 +146,6 @@ impl Metrics {
         self.requests.with(&labels, Count::add_one);
         self.durations
             .with(&RouteLabel { route }, |durations| durations.observe(took));
-    }
-
-    /// Counts a completed grab, single or from a batch.
-    pub(crate) fn on_grab(&self, result: &'static str) {
-        let result = Label(result);
-        self.grabs.with(&ResultLabel { result }, Count::add_one);
     }
 
     /// Counts a connection that was closed because of the connection limit.
@@ -182,9 +172,8 @@ struct Buckets {
 }
 
 impl Durations {
-    fn observe(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = DURATION_BOUNDS_US.partition_point(|bound| *bound < us);
+    #[inline]
+    fn observe(&self, Latency { us, bucket }: Latency) {
         let own = self.0.local();
         own.counts[bucket].fetch_add(1, Ordering::Relaxed);
         own.sum_us.fetch_add(us, Ordering::Relaxed);
@@ -244,7 +233,7 @@ mod tests {
         let durations = Durations::default();
         registry.register("took_seconds", "How long", durations.clone());
         for us in [0, 100, 101, 5_000_000, 5_000_001] {
-            durations.observe(Duration::from_micros(us));
+            durations.observe(Duration::from_micros(us).into());
         }
         let mut page = String::new();
         encode(&mut page, &registry).unwrap();

@@ -24,6 +24,7 @@ pub(super) struct NodeCollector {
     pub(super) connections: Arc<Semaphore>,
     /// The connection limit.
     pub(super) connections_max: usize,
+    pub(super) grabs_in_flight: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl fmt::Debug for NodeCollector {
@@ -55,7 +56,7 @@ impl NodeCollector {
         let help = "Open client connections";
         page.gauge("connections", help, open as u64)?;
         let help = "Grabs admitted and not yet completed";
-        page.gauge("grabs_in_flight", help, self.service.grabs_in_flight())?;
+        page.gauge("grabs_in_flight", help, (self.grabs_in_flight)())?;
         let bound = config.document.effective_grab_concurrency();
         let help = "Current limit of grabs in flight (admission control)";
         page.gauge("grab_concurrency", help, bound)?;

@@ -244,8 +244,8 @@ async fn run_sale(sale: SaleCommand, context: &ServerContext, replies: &mut Repl
     let started = Instant::now();
     if let SaleCommand::Rollback(rollback, format) = sale {
         let released = rollback.execute(&context.service).await;
-        let released = released.map_err(Problem::from);
-        return format.write_rollback(context, released, started.elapsed(), replies);
+        let completion = context.sale.completion(started, false);
+        return format.write_rollback(context, released, &completion, replies);
     }
     match transaction::execute(vec![sale], context).await {
         Ok(written) => replies.bytes.extend(written.concat()),

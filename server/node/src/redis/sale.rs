@@ -3,27 +3,28 @@
 //! Invariant: a command has the same meaning as its HTTP request, and is counted once in the
 //! metrics, under that request's route.
 
-use std::time::Duration;
-
 use hyper::Method;
 use qiang_api::request::channels::DeclaredChannels;
 use qiang_api::request::grab_body::{GrabFields, parse_grab_fields};
+use qiang_api::request::sale_request::{CancelOrder, Operation};
 use qiang_api::{Problem, Route};
-use qiang_engine::{Answer, Command};
+use qiang_engine::{Answer, Command, Refusal};
 
 use super::counters::{self, CounterRead, Fields};
 use super::reply::{Protocol, Replies};
 use super::rollback::Rollback;
 use super::session::Session;
 use super::{options, orders, script};
+use crate::access_log::LoggedOrders;
+use crate::access_log::request_ids::RequestIds;
+use crate::access_log::request_trace::RequestTrace;
 use crate::auth::ClientIdentity;
 use crate::frontend::ServerContext;
-use crate::frontend::authorization::{authorize_order_change, authorize_refund, authorize_route};
+use crate::frontend::authorization::authorize_route;
 use crate::frontend::panics::catch;
-use crate::frontend::request_ids::RequestIds;
-use crate::frontend::request_trace::RequestTrace;
-use crate::frontend::sale::{success_label, success_status, write_answer};
-use crate::service::audit_cancel;
+use crate::frontend::sale::{success_status, write_answer};
+use crate::metrics::Latency;
+use crate::sale::{Completion, Failure, success_label};
 
 /// The sale commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub(super) enum SaleCommand {
 pub(crate) struct RedisFormat {
     /// The name of the equivalent HTTP route.
     route: &'static str,
-    is_grab: bool,
+    operation: Operation,
     shape: ReplyShape,
     trace: Option<Box<RequestTrace>>,
 }
@@ -84,18 +85,18 @@ pub(super) fn parse(
         let mut sale = parse_as(context, identity, name, args, session.protocol);
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
-                if let Ok(valid) = command
-                    && let Err(problem) = context.check_protocol(valid)
-                {
-                    *command = Err(problem);
-                }
                 (format, command.as_ref().ok().and_then(Command::order_id))
             }
             SaleCommand::Counters(_, format) => (format, None),
             SaleCommand::Rollback(rollback, format) => (format, Some(&rollback.order_id)),
         };
-        let ids = RequestIds::default();
-        format.trace = RequestTrace::start(context, ids, None, identity, || order_id.cloned());
+        #[cfg(test)]
+        crate::frontend::panics::fail_point("parse", order_id);
+        let (log, ids) = (context.access_log.as_ref(), RequestIds::default());
+        format.trace = RequestTrace::start(log, ids, None, identity, || order_id.cloned());
+        if let SaleCommand::Single(command, _) = &mut sale {
+            context.sale.prepare(identity, command);
+        }
         sale
     })
 }
@@ -117,7 +118,7 @@ fn parse_as(
     };
     let format = |shape| RedisFormat {
         route: route.name(),
-        is_grab: route == Route::Grabs,
+        operation: Operation::of(route, &method),
         shape,
         trace: None,
     };
@@ -144,14 +145,8 @@ fn parse_as(
         SaleName::Grab => json(parse_grab(args, &context.service)),
         SaleName::Order => json(orders::parse_read(args)),
         SaleName::Confirm => json(orders::parse_confirm(args)),
-        SaleName::Cancel => json(orders::parse_cancel(args).and_then(|cancel| {
-            authorize_refund(identity, cancel.refund)?;
-            Ok(audit_cancel(cancel.into_command(), identity.name()))
-        })),
-        SaleName::Take => json(orders::parse_take(args).and_then(|change| {
-            authorize_order_change(identity, &change)?;
-            Ok(Command::ChangeOrder(Box::new(change)).audited(identity.name()))
-        })),
+        SaleName::Cancel => json(orders::parse_cancel(args).map(CancelOrder::into_command)),
+        SaleName::Take => json(orders::parse_take(args).map(|it| Command::ChangeOrder(it.into()))),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
             let grab = script::parse_grab(args, &context.service).map(|mut grab| {
@@ -199,15 +194,16 @@ impl RedisFormat {
     pub(crate) fn write(
         &self,
         context: &ServerContext,
-        outcome: Result<Answer, Problem>,
-        took: Duration,
+        outcome: Result<Answer, Failure>,
+        completion: &Completion,
         scratch: &mut Vec<u8>,
         replies: &mut Replies,
     ) {
+        let outcome = (context.sale).finish(self.operation, outcome, completion, None);
         let start = replies.bytes.len();
         let written = catch(|| self.write_outcome(context, outcome, scratch, replies));
         let written = written.inspect_err(|_| replies.bytes.truncate(start));
-        self.finish(context, written.flatten(), took, replies);
+        self.end_reply(context, written.flatten(), completion.took, replies);
     }
 
     /// Appends a successful reply and returns its metric label. An error is returned, not appended.
@@ -251,31 +247,35 @@ impl RedisFormat {
     pub(super) fn write_rollback(
         &self,
         context: &ServerContext,
-        released: Result<bool, Problem>,
-        took: Duration,
+        released: Result<bool, Refusal>,
+        completion: &Completion,
         replies: &mut Replies,
     ) {
         let as_text = matches!(self.shape, ReplyShape::Number { as_text: true });
-        let written = released.map(|released| {
-            script::write_number(released.into(), as_text, replies);
+        let number = (released == Ok(true)).into();
+        let outcome = released.map(|_| Answer::Done).map_err(Failure::Refused);
+        let outcome = (context.sale).finish(self.operation, outcome, completion, None);
+        let written = outcome.map(|_| {
+            script::write_number(number, as_text, replies);
             "ok"
         });
-        self.finish(context, written, took, replies);
+        self.end_reply(context, written, completion.took, replies);
     }
 
     /// Appends the error, if there is one, and counts the command.
-    fn finish(
+    fn end_reply(
         &self,
         context: &ServerContext,
         written: Result<&'static str, Problem>,
-        took: Duration,
+        took: Latency,
         replies: &mut Replies,
     ) {
-        let (status, code) = match written {
+        let is_grab = self.operation == Operation::Grab;
+        let response = match written {
             Ok(label) => (success_status(label), label),
             Err(problem) => {
                 match (&self.shape, script::result_code(&problem)) {
-                    (ReplyShape::Number { as_text }, Some(number)) if self.is_grab => {
+                    (ReplyShape::Number { as_text }, Some(number)) if is_grab => {
                         script::write_number(number, *as_text, replies);
                     }
                     _ => replies.problem(&problem),
@@ -283,12 +283,7 @@ impl RedisFormat {
                 (problem.status(), problem.code())
             }
         };
-        if self.is_grab {
-            context.metrics.on_grab(code);
-        }
-        context.metrics.on_request(self.route, status, code, took);
-        if let Some(trace) = &self.trace {
-            trace.log(context, self.route, status, code, took);
-        }
+        let trace = self.trace.as_deref();
+        context.record_request(trace, self.route, response, took, LoggedOrders::traced);
     }
 }

@@ -13,6 +13,7 @@ use qiang_raft::CONTIGUOUS_COMMANDS_MAX;
 use super::reply::Replies;
 use super::sale::{RedisFormat, SaleCommand};
 use crate::frontend::ServerContext;
+use crate::sale::{Failure, SaleList};
 
 /// Maximum size of the queued arguments. It is enough for a full transaction of `EVAL` calls, each
 /// with the text of the published script.
@@ -93,38 +94,37 @@ pub(super) async fn execute(
     context: &ServerContext,
 ) -> Result<Vec<Vec<u8>>, Problem> {
     let (started, service) = (Instant::now(), &context.service);
-    let commands: Vec<Command> = sales.iter().flat_map(commands_of).collect();
-    let is_grab = |command: &&Command| matches!(command, Command::Grab(_));
-    let grabs = commands.iter().filter(is_grab).count();
-    let permit = (grabs > 0).then(|| service.admit(grabs)).transpose();
-    let permit = permit.map_err(Problem::from).inspect_err(|problem| {
-        (0..grabs).for_each(|_| context.metrics.on_grab(problem.code()));
-    })?;
-    let mut results = service.execute_in_order(commands).await;
-    drop(permit);
+    let commands = sales.iter().flat_map(commands_of).collect();
+    let executed = context.sale.execute(SaleList::Transaction, commands).await;
+    let completion = context.sale.completion(started, false);
+    let mut results = executed.results.into_iter();
     let (mut all_replies, mut scratch) = (Vec::with_capacity(sales.len()), Vec::new());
     for sale in sales {
         let mut replies = Replies::default();
         let mut write = |format: RedisFormat, outcome| {
-            let took = started.elapsed();
-            format.write(context, outcome, took, &mut scratch, &mut replies);
+            format.write(context, outcome, &completion, &mut scratch, &mut replies);
         };
         match sale {
-            SaleCommand::Single(Err(problem), format) => write(format, Err(problem)),
+            SaleCommand::Single(Err(problem), format) => {
+                write(format, Err(Failure::Problem(problem)))
+            }
             SaleCommand::Single(Ok(_), format) => {
-                write(format, next(&mut results).map_err(Problem::from));
+                write(format, next(&mut results).map_err(Failure::Refused));
             }
             SaleCommand::Counters(read, format) => {
-                write(format, read.select(&mut results, service.now()));
+                let selected = read.select(&mut results, completion.now);
+                write(format, selected.map_err(Failure::Problem));
             }
             SaleCommand::Rollback(rollback, format) => {
                 let (before, cancelled) = (next(&mut results), next(&mut results));
                 let released = rollback.finish(service, &before, cancelled).await;
-                let released = released.map_err(Problem::from);
-                format.write_rollback(context, released, started.elapsed(), &mut replies);
+                format.write_rollback(context, released, &completion, &mut replies);
             }
         }
         all_replies.push(replies.bytes);
+    }
+    if !executed.is_admitted {
+        return Err(Failure::NotAdmitted.into());
     }
     Ok(all_replies)
 }

@@ -16,8 +16,8 @@ use qiang_raft::peer::{Tls, TlsError};
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 
+use crate::access_log::AccessLog;
 use crate::auth::{Auth, Certificate};
-use crate::frontend::access_log::AccessLog;
 use crate::settings::node_config::NodeConfig;
 
 /// How often the certificate files are compared with those in use.

@@ -58,8 +58,8 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
     let node = Node::start(options, initial_policy(), Environment::default());
     let node = node.await.unwrap();
     assert_eq!(node.protocol_version(), newest);
-    let mut service = Service::new(node.clone(), REQUEST_TIMEOUT);
-    let (timeline, recording) = Timeline::start(&mut service).unwrap();
+    let service = Service::new(node.clone(), REQUEST_TIMEOUT);
+    let (timeline, recording) = Timeline::start(&service).unwrap();
     let auth = Arc::new(Auth::load(&config.http).unwrap());
     let (limits, workers) = (ServerLimits::from(&config.http), [Handle::current()]);
     let (context, phase) =

@@ -9,7 +9,7 @@ use qiang_engine::order::{Item, Items, Order, ReturnReason};
 use qiang_engine::promotion::PromotionView;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, OrderId, PromotionId, Refusal, protocol};
-use qiang_raft::CommandList;
+use qiang_raft::ListKind;
 use tokio::time::{Instant, timeout_at};
 
 use super::Service;
@@ -144,9 +144,9 @@ impl Service {
             return Ok(orders);
         }
         let audited = |change: Command| change.audited_as_call_off(promotion_id, by);
-        let list = CommandList::new(changes.into_iter().map(audited).collect::<Vec<_>>());
-        let shard = shard_of(promotion_id);
-        for outcome in self.node.execute_list(shard, &list, self.deadline()).await {
+        let commands: Vec<_> = changes.into_iter().map(audited).collect();
+        let kind = ListKind::Shard(shard_of(promotion_id));
+        for outcome in self.node.execute(kind, commands, self.deadline()).await {
             match outcome {
                 Ok(Answer::Order(order)) => orders.push(*order),
                 // Both errors can be ignored. A rejection means that the order was paid or returned

@@ -12,7 +12,7 @@ use qiang_engine::command::Code;
 use qiang_engine::promotion::{CloseReason, Promotion};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
-use qiang_raft::{CommandList, CommandResult};
+use qiang_raft::{CommandResult, ListKind};
 use tokio::time::Instant;
 
 use super::{Service, as_read};
@@ -176,8 +176,8 @@ impl Service {
         let requests = by_shard
             .into_iter()
             .map(async |(shard, (positions, commands))| {
-                let list = CommandList::new(commands);
-                let answers = self.node.execute_list(shard, &list, deadline).await;
+                let kind = ListKind::Shard(shard);
+                let answers = self.node.execute(kind, commands, deadline).await;
                 (positions, answers)
             });
         for (positions, answers) in join_all(requests).await {

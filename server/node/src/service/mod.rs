@@ -1,59 +1,46 @@
 //! The operations of a node, independent of any protocol. Commands are routed to their shard, and
 //! every call ends by its deadline.
 
-mod admission;
 pub(crate) mod audit;
-mod batch;
 mod call_off;
 mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
-mod pipeline;
 mod promotion_search;
 mod recent_reads;
 mod redis_nodes;
-mod refusal_counter;
-mod sale;
 mod storefront;
-mod submission;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures::future::join_all;
+use qiang_api::Problem;
 use qiang_api::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 use qiang_api::request::channels::DeclaredChannels;
 use qiang_engine::promotion::{Channel, PromotionState, PromotionView};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs};
+use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs, protocol};
 use qiang_raft::{
-    ExpiryPolicy, FlowError, FlowPage, Node, NodeReport, Policy, ReadView, ScanLimit,
+    ExpiryPolicy, FlowError, FlowPage, ListKind, Node, NodeReport, Policy, ReadView, ScanLimit,
+    only_result, own_shard,
 };
 use serde::Serialize;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use self::admission::AdmissionControl;
 use self::order_list::ListingCache;
 use self::recent_reads::RecentReads;
 use self::redis_nodes::RedisNodes;
-use self::refusal_counter::RefusalCounter;
 use self::storefront::LeaderReadLimit;
 
-pub use admission::{GrabPermit, NotAdmitted};
 pub use call_off::CalledOff;
 pub use erasure::Erasure;
-pub(crate) use orders::audit_cancel;
-pub use pipeline::{CompletedRequest, Pipeline};
 pub(crate) use promotion_search::PromotionFilter;
 pub use qiang_raft::{ConfigRefusal, FlowQuery};
 pub(crate) use redis_nodes::{RedisNode, RedisTopology};
-pub(crate) use refusal_counter::RefusalObserver;
-pub use sale::RequestError;
 pub(crate) use storefront::{AvailabilityList, Storefront};
-pub use submission::{ReplyTo, Submission, SubmissionResults};
 
 /// Maximum number of promotions requested from a shard at a time. This many fit in one peer message
 /// even at their maximum size.
@@ -71,18 +58,14 @@ const LIST_CHUNK_MIN: usize = 8;
 pub struct Service {
     pub(crate) node: Node,
     shared: Arc<Shared>,
-    refusals: RefusalCounter,
 }
 
 struct Shared {
     config: RwLock<Arc<DecodedConfig>>,
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
-    admission: AdmissionControl,
     request_timeout: Duration,
     listings: ListingCache,
-    /// One permit for each confirm or cancel of a running batch.
-    closing_requests: Semaphore,
     recent_reads: RecentReads,
     leader_reads: LeaderReadLimit,
     redis_nodes: RedisNodes,
@@ -153,10 +136,8 @@ impl Service {
         let shared = Shared {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
             config: RwLock::new(Arc::new(config)),
-            admission: AdmissionControl::default(),
             request_timeout,
             listings: ListingCache::default(),
-            closing_requests: Semaphore::new(batch::CLOSING_REQUESTS_MAX),
             recent_reads: RecentReads::new(node.clone()),
             leader_reads: LeaderReadLimit::default(),
             redis_nodes: RedisNodes::default(),
@@ -164,7 +145,6 @@ impl Service {
         let service = Service {
             node,
             shared: Arc::new(shared),
-            refusals: RefusalCounter::default(),
         };
         service.follow_config();
         service
@@ -401,7 +381,26 @@ impl Service {
         command: Command,
         deadline: Instant,
     ) -> Result<Answer, Refusal> {
-        self.node.execute(shard, command, deadline).await
+        let kind = ListKind::Shard(shard);
+        only_result(self.node.execute(kind, [command], deadline).await)
+    }
+
+    /// Executes a command about an order, as one step of a larger operation.
+    pub async fn execute_one(&self, command: Command) -> Result<Answer, Refusal> {
+        let shard = own_shard(&command);
+        self.execute(shard, command, self.deadline()).await
+    }
+
+    /// Checks that the cluster uses protocol `needed` or a newer one.
+    ///
+    /// # Errors
+    /// 503 during a rolling upgrade.
+    #[inline]
+    pub(crate) fn require_protocol(&self, needed: u16) -> Result<(), Problem> {
+        if needed <= protocol::OLDEST || needed <= self.node.protocol_version() {
+            return Ok(());
+        }
+        Err(upgrade_needed(needed))
     }
 
     /// Spawns a task that applies each new configuration as soon as this node learns of it.
@@ -417,6 +416,13 @@ impl Service {
             }
         });
     }
+}
+
+#[cold]
+fn upgrade_needed(protocol: u16) -> Problem {
+    Problem::unavailable_because(format!(
+        "this request needs peer protocol {protocol}, which the cluster uses only after all its nodes are upgraded; nothing was done"
+    ))
 }
 
 /// All shards.

@@ -1,19 +1,10 @@
-//! Cancelling and changing one order.
+//! Changing one order.
 
 use qiang_engine::command::OrderChange;
 use qiang_engine::order::Order;
 use qiang_engine::{Answer, Command, Refusal, protocol};
 
 use super::Service;
-
-/// Marks a cancel for the audit trail if it may refund a paid order or take units off sale. Other
-/// sale requests are not audited. `by` is the name of the client's token.
-pub(crate) fn audit_cancel(command: Command, by: Option<&str>) -> Command {
-    match command {
-        Command::Cancel { refund, .. } if refund || !command.restocks() => command.audited(by),
-        _ => command,
-    }
-}
 
 impl Service {
     /// Whether the cluster supports [`protocol::ORDER_OPTIONS`].

@@ -33,7 +33,7 @@ use self::pooled_stock::Memberships;
 use self::recorder::{Recorder, RecorderHandle};
 use self::refusals::Refusals;
 use self::store::{BusyPromotion, TimelineStore};
-use crate::service::{RefusalObserver, Service, as_read};
+use crate::service::{Service, as_read};
 
 /// Maximum number of client queries that read this node's store at a time, so that dashboards
 /// cannot take CPU from the sale. Queries from other nodes are not limited.
@@ -46,34 +46,29 @@ pub(crate) struct Timeline {
     busiest: Mutex<Vec<BusyPromotion>>,
     query_permits: Semaphore,
     read_view: ReadView,
-    clock: Box<dyn Fn() -> UnixMs + Send + Sync>,
-}
-
-impl RefusalObserver for Timeline {
-    fn on_refused(&self, refusal: &Refusal, grabs: u64, at: Option<UnixMs>) {
-        self.refusals
-            .count(refusal, grabs, at.unwrap_or_else(&self.clock));
-    }
 }
 
 impl Timeline {
     /// Starts recording. Call this once per process, because the timeline is never freed.
-    pub(crate) fn start(service: &mut Service) -> io::Result<(&'static Self, RecorderHandle)> {
+    pub(crate) fn start(service: &Service) -> io::Result<(&'static Self, RecorderHandle)> {
         let timeline: &Timeline = Box::leak(Box::new(Timeline {
             refusals: Refusals::default(),
             store: RwLock::default(),
             busiest: Mutex::default(),
             query_permits: Semaphore::new(QUERIES_MAX),
             read_view: service.read_view().clone(),
-            clock: service.node.clock(),
         }));
-        service.observe_refusals(timeline);
         let recording = Recorder::start(timeline, service.node.clone())?;
         service.node.timelines().serve(|timeline_query| {
             let part = timeline.part(&codec::decode(timeline_query).ok()?);
             Some(codec::encode(&part).into())
         });
         Ok((timeline, recording))
+    }
+
+    /// Counts a refused grab.
+    pub(crate) fn on_refused(&self, refusal: &Refusal, at: UnixMs) {
+        self.refusals.count(refusal, at);
     }
 
     /// The promotions with the most recent grabs.

@@ -41,8 +41,8 @@ impl Refusals {
         self.protocol_version.store(version, Ordering::Relaxed);
     }
 
-    /// Counts `grabs` refused grabs.
-    pub(super) fn count(&self, refusal: &Refusal, grabs: u64, at: UnixMs) {
+    /// Counts a refused grab.
+    pub(super) fn count(&self, refusal: &Refusal, at: UnixMs) {
         let Some(reason) = RefusalReason::of(refusal) else {
             return;
         };
@@ -53,8 +53,7 @@ impl Refusals {
             }
             _ => None,
         };
-        let add =
-            |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), grabs);
+        let add = |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), 1);
         let tally = &mut *lock(self.tallies.local());
         tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
             None => add(&mut tally.unnamed),

@@ -39,7 +39,7 @@ fn too_late(seconds: impl IntoIterator<Item = Second>) -> RefusalCounts {
     let refusals = Refusals::default();
     let rejection = Rejection::new(Code::SoldOut { remaining: 0 }, Some(id("A")));
     for second in seconds {
-        refusals.count(&Refusal::Rejected(rejection.clone()), 1, at(second));
+        refusals.count(&Refusal::Rejected(rejection.clone()), at(second));
     }
     refusals.take().remove(0)
 }
@@ -124,7 +124,7 @@ fn unknown_promotion_ids_use_no_memory() {
     let refusals = Refusals::default();
     for number in 0..1000 {
         let rejection = Rejection::new(Code::PromotionNotFound, Some(id(&number.to_string())));
-        refusals.count(&Refusal::Rejected(rejection), 1, at(0));
+        refusals.count(&Refusal::Rejected(rejection), at(0));
     }
     let mut store = TimelineStore::default();
     store.add_refusals(&refusals.take()[0]);
@@ -136,7 +136,7 @@ fn a_full_memory_and_full_disks_have_their_own_codes_from_protocol_16() {
     let counted = |version, code| {
         let refusals = Refusals::default();
         refusals.set_protocol_version(version);
-        refusals.count(&Refusal::Rejected(Rejection::new(code, None)), 1, at(0));
+        refusals.count(&Refusal::Rejected(Rejection::new(code, None)), at(0));
         let tally = refusals.take().remove(0);
         let kind = tally.unnamed.cells().iter().map(|cell| cell.kind).next();
         match kind {

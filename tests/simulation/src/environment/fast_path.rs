@@ -14,7 +14,7 @@ use qiang_engine::command::{CommandResult, Grab, Granted};
 use qiang_engine::order::Order;
 use qiang_engine::{Answer, Command, Refusal};
 use qiang_raft::runtime::{Random, spawn};
-use qiang_server::service::{Pipeline, Service, Submission, SubmissionResults};
+use qiang_server::sale::{Failure, Pipeline, Sale, SaleList, Submission, SubmissionResults};
 use rand::RngExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -44,9 +44,9 @@ pub struct FastPath {
 
 impl FastPath {
     /// Starts the event loop, as a task of the current process.
-    pub fn start(service: Service) -> Self {
+    pub fn start(sale: Arc<Sale>) -> Self {
         let (inbox, messages) = mpsc::unbounded_channel();
-        spawn(run(service, inbox.clone(), messages));
+        spawn(run(sale, inbox.clone(), messages));
         FastPath {
             inbox,
             connections_opened: Arc::default(),
@@ -88,21 +88,30 @@ impl Process {
     /// Sends one sale request on a connection of its own.
     pub async fn send(self, command: Command) -> CommandResult {
         if Random.random_range(0..BY_HYPER_ONE_IN) == 0 {
-            return self.service.execute_one(command).await;
+            return self
+                .send_list(SaleList::Single, vec![command])
+                .await
+                .remove(0);
         }
         let connection = self.fast_path.connect();
         connection.send(command).await
     }
 
-    /// Sends grabs as one pipeline, or as `POST /v1/grabs/batch` does.
+    /// Sends requests as one batch or transaction.
+    pub async fn send_list(self, list: SaleList, commands: Vec<Command>) -> Vec<CommandResult> {
+        let executed = self.sale.execute(list, commands.into()).await;
+        executed.results.into_vec()
+    }
+
+    /// Sends grabs as one pipeline, batch or transaction.
     pub async fn grab_all(self, grabs: Vec<Grab>) -> Vec<Result<Granted, Refusal>> {
         let commands = grabs.into_iter().map(Command::Grab);
         let results = if Random.random_range(0..2) == 0 {
             let connection = self.fast_path.connect();
             join_all(commands.map(|command| connection.send(command))).await
         } else {
-            let results = self.service.execute_in_order(commands.collect());
-            results.await.collect()
+            let list = [SaleList::Mixed, SaleList::Transaction][Random.random_range(0..2)];
+            self.send_list(list, commands.collect()).await
         };
         results.into_iter().map(as_granted).collect()
     }
@@ -133,16 +142,16 @@ struct Accepted<'a> {
     input: VecDeque<Command>,
     /// The responders of all requests without a response, in request order.
     responders: VecDeque<Responder>,
-    pipeline: Pipeline<'a, (), Refusal>,
+    pipeline: Pipeline<'a, ()>,
 }
 
 async fn run(
-    service: Service,
+    sale: Arc<Sale>,
     inbox: mpsc::UnboundedSender<Message>,
     mut messages: mpsc::UnboundedReceiver<Message>,
 ) {
     let now = || Instant::now().into_std();
-    let mut submission = Submission::new(&service, now());
+    let mut submission = Submission::new(&sale, now());
     let mut connections: BTreeMap<usize, Accepted<'_>> = BTreeMap::new();
     loop {
         let first = if connections.is_empty() {
@@ -154,7 +163,7 @@ async fn run(
         };
         let others = std::iter::from_fn(|| messages.try_recv().ok());
         for message in first.into_iter().chain(others) {
-            receive(&service, &mut connections, message);
+            receive(&sale, &mut connections, message);
         }
         submission.begin(now());
         for connection in connections.values_mut() {
@@ -169,17 +178,13 @@ async fn run(
     }
 }
 
-fn receive<'a>(
-    service: &'a Service,
-    connections: &mut BTreeMap<usize, Accepted<'a>>,
-    message: Message,
-) {
+fn receive<'a>(sale: &'a Sale, connections: &mut BTreeMap<usize, Accepted<'a>>, message: Message) {
     match message {
         Message::Request(number, command, responder) => {
             let connection = connections.entry(number).or_insert_with(|| Accepted {
                 input: VecDeque::new(),
                 responders: VecDeque::new(),
-                pipeline: Pipeline::new(service, number),
+                pipeline: Pipeline::new(sale, number),
             });
             connection.input.push_back(*command);
             connection.responders.push_back(responder);
@@ -216,7 +221,11 @@ impl<'a> Accepted<'a> {
             let responder = self.responders.pop_front();
             let responder = responder.expect("every response has a request");
             // The client may have timed out.
-            let _ = responder.send(request.outcome);
+            let _ = responder.send(request.outcome.map_err(|failure| match failure {
+                Failure::Refused(refusal) => refusal,
+                Failure::NotAdmitted => Refusal::Overloaded,
+                Failure::Problem(problem) => panic!("a valid request got {problem:?}"),
+            }));
         }
     }
 }

@@ -11,6 +11,7 @@ use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
 };
+use qiang_server::sale::Sale;
 use qiang_server::service::{Service, policy_of};
 use qiang_storage::{DiskImage, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
@@ -85,6 +86,7 @@ pub struct Process {
     pub life: SimProcess,
     pub node: Node,
     pub service: Service,
+    pub sale: Arc<Sale>,
     pub fast_path: FastPath,
     /// Its timeouts, in true time.
     pub timing: Timing,
@@ -94,11 +96,13 @@ impl Process {
     /// Starts serving clients. The calling task must belong to `life`.
     pub fn serve(life: SimProcess, node: Node) -> Self {
         let service = Service::new(node.clone(), REQUEST_TIMEOUT);
+        let sale = Arc::new(Sale::new(service.clone()));
         Process {
             life,
             timing: node.options().timing,
             node,
-            fast_path: FastPath::start(service.clone()),
+            fast_path: FastPath::start(sale.clone()),
+            sale,
             service,
         }
     }

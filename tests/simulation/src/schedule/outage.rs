@@ -12,6 +12,7 @@ use qiang_engine::order::OrderState;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId};
+use qiang_raft::{ListKind, only_result};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Leader, SOLD_WITHIN, active_leader, grab, transfer_leadership};
@@ -151,7 +152,8 @@ async fn state(sim: &Sim, promotion: &PromotionId) -> Result<OrderState, String>
     let node = process.node.clone();
     let shard = shard_of(promotion);
     let deadline = Instant::now() + SOLD_WITHIN;
-    let request = async move { node.execute(shard, read, deadline).await };
+    let request =
+        async move { only_result(node.execute(ListKind::Shard(shard), [read], deadline).await) };
     match process.life.spawn(request).await.expect("it is not killed") {
         Ok(Answer::Order(order)) => Ok(order.state),
         other => Err(format!("the order cannot be read: {other:?}")),

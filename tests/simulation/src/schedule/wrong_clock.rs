@@ -12,6 +12,7 @@ use qiang_engine::promotion::Terms;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, UnixMs};
 use qiang_raft::CLOCK_JUMP_ACCEPTED_AFTER;
+use qiang_raft::{ListKind, only_result};
 use tokio::time::{Instant, sleep};
 
 use super::{Leader, SOLD_WITHIN, active_leader, grab};
@@ -125,8 +126,8 @@ async fn read_first(process: &Process, promotion: &PromotionId) -> Result<Answer
     };
     let (node, shard) = (process.node.clone(), shard_of(promotion));
     let request = async move {
-        node.execute(shard, read, Instant::now() + SOLD_WITHIN)
-            .await
+        let deadline = Instant::now() + SOLD_WITHIN;
+        only_result(node.execute(ListKind::Shard(shard), [read], deadline).await)
     };
     process.life.spawn(request).await.expect("it is not killed")
 }

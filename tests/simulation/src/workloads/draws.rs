@@ -22,12 +22,15 @@ use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, UnixMs, protocol};
 use qiang_raft::runtime::Random;
+use qiang_server::sale::SaleList;
 use qiang_server::service::Service;
 use rand::RngExt;
 use tokio::time::sleep;
 
 use crate::sim::Sim;
-use crate::workloads::buyers::{call_any_node, order_id, promotion_command, short};
+use crate::workloads::buyers::{
+    call_any_node, call_any_process, order_id, promotion_command, short,
+};
 use crate::workloads::fair_sales::ID_PREFIX;
 
 /// The number of draws that run at the same time.
@@ -222,8 +225,8 @@ impl DrawSale {
 
     /// Sends a batch to a random node. Returns no results if no response arrives.
     async fn send(&self, what: &str, commands: Vec<Command>) -> Vec<CommandResult> {
-        let results = call_any_node(&self.sim, |service| async move {
-            service.execute_in_order(commands).await.collect::<Vec<_>>()
+        let results = call_any_process(&self.sim, |process| {
+            process.send_list(SaleList::Transaction, commands)
         });
         let results = results.await.unwrap_or_default();
         self.note(what, results.first());

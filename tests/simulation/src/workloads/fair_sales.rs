@@ -21,11 +21,12 @@ use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Terms};
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
+use qiang_server::sale::SaleList;
 use rand::RngExt;
 use tokio::time::sleep;
 
 use crate::sim::Sim;
-use crate::workloads::buyers::{call_any_node, order_id, promotion_command, short};
+use crate::workloads::buyers::{call_any_process, order_id, promotion_command, short};
 use crate::workloads::draws::{DRAW_AFTER_MS, move_command};
 
 /// The prefix of the promotion ids of this workload and of `draws`.
@@ -313,8 +314,8 @@ impl FairSale {
             .filter_map(Command::order_id)
             .cloned()
             .collect();
-        let results = call_any_node(&self.sim, |service| async move {
-            service.execute_in_order(commands).await.collect::<Vec<_>>()
+        let results = call_any_process(&self.sim, |process| {
+            process.send_list(SaleList::Transaction, commands)
         });
         let results = results.await.unwrap_or_default();
         for (position, order) in orders.iter().enumerate() {

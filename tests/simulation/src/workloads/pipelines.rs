@@ -9,21 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_api::request::sale_request::{BatchRequest, CancelOrder};
+use qiang_api::request::sale_request::CancelOrder;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, CommandResult, Grab, sum_items};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Channel, Terms};
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Refusal};
 use qiang_raft::runtime::Random;
-use qiang_server::service::Service;
+use qiang_server::sale::SaleList;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{sleep, timeout};
 
 use crate::checks::request_order::{Conversation, Request};
+use crate::environment::machine::Process;
 use crate::sim::Sim;
-use crate::workloads::buyers::{call_any_node, order_id, promotion_command, short};
+use crate::workloads::buyers::{call_any_process, order_id, promotion_command, short};
 
 /// The number of order services.
 pub const CLIENTS: usize = 3;
@@ -170,23 +171,27 @@ impl Client {
 
     async fn send_batch(&self, requests: &[Request]) -> Vec<CommandResult> {
         let batch = requests.iter().filter_map(|request| self.write(*request));
-        let batch: Vec<BatchRequest> = batch.collect();
+        let audit_refund = |command: Command| match command {
+            Command::Cancel { .. } => command.audited(Some("shop")),
+            _ => command,
+        };
+        let batch: Vec<Command> = batch.map(audit_refund).collect();
         let is_overloaded = Random.random_range(0..OVERLOADED_ONE_IN) == 0;
-        let send = move |service: Service| async move {
-            let limit = usize::try_from(service.grabs_max()).expect("a small limit");
-            let others = is_overloaded.then(|| service.admit(limit));
+        let send = move |process: Process| async move {
+            let limit = usize::try_from(process.service.grabs_max()).expect("a small limit");
+            let others = is_overloaded.then(|| process.sale.admit(limit));
             // The other grabs complete as soon as the batch has passed admission control.
             let complete_others = async move { drop(others) };
-            let results = service.execute_batch(&batch, Some("shop"));
+            let results = process.clone().send_list(SaleList::Mixed, batch);
             tokio::join!(biased; results, complete_others).0
         };
-        let results = call_any_node(&self.sim, send).await;
+        let results = call_any_process(&self.sim, send).await;
         results.unwrap_or_else(|| vec![Err(Refusal::OutcomeUnknown); requests.len()])
     }
 
     fn command(&self, request: Request) -> Command {
         match (self.write(request), request.order()) {
-            (Some(write), _) => write.to_command(),
+            (Some(write), _) => write,
             (None, Some(order)) => Command::GetOrder {
                 order_id: self.order_id(order),
                 promotion_hint: None,
@@ -198,9 +203,9 @@ impl Client {
     }
 
     /// The request as an element of a batch, or `None` for a read.
-    fn write(&self, request: Request) -> Option<BatchRequest> {
+    fn write(&self, request: Request) -> Option<Command> {
         Some(match request {
-            Request::Grab(order) => BatchRequest::Grab(Grab {
+            Request::Grab(order) => Command::Grab(Grab {
                 order_id: self.order_id(order),
                 pin: Pin::new("shopper").expect("an id"),
                 ip: [192, 0, 2, 77].into(),
@@ -210,21 +215,22 @@ impl Client {
                 options: Since(None),
                 flags: Since(None),
             }),
-            Request::Confirm(order) => BatchRequest::Confirm {
+            Request::Confirm(order) => Command::Confirm {
                 order_id: self.order_id(order),
-                promotion_id: None,
+                promotion_hint: None,
             },
             Request::Cancel(order) => {
                 // An open order's grab may still be in flight, so it is cancelled in advance.
                 let in_advance = self.open.contains(&order).then_some(&self.promotion);
-                BatchRequest::Cancel(CancelOrder {
+                CancelOrder {
                     order_id: self.order_id(order),
                     reason: ReturnReason::User,
                     refund: true,
                     promotion_ids: in_advance.into_iter().cloned().collect(),
                     promotion_id: None,
                     missing: None,
-                })
+                }
+                .into_command()
             }
             Request::ReadOrder(_) | Request::ReadStock => return None,
         })

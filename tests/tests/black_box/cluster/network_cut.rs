@@ -390,7 +390,7 @@ fn a_reelected_leader_serves_no_stale_read_after_a_partition() {
     // All these grabs have completed, so no read may show more than the current stock.
     let stop = AtomicBool::new(false);
     let read = |id: &String| {
-        let node = Client::new(&cluster.node(1).http_address());
+        let node = Client::new(&cluster.node(1).http_address()).batched();
         let mut old = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let response = node.get(&format!("/v1/promotions/{id}"));

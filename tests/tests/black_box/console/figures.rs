@@ -147,7 +147,7 @@ fn quantiles_come_from_the_difference_of_two_readings(page: &Browser) {
     let script = "import('./console/cluster/samples.js').then((module) => { window.samples = module; });
         const { addSample, perStep, quantileMs } = window.samples;
         const reading = (written, ...counts) => `qiang_storage_bytes_total ${written}\\n` + counts.flatMap((count, at) =>
-            ['grabs', 'flows'].map((route) => `qiang_request_duration_seconds_bucket{le=\"${['0.01', '0.02', '+Inf'][at]}\",route=\"${route}\"} ${route === 'grabs' ? count : written * at}\\n`)).join('');
+            ['sale', 'request'].map((kind) => `qiang_${kind}_duration_seconds_bucket{le=\"${['0.01', '0.02', '+Inf'][at]}\"} ${kind === 'sale' ? count : written * at}\\n`)).join('');
         addSample(reading(10, 500, 500, 500), 0);
         addSample(reading(20, 580, 600, 600), 2000);
         addSample(reading(20, 580, 600, 600), 4000);

@@ -14,6 +14,7 @@ mod flows;
 mod grabs;
 mod ids;
 pub(crate) mod money;
+mod one_path;
 mod order_changes;
 mod order_search;
 mod orders;

@@ -15,7 +15,6 @@ use std::time::Instant;
 
 use mio::Token;
 use mio::net::TcpStream;
-use qiang_api::Problem;
 
 use self::socket::BufferedSocket;
 use super::batch::RunningBatch;
@@ -29,7 +28,7 @@ use crate::frontend::connection::idle::InFlightRequest;
 use crate::frontend::connection::linger::LINGER_AFTER_INPUT;
 use crate::frontend::connection::stream::ClientStream;
 use crate::redis::Replies;
-use crate::service::Pipeline;
+use crate::sale::{Completion, Pipeline};
 
 /// What the event loop should do next with a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +75,7 @@ pub(super) struct Connection<'a> {
     read_buffer: Vec<u8>,
     /// When the first bytes of the incomplete request arrived.
     partial_since: Option<Instant>,
-    pub(super) pipeline: Pipeline<'a, ResponseFormat, Problem>,
+    pub(super) pipeline: Pipeline<'a, ResponseFormat>,
     batch: Option<RunningBatch<'a>>,
     /// Keeps the connection from being closed as idle while a request waits for its result.
     busy: Option<InFlightRequest>,
@@ -109,7 +108,7 @@ impl<'a> Connection<'a> {
             state: ConnectionState::Pipelining,
             read_buffer: std::mem::take(&mut client.read).into(),
             partial_since: None,
-            pipeline: Pipeline::new(&context.service, token.0),
+            pipeline: Pipeline::new(&context.sale, token.0),
             batch: None,
             busy: None,
             client,
@@ -196,10 +195,16 @@ impl<'a> Connection<'a> {
             && let Some(request) = self.pipeline.take_completed()
         {
             let context = self.context;
-            let took = now.saturating_duration_since(request.started_at);
+            let took = now.saturating_duration_since(request.started_at).into();
             match request.format {
                 ResponseFormat::Redis(format) => Replies::append(self.socket.output(), |replies| {
-                    format.write(context, request.outcome, took, &mut headers.body, replies);
+                    let completion = Completion {
+                        took,
+                        now: headers.agreed_time,
+                        to_admin: false,
+                    };
+                    let scratch = &mut headers.body;
+                    format.write(context, request.outcome, &completion, scratch, replies);
                 }),
                 ResponseFormat::Http(format) => {
                     let is_last = self.pipeline.is_empty() && self.read_buffer.is_empty();

@@ -9,7 +9,7 @@ use crate::fast_path::http::{self, HeaderCache};
 use crate::fast_path::parsed::Parsed;
 use crate::frontend::Phase;
 use crate::frontend::connection::linger::LINGER_AFTER_INPUT;
-use crate::service::Submission;
+use crate::sale::Submission;
 
 impl<'a> Connection<'a> {
     /// Reads available input and adds its commands to `submission`.

@@ -16,6 +16,5 @@ pub(crate) mod openapi;
 pub(crate) mod orders;
 pub(crate) mod pins;
 pub(crate) mod promotions;
-pub(crate) mod sale;
 pub(crate) mod timeline;
 pub(crate) mod token;

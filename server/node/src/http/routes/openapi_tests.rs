@@ -71,7 +71,7 @@ fn sources() -> Vec<String> {
         }
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut files = vec![root.join("service/admission.rs")];
+    let mut files = vec![root.join("sale/mod.rs")];
     files.push(root.join("../../sheets/src/error.rs"));
     gather(&root.join("../../api/src"), &mut files);
     gather(&root.join("frontend"), &mut files);

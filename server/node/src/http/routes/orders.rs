@@ -8,12 +8,10 @@ use qiang_api::reply::time::parse_time;
 use qiang_api::request::order_body::parse_order_target;
 use qiang_api::request::order_change_body::{is_exchange, parse_order_change};
 use qiang_api::request::query::Query;
+use qiang_engine::Command;
 use qiang_engine::command::{OrderFilter, OrderStage};
 
 use crate::auth::Permission;
-use crate::frontend::authorization::authorize_order_change;
-use crate::frontend::grabs::redact;
-use crate::frontend::sale::order_json;
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::order_list::{ListRefusal, OrderCursor};
 
@@ -78,24 +76,14 @@ fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<OrderCursor>, 
     Ok((filter, after, limit))
 }
 
-/// Changes an order.
-pub(crate) async fn change(
-    context: &ServerContext,
-    id: &str,
-    request: ApiRequest<'_>,
-) -> ApiResult {
+/// Parses a change of an order.
+pub(crate) fn parse_change(id: &str, request: ApiRequest<'_>) -> Result<Command, Problem> {
     if !is_exchange(request.body) {
         request.identity.check(Permission::ChangeOrders)?;
     }
     let (order_id, promotion_id) = parse_order_target(id, request.query)?;
     let change = parse_order_change(order_id, promotion_id, request.body)?;
-    authorize_order_change(request.identity, &change)?;
-    context.require_protocol(change.min_protocol_version())?;
-    let by = request.identity.name();
-    let to_admin = request.identity.may(Permission::Administer);
-    let changed = context.service.change_order(change, by).await;
-    let order = changed.map_err(|refusal| redact(refusal.into(), to_admin))?;
-    Ok(Reply::json(200, &order_json(&order)?))
+    Ok(Command::ChangeOrder(Box::new(change)))
 }
 
 #[cfg(test)]

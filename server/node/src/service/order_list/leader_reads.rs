@@ -5,7 +5,7 @@
 use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
 use qiang_engine::order::{Order, OrderState};
 use qiang_engine::{Answer, Command, OrderId, Pin, PromotionId, Refusal, ShardId};
-use qiang_raft::CommandList;
+use qiang_raft::ListKind;
 use tokio::time::Instant;
 
 use super::ListRefusal;
@@ -64,8 +64,9 @@ pub(super) async fn read_orders(
     if commands.is_empty() {
         return Ok(orders);
     }
-    let list = CommandList::new(commands);
-    let results = service.node.execute_list(ANY_SHARD, &list, deadline);
+    let results = service
+        .node
+        .execute(ListKind::Shard(ANY_SHARD), commands, deadline);
     for result in results.await {
         match result {
             Ok(Answer::Order(order)) if is_match(filter, &order) => orders.push(*order),

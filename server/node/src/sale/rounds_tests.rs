@@ -10,7 +10,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::CallerLimits;
 use qiang_engine::order::{Items, ReturnReason};
 use qiang_engine::promotion::Channel;
-use qiang_engine::{Pin, Rejection};
+use qiang_engine::{Answer, Pin, Rejection};
 
 use super::*;
 
@@ -22,8 +22,8 @@ const TEMPORARY: [Refusal; 3] = [
     Refusal::OutcomeUnknown,
 ];
 
-fn grab(id: &str) -> BatchRequest {
-    BatchRequest::Grab(Grab {
+fn grab(id: &str) -> Command {
+    Command::Grab(Grab {
         order_id: OrderId::new(id).unwrap(),
         pin: Pin::new("alice").unwrap(),
         ip: [203, 0, 113, 9].into(),
@@ -35,22 +35,23 @@ fn grab(id: &str) -> BatchRequest {
     })
 }
 
-fn confirm(id: &str) -> BatchRequest {
-    BatchRequest::Confirm {
+fn confirm(id: &str) -> Command {
+    Command::Confirm {
         order_id: OrderId::new(id).unwrap(),
-        promotion_id: None,
+        promotion_hint: None,
     }
 }
 
-fn cancel(id: &str) -> BatchRequest {
-    BatchRequest::Cancel(CancelOrder {
+fn cancel(id: &str) -> Command {
+    CancelOrder {
         order_id: OrderId::new(id).unwrap(),
         reason: ReturnReason::User,
         refund: false,
         promotion_ids: Vec::new(),
         promotion_id: None,
         missing: None,
-    })
+    }
+    .into_command()
 }
 
 fn rejected(code: Code) -> CommandResult {
@@ -59,11 +60,11 @@ fn rejected(code: Code) -> CommandResult {
 
 /// Executes a batch. `script` has each list that must be sent, as positions in `requests`, with
 /// the leader's results.
-fn run(requests: &[BatchRequest], script: &[(&[usize], &[CommandResult])]) -> Vec<CommandResult> {
+fn run(requests: &[Command], script: &[(&[usize], &[CommandResult])]) -> Vec<CommandResult> {
     let script = RefCell::new(script.iter());
     let send = |commands: Vec<Command>| {
         let (positions, results) = script.borrow_mut().next().expect("no further list");
-        let expected = positions.iter().map(|at| requests[*at].to_command());
+        let expected = positions.iter().map(|at| requests[*at].clone());
         assert_eq!(commands, expected.collect::<Vec<_>>());
         ready(results.to_vec())
     };

@@ -16,88 +16,52 @@ use std::collections::{HashMap, HashSet};
 use std::iter::zip;
 
 use qiang_api::limits::BATCH_GRABS_MAX;
-use qiang_api::request::sale_request::BatchRequest;
 use qiang_engine::command::Code;
-use qiang_engine::{Answer, Command, OrderId, Refusal};
-use qiang_raft::CommandResult;
+use qiang_engine::{Command, OrderId, Refusal};
+use qiang_raft::{CommandResult, ListKind};
 use tokio::time::{Instant, timeout_at};
 
-use super::{RequestError, Service, audit_cancel};
+use super::{Sale, is_grab};
 
 /// Maximum number of confirms and cancels in flight, over all batches on this node. It bounds the
 /// memory of their results, each of which is a whole order.
 pub(super) const CLOSING_REQUESTS_MAX: usize = 4 * BATCH_GRABS_MAX;
 
-impl Service {
-    /// Executes the requests in order, and returns one result for each. All share one deadline.
-    /// `by` is the token's name, which the audit trail records for refunds.
-    ///
-    /// If admission control refuses the grabs, they all fail. Later requests in the batch for the
-    /// same orders fail too. The other requests are executed.
-    pub async fn execute_batch<E: RequestError>(
-        &self,
-        requests: &[BatchRequest],
-        by: Option<&str>,
-    ) -> Vec<Result<Answer, E>> {
-        let grabs = requests.iter().filter(|request| request.is_grab());
-        let not_admitted = match self.admit(grabs.count()) {
-            Ok(_permit) => {
-                let results = self.execute_admitted(requests, by).await.into_iter();
-                return results.map(|result| result.map_err(E::from)).collect();
-            }
-            Err(not_admitted) => not_admitted,
-        };
-        let positions = independent_of_grabs(requests);
-        let others: Vec<_> = positions.iter().map(|at| requests[*at].clone()).collect();
-        let executed = self.execute_admitted(&others, by).await;
-        let mut results: Vec<_> = requests.iter().map(|_| Err(not_admitted.into())).collect();
-        for (position, result) in zip(positions, executed) {
-            results[position] = result.map_err(E::from);
-        }
-        results
-    }
-
-    async fn execute_admitted(
-        &self,
-        requests: &[BatchRequest],
-        by: Option<&str>,
-    ) -> Vec<CommandResult> {
-        let deadline = self.deadline();
+impl Sale {
+    /// Executes the admitted requests of a mixed batch, and returns one result for each.
+    pub(super) async fn execute_mixed(&self, requests: &[Command]) -> Vec<CommandResult> {
+        let (node, deadline) = (self.service.node(), self.service.deadline());
         let send = |commands: Vec<Command>| async move {
             // Do not send commands after the deadline, because their outcome would be unknown.
             if Instant::now() >= deadline {
                 return vec![Err(Refusal::Unavailable); commands.len()];
             }
-            let commands = commands.into_iter();
-            let commands = commands.map(|command| audit_cancel(command, by));
-            self.node
-                .execute_batch(commands.collect(), deadline)
-                .await
-                .into_vec()
+            let results = node.execute(ListKind::Batch, commands, deadline);
+            results.await.into_vec()
         };
-        let closing = requests.iter().filter(|request| !request.is_grab());
+        let closing = requests.iter().filter(|request| !is_grab(request));
         let closing = u32::try_from(closing.count()).expect("a batch is limited in size");
-        let permits = self.shared.closing_requests.acquire_many(closing);
-        let results = match timeout_at(deadline, permits).await {
+        let permits = self.closing_requests.acquire_many(closing);
+        match timeout_at(deadline, permits).await {
             Ok(_permits) => execute_in_rounds(requests, send).await,
             Err(_) => vec![Err(Refusal::Unavailable); requests.len()],
-        };
-        for (request, result) in zip(requests, &results) {
-            if let (BatchRequest::Grab(_), Err(refusal)) = (request, result) {
-                self.refusal_counter().count(refusal, 1);
-            }
         }
-        results
     }
 }
 
+fn order_of(request: &Command) -> &OrderId {
+    request
+        .order_id()
+        .expect("a batch has only requests about orders")
+}
+
 /// The positions of the confirms and cancels whose order has no earlier grab in the batch.
-fn independent_of_grabs(requests: &[BatchRequest]) -> Vec<usize> {
+pub(super) fn independent_of_grabs(requests: &[Command]) -> Vec<usize> {
     let (mut grabbed, mut positions) = (HashSet::new(), Vec::new());
     for (position, request) in requests.iter().enumerate() {
-        if request.is_grab() {
-            grabbed.insert(request.order_id());
-        } else if !grabbed.contains(request.order_id()) {
+        if is_grab(request) {
+            grabbed.insert(order_of(request));
+        } else if !grabbed.contains(order_of(request)) {
             positions.push(position);
         }
     }
@@ -110,7 +74,7 @@ type Unresolved<'a> = HashMap<&'a OrderId, Refusal>;
 
 /// Executes the requests. `send` executes a list of commands, possibly out of order.
 async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
-    requests: &[BatchRequest],
+    requests: &[Command],
     send: impl Fn(Vec<Command>) -> F,
 ) -> Vec<CommandResult> {
     let mut results = Vec::with_capacity(requests.len());
@@ -123,28 +87,28 @@ async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
 }
 
 /// The longest prefix in which no request follows a confirm or cancel of the same order.
-fn first_round(requests: &[BatchRequest]) -> &[BatchRequest] {
+fn first_round(requests: &[Command]) -> &[Command] {
     let mut closed = HashSet::new();
     for (position, request) in requests.iter().enumerate() {
-        if closed.contains(request.order_id()) {
+        if closed.contains(order_of(request)) {
             return &requests[..position];
         }
-        if !request.is_grab() {
-            closed.insert(request.order_id());
+        if !is_grab(request) {
+            closed.insert(order_of(request));
         }
     }
     requests
 }
 
 async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
-    round: &'a [BatchRequest],
+    round: &'a [Command],
     unresolved: &mut Unresolved<'a>,
     send: &impl Fn(Vec<Command>) -> F,
 ) -> Vec<CommandResult> {
     let mut results = vec![Err(Refusal::OutcomeUnknown); round.len()];
     let mut to_send = Vec::with_capacity(round.len());
     for (position, request) in round.iter().enumerate() {
-        match unresolved.get(request.order_id()) {
+        match unresolved.get(order_of(request)) {
             Some(refusal) => results[position] = Err(refusal.clone()),
             None => to_send.push(position),
         }
@@ -160,7 +124,7 @@ async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
 
 /// Sends the requests at `positions` and stores their results.
 async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
-    round: &[BatchRequest],
+    round: &[Command],
     positions: &[usize],
     results: &mut [CommandResult],
     send: &impl Fn(Vec<Command>) -> F,
@@ -168,7 +132,7 @@ async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
     if positions.is_empty() {
         return;
     }
-    let commands = positions.iter().map(|at| round[*at].to_command()).collect();
+    let commands = positions.iter().map(|at| round[*at].clone()).collect();
     let outcomes = send(commands).await;
     for (position, outcome) in zip(positions, outcomes) {
         results[*position] = outcome;
@@ -179,20 +143,20 @@ async fn send_positions<F: Future<Output = Vec<CommandResult>>>(
 /// may have found no order because its grab failed temporarily. Its result is then replaced by the
 /// grab's refusal.
 fn review_round<'a>(
-    round: &'a [BatchRequest],
+    round: &'a [Command],
     results: &mut [CommandResult],
     unresolved: &mut Unresolved<'a>,
 ) -> Vec<usize> {
-    let has_grabs = round.iter().any(BatchRequest::is_grab);
+    let has_grabs = round.iter().any(is_grab);
     let is_order_missing =
-        |(request, result): (&BatchRequest, _)| !request.is_grab() && found_no_order(result);
+        |(request, result): (&Command, _)| !is_grab(request) && found_no_order(result);
     // Hashing every order id is costly, and only a missing order needs the granted ones.
     let needs_granted = zip(round, &*results).any(is_order_missing);
     let mut granted = HashSet::new();
     let mut to_resend = Vec::new();
     for (position, (request, result)) in zip(round, results).enumerate() {
-        let order_id = request.order_id();
-        if request.is_grab() {
+        let order_id = order_of(request);
+        if is_grab(request) {
             if needs_granted && result.is_ok() {
                 granted.insert(order_id);
             }
@@ -228,7 +192,7 @@ fn found_no_order(result: &CommandResult) -> bool {
 }
 
 fn note_if_unresolved<'a>(
-    request: &'a BatchRequest,
+    request: &'a Command,
     result: &CommandResult,
     unresolved: &mut Unresolved<'a>,
 ) {
@@ -239,11 +203,11 @@ fn note_if_unresolved<'a>(
     if let Err(refusal) = result
         && is_temporary(refusal)
     {
-        let entry = unresolved.entry(request.order_id());
+        let entry = unresolved.entry(order_of(request));
         entry.or_insert_with(|| refusal.clone());
     }
 }
 
 #[cfg(test)]
-#[path = "batch_tests.rs"]
+#[path = "rounds_tests.rs"]
 mod tests;

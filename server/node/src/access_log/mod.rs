@@ -3,17 +3,21 @@
 //! Invariant: a line never contains a token, a pin or an IP address. Paths, queries and error
 //! details can contain these, so a line has only the route's name and the error code.
 
+pub(crate) mod request_ids;
+pub(crate) mod request_trace;
 mod writer;
 
 use std::io;
-use std::time::Duration;
 
 use qiang_api::reply::time::Time;
+use qiang_api::request::sale_request::{Operation, SaleRequest};
+use qiang_api::{Problem, Route};
 use qiang_engine::{OrderId, UnixMs};
 use serde::Serialize;
 
+use self::request_trace::RequestTrace;
 use self::writer::AccessLogWriter;
-use super::request_ids::RequestIds;
+use crate::metrics::Latency;
 use crate::settings::node_config::LogSection;
 
 /// An open access log.
@@ -22,7 +26,7 @@ pub(crate) struct AccessLog {
     writer: AccessLogWriter,
     /// One in this many ordinary requests is logged. 0 means none.
     sample: u32,
-    slow: Duration,
+    slow_ms: u64,
     batch_orders_max: usize,
 }
 
@@ -34,34 +38,28 @@ pub(crate) struct LoggedOrders {
     /// The orders of a batch's valid elements.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     order_ids: Vec<OrderId>,
+    /// Whether the line is about one element of a batch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    in_batch: bool,
 }
 
 impl LoggedOrders {
+    /// For a request whose trace has its order.
+    pub(crate) fn traced(request: &RequestTrace, _: &AccessLog) -> Self {
+        Self::one(request.order_id.clone())
+    }
+
     /// For a request that is about at most one order.
     pub(crate) fn one(order_id: Option<OrderId>) -> Self {
-        let order_ids = Vec::new();
         LoggedOrders {
             order_id,
-            order_ids,
+            ..LoggedOrders::default()
         }
     }
 }
 
-/// A completed request.
-#[derive(Debug)]
-pub(crate) struct AccessEntry<'a> {
-    /// The HTTP method, or `None` for a Redis command.
-    pub(crate) method: Option<&'a str>,
-    /// The route's name in the metrics.
-    pub(crate) route: &'static str,
-    /// Whether the route is a long poll.
-    pub(crate) may_wait: bool,
-    pub(crate) status: u16,
-    pub(crate) code: &'a str,
-    pub(crate) took: Duration,
-    pub(crate) token_name: Option<&'a str>,
-    pub(crate) ids: &'a RequestIds,
-}
+/// The status and the code of a response.
+pub(crate) type ResponseCode = (u16, &'static str);
 
 #[derive(Serialize)]
 struct AccessLine<'a> {
@@ -95,44 +93,89 @@ impl AccessLog {
         Ok(Some(AccessLog {
             writer: AccessLogWriter::start(&section.access)?,
             sample: section.access_sample,
-            slow: Duration::from_millis(section.access_slow_ms),
+            slow_ms: section.access_slow_ms,
             batch_orders_max: section.access_batch_orders_max,
         }))
     }
 
     /// Logs a request if it is slow, has failed or is sampled. `orders` is called only for a
     /// logged request.
-    pub(crate) fn record(&self, entry: &AccessEntry<'_>, orders: impl FnOnce() -> LoggedOrders) {
+    pub(crate) fn record(
+        &self,
+        request: &RequestTrace,
+        route: &'static str,
+        response: ResponseCode,
+        took: Latency,
+        orders: impl FnOnce() -> LoggedOrders,
+    ) {
+        // A long poll is never slow, because its client asked it to wait.
+        let is_slow = took.us / 1000 >= self.slow_ms && !request.may_wait;
         let is_sampled = || self.sample != 0 && rand::random_ratio(1, self.sample);
-        if !(entry.has_failed() || entry.is_slower_than(self.slow) || is_sampled()) {
+        if has_failed(response) || is_slow || is_sampled() {
+            self.write(request, route, response, took, orders());
+        }
+    }
+
+    /// Logs an element of a batch if it has failed, under the route of the same single request.
+    pub(crate) fn record_element(
+        &self,
+        batch: &RequestTrace,
+        operation: Operation,
+        order_id: Option<&OrderId>,
+        problem: &Problem,
+        took: Latency,
+    ) {
+        let response = (problem.status(), problem.code());
+        if !has_failed(response) {
             return;
         }
+        let route = match operation {
+            Operation::Grab => Route::Grabs,
+            Operation::Confirm => Route::OrderConfirm(""),
+            Operation::Cancel => Route::OrderCancel(""),
+            Operation::Change | Operation::Other => Route::Batch,
+        };
+        let mut orders = LoggedOrders::one(order_id.cloned());
+        orders.in_batch = true;
+        self.write(batch, route.name(), response, took, orders);
+    }
+
+    fn write(
+        &self,
+        request: &RequestTrace,
+        route: &'static str,
+        (status, code): ResponseCode,
+        took: Latency,
+        orders: LoggedOrders,
+    ) {
         let now = jiff::Timestamp::now().as_millisecond();
         let line = AccessLine {
             at: Time(UnixMs(u64::try_from(now).unwrap_or(0))),
-            protocol: entry.method.map_or("redis", |_| "http"),
-            method: entry.method,
-            route: entry.route,
-            status: entry.status,
-            code: entry.code,
-            duration_ms: entry.took.as_micros() as f64 / 1000.0,
-            token_name: entry.token_name,
-            orders: orders(),
-            request_id: entry.ids.request_id.as_deref(),
-            trace_id: entry.ids.trace_id.as_deref(),
+            protocol: request.method.map_or("redis", |_| "http"),
+            method: request.method,
+            route,
+            status,
+            code,
+            duration_ms: took.us as f64 / 1000.0,
+            token_name: request.identity.name(),
+            orders,
+            request_id: request.ids.request_id.as_deref(),
+            trace_id: request.ids.trace_id.as_deref(),
         };
         let line = serde_json::to_vec(&line).expect("all keys are strings");
         self.writer.push(line);
     }
 
     /// The orders that the line of a batch names. `parse` is called only if it names any.
-    pub(crate) fn batch_orders<I: Iterator<Item = OrderId>>(
+    pub(crate) fn batch_orders(
         &self,
-        parse: impl FnOnce() -> I,
+        parse: impl FnOnce() -> Result<Vec<SaleRequest>, Problem>,
     ) -> LoggedOrders {
         let mut orders = LoggedOrders::default();
         if self.batch_orders_max > 0 {
-            orders.order_ids.extend(parse().take(self.batch_orders_max));
+            let requests = parse().unwrap_or_default();
+            let valid = requests.iter().filter_map(SaleRequest::order_id);
+            orders.order_ids.extend(valid.take(self.batch_orders_max));
         }
         orders
     }
@@ -148,27 +191,20 @@ impl AccessLog {
     }
 }
 
-impl AccessEntry<'_> {
-    /// Refusals by the rules of a sale, such as `sold_out`, are not failures. At peak load, most
-    /// responses are such refusals.
-    fn has_failed(&self) -> bool {
-        self.status >= 400 && self.status != 409 && self.code != "rate_limited"
-    }
-
-    /// A long poll is never slow, because its client asked it to wait.
-    fn is_slower_than(&self, limit: Duration) -> bool {
-        self.took >= limit && !self.may_wait
-    }
+/// Refusals by the rules of a sale, such as `sold_out`, are not failures. At peak load, most
+/// responses are such refusals.
+fn has_failed((status, code): ResponseCode) -> bool {
+    status >= 400 && status != 409 && code != "rate_limited"
 }
 
 #[cfg(test)]
 mod tests {
-    use qiang_api::Route;
+    use std::time::Duration;
 
     use super::*;
 
     /// How many of `count` such requests a log with this sample rate writes.
-    fn logged(sample: u32, count: usize, request: (Route<'_>, u16, &str, u64)) -> usize {
+    fn logged(sample: u32, count: usize, request: (Route<'_>, u16, &'static str, u64)) -> usize {
         let file = tempfile::NamedTempFile::new().unwrap();
         let section = LogSection {
             access: file.path().to_owned(),
@@ -177,17 +213,20 @@ mod tests {
         };
         let log = AccessLog::open(&section).unwrap().unwrap();
         let (route, status, code, ms) = request;
-        let entry = AccessEntry {
-            method: None,
-            route: route.name(),
+        let trace = RequestTrace {
             may_wait: route.may_wait(),
-            status,
-            code,
-            took: Duration::from_millis(ms),
-            token_name: None,
-            ids: &RequestIds::default(),
+            ..RequestTrace::default()
         };
-        (0..count).for_each(|_| log.record(&entry, LoggedOrders::default));
+        let took = Duration::from_millis(ms).into();
+        for _ in 0..count {
+            log.record(
+                &trace,
+                route.name(),
+                (status, code),
+                took,
+                LoggedOrders::default,
+            );
+        }
         log.flush();
         std::fs::read_to_string(&file).unwrap().lines().count()
     }

@@ -6,11 +6,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use qiang_api::Problem;
 use qiang_api::limits::BATCH_GRABS_MAX;
-use qiang_engine::Refusal;
 
-use super::Service;
+use super::Sale;
 
 /// Adding this to the combined counter increments its upper 32 bits, which count single (non-batch)
 /// grabs.
@@ -33,39 +31,19 @@ pub struct GrabPermit<'a> {
     counted: u64,
 }
 
-/// The node has reached its limit of grabs in flight, so nothing was done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotAdmitted;
-
-impl From<NotAdmitted> for Refusal {
-    fn from(_: NotAdmitted) -> Self {
-        Refusal::Overloaded
-    }
-}
-
-impl From<NotAdmitted> for Problem {
-    fn from(_: NotAdmitted) -> Self {
-        Problem::overloaded("this node has reached its limit of grabs in flight; nothing was done")
-    }
-}
-
-impl Service {
-    /// Admits `grabs` grabs that arrived together, or counts them as refused.
-    pub fn admit(&self, grabs: usize) -> Result<GrabPermit<'_>, NotAdmitted> {
-        let admission = &self.shared.admission;
-        let permit = admission.try_acquire(grabs as u64, self.grabs_max());
-        permit.ok_or_else(|| {
-            self.refusal_counter().count(&Refusal::Overloaded, grabs);
-            NotAdmitted
-        })
+impl Sale {
+    /// Admits `grabs` grabs that arrived together, unless that would exceed the limit.
+    pub fn admit(&self, grabs: usize) -> Option<GrabPermit<'_>> {
+        self.admission
+            .try_acquire(grabs as u64, self.service.grabs_max())
     }
 
     pub(super) fn would_admit_grab(&self) -> bool {
-        self.shared.admission.has_room(self.grabs_max())
+        self.admission.has_room(self.service.grabs_max())
     }
 
     pub(crate) fn grabs_in_flight(&self) -> u64 {
-        self.shared.admission.in_flight()
+        self.admission.in_flight()
     }
 }
 

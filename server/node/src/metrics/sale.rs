@@ -1,0 +1,86 @@
+//! The results and the latency of sale requests by operation, however they arrived.
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use qiang_api::request::sale_request::Operation;
+
+use super::count::Count;
+use super::labelled::{Label, Labelled};
+use super::{Durations, Latency};
+
+/// The labels of the counted operations, in the order of [`Operation`].
+const OPERATIONS: [&str; 4] = ["grab", "confirm", "cancel", "change"];
+
+/// The results that alerts watch. They are exported from the start, so that `rate()` does not miss
+/// the first burst.
+const FAILURES: [&str; 3] = ["overloaded", "unavailable", "outcome_unknown"];
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct GrabLabels {
+    result: Label,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct UpdateLabels {
+    operation: Label,
+    result: Label,
+}
+
+pub(crate) struct SaleMetrics {
+    grabs: Labelled<GrabLabels, Count>,
+    updates: Labelled<UpdateLabels, Count>,
+    latency: Family<[(&'static str, &'static str); 1], Durations>,
+    /// The members of `latency`, by operation.
+    durations: [Durations; OPERATIONS.len()],
+}
+
+impl Default for SaleMetrics {
+    fn default() -> Self {
+        let latency = Family::<_, Durations>::default();
+        SaleMetrics {
+            grabs: Labelled::default(),
+            updates: Labelled::default(),
+            durations: OPERATIONS.map(|name| latency.get_or_create_owned(&[("operation", name)])),
+            latency,
+        }
+    }
+}
+
+impl SaleMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let of_grabs = ["granted", "sold_out", "memory_full", "disk_full"];
+        for result in of_grabs.into_iter().chain(FAILURES) {
+            self.with_count(Operation::Grab, result, |_| {});
+        }
+        for result in ["ok"].into_iter().chain(FAILURES) {
+            self.with_count(Operation::Confirm, result, |_| {});
+            self.with_count(Operation::Cancel, result, |_| {});
+        }
+        let help = "Grabs completed, by result; each grab of a batch counts";
+        registry.register("grabs", help, self.grabs.family());
+        let help = "Confirms, cancels and changes of orders, by result; each one of a batch counts";
+        registry.register("order_updates", help, self.updates.family());
+        let help = "Latency of grabs and order updates; each one of a batch counts";
+        registry.register("sale_duration_seconds", help, self.latency.clone());
+    }
+
+    /// Records a completed request. Reads are never batched, so the metrics by route cover them.
+    #[inline]
+    pub(crate) fn on_result(&self, operation: Operation, result: &'static str, took: Latency) {
+        if let Some(durations) = self.durations.get(operation as usize) {
+            durations.observe(took);
+            self.with_count(operation, result, Count::add_one);
+        }
+    }
+
+    #[inline]
+    fn with_count(&self, operation: Operation, result: &'static str, act: impl FnOnce(&Count)) {
+        let result = Label(result);
+        if operation == Operation::Grab {
+            return self.grabs.with(&GrabLabels { result }, act);
+        }
+        let operation = Label(OPERATIONS[operation as usize]);
+        self.updates.with(&UpdateLabels { operation, result }, act);
+    }
+}

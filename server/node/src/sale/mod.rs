@@ -1,0 +1,342 @@
+//! The one path of sale requests. A protocol only parses requests and encodes results. In between,
+//! every request takes three steps:
+//!
+//! 1. `prepare` checks the permission and the peer protocol, and marks it for the audit trail.
+//! 2. [`Sale::admit`] takes the permit for the grabs of its list. The node then executes the list:
+//!    [`Sale::execute`] awaits the results, and a [`Pipeline`] gets them without a task.
+//! 3. `finish` counts the result, redacts it, and logs a failure within a batch.
+//!
+//! Invariant: an executed request is finished once, unless its client has disconnected.
+
+mod admission;
+mod pipeline;
+mod rounds;
+
+use std::iter::zip;
+use std::time::Instant;
+
+use qiang_api::Problem;
+use qiang_api::request::sale_request::{Operation, SaleRequest};
+use qiang_engine::command::OrderChange;
+use qiang_engine::{Answer, Command, OrderId, Refusal, UnixMs};
+use qiang_raft::{CommandResult, ListKind, PerCommand};
+use smallvec::smallvec;
+use tokio::sync::Semaphore;
+
+use self::admission::AdmissionControl;
+use crate::access_log::AccessLog;
+use crate::access_log::request_trace::RequestTrace;
+use crate::auth::{ClientIdentity, Denied, Permission};
+use crate::metrics::{Latency, SaleMetrics};
+use crate::service::Service;
+use crate::timeline::Timeline;
+
+pub use admission::GrabPermit;
+pub use pipeline::{CompletedRequest, Pipeline, ReplyTo, Submission, SubmissionResults};
+
+/// Executes the sale requests of a node.
+pub struct Sale {
+    service: Service,
+    admission: AdmissionControl,
+    /// One permit for each confirm or cancel of a running batch.
+    closing_requests: Semaphore,
+    pub(crate) metrics: SaleMetrics,
+    timeline: Option<&'static Timeline>,
+    access_log: Option<AccessLog>,
+}
+
+/// What a list of requests promises to its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SaleList {
+    /// A list of one.
+    Single,
+    /// Independent grabs. An overloaded node refuses the whole list.
+    Grabs,
+    /// Grabs, confirms and cancels, in sequence for each order. An overloaded node still executes
+    /// the confirms and cancels that follow no grab of their order.
+    Mixed,
+    /// No other client's change comes between the commands. An overloaded node refuses the whole
+    /// list.
+    Transaction,
+}
+
+/// Why a sale request has failed.
+#[derive(Debug)]
+pub enum Failure {
+    /// The request is invalid or not allowed.
+    Problem(Problem),
+    /// The node has reached its limit of grabs in flight, so nothing was done.
+    NotAdmitted,
+    /// The node has tried to execute it.
+    Refused(Refusal),
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Problem(problem) => problem,
+            Failure::NotAdmitted => Problem::overloaded(
+                "this node has reached its limit of grabs in flight; nothing was done",
+            ),
+            Failure::Refused(refusal) => refusal.into(),
+        }
+    }
+}
+
+/// The results of a list, in its order.
+pub struct Executed {
+    pub results: PerCommand<CommandResult>,
+    /// If false, the commands that were not executed have the result `Overloaded`.
+    pub is_admitted: bool,
+}
+
+/// When and for whom a request has completed. Many requests share one reading of the clocks.
+#[derive(Clone, Copy)]
+pub(crate) struct Completion {
+    pub(crate) took: Latency,
+    pub(crate) now: UnixMs,
+    /// Only admins see the orders behind an `ip_limit`, which may belong to other buyers.
+    pub(crate) to_admin: bool,
+}
+
+impl Sale {
+    /// A sale path without a timeline and an access log.
+    pub fn new(service: Service) -> Self {
+        Sale {
+            service,
+            admission: AdmissionControl::default(),
+            closing_requests: Semaphore::new(rounds::CLOSING_REQUESTS_MAX),
+            metrics: SaleMetrics::default(),
+            timeline: None,
+            access_log: None,
+        }
+    }
+
+    pub(crate) fn observed(mut self, timeline: &'static Timeline, log: Option<AccessLog>) -> Self {
+        (self.timeline, self.access_log) = (Some(timeline), log);
+        self
+    }
+
+    /// Takes a list through all three steps, and passes each result to `encode`.
+    ///
+    /// # Errors
+    /// 429 if the list is refused as a whole.
+    pub(crate) async fn serve(
+        &self,
+        caller: &RequestTrace,
+        started_at: Instant,
+        list: SaleList,
+        requests: PerCommand<SaleRequest>,
+        mut encode: impl FnMut(Result<Answer, Problem>),
+    ) -> Result<(), Problem> {
+        let mut order_ids = Vec::new();
+        if self.access_log.is_some() && list != SaleList::Single {
+            order_ids.extend(requests.iter().map(SaleRequest::order_id));
+        }
+        let mut commands = PerCommand::with_capacity(requests.len());
+        let mut checked = PerCommand::with_capacity(requests.len());
+        for mut request in requests {
+            self.prepare(&caller.identity, &mut request.command);
+            let queued = request.command.map(|command| commands.push(command));
+            checked.push((request.operation, queued));
+        }
+        let Executed {
+            results,
+            is_admitted,
+        } = self.execute(list, commands).await;
+        let fails_whole = !is_admitted && list != SaleList::Mixed;
+        let completion = self.completion(started_at, caller.identity.may(Permission::Administer));
+        let mut results = results.into_iter();
+        for (position, (operation, queued)) in checked.into_iter().enumerate() {
+            let outcome = match queued {
+                _ if fails_whole => Err(Failure::NotAdmitted),
+                Err(problem) => Err(Failure::Problem(problem)),
+                Ok(()) => match results.next().expect("each command has a result") {
+                    Err(Refusal::Overloaded) if !is_admitted => Err(Failure::NotAdmitted),
+                    result => result.map_err(Failure::Refused),
+                },
+            };
+            let in_batch = order_ids.get(position).map(|id| (caller, id.as_ref()));
+            let result = self.finish(operation, outcome, &completion, in_batch);
+            if !fails_whole {
+                encode(result);
+            }
+        }
+        if fails_whole {
+            return Err(Failure::NotAdmitted.into());
+        }
+        Ok(())
+    }
+
+    /// Replaces a command by its error if the client may not send it, or the cluster does not
+    /// support it yet.
+    #[inline]
+    pub(crate) fn prepare(&self, identity: &ClientIdentity, parsed: &mut Result<Command, Problem>) {
+        let Ok(command) = parsed else {
+            return;
+        };
+        if let Err(denied) = authorize(identity, command) {
+            *parsed = Err(denied.into());
+        } else if let Err(problem) = self
+            .service
+            .require_protocol(command.min_protocol_version())
+        {
+            *parsed = Err(problem);
+        } else if is_audited(command) {
+            *command = command.clone().audited(identity.name());
+        }
+    }
+
+    /// Admits and executes prepared commands. All share one deadline.
+    pub async fn execute(&self, list: SaleList, commands: PerCommand<Command>) -> Executed {
+        let grabs = commands.iter().filter(|command| is_grab(command)).count();
+        let permit = (grabs > 0).then(|| self.admit(grabs));
+        let is_admitted = !matches!(permit, Some(None));
+        let (node, deadline) = (self.service.node(), self.service.deadline());
+        let results = match list {
+            _ if !is_admitted => {
+                self.refuse_grabs(list, &commands, Refusal::Overloaded)
+                    .await
+            }
+            SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),
+            SaleList::Transaction => {
+                node.execute(ListKind::Transaction, commands, deadline)
+                    .await
+            }
+            _ => node.execute(ListKind::Batch, commands, deadline).await,
+        };
+        Executed {
+            results,
+            is_admitted,
+        }
+    }
+
+    /// Refuses the grabs of a list, and all commands that depend on them. Executes the others.
+    async fn refuse_grabs(
+        &self,
+        list: SaleList,
+        commands: &[Command],
+        refusal: Refusal,
+    ) -> PerCommand<CommandResult> {
+        let mut results: PerCommand<_> = smallvec![Err(refusal); commands.len()];
+        if list == SaleList::Mixed {
+            let positions = rounds::independent_of_grabs(commands);
+            let others: Vec<_> = positions.iter().map(|at| commands[*at].clone()).collect();
+            for (position, result) in zip(positions, self.execute_mixed(&others).await) {
+                results[position] = result;
+            }
+        }
+        results
+    }
+
+    /// Reads the clocks for requests that complete now.
+    pub(crate) fn completion(&self, started_at: Instant, to_admin: bool) -> Completion {
+        Completion {
+            took: started_at.elapsed().into(),
+            now: self.service.now(),
+            to_admin,
+        }
+    }
+
+    /// Records one result, and returns it as its client may see it. `in_batch` has the batch and
+    /// the order of a request that has no line of its own in the access log.
+    #[inline]
+    pub(crate) fn finish(
+        &self,
+        operation: Operation,
+        outcome: Result<Answer, Failure>,
+        completion: &Completion,
+        in_batch: Option<(&RequestTrace, Option<&OrderId>)>,
+    ) -> Result<Answer, Problem> {
+        let count = |code| self.metrics.on_result(operation, code, completion.took);
+        match &outcome {
+            // The item of a Redis script has joined a cart.
+            Ok(Answer::Order(_)) if operation == Operation::Grab => count("granted"),
+            Ok(answer) => count(success_label(answer)),
+            Err(failure) if operation == Operation::Grab => self.chart(failure, completion.now),
+            Err(_) => {}
+        }
+        outcome.map_err(|failure| {
+            let problem = Problem::from(failure);
+            count(problem.code());
+            if let (Some((batch, order_id)), Some(log)) = (in_batch, &self.access_log) {
+                log.record_element(batch, operation, order_id, &problem, completion.took);
+            }
+            if completion.to_admin {
+                problem
+            } else {
+                problem.without_orders_of_ip()
+            }
+        })
+    }
+
+    /// Adds a refused grab to the timeline.
+    fn chart(&self, failure: &Failure, now: UnixMs) {
+        match (self.timeline, failure) {
+            (Some(timeline), Failure::Refused(refusal)) => timeline.on_refused(refusal, now),
+            (Some(timeline), Failure::NotAdmitted) => {
+                timeline.on_refused(&Refusal::Overloaded, now)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The metric label of a successful request.
+#[inline]
+pub(crate) fn success_label(answer: &Answer) -> &'static str {
+    match answer {
+        Answer::Granted(granted) if granted.replayed => "replayed",
+        Answer::Granted(_) => "granted",
+        Answer::Waiting(_) => "waiting",
+        _ => "ok",
+    }
+}
+
+fn is_grab(command: &Command) -> bool {
+    matches!(command, Command::Grab(_))
+}
+
+#[inline]
+fn authorize(identity: &ClientIdentity, command: &Command) -> Result<(), Denied> {
+    let (permission, refund) = match command {
+        Command::Grab(_) => return identity.check(Permission::Grab),
+        Command::Confirm { .. } => (Permission::ConfirmOrders, false),
+        Command::Cancel { refund, .. } => (Permission::CancelOrders, *refund),
+        // A cancel and a new grab would have the same result as an exchange.
+        Command::ChangeOrder(change)
+            if only_exchanges(change) && identity.may(Permission::Grab) =>
+        {
+            (Permission::Grab, change.refund)
+        }
+        Command::ChangeOrder(change) => (Permission::ChangeOrders, change.refund),
+        Command::GetOrder { .. } => (Permission::ReadOrder, false),
+        Command::GetPromotion { .. } => (Permission::ReadPromotions, false),
+        _ => (Permission::Administer, false),
+    };
+    identity.check(permission)?;
+    // Without the flag, the engine refuses to release paid units. So a concurrent payment cannot be
+    // refunded by accident.
+    if refund {
+        identity.check(Permission::RefundOrders)?;
+    }
+    Ok(())
+}
+
+fn only_exchanges(change: &OrderChange) -> bool {
+    change.exchange.0.is_some()
+        && change.options.0.is_none()
+        && change.restock
+        && change.pay_by.is_none()
+        && change.pin.is_none()
+}
+
+/// The audit trail records changes of orders, and cancels that may refund or take units off sale.
+#[inline]
+fn is_audited(command: &Command) -> bool {
+    match command {
+        Command::Cancel { refund, .. } => *refund || !command.restocks(),
+        Command::ChangeOrder(_) => true,
+        _ => false,
+    }
+}
