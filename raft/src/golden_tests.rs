@@ -54,7 +54,7 @@ fn golden(name: &str, bytes: &[u8]) {
 }
 
 /// Asserts that `value` encodes to the golden file and decodes from it.
-fn golden_value<T: Serialize + DeserializeOwned + Debug>(name: &str, value: &T) {
+pub fn golden_value<T: Serialize + DeserializeOwned + Debug>(name: &str, value: &T) {
     let bytes = codec::encode(value);
     golden(name, &bytes);
     let read: T = codec::decode(&bytes).unwrap();

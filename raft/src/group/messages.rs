@@ -69,3 +69,7 @@ pub struct SnapshotInstall {
     /// The snapshot's length in bytes.
     pub bytes: u64,
 }
+
+#[cfg(test)]
+#[path = "messages_tests.rs"]
+mod tests;
