@@ -117,3 +117,6 @@ pub const KEY_OWNERS: u16 = 16;
 
 /// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
 pub const FORWARDED_BATCHES: u16 = 16;
+
+/// A vote request names the leader that transferred its leadership to the candidate.
+pub const TRANSFER_SOURCE: u16 = 17;

@@ -15,7 +15,7 @@ use qiang_storage::{Identity, OpenError, Store};
 
 use crate::cluster::member::NodeInfo;
 use crate::peer::{Dial, Tcp, Tls};
-use crate::runtime::{Clock, TICK};
+use crate::runtime::Clock;
 
 /// How a node is started.
 #[derive(Debug, Clone)]
@@ -106,13 +106,10 @@ impl Timing {
         self.election_ms_min * 3 / 2
     }
 
-    /// The Raft heartbeat interval in milliseconds. Three intervals fit in the shortest election
-    /// timeout. Timers fire only on ticks, so a timer that is due just after a tick would be almost
-    /// a tick late. The interval is therefore slightly below a multiple of the tick.
+    /// The Raft heartbeat interval in milliseconds. A lease outlasts one lost heartbeat, and the
+    /// round trip of the next.
     pub fn heartbeat_ms(self) -> u64 {
-        let tick_ms = u64::try_from(TICK.as_millis()).expect("a tick fits in 64 bits");
-        let ticks = (self.election_ms_min * 3 / 8 / tick_ms).max(1);
-        ticks * tick_ms - tick_ms / 5
+        (self.election_ms_min * 35 / 100).max(1)
     }
 
     /// The interval of node heartbeats. As with Raft's heartbeats, several may be lost without

@@ -158,17 +158,20 @@ impl LeaderTransfer {
         if let Some(shard) = self.groups.shard_group(group) {
             shard.revoke_lease(raft.with_metrics(|metrics| metrics.current_term));
         }
+        let vote = || raft.with_metrics(|metrics| metrics.vote);
+        let own_vote = vote();
         let triggered = raft.trigger().transfer_leader(to).await;
         triggered.map_err(|error| error.to_string())?;
         let until = Instant::now() + TAKE_OVER_TIMEOUT;
-        while raft.is_leader() {
-            if Instant::now() >= until {
-                return Err(format!(
-                    "node {} did not become leader in time",
-                    node_number(to)
-                ));
-            }
+        while vote() == own_vote && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
+        }
+        // If the target starts no election, this node starts one after an election timeout.
+        if vote().leader_id.node_id == self.groups.node_id {
+            return Err(format!(
+                "node {} did not become leader in time",
+                node_number(to)
+            ));
         }
         let to = node_number(to);
         tracing::info!(group = name(group), to, "transferred leadership");

@@ -14,6 +14,7 @@ use qiang_storage::GroupId;
 use tokio::time::Instant;
 
 use crate::group::groups::Groups;
+use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::GROUPS;
 use crate::options::Timing;
@@ -35,13 +36,20 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
         });
         if !leads {
             times.remove(&group);
-            raft.runtime_config().heartbeat(true);
+            set_heartbeats(&raft, true);
             continue;
         }
         let since = times.entry(group).or_insert_with(Instant::now);
         *since = acked_at.map_or(*since, |at| at.max(*since));
         let is_silent = is_silent(since.elapsed(), groups.timing);
-        raft.runtime_config().heartbeat(!is_silent);
+        set_heartbeats(&raft, !is_silent);
+    }
+}
+
+/// Writes the setting only if it changes, because each write wakes Raft.
+fn set_heartbeats(raft: &GroupRaft, is_enabled: bool) {
+    if raft.runtime_config().is_heartbeat_enabled() != is_enabled {
+        raft.runtime_config().heartbeat(is_enabled);
     }
 }
 

@@ -51,7 +51,9 @@ pub struct Groups {
     meta_divergence: DivergenceState,
     config: Arc<Config>,
     pub timing: Timing,
-    times: BTreeMap<GroupId, Mutex<ContactTimes>>,
+    /// When the last message from each group's leader arrived. Unlike openraft's metric, this time
+    /// outlasts an election.
+    leader_contacts: Mutex<BTreeMap<GroupId, Instant>>,
     meta: RwLock<Option<GroupRaft>>,
     /// The runtime on which groups run, whichever thread starts them.
     pub node_runtime: NodeRuntime,
@@ -60,15 +62,6 @@ pub struct Groups {
     /// Set while a disaster recovery has stopped all groups on this node. Each step of the recovery
     /// holds this lock.
     pub recovery_fence: tokio::sync::Mutex<Option<RecoveryFence>>,
-}
-
-/// When a group last had contact with a leader.
-struct ContactTimes {
-    /// The latest time at which an earlier Raft instance on this node may have acknowledged a
-    /// leader. The initial value is the start time of this process.
-    last_ack: Instant,
-    /// When the last message from a leader arrived.
-    leader_contact: Option<Instant>,
 }
 
 /// The voter sets of each group, by group number.
@@ -117,11 +110,6 @@ impl Groups {
         lease: Lease,
     ) -> Self {
         let timing = lease.timing();
-        let times = || ContactTimes {
-            last_ack: Instant::now(),
-            leader_contact: None,
-        };
-        let times = GROUPS.into_iter().map(|group| (group, Mutex::new(times())));
         Groups {
             node_id,
             info,
@@ -136,7 +124,7 @@ impl Groups {
             meta_divergence: DivergenceState::default(),
             config,
             timing,
-            times: times.collect(),
+            leader_contacts: Mutex::default(),
             meta: RwLock::default(),
             node_runtime: NodeRuntime::current(),
             open: tokio::sync::Mutex::new(Lifecycle {
@@ -162,27 +150,18 @@ impl Groups {
 
     /// Records a message from the group's leader.
     pub fn record_leader_contact(&self, group: GroupId) {
-        if let Some(mut times) = self.times(group) {
-            times.leader_contact = Some(Instant::now());
-        }
-    }
-
-    /// Whether a leader may still hold a lease from this node's previous Raft instance. The new
-    /// instance does not know which leader the previous one acknowledged. So it must not vote until
-    /// any such lease has expired.
-    pub fn lease_may_be_active(&self, group: GroupId) -> bool {
-        self.times(group)
-            .is_some_and(|times| times.last_ack.elapsed() < self.timing.liveness_timeout())
+        self.leader_contacts().insert(group, Instant::now());
     }
 
     /// Time since the last message from the group's leader.
     pub fn since_leader_contact(&self, group: GroupId) -> Option<Duration> {
-        self.times(group)?.leader_contact.map(|at| at.elapsed())
+        self.leader_contacts().get(&group).map(Instant::elapsed)
     }
 
-    fn times(&self, group: GroupId) -> Option<MutexGuard<'_, ContactTimes>> {
-        let times = self.times.get(&group)?;
-        Some(times.lock().unwrap_or_else(PoisonError::into_inner))
+    fn leader_contacts(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
+        self.leader_contacts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A group's Raft instance, if it runs here.
@@ -282,7 +261,7 @@ impl Groups {
         if let Some(raft) = self.raft(group) {
             return Ok(raft);
         }
-        if !open.is_open || !self.times.contains_key(&group) {
+        if !open.is_open || !GROUPS.contains(&group) {
             return Err(group_error(&name(group), &"it does not run on this node"));
         }
         self.clear_orphans(group)
@@ -357,10 +336,7 @@ impl Groups {
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
-        // Only the sales group responds to clients under a lease. So the meta group gets a
-        // placeholder for `follower_acks`, which nothing reads.
         let shards = self.shard_group(group);
-        let follower_acks = shards.map_or_else(Arc::default, |own| own.follower_acks.clone());
         let state = if let Some(shards) = shards {
             let committed = log.committed().map(|(index, _)| index);
             let replay_end = committed.min(log.last_index()).unwrap_or_default();
@@ -390,7 +366,6 @@ impl Groups {
         let network = Network {
             group,
             peers: self.peers.clone(),
-            follower_acks,
             sites: shards.map(|own| own.sites.clone()),
         };
         let config = self.config.clone();
@@ -430,9 +405,6 @@ impl Groups {
         self.set_raft(group, None);
         // This fails only if Raft has already stopped because of a fault.
         let _ = raft.shutdown().await;
-        if let Some(mut times) = self.times(group) {
-            times.last_ack = Instant::now();
-        }
         if let Some(end) = open.ends.remove(&group) {
             let _ = end.await;
         }

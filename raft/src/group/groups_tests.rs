@@ -116,31 +116,38 @@ async fn a_new_group_does_not_resume_from_an_orphaned_snapshot() {
 #[tokio::test]
 async fn a_restarted_group_respects_the_lease_of_the_previous_instance() {
     let (_dir, groups) = groups();
-    let trust = Timing::default().liveness_timeout();
-    assert!(
-        groups.lease_may_be_active(GROUP),
-        "from the previous process"
-    );
-    lead(&groups).await;
-    sleep(trust).await;
-    assert!(!groups.lease_may_be_active(GROUP));
+    let lease = Duration::from_millis(groups.config.election_timeout_max);
+    let heartbeat = AppendEntriesRequest {
+        vote: Vote::new_committed(1, 2),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    let raft = groups.start(GROUP).await.expect("it starts");
+    let response = raft.append_entries(heartbeat).await.expect("it runs");
+    response.expect("it accepts the leader");
+    let would_vote = async || {
+        let raft = groups.raft(GROUP).expect("it runs");
+        let response = raft.pre_vote(VoteRequest::new(Vote::new(2, 3), None)).await;
+        response.expect("it runs").vote_granted
+    };
     // On a busy machine, a restart can outlast the lease. It then proves nothing, and is repeated.
     let mut restarts = 0;
-    let may_be_active = loop {
+    let votes_at_once = loop {
         restarts += 1;
         assert!(restarts <= 50, "every restart outlasts the lease");
         let stopped_at = Instant::now();
         groups.stop_all().await;
         groups.reopen().await;
         groups.start(GROUP).await.expect("it starts again");
-        let may_be_active = groups.lease_may_be_active(GROUP);
-        if stopped_at.elapsed() < trust {
-            break may_be_active;
+        let votes = would_vote().await;
+        if stopped_at.elapsed() < lease {
+            break votes;
         }
     };
-    assert!(may_be_active, "from the previous instance");
-    sleep(trust).await;
-    assert!(!groups.lease_may_be_active(GROUP));
+    assert!(!votes_at_once);
+    sleep(lease).await;
+    assert!(would_vote().await);
 }
 
 #[tokio::test]
@@ -193,7 +200,7 @@ async fn a_sole_voter_refuses_votes_and_stops_if_another_node_leads() {
             committed: false,
         },
         last_log_id: Some(own),
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     };
     assert!(groups.check_vote(GROUP, &vote).is_err());
     assert_eq!(groups.store.fault(), None);
@@ -231,7 +238,7 @@ async fn a_sole_voter_stops_for_a_candidate_with_a_longer_log() {
             committed: false,
         },
         last_log_id: Some(LogId::new(own.leader_id, own.index + 1)),
-        leadership_transfer: false,
+        leadership_transfer_from: None,
     };
     assert!(groups.check_vote(GROUP, &vote).is_err());
     assert!(groups.store.fault().is_some());

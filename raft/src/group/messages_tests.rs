@@ -1,12 +1,12 @@
-//! Compares every replication message with its golden file. The files have the bytes that version
-//! 0.3.0 sends, so these tests fail if a new version of openraft changes one of its types.
+//! Compares every replication message with its golden file, to detect a change in openraft's types.
+//! The files have the bytes of version 0.3.0, unless they set a field of a later protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::impls::Vote;
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 use openraft::storage::SnapshotMeta;
 use openraft::{EntryPayload, Membership};
@@ -24,6 +24,14 @@ fn leader() -> VoteOf<TypeConfig> {
 
 fn candidate() -> VoteOf<TypeConfig> {
     Vote::new(301, 3)
+}
+
+fn transfer_election() -> VoteRequest<TypeConfig> {
+    VoteRequest {
+        vote: candidate(),
+        last_log_id: Some(log_id(9)),
+        leadership_transfer_from: Some(leader()),
+    }
 }
 
 fn request<T>(what: T) -> GroupMessage<T> {
@@ -52,25 +60,46 @@ fn appends_keep_their_encoding() {
     });
     golden_value("append", &request(append));
     let outcomes = [
-        AppendEntriesResponse::<TypeConfig>::Success,
-        AppendEntriesResponse::PartialSuccess(Some(log_id(9))),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(candidate()),
+        AppendResponse::Success,
+        AppendResponse::PartialSuccess(Some(log_id(9))),
+        AppendResponse::Conflict,
+        AppendResponse::HigherVote(candidate()),
     ];
     golden_value("append_responses", &responses(outcomes));
 }
 
 #[test]
 fn vote_requests_keep_their_encoding() {
-    let mut vote = VoteRequest::<TypeConfig>::new(candidate(), Some(log_id(9)));
-    golden_value("vote_request", &request(vote.clone()));
-    vote.leadership_transfer = true;
-    golden_value("vote_request_in_transfer", &request(vote));
+    let election = VoteRequest::new(candidate(), Some(log_id(9)));
+    for (name, vote, protocol) in [
+        ("vote_request", &election, 16),
+        ("vote_request", &election, 17),
+        ("vote_request_in_transfer", &transfer_election(), 16),
+        ("vote_request_with_source", &transfer_election(), 17),
+    ] {
+        golden_value(name, &request(RequestVote::of(vote, protocol)));
+    }
     let outcomes = [
         VoteResponse::<TypeConfig>::new(candidate(), None, true),
         VoteResponse::new(leader(), Some(log_id(10)), false),
     ];
     golden_value("vote_responses", &responses(outcomes));
+}
+
+#[test]
+fn a_transfer_overrides_only_the_lease_of_its_source() {
+    let overrides = |request: &VoteRequest<TypeConfig>, protocol, own_vote| {
+        let received = RequestVote::of(request, protocol).into_request(own_vote);
+        received.leadership_transfer_from == Some(own_vote)
+    };
+    let (transfer, election) = (transfer_election(), VoteRequest::new(candidate(), None));
+    for protocol in [16, 17] {
+        assert!(overrides(&transfer, protocol, leader()));
+        assert!(!overrides(&election, protocol, leader()));
+        assert!(!overrides(&transfer, protocol, Vote::new_committed(301, 1)));
+    }
+    // One term can have two leaders.
+    assert!(!overrides(&transfer, 17, Vote::new_committed(300, 4)));
 }
 
 #[test]

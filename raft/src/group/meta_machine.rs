@@ -4,10 +4,10 @@ use std::io;
 
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchSender;
+use openraft::type_config::alias::PayloadOf;
 
-use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
-use crate::log::types::Payload;
+use crate::log::types::TypeConfig;
 use crate::runtime::watch;
 
 /// Applies the meta group's entries to the meta state.
@@ -30,7 +30,7 @@ impl MetaMachine {
     pub fn apply(
         &mut self,
         index: u64,
-        payload: EntryPayload<Payload, u64, NodeInfo>,
+        payload: PayloadOf<TypeConfig>,
     ) -> io::Result<EntryOutcome> {
         let EntryPayload::Normal(payload) = payload else {
             return Ok(EntryOutcome::Done(index));

@@ -22,7 +22,6 @@ use crate::group::raft::GroupRaft;
 use crate::group::sales_permit::SalesPermit;
 use crate::group::site_gate::SiteGate;
 use crate::group::status::{GroupStatus, raft_status};
-use crate::lease::follower_acks::FollowerAcks;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::ReplySender;
@@ -44,7 +43,6 @@ pub struct ShardGroup {
     pub sites: Arc<SiteGate>,
     /// The threads that run the shard actors.
     pub threads: ShardThreads,
-    pub follower_acks: Arc<FollowerAcks>,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) disk: DiskBudget,
     /// Present while the group runs on this node. The lock is sharded, so that readers do not
@@ -129,7 +127,6 @@ impl ShardGroup {
             sites: Arc::new(SiteGate::new(mailbox.clone(), revealed_index.clone())),
             mailbox,
             threads,
-            follower_acks: Arc::default(),
             memory: Arc::default(),
             disk: DiskBudget::default(),
             raft: ShardedLock::default(),
@@ -238,7 +235,7 @@ impl ShardGroup {
             return false;
         }
         self.with_metrics(|metrics| {
-            Leadership(metrics).is_confirmed_leader(term, &self.follower_acks, lease)
+            metrics.current_term == term && Leadership(metrics).has_recent_quorum(lease)
         }) == Some(true)
     }
 

@@ -12,13 +12,12 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::type_config::alias::{PayloadOf, SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend};
 use qiang_engine::executor::Executor;
 use qiang_engine::sites::SiteSwitch;
 use qiang_storage::{GroupLog, SnapshotDir};
 
-use crate::cluster::member::NodeInfo;
 use crate::cluster::state::{EntryOutcome, MetaState};
 use crate::group::groups::AliveGuard;
 use crate::group::meta_machine::MetaMachine;
@@ -64,11 +63,7 @@ pub struct ToSequencer {
 }
 
 impl ToSequencer {
-    async fn deliver(
-        &self,
-        log_id: LogId,
-        payload: EntryPayload<Payload, u64, NodeInfo>,
-    ) -> io::Result<()> {
+    async fn deliver(&self, log_id: LogId, payload: PayloadOf<TypeConfig>) -> io::Result<()> {
         self.mailbox.wait_for_log_capacity().await;
         let LogId { leader_id, index } = log_id;
         let is_own = leader_id.node_id == self.node_id && leader_id.term > self.inherited_term;

@@ -88,7 +88,7 @@ impl GroupStatus {
 /// The voters and the learners of a group, each ascending.
 pub fn members(metrics: &RaftMetrics<TypeConfig>) -> (Vec<u64>, Vec<u64>) {
     let config = &metrics.membership_config;
-    let learners = config.membership().learner_ids();
+    let learners = config.membership().non_write_voter_ids();
     (config.voter_ids().collect(), learners.collect())
 }
 

@@ -1,11 +1,10 @@
-//! Three checks of whether this node is the leader, each for a different purpose.
+//! Checks of whether this node is the leader, each for a different purpose.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::{Instant, RaftMetrics};
 
-use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 
 /// This node's leadership of a group, according to the current Raft metrics.
@@ -20,8 +19,8 @@ impl Leadership<'_> {
         self.claims_leadership() && applied_term == Some(self.0.current_term)
     }
 
-    /// Whether a quorum has responded to this leader within `lease`, according to openraft. Use it
-    /// for status reports and idempotent steps.
+    /// Whether a quorum has acknowledged a request that this leader sent less than `lease` ago. If
+    /// so, no other leader can have been elected since then, except by a leadership transfer.
     pub fn has_recent_quorum(self, lease: Duration) -> bool {
         let is_recent = || {
             let acked = self.0.last_quorum_acked;
@@ -30,26 +29,8 @@ impl Leadership<'_> {
         self.claims_leadership() && self.0.state.is_leader() && (self.is_alone() || is_recent())
     }
 
-    /// Whether a quorum has acknowledged a request that was sent less than `lease` ago. If so, no
-    /// other leader can have been elected since `term` began. Use this check before responding to a
-    /// client without waiting for a commit.
-    pub fn is_confirmed_leader(
-        self,
-        term: u64,
-        follower_acks: &FollowerAcks,
-        lease: Duration,
-    ) -> bool {
-        let others_vouch = || {
-            let now = tokio::time::Instant::now();
-            follower_acks.has_quorum_since(self.0.id, self.voters(), now, lease)
-        };
-        self.0.current_term == term
-            && self.has_recent_quorum(lease)
-            && (self.is_alone() || others_vouch())
-    }
-
-    /// The send time of the last request that a quorum has acknowledged, according to openraft. A
-    /// sole voter is its own quorum, so it gets the current time.
+    /// The send time of the last request that a quorum has acknowledged. A sole voter is its own
+    /// quorum, so it gets the current time.
     pub fn quorum_acked_at(self) -> Option<tokio::time::Instant> {
         let now = tokio::time::Instant::now();
         if self.is_alone() {

@@ -13,7 +13,7 @@ use openraft::impls::{BoxedErrorSource, InlineBatch, Vote};
 use openraft::raft::responder::Responder;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf};
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, EntryPayload, Membership, OptionalSend, RaftTypeConfig};
 use qiang_engine::codec;
 use qiang_engine::sites::SiteSwitch;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Payload, u64, NodeInfo>;
+    type Membership = Membership<u64, NodeInfo>;
+    type MembershipEdit = ChangeMembers<u64, NodeInfo>;
+    type Payload = EntryPayload<Payload, Self::Membership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>

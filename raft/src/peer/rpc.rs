@@ -16,9 +16,9 @@ use crate::peer::{CallError, Peers, TrafficClass, fits};
 pub enum MessageKind {
     /// `Append`, to one group.
     Append = 1,
-    /// openraft's `VoteRequest`, to one group.
+    /// `RequestVote`, to one group.
     Vote = 2,
-    /// A `VoteRequest` that only checks whether the vote would be granted.
+    /// A `RequestVote` that only checks whether the vote would be granted.
     PreVote = 3,
     /// openraft's `TransferLeaderRequest`, to one group.
     TransferLeader = 4,

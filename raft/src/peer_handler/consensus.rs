@@ -2,19 +2,16 @@
 //!
 //! Invariant: an append or a vote reaches Raft only after this node's own checks have accepted it.
 
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::TransferLeaderRequest;
 use qiang_storage::GroupId;
 
 use super::{decode, error_text};
-use crate::group::messages::Append;
+use crate::group::messages::{Append, AppendResponse, RequestVote};
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::peer::rpc::GroupMessage;
 
-pub(super) async fn append(
-    node: &Node,
-    payload: &[u8],
-) -> Result<AppendEntriesResponse<TypeConfig>, String> {
+pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<Append>>(payload)?;
     let request = what.into_request().map_err(error_text)?;
     let (groups, id) = (node.groups(), GroupId(group));
@@ -22,8 +19,8 @@ pub(super) async fn append(
     // Start the group first, because the check of the leader needs the group's membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
-    let appended = raft.append_entries(request).await.map_err(error_text)?;
-    if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+    let appended = AppendResponse::from(raft.append_entries(request).await.map_err(error_text)?);
+    if !matches!(appended, AppendResponse::HigherVote(_)) {
         groups.record_leader_contact(id);
     }
     if is_first_contact {
@@ -37,18 +34,12 @@ pub(super) async fn vote(
     payload: &[u8],
     pre: bool,
 ) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
-    let GroupMessage { group, what } = decode::<GroupMessage<VoteRequest<TypeConfig>>>(payload)?;
+    let GroupMessage { group, what } = decode::<GroupMessage<RequestVote>>(payload)?;
     let raft = node
         .groups()
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
-    // In a leadership transfer, the old leader has revoked its lease, so the vote need not wait.
-    if !what.leadership_transfer && node.groups().lease_may_be_active(GroupId(group)) {
-        return Err(
-            "the group has just started here, and a leader may still hold a lease from this node"
-                .into(),
-        );
-    }
+    let what = what.into_request(raft.with_metrics(|metrics| metrics.vote));
     let had_longer_log = node
         .groups()
         .had_longer_log(GroupId(group), what.last_log_id);

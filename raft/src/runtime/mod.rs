@@ -35,7 +35,9 @@ pub(crate) use capacity::capacity;
 pub(crate) use injected_delays::InjectedDelays;
 pub(crate) use node_runtime::NodeRuntime;
 pub use sim_process::{SimProcess, spawn};
-pub(crate) use tick::TICK;
+
+/// The resolution of tokio's timers.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The generator of a simulation's only thread.
@@ -222,14 +224,13 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        if is_simulated() {
-            return Either::Right(TokioRuntime::sleep_until(deadline));
-        }
+        // openraft waits one microsecond to batch disk completions. A real timer would round that
+        // wait up, and add a millisecond to every commit.
         let wait = deadline.saturating_duration_since(Self::Instant::now());
-        match tick::align_to_tick(wait) {
-            Duration::ZERO => Either::Left(ready(())),
-            wait => Either::Right(TokioRuntime::sleep(wait)),
+        if wait < TIMER_RESOLUTION && !is_simulated() {
+            return Either::Left(ready(()));
         }
+        Either::Right(TokioRuntime::sleep_until(deadline))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(

@@ -1,21 +1,14 @@
-//! Aligns Raft's timers to one tick per process. So an idle node wakes once per tick, rather than
-//! once for every group and timer.
+//! Aligns the timers of periodic tasks to one tick per process. So an idle node wakes once per
+//! tick, rather than once for every task.
 //!
-//! Invariant: a timer fires less than one tick late and never early. The exception is a wait below
-//! the timer resolution, which is skipped.
+//! Invariant: a timer fires less than one tick late and never early.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The tick interval. Raft checks its timeouts this often, so an election may start this much late.
-pub const TICK: Duration = Duration::from_millis(25);
-
-/// The resolution of tokio's timers. Shorter waits are skipped. openraft waits one microsecond to
-/// batch disk completions. A real timer would round that wait up, and add a millisecond to every
-/// commit.
-const SHORTEST: Duration = Duration::from_millis(1);
+const TICK: Duration = Duration::from_millis(25);
 
 /// Extends `wait` so that it ends on a tick.
 pub fn align_to_tick(wait: Duration) -> Duration {
@@ -26,9 +19,6 @@ pub fn align_to_tick(wait: Duration) -> Duration {
 
 /// Like [`align_to_tick`]. `passed` is the time since the first tick.
 fn until_tick(passed: Duration, wait: Duration) -> Duration {
-    if wait < SHORTEST {
-        return Duration::ZERO;
-    }
     if wait < TICK / 2 {
         return wait;
     }
@@ -46,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_of_all_groups_go_off_together_and_never_early() {
+    fn timers_of_all_tasks_go_off_together_and_never_early() {
         for (wait_ms, waits_ms) in [(15, 22), (22, 22), (23, 47), (70, 72)] {
             assert_eq!(
                 until_tick(ms(1_003), ms(wait_ms)),
@@ -57,8 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn short_waits_are_left_as_they_are_and_the_shortest_are_none() {
+    fn short_waits_are_left_as_they_are() {
         assert_eq!(until_tick(ms(1_003), ms(5)), ms(5));
-        assert_eq!(until_tick(ms(1_003), Duration::from_micros(1)), ms(0));
     }
 }

@@ -371,8 +371,8 @@ fn raft_config(options: &NodeOptions) -> Config {
         // Only this crate may transfer leadership, because it pauses the sequencer first. A
         // transfer bypasses the lease, so the old leader must have stopped deciding by then.
         removed_leader_step_down: StepDownPolicy::Never,
-        // If enabled, a restarted leader would resume its old term without an election. Its disk
-        // may lack entries that the followers have committed, and it could overwrite those.
+        // If enabled, a restarted leader would start an election without a pre-vote, which could
+        // interrupt its successor.
         enable_leader_restore: Some(false),
         // A follower restored from an older copy has lost entries, and the leader must resend them.
         // Otherwise the follower would vote and look healthy, but never count towards a commit.

@@ -98,15 +98,27 @@ impl<T: Validate + fmt::Display> fmt::Display for Valid<T> {
     }
 }
 
+/// Returns an error from the calling function unless the first value is less than the second.
+#[macro_export]
+macro_rules! less {
+    ($low:expr, $high:expr) => { $crate::compare!($low, <, $high) };
+}
+
 /// Returns an error from the calling function unless the first value is at most the second.
 #[macro_export]
 macro_rules! less_equal {
-    ($low:expr, $high:expr) => {{
+    ($low:expr, $high:expr) => { $crate::compare!($low, <=, $high) };
+}
+
+/// Returns an error from the calling function unless the comparison holds.
+#[macro_export]
+macro_rules! compare {
+    ($low:expr, $operator:tt, $high:expr) => {{
         let low = $low;
         let high = $high;
-        let holds = low <= high;
+        let holds = low $operator high;
         if !holds {
-            let claim = concat!(stringify!($low), " <= ", stringify!($high));
+            let claim = stringify!($low $operator $high);
             let place = concat!(file!(), ":", line!());
             return Err(format!("expected {claim} at {place}, got {low:?} and {high:?}").into());
         }

@@ -4,20 +4,18 @@
 //! Invariant: responses are returned in the order in which the appends were sent.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::FuturesOrdered;
 use futures::{Stream, StreamExt, stream};
 use openraft::base::BoxFuture;
 use openraft::error::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use qiang_engine::codec;
 use tokio::time::{Instant, timeout_at};
 
 use super::{RaftConnection, response, rpc_error, unreachable};
-use crate::group::messages::Append;
-use crate::lease::follower_acks::FollowerAcks;
+use crate::group::messages::{Append, AppendResponse};
 use crate::log::types::{LogId, TypeConfig};
 use crate::peer::rpc::{GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, TrafficClass, transfer_time};
@@ -50,78 +48,50 @@ impl RaftConnection {
         });
         let kind = MessageKind::Append as u8;
         SentAppend {
-            at: Instant::now(),
             to: self.target,
-            follower_acks: self.follower_acks.clone(),
+            prev: request.prev_log_id,
+            last: request.last_log_id(),
             bytes: payload.len(),
             call: self.peers.call(self.target, class, kind, &payload),
         }
     }
 }
 
-/// An append in flight.
+/// An append in flight, with the log ids that openraft needs in its result.
 pub(super) struct SentAppend {
-    at: Instant,
     to: u64,
-    follower_acks: Arc<FollowerAcks>,
+    prev: Option<LogId>,
+    last: Option<LogId>,
     pub(super) bytes: usize,
     call: Call,
 }
 
 impl SentAppend {
-    /// Waits for the response. Any response without a higher vote means that the follower accepted
-    /// this node as leader when the append arrived.
-    pub(super) async fn response(
-        self,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response: AppendEntriesResponse<TypeConfig> = response(self.call.await)?;
-        // Ignore a follower that claims to be the leader itself. The follower may have lost its log
-        // and elected itself, and then it must not depose this node. A real new leader still
-        // deposes this node, through its own appends or through the other followers' responses.
-        if let AppendEntriesResponse::HigherVote(vote) = &response
-            && vote.committed
-            && vote.leader_id.node_id == self.to
-        {
-            return Err(unreachable(&std::io::Error::other(
-                "the follower claims to be the leader",
-            )));
-        }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.follower_acks.record(self.to, self.at);
-        }
-        Ok(response)
-    }
-}
-
-/// An append in a pipeline, with the log ids that openraft needs in its result.
-pub(super) struct StreamedAppend {
-    prev: Option<LogId>,
-    last: Option<LogId>,
-    pub(super) sent: SentAppend,
-}
-
-impl StreamedAppend {
-    pub(super) fn new(request: &AppendEntriesRequest<TypeConfig>, sent: SentAppend) -> Self {
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        StreamedAppend { prev, last, sent }
-    }
-
-    pub(super) async fn end(self) -> AppendResult {
-        let response = self.sent.response().await?;
-        Ok(match response {
-            // A conflict without a previous log id has no index to report.
-            AppendEntriesResponse::Conflict if self.prev.is_none() => {
-                return Err(unreachable(&std::io::Error::other(
-                    "a follower reported a conflict for entries without a predecessor",
-                )));
+    /// Waits for the response, and converts it to openraft's result.
+    pub(super) async fn response(self) -> AppendResult {
+        let invalid = |why: &str| Err(unreachable(&std::io::Error::other(why)));
+        match response(self.call.await)? {
+            AppendResponse::Success => Ok(Ok(self.last)),
+            AppendResponse::PartialSuccess(last) => Ok(Ok(last)),
+            AppendResponse::Conflict => match self.prev {
+                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+                None => invalid("a follower reported a conflict for entries without a predecessor"),
+            },
+            // Ignore a follower that claims to be the leader itself. It may have lost its log and
+            // elected itself, and then it must not depose this node. A real new leader still
+            // deposes this node, through its own appends or through the other followers' responses.
+            AppendResponse::HigherVote(vote)
+                if vote.committed && vote.leader_id.node_id == self.to =>
+            {
+                invalid("the follower claims to be the leader")
             }
-            response => response.into_stream_result(self.prev, self.last),
-        })
+            AppendResponse::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote))),
+        }
     }
 }
 
-pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type AppendResult =
+    Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The appends in flight, in order.
 pub(super) struct InFlight<'a> {
@@ -154,12 +124,12 @@ impl InFlight<'_> {
         self.until = Instant::now() + self.response_timeout + transfer_time(bytes);
     }
 
-    pub(super) fn add(&mut self, append: StreamedAppend) {
-        self.bytes.push_back(append.sent.bytes);
+    pub(super) fn add(&mut self, append: SentAppend) {
+        self.bytes.push_back(append.bytes);
         if self.responses.is_empty() {
             self.begin_waiting();
         }
-        self.responses.push_back(Box::pin(append.end()));
+        self.responses.push_back(Box::pin(append.response()));
     }
 
     /// The next response. `None` if no append is in flight.

@@ -6,6 +6,7 @@ use openraft::entry::RaftEntry;
 use openraft::impls::Vote;
 use openraft::impls::leader_id_adv::LeaderId;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::*;
@@ -84,7 +85,6 @@ async fn sending_a_commit_index_makes_an_older_read_view_outdated() {
     let network = Network {
         group: SALES_GROUP,
         peers: Peers::new(credentials, Arc::new(Tcp::default())),
-        follower_acks: Arc::default(),
         sites: Some(group.sites.clone()),
     };
     let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);

@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout};
 
-use super::appends::{AppendResult, StreamedAppend};
+use super::appends::AppendResult;
 use super::{RaftConnection, rpc_error};
 use crate::log::types::TypeConfig;
 use crate::peer::{CallError, TrafficClass};
@@ -44,13 +44,11 @@ impl RaftConnection {
         request: &AppendEntriesRequest<TypeConfig>,
         time_limit: Duration,
     ) -> AppendResult {
-        // Count the heartbeat as missed until it succeeds, because openraft may drop this future.
+        // Count the heartbeat as missed until it succeeds.
         let missed_at = self.heartbeat_missed_at.replace(Instant::now());
         let is_lossy = missed_at.is_some_and(|at| at.elapsed() < DUPLICATE_FOR);
         let classes = &CLASSES[..if is_lossy { CLASSES.len() } else { 1 }];
-        let send = |class: &TrafficClass| {
-            Box::pin(StreamedAppend::new(request, self.append(*class, request)).end())
-        };
+        let send = |class: &TrafficClass| Box::pin(self.append(*class, request).response());
         let responses = select_ok(classes.iter().map(send));
         let first = timeout(time_limit, responses).await;
         let (response, _) = first.map_err(|_| rpc_error(&CallError::TimedOut))??;

@@ -1,9 +1,7 @@
 //! openraft's network adapter: it sends a group's RPCs over the node's peer links. `appends` tracks
 //! the entries in flight, `heartbeats` sends heartbeats, and `snapshot` sends snapshots.
 //!
-//! Invariant: `stream_append` never fails before it has read the first request from its input
-//! stream. openraft implements its retry backoff by delaying that request. Failing earlier would
-//! skip the backoff, and retry an unreachable node in a busy loop.
+//! Invariant: every request has a timeout here, because openraft waits until a request returns.
 
 mod appends;
 mod heartbeats;
@@ -20,8 +18,8 @@ use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError,
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{AnyError, OptionalSend, RaftNetworkFactory};
@@ -31,10 +29,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
-use self::appends::{InFlight, StreamedAppend, coalesce_commits};
+use self::appends::{AppendResult, InFlight, coalesce_commits};
 use crate::cluster::member::NodeInfo;
+use crate::group::messages::RequestVote;
 use crate::group::site_gate::SiteGate;
-use crate::lease::follower_acks::FollowerAcks;
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{self, GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, Peers, TrafficClass};
@@ -61,7 +59,6 @@ const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(1);
 pub struct Network {
     pub group: GroupId,
     pub peers: Peers,
-    pub follower_acks: Arc<FollowerAcks>,
     /// Decides which commit index the followers get. Only the sales group has one.
     pub sites: Option<Arc<SiteGate>>,
 }
@@ -71,7 +68,6 @@ pub struct Network {
 pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
-    follower_acks: Arc<FollowerAcks>,
     sites: Option<Arc<SiteGate>>,
     target: u64,
     class: TrafficClass,
@@ -85,7 +81,6 @@ impl Network {
         RaftConnection {
             group: self.group,
             peers: self.peers.clone(),
-            follower_acks: self.follower_acks.clone(),
             sites: self.sites.clone(),
             target,
             class,
@@ -153,6 +148,17 @@ impl RaftConnection {
                 .await,
         )
     }
+
+    async fn request_vote(
+        &mut self,
+        kind: MessageKind,
+        request: &VoteRequest<TypeConfig>,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.class = TrafficClass::Control;
+        let message = RequestVote::of(request, self.peers.credentials().active_protocol());
+        self.request(kind, &message, option.soft_ttl()).await
+    }
 }
 
 impl RaftNetworkV2<TypeConfig> for RaftConnection {
@@ -162,7 +168,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> AppendResult {
         let response = self.append(self.class, &request).response();
         let response = timeout(option.soft_ttl(), response).await;
         response.unwrap_or_else(|_| Err(rpc_error(&CallError::TimedOut)))
@@ -172,13 +178,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
-            RPCError<TypeConfig>,
-        >,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -202,9 +202,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
                             let ended = !matches!(response, Ok(Ok(_)));
                             return Some((response, (!ended).then_some((connection, input, in_flight))));
                         };
-                        let sent = connection.append(connection.class, &request);
-                        let append = StreamedAppend::new(&request, sent);
-                        let is_large = append.sent.bytes >= LARGE_APPEND_BYTES;
+                        let append = connection.append(connection.class, &request);
+                        let is_large = append.bytes >= LARGE_APPEND_BYTES;
                         in_flight.add(append);
                         if is_large {
                             yield_to_others().await;
@@ -224,8 +223,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.class = TrafficClass::Control;
-        self.request(MessageKind::Vote, &request, option.soft_ttl())
+        self.request_vote(MessageKind::Vote, &request, &option)
             .await
     }
 
@@ -234,8 +232,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.class = TrafficClass::Control;
-        self.request(MessageKind::PreVote, &request, option.soft_ttl())
+        self.request_vote(MessageKind::PreVote, &request, &option)
             .await
     }
 

@@ -41,7 +41,7 @@ fn play_until(enough: usize, seeds: u64, schedule: impl Fn(u64) -> Result<bool, 
 fn a_leader_with_delayed_acks_serves_no_stale_read() {
     assert!(
         play(SEEDS_DELAYED_ACKS, run_delayed_acks) > 0,
-        "openraft's lease had expired in every seed, so nothing was proved"
+        "no successor sold soon after the delayed responses, so nothing was proved"
     );
 }
 
