@@ -3,7 +3,7 @@
 #
 # A run is a sequence of checks. Each result is printed and stored at once, so an interrupted run can be resumed.
 
-: "${CARGO_TARGET_DIR:?}"
+: "${CARGO_TARGET_DIR:?}" "${origin:?}"
 
 results=$CARGO_TARGET_DIR/nightly # the results and the logs of the last run
 simulated_mutants=$PWD/tests/simulation/mutants
@@ -55,7 +55,8 @@ need_number() { [[ ${2:-} =~ ^[1-9][0-9]*$ ]] || die "$1 takes a number, not '${
 # Patched sources have their own folder and build, so that the developer's stay untouched.
 patched=$CARGO_TARGET_DIR/patched
 
-# Makes $patched/tree equal to HEAD with these patches. Only files that differ are written, so a rebuild is incremental.
+# Usage: patch_tree COMMIT [PATCH...]. Makes $patched/tree equal to the commit with these patches. Only files that differ
+# are written, so a rebuild is incremental.
 patch_tree() {
     if [[ ! -e $patched/debug ]]; then
         # Cargo compares file times, so the tree must be newer than the copied build.
@@ -66,8 +67,9 @@ patch_tree() {
         mv "$patched/debug.part" "$patched/debug"
     fi
     local wanted=$patched/wanted.index tree
-    GIT_INDEX_FILE=$wanted git read-tree HEAD
-    cat "$@" | GIT_INDEX_FILE=$wanted git apply --cached || die "the patches do not apply to HEAD; commit or update them"
+    GIT_INDEX_FILE=$wanted git read-tree "$1"
+    (($# == 1)) || cat "${@:2}" | GIT_INDEX_FILE=$wanted git apply --cached ||
+        die "the patches do not apply to $1; commit or update them"
     tree=$(GIT_INDEX_FILE=$wanted git write-tree)
     GIT_INDEX_FILE=$patched/tree.index git --work-tree="$patched/tree" read-tree --reset -u "$tree"
 }
@@ -78,7 +80,6 @@ patched_cargo() { (cd "$patched/tree" && CARGO_TARGET_DIR=$patched run_cargo "$@
 check_patches() {
     cat "$simulated_mutants"/{switch.diff,*.patch} "$audited_mutants"/*.patch | git apply --check ||
         die "the mutants do not apply together; update the patch of the file above"
-    git apply --check tests/upgrade/next.patch || die "tests/upgrade/next.patch does not apply; update it"
 }
 
 # ---- Mutants ------------------------------------------------------------------------------------------------
@@ -110,7 +111,7 @@ run_mutants() {
 check_mutants() {
     local seeds=$1 patches=("$simulated_mutants"/*.patch "$audited_mutants"/*.patch) patch name named_test options
     shift
-    patch_tree "$simulated_mutants/switch.diff" "${patches[@]}"
+    patch_tree HEAD "$simulated_mutants/switch.diff" "${patches[@]}"
     check mutants-compile patched_cargo build --workspace --bin simulate
     has_passed mutants-compile || return 0
     for patch in "${patches[@]}"; do
@@ -183,18 +184,36 @@ caught_by_audit() {
 # ---- The upgrade test ---------------------------------------------------------------------------------------
 
 run_upgrade() {
-    (($# == 0)) || die "upgrade takes no arguments"
+    (($# <= 1)) || die "upgrade takes one binary or commit"
     prepare
-    test_upgrade
+    test_upgrade "$@"
 }
 
+# Prints the commit in the first row of the manual's table of releases.
+previous_release() { sed -n '/^| [0-9.]* | [0-9a-f]* |/{s/^|[^|]*| \([0-9a-f]*\) .*/\1/p;q;}' docs/operations/upgrade.md; }
+
+# Usage: build_commit COMMIT BINARY
+build_commit() {
+    say "building $1, once"
+    patch_tree "$1"
+    BUILD_COMMIT=$1 patched_cargo build --workspace --bin qiang
+    install -D "$patched/debug/qiang" "$2.part"
+    mv "$2.part" "$2"
+}
+
+# Usage: test_upgrade [BINARY | COMMIT]
 test_upgrade() {
+    local from=${1:-$(previous_release)} old commit output pause_ms
+    if [[ $from == /* ]]; then old=$from; else old=$origin/$from; fi
     build_binary
-    run_cargo test --workspace --test black_box --no-run
-    patch_tree tests/upgrade/next.patch
-    patched_cargo build --workspace --bin qiang
-    local output pause_ms
-    output=$(NEXT_QIANG=$patched/debug/qiang run_cargo test --workspace --test black_box -- \
+    if [[ ! -f $old ]]; then
+        commit=$(git rev-parse --quiet --verify "$from^{commit}") ||
+            die "'$from' is neither a file nor a commit of this clone; name the binary of a release"
+        old=$CARGO_TARGET_DIR/commits/$commit/qiang
+        [[ -f $old ]] || build_commit "$commit" "$old"
+    fi
+    [[ -x $old ]] || die "$old is not executable"
+    output=$(OLD_QIANG=$old run_cargo test --workspace --test black_box -- \
         --ignored --nocapture cluster::upgrade) || die "the upgrade failed: $output"
     printf '%s\n' "$output"
     pause_ms=$(sed -n 's/.*longest pause: \([0-9]*\) ms.*/\1/p' <<<"$output")

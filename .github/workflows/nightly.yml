@@ -26,6 +26,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The upgrade test builds the previous release.
+          fetch-depth: 0
       - name: Install the programs that the tests need
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -27,7 +27,10 @@ const ITEMS_MAX: usize = 64;
 /// Validates the response to `method` on `path`.
 #[track_caller]
 pub(crate) fn check(method: &str, path: &str, response: &Response) {
-    if let Err(why) = validate_response(method, path, response) {
+    // The document describes only this version, and the upgrade test also runs an older one.
+    if let Err(why) = validate_response(method, path, response)
+        && std::env::var_os("OLD_QIANG").is_none()
+    {
         panic!("the response does not match openapi.json: {why}\n  {response}");
     }
 }

@@ -58,6 +58,7 @@ pub struct NodeBuilder {
     host: Option<Host>,
     behind_proxy: bool,
     is_public: bool,
+    program: Option<PathBuf>,
 }
 
 impl Default for NodeBuilder {
@@ -73,6 +74,7 @@ impl Default for NodeBuilder {
             host: None,
             behind_proxy: false,
             is_public: false,
+            program: None,
         }
     }
 }
@@ -127,6 +129,13 @@ impl NodeBuilder {
     #[must_use]
     pub fn data_dir(mut self, path: &Path) -> Self {
         self.data_dir = Some(path.to_owned());
+        self
+    }
+
+    /// Runs this binary instead of the one under test.
+    #[must_use]
+    pub fn binary(mut self, program: &Path) -> Self {
+        self.program = Some(program.to_owned());
         self
     }
 
@@ -202,7 +211,7 @@ impl NodeBuilder {
             home,
             flags: self.flags,
             environment: self.environment,
-            program: binary(),
+            program: self.program.unwrap_or_else(binary),
             child: None,
         }
     }

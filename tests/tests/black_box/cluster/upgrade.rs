@@ -1,22 +1,16 @@
 //! A rolling upgrade under load, a rollback, and a final upgrade.
 //!
-//! The next version is this one plus `tests/upgrade/next.patch`. The patch adds a record type, a
-//! peer message, a configuration field, and a field of the cluster's desired state. `./dev upgrade`
-//! builds it, runs this test, and checks the printed pause.
+//! The cluster starts on the binary that the variable `OLD_QIANG` names. `./dev upgrade` sets it,
+//! runs this test, and checks the printed pause.
 
-use super::{FAILS_OVER_WITHIN, buyers};
+use super::{FAILS_OVER_WITHIN, buyers, groups, wait_for_failover};
 use qiang_tests::{Buyers, Cluster, Gap, Node, Random, binary, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What the next version logs when it receives its new message, and what it stores in its new
-/// field.
-const MESSAGE: &str = "a greeting has come";
-const FIELD: &str = "written by the next program";
-
-/// The next version's record appears in the flows as a checkpoint with this digest.
-const RECORD: &str = "000000000000beef";
+/// The newest protocol of the binary under test.
+const PROTOCOL: u64 = 17;
 
 fn protocol(node: &Node) -> u64 {
     let shown = node.get("/v1/cluster?local=true").expect(200);
@@ -45,14 +39,6 @@ fn wait_for_protocol(cluster: &Cluster, wanted: u64) {
     }
 }
 
-#[track_caller]
-fn wait_for_log(node: &Node, text: &str) {
-    wait_until(FAILS_OVER_WITHIN, text, || {
-        let is_logged = node.log().contains(text);
-        is_logged.then_some(()).ok_or("not yet".to_owned())
-    });
-}
-
 /// Does a rolling restart of `nodes` with another binary, following the documented procedure.
 #[track_caller]
 fn rolling_restart(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes: &[u64]) {
@@ -67,29 +53,47 @@ fn rolling_restart(cluster: &mut Cluster, buyers: &Buyers, program: &Path, nodes
     }
 }
 
-/// Makes the cluster write its desired state twice.
+/// Makes `node` the planned leader, and waits until it leads. Returns its term.
 #[track_caller]
-fn change_desired_state(cluster: &Cluster) {
-    cluster.node(1).cli(&["raft", "drain", "3"]).ok();
-    cluster.node(1).cli(&["raft", "drain", "3", "--undo"]).ok();
+fn lead_from(cluster: &Cluster, node: u64) -> u64 {
+    let body = json!({"node_id": node});
+    wait_until(FAILS_OVER_WITHIN, "the transfer is accepted", || {
+        let response = cluster.any().post("/v1/cluster/shards/0/leader", &body);
+        (response.status == 200).then_some(()).ok_or(response.text)
+    });
+    wait_until(FAILS_OVER_WITHIN, "the node leads", || {
+        let sales = &groups(cluster, node)[0];
+        let leads = sales["leader"] == node && sales["deciding"] == true;
+        sales["term"]
+            .as_u64()
+            .filter(|_| leads)
+            .ok_or(sales.to_string())
+    })
 }
 
-/// Uses the CLI, because the next version's responses do not match this version's OpenAPI document.
-fn config(node: &Node, arguments: &[&str]) -> Value {
-    let arguments = [&["--output", "json", "config"], arguments].concat();
-    node.cli(&arguments).json()
+/// Transfers the leadership in a single election. On a busy machine, an unplanned election can
+/// interfere, so the transfer is tried several times.
+#[track_caller]
+fn transfer(cluster: &Cluster, buyers: &Buyers, from: u64, to: u64) {
+    let takes_one_election = |_| {
+        let term = lead_from(cluster, from);
+        lead_from(cluster, to) == term + 1
+    };
+    assert!((0..3).any(takes_one_election), "from {from} to {to}");
+    buyers.wait_for_sales(100);
 }
 
-fn has_the_record(node: &Node) -> bool {
-    let flows = node.flows(0);
-    flows.iter().any(|flow| flow.json["digest"] == RECORD)
+/// Sets a field of the configuration through `node`, and returns the whole configuration.
+fn configure(node: &Node, assignment: &str) -> Value {
+    node.cli(&["-o", "json", "config", "set", assignment])
+        .json()
 }
 
 #[test]
 fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
-    wait_for_protocol(&cluster, 16);
+    wait_for_protocol(&cluster, PROTOCOL);
 }
 
 #[test]
@@ -105,58 +109,78 @@ fn a_new_cluster_has_no_upgrade_to_hold_or_to_finalize() {
 #[ignore = "needs a second binary; run ./dev upgrade"]
 fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
-    let next = std::env::var_os("NEXT_QIANG").expect("NEXT_QIANG");
-    let (this, next) = (binary(), PathBuf::from(next));
-    let mut cluster = Cluster::of_four();
+    let old = PathBuf::from(std::env::var_os("OLD_QIANG").expect("OLD_QIANG names a binary"));
+    let (new, random) = (binary(), Random::from_environment());
+    // With frequent snapshots, each binary starts from a snapshot that the other has written.
+    let mut cluster = Cluster::of_four_with(|node| {
+        node.binary(&old)
+            .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "200")
+    });
     let promotions = cluster.promotions();
-    let version = protocol(cluster.any());
-    let buyers = buyers(&cluster, "u", &promotions, &Random::from_environment());
+    let old_protocol = protocol(cluster.any());
 
-    // The leader runs the next version and has detected that one node does not.
-    rolling_restart(&mut cluster, &buyers, &next, &[1, 2, 3]);
-    let retention = format!("order_retention_ms={TEN_YEARS_MS}");
-    config(cluster.node(1), &["set", &retention, "colour=7"]);
-    change_desired_state(&cluster);
-    let rejection = format!("speaks protocol {version}, not {}", version + 1);
-    wait_for_log(cluster.node(4), &rejection);
-    wait_for_protocol(&cluster, version);
+    // Nodes 1 and 3 are new, so every majority has both versions. A leader of each version crashes.
+    let load = buyers(&cluster, "crashes", &promotions, &random);
+    rolling_restart(&mut cluster, &load, &new, &[1, 3]);
+    for leader in [2, 1] {
+        lead_from(&cluster, leader);
+        cluster.node_mut(leader).kill();
+        wait_for_failover(&cluster, leader);
+        load.wait_for_sales(100);
+        cluster.node_mut(leader).restart();
+        cluster.settle();
+    }
+    let (sold_during_crashes, failed) = load.stop();
+    assert!(failed.is_empty(), "{failed:?}");
 
-    // Roll all nodes back. Then one node changes the configuration, which has a field that it does
-    // not know.
-    rolling_restart(&mut cluster, &buyers, &this, &[3]);
-    rolling_restart(&mut cluster, &buyers, &next, &[4]);
-    rolling_restart(&mut cluster, &buyers, &this, &[1, 2, 4]);
-    let kept = config(cluster.node(4), &["set", "grab_concurrency=9000"]);
-    assert_eq!(kept["order_retention_ms"], TEN_YEARS_MS, "{kept}");
-    assert_eq!(kept["colour"], 7, "{kept}");
-    wait_for_protocol(&cluster, version);
-    assert!(!has_the_record(cluster.any()));
-
-    rolling_restart(&mut cluster, &buyers, &next, &[4, 3, 2, 1]);
-    wait_for_protocol(&cluster, version + 1);
-    change_desired_state(&cluster);
-    for node in cluster.running() {
-        wait_for_log(node, MESSAGE);
-        wait_for_log(node, FIELD);
-        assert!(has_the_record(node), "node {}", node.id());
-        assert_eq!(config(node, &["get"])["colour"], 7);
+    // Transfers from new to old, old to old, old to new, and new to new.
+    let load = buyers(&cluster, "planned", &promotions, &random);
+    for (from, to) in [(1, 2), (2, 4), (4, 3), (3, 1)] {
+        transfer(&cluster, &load, from, to);
     }
 
-    // From now on, the old version refuses to start and changes nothing.
-    let node = cluster.node_mut(4);
-    node.kill();
-    node.use_binary(&this);
-    let newer = format!("format version {}", version + 1);
-    node.serve_and_fail(false).fails_naming(5, &[&newer]);
-    node.use_binary(&next);
-    node.restart();
-    cluster.settle();
-    buyers.wait_for_sales(100);
+    // One old node keeps the cluster on the old protocol, so all nodes can be rolled back.
+    rolling_restart(&mut cluster, &load, &new, &[2]);
+    configure(
+        cluster.node(1),
+        &format!("order_retention_ms={TEN_YEARS_MS}"),
+    );
+    if old_protocol < PROTOCOL {
+        let finalized = cluster.node(1).cli(&["raft", "finalize-upgrade", "--yes"]);
+        assert!(
+            finalized.stderr.contains("node 4 is not known to support"),
+            "{finalized}"
+        );
+    }
+    rolling_restart(&mut cluster, &load, &old, &[3]);
+    rolling_restart(&mut cluster, &load, &new, &[4]);
+    rolling_restart(&mut cluster, &load, &old, &[1, 2, 4]);
+    let kept = configure(cluster.node(4), "grab_concurrency=9000");
+    assert_eq!(kept["order_retention_ms"], TEN_YEARS_MS, "{kept}");
+    wait_for_protocol(&cluster, old_protocol);
 
-    let (sold, failed) = buyers.stop();
+    rolling_restart(&mut cluster, &load, &new, &[4, 3, 2, 1]);
+    wait_for_protocol(&cluster, PROTOCOL);
+    transfer(&cluster, &load, 1, 2);
+
+    if old_protocol < PROTOCOL {
+        // From now on, the old version refuses to start and changes nothing.
+        let node = cluster.node_mut(4);
+        node.kill();
+        node.use_binary(&old);
+        let newer = format!("format version {PROTOCOL}");
+        node.serve_and_fail(false).fails_naming(5, &[&newer]);
+        node.use_binary(&new);
+        node.restart();
+        cluster.settle();
+        load.wait_for_sales(100);
+    }
+
+    let (mut sold, failed) = load.stop();
     assert!(failed.is_empty(), "{failed:?}");
-    cluster.assert_has_sales(&sold);
     let pause_ms = Gap::longest(&sold, |_| String::new()).length.as_millis();
+    sold.extend(sold_during_crashes);
+    cluster.assert_has_sales(&sold);
     println!(
         "{} sales, none lost; longest pause: {pause_ms} ms",
         sold.len()
