@@ -1,10 +1,10 @@
 //! Simulates an older and a newer binary, and checks that the older one gets only data that it can
 //! read.
 //!
-//! Both binaries run the current code. The "older" one advertises only the oldest protocol version,
-//! but could really decode everything. So this module has its own list of what that version
-//! contains. The list is used to check every frame sent to an older binary, and every log that an
-//! older binary may open.
+//! Both binaries run the current code. The "older" one advertises only the protocols of a release,
+//! but could really decode everything. So this module has its own list of what each release knows.
+//! The list is used to check every frame sent to an older binary, and every log that an older
+//! binary may open.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -14,33 +14,78 @@ use qiang_engine::{ChangeSet, Command, FlowRecord, codec, protocol};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_storage::{GroupId, Store};
 
-/// The protocols of the older binary.
-pub const OLDER: RangeInclusive<u16> = protocol::OLDEST..=protocol::OLDEST;
+/// What a released binary can decode: its newest protocol, and the highest tag of each type.
+pub struct Release {
+    pub name: &'static str,
+    pub protocol: u16,
+    last_kind: u8,
+    last_query: u8,
+    last_meta_request: u8,
+    last_meta_command: u8,
+    last_record: u8,
+    last_command: u8,
+    last_change_set_version: u8,
+}
+
+/// The releases from which an upgrade is rolling, newest first. The tags are from their sources.
+pub const RELEASES: &[Release] = &[
+    Release {
+        name: "0.3.0",
+        protocol: 16,
+        last_kind: 17,
+        last_query: 13,
+        last_meta_request: 5,
+        last_meta_command: 4,
+        last_record: 21,
+        last_command: 17,
+        last_change_set_version: 3,
+    },
+    Release {
+        name: "0.2.0",
+        protocol: 15,
+        last_kind: 17,
+        last_query: 11,
+        last_meta_request: 4,
+        last_meta_command: 3,
+        last_record: 21,
+        last_command: 16,
+        last_change_set_version: 3,
+    },
+    Release {
+        name: "5f2d23d",
+        protocol: 14,
+        last_kind: 16,
+        last_query: 9,
+        last_meta_request: 3,
+        last_meta_command: 3,
+        last_record: 18,
+        last_command: 15,
+        last_change_set_version: 3,
+    },
+    Release {
+        name: "b78fc2d",
+        protocol: 13,
+        last_kind: 15,
+        last_query: 7,
+        last_meta_request: 2,
+        last_meta_command: 2,
+        last_record: 14,
+        last_command: 13,
+        last_change_set_version: 2,
+    },
+];
 
 const _: () = assert!(
-    protocol::OLDEST == 12,
-    "the constants below describe protocol 12"
+    RELEASES[0].protocol + 1 == protocol::NEWEST,
+    "add the release that has the previous protocol"
 );
-
-/// The highest message kind, replica query kind, record tag and command tag that the older binary
-/// knows.
-const LAST_KIND: u8 = 13;
-const LAST_QUESTION: u8 = 6;
-const LAST_RECORD: u8 = 13;
-const LAST_COMMAND: u8 = 13;
-
-/// The tag of a request to the meta leader, and of a meta log entry, that names a token.
-const META_AUDITED: u8 = 3;
-
-/// The newest encoding of a change set that the older binary knows.
-const LAST_CHANGE_SET_VERSION: u8 = 2;
 
 /// The message kinds for log entries, forwarded client commands, requests to the meta leader, and
 /// replica queries.
 const APPEND: u8 = 1;
 const FORWARD: u8 = 7;
 const META: u8 = 8;
-const QUESTION: u8 = 11;
+const QUERY: u8 = 11;
 
 const SALES_GROUP: GroupId = GroupId(0);
 
@@ -52,6 +97,8 @@ const ENTRY_HEAD_BYTES: usize = 18;
 /// Which binary each machine starts.
 #[derive(Default)]
 pub struct Binaries {
+    /// The older binary, if the run has one.
+    pub release: Option<&'static Release>,
     /// The machines that start the older binary. All others start the newer one.
     pub older: BTreeSet<u64>,
     /// The machines in `older` that have never had the newer binary.
@@ -63,11 +110,8 @@ pub struct Binaries {
 impl Binaries {
     /// The protocols of the binary that this machine starts.
     pub fn of(&self, id: u64) -> RangeInclusive<u16> {
-        if self.older.contains(&id) {
-            OLDER
-        } else {
-            PROTOCOLS
-        }
+        let release = self.release.filter(|_| self.older.contains(&id));
+        release.map_or(PROTOCOLS, |release| protocol::OLDEST..=release.protocol)
     }
 
     /// Makes a machine start the newer binary from now on.
@@ -77,130 +121,135 @@ impl Binaries {
     }
 }
 
-/// Checks that the older binary can read a frame, and rewrites the frame so that the current code
-/// reacts as the older binary would.
-pub fn receive_frame(frame: &mut [u8]) -> Result<(), String> {
-    let (frame_head, body) = frame.split_at_mut(FRAME_HEAD_BYTES);
-    let mut rest = &mut *body;
-    while let Some((head, after)) = rest.split_first_chunk_mut::<MESSAGE_HEAD_BYTES>() {
-        let [.., kind, a, b, c, d] = *head;
-        let (payload, after) = after.split_at_mut(u32::from_le_bytes([a, b, c, d]) as usize);
-        check_message(kind, payload)?;
-        if kind == FORWARD {
-            forget_any_shard(payload);
-        }
-        rest = after;
-    }
-    frame_head[4..].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
-    Ok(())
-}
-
-/// The older binary does not know 0x4000, the shard number that means "any shard". Replace it with
-/// a number that no binary knows, so that the sender must retry the grabs shard by shard.
-fn forget_any_shard(forwarded: &mut [u8]) {
-    // The layout is a version byte, the marker of a two-byte integer, and that integer in
-    // little-endian order.
-    if let [_, 251, low, high, ..] = forwarded
-        && *high & 0x40 != 0
-    {
-        *low = 1;
-    }
-}
-
-fn check_message(kind: u8, payload: &[u8]) -> Result<(), String> {
-    type LogId = (u64, u64, u64);
-    type Vote = (u64, u64, bool);
-    type Append = (u16, Vote, Option<LogId>, Option<LogId>, u64, Vec<Vec<u8>>);
-    match (kind, payload) {
-        _ if kind > LAST_KIND => Err(format!("a message of kind {kind}")),
-        (_, [version, ..]) if *version != codec::VERSION => {
-            Err(format!("a field of protocol {version}"))
-        }
-        (QUESTION, [_, question, ..]) if *question > LAST_QUESTION => {
-            Err(format!("a query of kind {question}"))
-        }
-        (META, [_, META_AUDITED, ..]) => Err("a meta request with a token's name".to_owned()),
-        (FORWARD, _) => {
-            let (_, commands): (u16, Vec<Command>) =
-                codec::decode(payload).map_err(|error| error.to_string())?;
-            let unknown = commands.iter().find(|command| is_newer_command(command));
-            unknown.map_or(Ok(()), |command| Err(format!("the command {command:?}")))
-        }
-        (APPEND, _) => {
-            let append: Append = codec::decode(payload).map_err(|error| error.to_string())?;
-            let (group, .., entries) = append;
-            let check = |entry: &Vec<u8>| check_entry(GroupId(group), entry);
-            entries.iter().try_for_each(check)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Checks that the older binary can read the sales log. The check is skipped if the data format is
-/// so new that the older binary would refuse to start.
-pub fn check_log(store: &Store) -> Result<(), String> {
-    if store.format() > u64::from(protocol::OLDEST) {
-        return Ok(());
-    }
-    let log = store.log(SALES_GROUP).map_err(|error| error.to_string())?;
-    for run in log.runs() {
-        let entries = log.read(run.start, run.end, usize::MAX);
-        let entries = entries.map_err(|error| error.to_string())?;
-        entries
+impl Release {
+    /// The release that supports these protocols. `None` for the current binary.
+    pub fn supporting(protocols: &RangeInclusive<u16>) -> Option<&'static Self> {
+        RELEASES
             .iter()
-            .try_for_each(|entry| check_entry(SALES_GROUP, entry))?;
+            .find(|release| release.protocol == *protocols.end())
     }
-    Ok(())
-}
 
-fn check_entry(group: GroupId, entry: &[u8]) -> Result<(), String> {
-    let (head, payload) = entry.split_at(ENTRY_HEAD_BYTES);
-    let is_normal = head.last() == Some(&1);
-    if group != SALES_GROUP && is_normal && payload.get(1) == Some(&META_AUDITED) {
-        return Err("a meta entry with a token's name".to_owned());
-    }
-    if group != SALES_GROUP || !is_normal {
-        // The entry is not a change set, so its payload is a versioned value or empty.
-        return check_message(0, payload);
-    }
-    if payload.first() > Some(&LAST_CHANGE_SET_VERSION) {
-        return Err("a change set with order details".to_owned());
-    }
-    let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
-    let mut records = change_set.records().map(|(_, record)| record);
-    let unknown =
-        records.find(|record| codec::encode(record)[1] > LAST_RECORD || has_newer_terms(record));
-    unknown.map_or(Ok(()), |record| {
-        Err(format!("a record {}", record.type_name()))
-    })
-}
-
-/// Whether a command has a newer kind or newer terms. Other newer fields show in the version byte.
-fn is_newer_command(command: &Command) -> bool {
-    codec::encode(command)[1] > LAST_COMMAND
-        || matches!(command, Command::CreatePromotion { terms, .. } if is_newer(terms))
-}
-
-/// Whether an old kind of record holds terms that the older binary does not know.
-fn has_newer_terms(record: &FlowRecord) -> bool {
-    let terms: Option<&Terms> = match record {
-        FlowRecord::PromotionCreated { promotion } => Some(&promotion.terms),
-        FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
-            changed.terms_after.as_deref()
+    /// Checks that this release can read a frame.
+    pub fn check_frame(&self, frame: &[u8]) -> Result<(), String> {
+        let mut rest = &frame[FRAME_HEAD_BYTES..];
+        while let Some((head, after)) = rest.split_first_chunk::<MESSAGE_HEAD_BYTES>() {
+            let [.., kind, a, b, c, d] = *head;
+            let (payload, after) = after.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
+            self.check_message(kind, payload)?;
+            rest = after;
         }
-        _ => None,
-    };
-    terms.is_some_and(is_newer)
+        Ok(())
+    }
+
+    fn check_message(&self, kind: u8, payload: &[u8]) -> Result<(), String> {
+        type LogId = (u64, u64, u64);
+        type Vote = (u64, u64, bool);
+        type Append = (u16, Vote, Option<LogId>, Option<LogId>, u64, Vec<Vec<u8>>);
+        match (kind, payload) {
+            _ if kind > self.last_kind => Err(format!("a message of kind {kind}")),
+            (_, [version, ..]) if u16::from(*version) > self.protocol => {
+                Err(format!("a field of protocol {version}"))
+            }
+            (QUERY, [_, query, ..]) if *query > self.last_query => {
+                Err(format!("a query of kind {query}"))
+            }
+            (META, [_, request, ..]) if *request > self.last_meta_request => {
+                Err(format!("a meta request of kind {request}"))
+            }
+            (FORWARD, _) => {
+                let (_, commands): (u16, Vec<Command>) =
+                    codec::decode(payload).map_err(|error| error.to_string())?;
+                let unknown = commands.iter().find(|command| !self.knows_command(command));
+                unknown.map_or(Ok(()), |command| Err(format!("the command {command:?}")))
+            }
+            (APPEND, _) => {
+                let append: Append = codec::decode(payload).map_err(|error| error.to_string())?;
+                let (group, .., entries) = append;
+                let check = |entry: &Vec<u8>| self.check_entry(GroupId(group), entry);
+                entries.iter().try_for_each(check)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that this release can read the sales log. The check is skipped if the data format is
+    /// so new that the release would refuse to start.
+    pub fn check_log(&self, store: &Store) -> Result<(), String> {
+        if store.format() > u64::from(self.protocol) {
+            return Ok(());
+        }
+        let log = store.log(SALES_GROUP).map_err(|error| error.to_string())?;
+        for run in log.runs() {
+            let entries = log.read(run.start, run.end, usize::MAX);
+            let entries = entries.map_err(|error| error.to_string())?;
+            entries
+                .iter()
+                .try_for_each(|entry| self.check_entry(SALES_GROUP, entry))?;
+        }
+        Ok(())
+    }
+
+    fn check_entry(&self, group: GroupId, entry: &[u8]) -> Result<(), String> {
+        let (head, payload) = entry.split_at(ENTRY_HEAD_BYTES);
+        let is_normal = head.last() == Some(&1);
+        if group != SALES_GROUP && is_normal && payload[1] > self.last_meta_command {
+            return Err(format!("a meta entry of kind {}", payload[1]));
+        }
+        if group != SALES_GROUP || !is_normal {
+            // The entry is not a change set, so its payload is a versioned value or empty.
+            return self.check_message(0, payload);
+        }
+        if payload[0] > self.last_change_set_version {
+            return Err(format!("a change set of version {}", payload[0]));
+        }
+        let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
+        let mut records = change_set.records().map(|(_, record)| record);
+        let unknown = records.find(|record| !self.knows_record(record));
+        unknown.map_or(Ok(()), |record| {
+            Err(format!("a record {}", record.type_name()))
+        })
+    }
+
+    /// Checks a command's kind and terms. Other newer fields show in the version byte.
+    fn knows_command(&self, command: &Command) -> bool {
+        let knows_kind = |command: &Command| codec::encode(command)[1] <= self.last_command;
+        let knows_content = match command.inner() {
+            Command::CreatePromotion { terms, .. } => protocol_of(terms) <= self.protocol,
+            inner => knows_kind(inner),
+        };
+        knows_kind(command) && knows_content
+    }
+
+    fn knows_record(&self, record: &FlowRecord) -> bool {
+        let terms: Option<&Terms> = match record {
+            FlowRecord::PromotionCreated { promotion } => Some(&promotion.terms),
+            FlowRecord::PromotionChanged(changed)
+            | FlowRecord::PromotionReopened { changed, .. } => changed.terms_after.as_deref(),
+            _ => None,
+        };
+        codec::encode(record)[1] <= self.last_record
+            && terms.is_none_or(|terms| protocol_of(terms) <= self.protocol)
+    }
 }
 
-fn is_newer(terms: &Terms) -> bool {
-    let limits = &terms.limits;
-    terms.waiting_list.is_some()
+/// The first protocol with all these terms. It does not use the engine's rule, which it checks.
+fn protocol_of(terms: &Terms) -> u16 {
+    let (limits, list) = (&terms.limits, terms.waiting_list.as_ref());
+    if limits.ignores_waiting
+        || terms.imported_quantity.is_some()
+        || list.is_some_and(|list| list.strict || list.payment_timeout_ms.is_some())
+    {
+        15
+    } else if list.is_some()
         || terms.draw.is_some()
         || !terms.pools.is_empty()
         || terms.caller_rate.is_some()
         || !limits.per_key.is_empty()
         || limits.period_ms.is_some()
         || limits.unpaid_counts_cancels
-        || limits.ignores_waiting
+    {
+        14
+    } else {
+        protocol::OLDEST
+    }
 }

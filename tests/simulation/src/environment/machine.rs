@@ -18,7 +18,7 @@ use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::environment::binaries::{OLDER, check_log};
+use crate::environment::binaries::Release;
 use crate::environment::fast_path::FastPath;
 use crate::environment::net::Net;
 use crate::environment::retention::Retention;
@@ -68,8 +68,8 @@ pub struct Machine {
     /// that were synced when that process died.
     earlier: Option<DiskImage>,
     synced_changes: u64,
-    /// Whether the last start used the older binary.
-    was_older: bool,
+    /// The older binary, if the last start used it.
+    release: Option<&'static Release>,
     process: Option<Process>,
 }
 
@@ -136,7 +136,7 @@ impl Machine {
             is_full: false,
             earlier: None,
             synced_changes: 0,
-            was_older: false,
+            release: None,
             process: None,
         }
     }
@@ -215,10 +215,11 @@ impl Machine {
     ) -> Result<StartResult, String> {
         self.check_refuses_lost_data()?;
         let store = self.open(!bootstrap)?;
-        let is_older = protocols == OLDER;
-        if std::mem::replace(&mut self.was_older, is_older) != is_older {
+        let release = Release::supporting(&protocols);
+        // This start is an upgrade or a rollback.
+        if let Some(older) = std::mem::replace(&mut self.release, release).xor(release) {
             let unread = |what| format!("the older binary would find {what} on {}", self.id);
-            check_log(&store).map_err(unread)?;
+            older.check_log(&store).map_err(unread)?;
         }
         self.earlier = Some(self.disk.image());
         let life = SimProcess::default();
@@ -243,7 +244,7 @@ impl Machine {
             storage: storage(),
         };
         let environment = Environment {
-            dial: net.dialer(self.id, is_older),
+            dial: net.dialer(self.id, release),
             clock: self.clock.clone(),
             tls: None,
             store: Some(store),
@@ -257,7 +258,7 @@ impl Machine {
         let started = starting
             .await
             .map_err(|error| format!("machine {}: {error}", self.id))?;
-        if is_older && matches!(started, Err(StartError::OlderProgram { .. })) {
+        if release.is_some() && matches!(started, Err(StartError::OlderProgram { .. })) {
             life.kill();
             self.crash(net);
             return Ok(StartResult::TooOld);

@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, duplex, split}
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::environment::binaries::{OLDER, receive_frame};
+use crate::environment::binaries::Release;
 use crate::trace::Trace;
 
 /// The buffer size on each side of a connection.
@@ -221,13 +221,12 @@ impl Net {
         self.lock().listening.remove(&node_number(id));
     }
 
-    /// The dialer for a node's outgoing connections. `is_older` says whether the node runs the
-    /// older binary.
-    pub fn dialer(&self, from: u64, is_older: bool) -> Arc<dyn Dial> {
+    /// The dialer for a node's outgoing connections. `release` is set if it runs an older binary.
+    pub fn dialer(&self, from: u64, release: Option<&'static Release>) -> Arc<dyn Dial> {
         Arc::new(Dialer {
             net: self.clone(),
             from: node_number(from),
-            is_older,
+            release,
         })
     }
 
@@ -239,7 +238,7 @@ impl Net {
 struct Dialer {
     net: Net,
     from: u64,
-    is_older: bool,
+    release: Option<&'static Release>,
 }
 
 impl Dial for Dialer {
@@ -256,7 +255,7 @@ impl Dial for Dialer {
     }
 
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        let (net, from, is_older) = (self.net.clone(), self.from, self.is_older);
+        let (net, from, release) = (self.net.clone(), self.from, self.release);
         let number = address
             .strip_prefix("node-")
             .and_then(|rest| rest.split(':').next());
@@ -283,13 +282,17 @@ impl Dial for Dialer {
                 from,
                 to,
                 may_duplicate,
-                is_to_older: matches!(&listener, Listener::Member(node) if node.options().protocols == OLDER),
+                receiver_release: if let Listener::Member(node) = &listener {
+                    Release::supporting(&node.options().protocols)
+                } else {
+                    None
+                },
             };
             let responses = Direction {
                 from: to,
                 to: from,
                 may_duplicate: true,
-                is_to_older: is_older,
+                receiver_release: release,
             };
             tokio::spawn(carry(net.clone(), requests, near_read, far_write));
             tokio::spawn(carry(net, responses, far_read, near_write));
@@ -310,8 +313,8 @@ struct Direction {
     to: u64,
     /// Whether frames may be duplicated.
     may_duplicate: bool,
-    /// Whether the receiver runs the older binary.
-    is_to_older: bool,
+    /// Set if the receiver runs an older binary.
+    receiver_release: Option<&'static Release>,
 }
 
 /// Forwards frames in one direction until the sender closes the connection.
@@ -324,9 +327,9 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
     let (sender, frames) = mpsc::unbounded_channel();
     tokio::spawn(deliver(net.clone(), direction, frames, write));
     let mut last = Instant::now();
-    while let Ok(mut frame) = read_frame(&mut read).await {
-        if direction.is_to_older
-            && let Err(what) = receive_frame(&mut frame)
+    while let Ok(frame) = read_frame(&mut read).await {
+        if let Some(release) = direction.receiver_release
+            && let Err(what) = release.check_frame(&frame)
         {
             let Direction { from, to, .. } = direction;
             let trace = net.lock().trace.clone();

@@ -10,12 +10,11 @@ use std::time::Duration;
 use qiang_engine::promotion::Terms;
 use qiang_engine::{Command, PromotionId, protocol};
 use qiang_raft::runtime::Random;
-use qiang_storage::Bytes;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::Faults;
-use crate::environment::binaries::Binaries;
+use crate::environment::binaries::{Binaries, RELEASES};
 use crate::sim::Sim;
 use crate::workloads::buyers::promotion_command;
 
@@ -25,9 +24,9 @@ const UPGRADES_ONE_IN: u32 = 3;
 /// The timeout for a healthy cluster to switch to a protocol that all its nodes support.
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The time that nodes need to compare their clocks, which only the newer protocol does. Before the
-/// comparison, a leader may distrust a correction of its own clock. After it, the leader closes the
-/// promotions that have ended.
+/// The time that restarted nodes need to compare their clocks. Before the comparison, a leader may
+/// distrust a correction of its own clock. After it, the leader closes the promotions that have
+/// ended.
 const CLOCKS_COMPARED_WITHIN: Duration = Duration::from_secs(2);
 
 /// In some runs, assigns the older binary to the first machine (which bootstraps the cluster) and
@@ -39,8 +38,14 @@ pub fn begin_older(sim: &Sim, machines: &[u64]) -> bool {
     let is_older = |id: &u64| *id == machines[0] || Random.random_range(0..2) == 0;
     let older: BTreeSet<u64> = machines.iter().copied().filter(is_older).collect();
     let trace = &sim.trace;
-    trace.note(format_args!("{older:?} run the older binary"));
+    // Most shops upgrade from the previous release.
+    let release = match Random.random_range(0..2) {
+        0 => &RELEASES[0],
+        _ => &RELEASES[Random.random_range(1..RELEASES.len())],
+    };
+    trace.note(format_args!("{older:?} run the release {}", release.name));
     *sim.binaries() = Binaries {
+        release: Some(release),
         never_upgraded: older.clone(),
         older,
         has_refused: false,
@@ -67,7 +72,7 @@ pub async fn wait_for_newer_protocol(sim: &Sim) -> Result<(), String> {
 }
 
 /// Creates and deletes a promotion, to leave a closed promotion without orders. Other workloads
-/// rarely do that. The log record that purges such a promotion exists only in the newer protocol.
+/// rarely do that. The log record that purges such a promotion differs between protocols.
 async fn create_and_delete(sim: Arc<Sim>, number: usize) {
     let id = PromotionId::new(&format!("U{number}")).expect("an id");
     let create = Command::CreatePromotion {
@@ -86,16 +91,16 @@ impl Faults {
     /// Takes the next step of the upgrade.
     pub(super) fn upgrade_step(&mut self, sim: &Arc<Sim>) {
         if let Some(process) = sim.any_process() {
-            // Send a request that exists only in the newer protocol and that no workload sends.
+            // Send a request that the oldest release lacks, and that no workload sends.
             let node = process.node.clone();
-            let request = async move { node.timelines().query(Bytes::new()).await };
+            let request = async move { node.redis_addresses().query().await };
             process.life.spawn(request);
         }
         let leaving = create_and_delete(sim.clone(), self.operators.len());
         self.operators.push(tokio::spawn(leaving));
         let mut processes = sim.processes().into_iter();
         let is_newer_in_use =
-            processes.any(|(_, process)| process.node.protocol_version() > protocol::OLDEST);
+            processes.any(|(_, process)| process.node.protocol_version() == protocol::NEWEST);
         let is_raised = is_newer_in_use || sim.binaries().has_refused;
         let ids = || self.machines.iter().map(|(id, _)| *id);
         let left_out = ids().find(|id| sim.binaries().never_upgraded.contains(id));

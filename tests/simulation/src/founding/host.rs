@@ -221,7 +221,7 @@ impl HostProcess {
     async fn run(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let (mut options, net) = (self.options(), &self.site.net);
         let mut environment = Environment {
-            dial: net.dialer(self.number, false),
+            dial: net.dialer(self.number, None),
             clock: self
                 .settings
                 .clock
