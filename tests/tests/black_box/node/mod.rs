@@ -8,3 +8,4 @@ mod full_disk;
 mod legacy_format;
 mod log;
 mod memory;
+mod released_data;

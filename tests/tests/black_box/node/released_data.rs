@@ -1,0 +1,145 @@
+//! Opens the data directory, the backup and the archive that each release has written. A node must
+//! then respond as that release did. `tests/upgrade/store-release.sh` creates the fixtures.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::backup::restored;
+use super::legacy_format::{copy, data};
+use qiang_tests::{Node, audit, binary, run, wait_until};
+use serde_json::{Value, json};
+
+fn releases() -> Vec<PathBuf> {
+    let folders = fs::read_dir(data("releases")).expect("a readable folder");
+    folders
+        .map(|folder| folder.expect("a readable entry").path())
+        .collect()
+}
+
+fn json_lines(release: &Path, file: &str) -> Vec<Value> {
+    let text = fs::read_to_string(release.join(file)).expect("a readable file");
+    let parse = |line| serde_json::from_str(line).expect("JSON");
+    let mut lines: Vec<Value> = text.lines().map(parse).collect();
+    if release.ends_with("0.2.0") {
+        lines.iter_mut().for_each(correct_exchanges);
+    }
+    lines
+}
+
+/// Version 0.2.0 showed an exchange as a refund and a payment. The change feed and the audit trail
+/// correct that, as `docs/reference/old-data.md` describes.
+fn correct_exchanges(line: &mut Value) {
+    let is_exchanged = |event: &Value| {
+        event["order_id"]
+            .as_str()
+            .is_some_and(|id| id.ends_with("-exchanged"))
+    };
+    if line["type"] == "order.changed" && is_exchanged(line) {
+        line["amounts"] = json!([
+            {"paid_cents": 0, "refunded_cents": 0, "moved_cents": -1980},
+            {"paid_cents": 2920, "refunded_cents": 0, "moved_cents": 1980},
+        ]);
+    }
+    if let Some(Value::Array(entries)) = line.pointer_mut("/body/entries") {
+        for entry in entries.iter_mut().filter(|entry| is_exchanged(entry)) {
+            entry["action"] = json!("order.exchanged");
+        }
+    }
+}
+
+/// Asserts that `actual` has everything in `released`. Later versions may add fields.
+#[track_caller]
+fn assert_extends(actual: &Value, released: &Value, path: &str) {
+    match (actual, released) {
+        (Value::Object(_), Value::Object(fields)) => {
+            // A promotion's attempts are counted only in the leader's memory.
+            for (name, field) in fields.iter().filter(|(name, _)| *name != "attempts") {
+                assert_extends(&actual[name], field, &format!("{path}.{name}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(released)) if actual.len() == released.len() => {
+            for (index, (actual, released)) in actual.iter().zip(released).enumerate() {
+                assert_extends(actual, released, &format!("{path}[{index}]"));
+            }
+        }
+        _ => assert_eq!(actual, released, "{path}"),
+    }
+}
+
+/// Asserts that the node has the release's state, and that the sale continues from it.
+#[track_caller]
+fn assert_continues(node: &Node, release: &Path) {
+    for response in json_lines(release, "responses.ndjson") {
+        let path = response["path"].as_str().expect("a path");
+        let name = format!("{}: {path}", release.display());
+        assert_extends(&node.get(path).expect(200), &response["body"], &name);
+    }
+    node.grab("b-paid", "buyer-b-paid")
+        .ip("203.0.113.9")
+        .of("b-tea", 2)
+        .replayed();
+    node.grab("new", "ann").of("a-tea", 1).granted();
+    node.cli(&["order", "refund", "a-served", "--yes"]).ok();
+    wait_until(
+        Duration::from_secs(30),
+        "the waiting order is served",
+        || {
+            let state = node.order("a-waiting").state();
+            (state == "held").then_some(()).ok_or(state)
+        },
+    );
+}
+
+#[track_caller]
+fn assert_has_the_same_changes(node: &Node, release: &Path) {
+    let released = json_lines(release, "changes.ndjson");
+    let name = format!("{}: changes", release.display());
+    assert_extends(&node.changes("").into(), &released.into(), &name);
+}
+
+#[test]
+fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_alone() {
+    for release in releases() {
+        for has_snapshots in [true, false] {
+            let mut node = Node::builder().prepare();
+            copy(&release.join("node"), node.data_dir());
+            if !has_snapshots {
+                fs::remove_dir_all(node.data_dir().join("snapshots")).expect("it has snapshots");
+            }
+            node.restart();
+            assert_has_the_same_changes(&node, &release);
+            assert_continues(&node, &release);
+            audit(&node);
+        }
+    }
+}
+
+#[test]
+fn the_backup_of_each_release_is_restored() {
+    for release in releases() {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let node = restored(&release.join("backup"), &home.path().join("data"));
+        assert_continues(&node, &release);
+    }
+}
+
+#[test]
+fn the_archive_of_each_release_is_restored() {
+    for release in releases() {
+        let (archive, mut node) = (release.join("archive"), Node::builder().prepare());
+        run(Command::new(binary())
+            .args(["archive", "verify"])
+            .arg(&archive))
+        .ok();
+        run(Command::new(binary())
+            .arg("restore")
+            .arg(&archive)
+            .arg("--data-dir")
+            .arg(node.data_dir()))
+        .ok();
+        node.restart();
+        assert_continues(&node, &release);
+    }
+}
