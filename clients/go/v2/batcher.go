@@ -13,8 +13,12 @@ import (
 )
 
 const (
-	// Calls queue up and share a batch only while batchesMax batches are in flight.
-	batchesMax       = 4
+	// While fewer than batchesFew batches are in flight, a call is sent at once.
+	batchesFew = 4
+	// Further batches start at batchInterval, which keeps a long link full and still lets calls share
+	// a batch.
+	batchInterval    = time.Millisecond
+	batchesMax       = 64
 	batchRequestsMax = 1024
 	batchPath        = "/v1/batch"
 	// expiryInterval is the shortest time between two scans for entries that are past their deadline.
@@ -43,6 +47,11 @@ type batcher struct {
 	mu        sync.Mutex
 	queue     []*entry
 	senders   int
+	// starting means that a sender has not taken its batch yet.
+	starting bool
+	// nextAt is when the next batch beyond batchesFew may start. While pacing, a timer waits for it.
+	nextAt time.Time
+	pacing bool
 	// sent has the batches in flight, by their first entry.
 	sent map[*entry][]*entry
 	// One timer serves the deadlines of all entries. expiryAt is zero while it is stopped.
@@ -123,17 +132,51 @@ func (b *batcher) expire() {
 
 // startSender needs the mutex.
 func (b *batcher) startSender() {
-	if b.senders < batchesMax {
-		b.senders++
+	if b.admitSender() {
 		go func() {
-			for batch := b.take(); len(batch) > 0; batch = b.take() {
-				b.sendBatch(batch)
+			for more := true; more; more = b.senderDone() {
+				if batch := b.take(); len(batch) > 0 {
+					b.sendBatch(batch)
+				}
 			}
 		}()
 	}
 }
 
-// take returns the next batch. If it is empty, the sender must stop.
+// admitSender reports whether the caller must send the next batch now. It needs the mutex.
+func (b *batcher) admitSender() bool {
+	if b.starting || len(b.queue) == 0 || b.senders >= batchesMax {
+		return false
+	}
+	if b.senders < batchesFew || !time.Now().Before(b.nextAt) {
+		b.starting = true
+		b.senders++
+		return true
+	}
+	if !b.pacing {
+		b.pacing = true
+		time.AfterFunc(time.Until(b.nextAt), func() {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			b.pacing = false
+			b.startSender()
+		})
+	}
+	return false
+}
+
+// senderDone reports whether the sender must send another batch.
+func (b *batcher) senderDone() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.senders--; b.senders == 0 && len(b.queue) == 0 {
+		b.expiry.Stop()
+		b.expiryAt = time.Time{}
+	}
+	return b.admitSender()
+}
+
+// take returns the next batch, which is empty if all queued calls have expired.
 func (b *batcher) take() []*entry {
 	// Callers that are ready to run queue their calls first, so they share this batch.
 	runtime.Gosched()
@@ -145,7 +188,6 @@ func (b *batcher) take() []*entry {
 		if !e.expired {
 			size += len(e.json)
 			if len(batch) > 0 && (len(batch) >= batch[0].batchSizeMax || size > requestBytesMax) {
-				b.startSender()
 				break
 			}
 			e.inFlight, e.trace = true, shared
@@ -156,10 +198,9 @@ func (b *batcher) take() []*entry {
 	b.queue = slices.Delete(b.queue, 0, taken)
 	if len(batch) > 0 {
 		b.sent[batch[0]] = batch
-	} else if b.senders--; b.senders == 0 {
-		b.expiry.Stop()
-		b.expiryAt = time.Time{}
 	}
+	b.starting, b.nextAt = false, time.Now().Add(batchInterval)
+	b.startSender()
 	return batch
 }
 
@@ -216,7 +257,7 @@ func (b *batcher) deliverResults(batch []*entry, whole reply) {
 		result := &replies[i]
 		*result = resultReply(results[i])
 		if result.isNodeFailure() {
-			b.transport.nodes.failed(whole.node)
+			b.transport.health.failed(whole.node)
 		}
 		result.uncertain = result.uncertain || whole.uncertain
 		result.retryAfter = whole.retryAfter

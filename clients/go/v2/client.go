@@ -63,9 +63,11 @@ type Client struct {
 	config    Config
 	transport *transport
 	batcher   *batcher
-	orders    orderQueues
-	closing   atomic.Bool
-	abort     context.CancelFunc
+	// Without a leader, its reads wait, and must not hold up product pages.
+	pageReads, leaderReads *reads
+	orders                 orderQueues
+	closing                atomic.Bool
+	abort                  context.CancelFunc
 }
 
 var errClosed = fmt.Errorf("%w: the client is closed", ErrUnavailable)
@@ -100,7 +102,9 @@ func NewClient(config Config) (*Client, error) {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
+	t.health = newHealth(t)
 	client := &Client{config: config, transport: t, batcher: newBatcher(t), abort: abort}
+	client.pageReads, client.leaderReads = newReads(t), newReads(t)
 	client.orders.last = map[string]chan struct{}{}
 	return client, nil
 }
@@ -136,7 +140,15 @@ func (c *Client) execute(ctx context.Context, deadline time.Time, req request) (
 	} else if req.once {
 		kind = once
 	}
-	return c.transport.retry(ctx, deadline, req.route(), kind, func() reply { return c.transport.exchange(ctx, req) })
+	return c.transport.retry(ctx, deadline, req.route(), kind, func() reply {
+		switch {
+		case kind != read || req.wait > 0:
+			return c.transport.exchange(ctx, req)
+		case req.anyNode:
+			return c.pageReads.send(ctx, req)
+		}
+		return c.leaderReads.send(ctx, req)
+	})
 }
 
 // call is a whole call that does not concern an order. It returns the node that responded.
@@ -155,7 +167,7 @@ func decode(method string, result reply, response any) error {
 	if result.problem != nil {
 		return &APIError{*result.problem}
 	}
-	err := json.Unmarshal(result.body, response)
+	err := result.shared.unmarshal(result.body, response)
 	if err == nil {
 		return nil
 	}

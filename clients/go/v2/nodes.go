@@ -3,6 +3,7 @@ package qiang
 import (
 	"cmp"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/url"
@@ -12,20 +13,34 @@ import (
 	"time"
 )
 
-// avoidFor is how long a node is skipped after a failure, even if it is named as the leader.
-const avoidFor = 10 * time.Second
+const (
+	// avoidFor is how long a node is skipped after a failure, even if it is named as the leader.
+	avoidFor = 10 * time.Second
+	// A node is near if its latency is at most nearFactor times the lowest one, plus the margin.
+	nearFactor        = 1.5
+	nearMarginSeconds = 0.001
+	// One response raises a node's latency by at most this factor, so that a pause of the client
+	// does not count.
+	latencyRiseMax = 1.1
+	// To measure the nodes, the first few reads for each node, and then one read in sampleEvery, go
+	// to all nodes in turn.
+	firstSamples = 3
+	sampleEvery  = 16
+)
 
 type node struct {
-	url        string // without a trailing slash
-	address    string // host:port, as in the qiang-leader header
-	avoidUntil time.Time
+	url            string // without a trailing slash
+	address        string // host:port, as in the qiang-leader header
+	avoidUntil     time.Time
+	latencySeconds float64
 }
 
 // nodes chooses the node for each attempt. Requests go only to the configured nodes.
 type nodes struct {
-	all       []*node
-	mu        sync.Mutex
-	preferred *node
+	all         []*node
+	mu          sync.Mutex
+	preferred   *node
+	reads, turn uint
 }
 
 func parseNodes(urls []string) (*nodes, error) {
@@ -40,9 +55,10 @@ func parseNodes(urls []string) (*nodes, error) {
 			return nil, errors.New("qiang: a node URL must look like http://host:7400 or https://host:7400")
 		}
 		port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
-		all = append(all, &node{url: strings.TrimRight(text, "/"), address: net.JoinHostPort(u.Hostname(), port)})
+		address := net.JoinHostPort(u.Hostname(), port)
+		all = append(all, &node{url: strings.TrimRight(text, "/"), address: address, latencySeconds: math.Inf(1)})
 	}
-	return &nodes{all: all, preferred: all[0]}, nil
+	return &nodes{all: all, preferred: all[0], turn: uint(rand.N(len(all)))}, nil
 }
 
 // pick returns the wanted or the preferred node, unless it failed recently. Otherwise it returns
@@ -56,13 +72,25 @@ func (n *nodes) pick(wanted *node) *node {
 	return slices.MinFunc(n.all, func(a, b *node) int { return a.avoidUntil.Compare(b.avoidUntil) })
 }
 
-// pickAny returns a random node that has not failed recently. If all have, it returns the one whose
-// last failure is oldest.
-func (n *nodes) pickAny() *node {
-	if healthy := n.healthy(); len(healthy) > 0 {
-		return healthy[rand.N(len(healthy))]
+// pickNear mostly returns a random near node. If all nodes have failed recently, it returns the one
+// whose last failure is oldest.
+func (n *nodes) pickNear() *node {
+	healthy := n.healthy()
+	if len(healthy) == 0 {
+		return n.pick(nil)
 	}
-	return n.pick(nil)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.reads++; n.reads <= firstSamples*uint(len(n.all)) || n.reads%sampleEvery == 0 {
+		n.turn++
+		return healthy[n.turn%uint(len(healthy))]
+	}
+	limit := math.Inf(1)
+	for _, one := range healthy {
+		limit = min(limit, one.latencySeconds*nearFactor+nearMarginSeconds)
+	}
+	near := slices.DeleteFunc(healthy, func(one *node) bool { return one.latencySeconds > limit })
+	return near[rand.N(len(near))]
 }
 
 func (n *nodes) healthy() []*node {
@@ -72,11 +100,13 @@ func (n *nodes) healthy() []*node {
 	return slices.DeleteFunc(slices.Clone(n.all), func(one *node) bool { return one.avoidUntil.After(now) })
 }
 
-// served records a response that does not name the leader.
-func (n *nodes) served(from *node) {
+// served records a response from the node's own replica.
+func (n *nodes) served(from *node, duration time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	from.avoidUntil = time.Time{}
+	// A coarse clock may have measured 0, which could never rise.
+	from.latencySeconds = min(duration.Seconds(), max(from.latencySeconds, nearMarginSeconds)*latencyRiseMax)
 }
 
 func (n *nodes) responded(from *node, leader string) {

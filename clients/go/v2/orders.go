@@ -50,8 +50,13 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 		return GrabOrWaitResult{}, err
 	}
 	deadline := c.deadline(ctx)
+	newUntil := refusableUntil(deadline)
+	if c.transport.health.refuses(newUntil) {
+		_, err := c.transport.retry(ctx, deadline, "grab", idempotent, outageRefusal)
+		return GrabOrWaitResult{GrabResult: GrabResult{OrderID: grab.OrderID}}, err
+	}
 	leave := c.orders.enter(ctx, deadline, grab.OrderID)
-	last, err := c.batched(ctx, deadline, "grab", body)
+	last, err := c.sendGrab(ctx, deadline, newUntil, body)
 	result, err := grabResult(last, err)
 	result.OrderID = grab.OrderID
 
@@ -64,6 +69,19 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 		leave()
 	}
 	return result, err
+}
+
+// sendGrab stops retrying if an outage becomes known while the grab is new and has had no effect.
+func (c *Client) sendGrab(ctx context.Context, deadline, newUntil time.Time, body []byte) (reply, error) {
+	uncertain := false
+	return c.transport.retry(ctx, deadline, "grab", idempotent, func() reply {
+		if !uncertain && c.transport.health.refuses(newUntil) {
+			return outageRefusal()
+		}
+		result := c.batcher.send(ctx, deadline, body)
+		uncertain = uncertain || result.uncertain
+		return result
+	})
 }
 
 func encodeGrab(grab grabRequest) ([]byte, error) {
@@ -219,10 +237,6 @@ func (c *Client) closeOrder(ctx context.Context, deadline time.Time, kind string
 	if err != nil {
 		return reply{}, err
 	}
-	return c.batched(ctx, deadline, kind, body)
-}
-
-func (c *Client) batched(ctx context.Context, deadline time.Time, kind string, body []byte) (reply, error) {
 	return c.transport.retry(ctx, deadline, kind, idempotent, func() reply { return c.batcher.send(ctx, deadline, body) })
 }
 

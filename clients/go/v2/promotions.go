@@ -153,7 +153,7 @@ func (c *Client) AvailabilityList(ctx context.Context, wanted AvailabilityQuery)
 		}
 		last = list
 		// The node may be cut off from a cluster that still sells.
-		c.transport.nodes.failed(from)
+		c.transport.health.failed(from)
 		if len(c.transport.nodes.healthy()) == 0 {
 			break
 		}

@@ -33,6 +33,10 @@ type reply struct {
 	// status and body are those of a success.
 	status int
 	body   []byte
+	// shared is set if several calls have received this body.
+	shared *sharedBody
+	// refused means that the client has refused a grab in an outage.
+	refused bool
 	// uncertain means that a copy of the request may have taken effect without a response, or may
 	// still do so.
 	uncertain  bool
@@ -42,6 +46,10 @@ type reply struct {
 
 func failure(detail string, uncertain bool) reply {
 	return reply{problem: &Problem{Detail: detail}, uncertain: uncertain}
+}
+
+func outageRefusal() reply {
+	return reply{problem: &Problem{Detail: "the cluster has an outage: no node is ready"}, refused: true}
 }
 
 func malformed() reply { return failure("the response is malformed", true) }
@@ -58,6 +66,10 @@ func rejection(body problemJSON) reply {
 
 // isSuccessBody reports whether a node may have written this body for a route other than the batch.
 func isSuccessBody(body []byte) bool {
+	// A node mostly writes one of the fields first, which saves building the map.
+	if s := (scanner{rest: body}); slices.Contains(successFields, string(s.text(`{"`))) && !s.failed {
+		return json.Valid(body)
+	}
 	var fields map[string]json.RawMessage
 	return json.Unmarshal(body, &fields) == nil &&
 		slices.ContainsFunc(successFields, func(name string) bool { return fields[name] != nil })

@@ -35,12 +35,15 @@ func (t *transport) retry(ctx context.Context, deadline time.Time, operation str
 		result.uncertain = uncertain
 		// A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
 		inconclusive := uncertain && result.isInconclusive()
+		if result.problem == nil && kind != read {
+			t.health.reset()
+		}
 		if !inconclusive && !result.isRetryable() {
 			return result, nil
 		}
 
 		delay := backoff(result, attempts, len(t.nodes.all))
-		forbidden := inconclusive || t.open.Err() != nil || (uncertain && kind == once)
+		forbidden := inconclusive || result.refused || t.open.Err() != nil || (uncertain && kind == once)
 		if !forbidden && delay < time.Until(deadline) && t.pause(ctx, delay) {
 			continue
 		}

@@ -41,7 +41,8 @@ type request struct {
 	wait time.Duration
 	// node is used unless it fails.
 	node *node
-	// anyNode spreads such requests over the nodes, because each answers them from its own replica.
+	// anyNode means that every node answers it from its own replica. So it goes to a near node, and
+	// calls may share it.
 	anyNode bool
 	// traceparent is the W3C trace context of the caller, or empty.
 	traceparent string
@@ -65,56 +66,68 @@ func (r request) route() string {
 // a health check.
 type transport struct {
 	nodes  *nodes
+	health *health
 	http   *http.Client
 	config Config
 	// open is cancelled when the client is closed.
 	open context.Context
 }
 
-// exchange returns the first reply, when ctx ends at the latest. ctx must have a deadline.
+// exchange returns the first reply, when ctx ends at the latest.
 func (t *transport) exchange(ctx context.Context, req request) reply {
+	token, err := t.token()
+	if err != nil {
+		return failure(err.Error(), false)
+	}
+	return t.exchangeAs(ctx, req, token)
+}
+
+func (t *transport) exchangeAs(ctx context.Context, req request, token string) reply {
 	if t.open.Err() != nil {
 		return failure("the client is closed", false)
 	}
-	if deadline, _ := ctx.Deadline(); ctx.Err() != nil || !time.Now().Before(deadline) {
+	if deadline, ok := ctx.Deadline(); ctx.Err() != nil || (ok && !time.Now().Before(deadline)) {
 		return failure("the request was not sent", false)
-	}
-	header, err := t.header(req)
-	if err != nil {
-		return failure("the token callback failed: "+err.Error(), false)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.open, cancel)()
 
+	header, interval := req.header(token), t.config.HedgeDelay
+	if req.wait > 0 {
+		interval = max(interval, longPollCheck)
+	}
 	replies := make(chan reply, copiesMax)
-	silent := make(chan struct{}, copiesMax)
-	for copies := 1; ; copies++ {
-		target := t.target(req)
+	var copies atomic.Int32
+	var sendCopy func()
+	// The first copy needs no goroutine. The first reply ends all copies.
+	sendCopy = func() {
+		number, target := copies.Add(1), t.target(req)
 		if req.trace != nil {
 			req.trace.Store(&trace{target, header.Get("X-Request-Id")})
 		}
-		go func() { replies <- t.send(ctx, target, req, header) }()
-		go func() {
-			if t.untilSilent(ctx, target, req.wait, header); ctx.Err() == nil {
-				t.nodes.failed(target)
-				if !req.once && copies < copiesMax {
-					silent <- struct{}{}
+		stalledAt := time.Now().Add(req.wait + stallDelays*t.config.HedgeDelay)
+		watchdog := time.AfterFunc(interval, func() {
+			if t.untilSilent(ctx, target, interval, stalledAt); ctx.Err() == nil {
+				t.health.failed(target)
+				if !req.once && number < copiesMax {
+					sendCopy()
 				}
 			}
-		}()
-		select {
-		case first := <-replies:
-			first.uncertain = first.uncertain || copies > 1
-			return first
-		case <-silent:
-		}
+		})
+		replies <- t.send(ctx, target, req, header)
+		watchdog.Stop()
+		cancel()
 	}
+	sendCopy()
+	first := <-replies
+	first.uncertain = first.uncertain || copies.Load() > 1
+	return first
 }
 
 func (t *transport) target(req request) *node {
 	if req.anyNode {
-		return t.nodes.pickAny()
+		return t.nodes.pickNear()
 	}
 	return t.nodes.pick(req.node)
 }
@@ -132,26 +145,32 @@ func (t *transport) traceparent(ctx context.Context) string {
 	return value
 }
 
-// header returns the headers that all copies of a request share.
-func (t *transport) header(req request) (header http.Header, err error) {
-	token := t.config.Token
-	if t.config.TokenFunc != nil {
-		if token, err = t.config.TokenFunc(); err != nil {
-			return nil, err
-		}
+// token returns the current token, which may be empty.
+func (t *transport) token() (string, error) {
+	if t.config.TokenFunc == nil {
+		return t.config.Token, nil
 	}
-	header = http.Header{
-		"Content-Type": {cmp.Or(req.contentType, "application/json")},
+	token, err := t.config.TokenFunc()
+	if err = cmp.Or(err, checkToken(token)); err != nil {
+		return "", fmt.Errorf("the token callback failed: %w", err)
+	}
+	return token, nil
+}
+
+// header returns the headers that all copies of a request share.
+func (r request) header(token string) http.Header {
+	header := http.Header{
+		"Content-Type": {cmp.Or(r.contentType, "application/json")},
 		"User-Agent":   {userAgent},
 		"X-Request-Id": {fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())},
 	}
-	if req.traceparent != "" {
-		header.Set("Traceparent", req.traceparent)
+	if r.traceparent != "" {
+		header.Set("Traceparent", r.traceparent)
 	}
 	if token != "" {
 		header.Set("Authorization", "Bearer "+token)
 	}
-	return header, checkToken(token)
+	return header
 }
 
 func checkToken(token string) error {
@@ -166,7 +185,7 @@ func (t *transport) fetch(ctx context.Context, method, url string, header http.H
 	if err != nil {
 		return nil, nil, err
 	}
-	req.Header = header.Clone()
+	req.Header = header
 	response, err := t.http.Do(req)
 	if err != nil {
 		return nil, nil, err
@@ -179,10 +198,11 @@ func (t *transport) fetch(ctx context.Context, method, url string, header http.H
 }
 
 func (t *transport) send(ctx context.Context, target *node, req request, header http.Header) reply {
+	start := time.Now()
 	response, content, err := t.fetch(ctx, req.method, target.url+req.path, header, req.body)
 	if err != nil {
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			t.nodes.failed(target)
+			t.health.failed(target)
 		}
 		result := failure(err.Error(), !notSent(err))
 		result.from(trace{target, header.Get("X-Request-Id")})
@@ -204,9 +224,9 @@ func (t *transport) send(ctx context.Context, target *node, req request, header 
 		result.retryAfter = &retryAfter
 	}
 	if result.isNodeFailure() {
-		t.nodes.failed(target)
+		t.health.failed(target)
 	} else if req.anyNode {
-		t.nodes.served(target)
+		t.nodes.served(target, time.Since(start))
 	} else {
 		t.nodes.responded(target, response.Header.Get("Qiang-Leader"))
 	}
@@ -217,17 +237,9 @@ func (t *transport) send(ctx context.Context, target *node, req request, header 
 
 // untilSilent returns when the node fails a health check, when the request has stalled, or when
 // ctx ends.
-func (t *transport) untilSilent(ctx context.Context, target *node, wait time.Duration, header http.Header) {
-	interval := t.config.HedgeDelay
-	if wait > 0 {
-		interval = max(interval, longPollCheck)
-	}
-	stalledAt := time.Now().Add(wait + stallDelays*t.config.HedgeDelay)
-	for time.Now().Before(stalledAt) && sleep(ctx, interval) {
-		check, cancel := context.WithTimeout(ctx, t.config.HedgeDelay)
-		response, _, err := t.fetch(check, http.MethodGet, target.url+"/readyz", header, nil)
-		cancel()
-		if err != nil || response.StatusCode >= 500 {
+func (t *transport) untilSilent(ctx context.Context, target *node, interval time.Duration, stalledAt time.Time) {
+	for t.health.isReady(target) && time.Now().Before(stalledAt) {
+		if !sleep(ctx, interval) {
 			return
 		}
 	}

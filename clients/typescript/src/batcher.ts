@@ -3,8 +3,11 @@ import { invalidRequest } from "./errors.js";
 import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
 import type { Transport } from "./transport.js";
 
-/** Calls queue up and share a batch only while this many batches are in flight. */
-const BATCHES_MAX = 4;
+/** While fewer batches are in flight, a call is sent at once. */
+const BATCHES_FEW = 4;
+/** Further batches start at this interval, which keeps a long link full and still lets calls share a batch. */
+const BATCH_INTERVAL_MS = 1;
+const BATCHES_MAX = 64;
 const BATCH_REQUESTS_MAX = 1024;
 /** In UTF-16 code units. Even at three bytes each, a batch stays below the node's limit of 1 MiB. */
 const BATCH_LENGTH_MAX = 256 * 1024;
@@ -30,11 +33,14 @@ export class Batcher {
   #queue: Entry[] = [];
   #senders = 0;
   #starting = false;
+  #nextAt = 0;
+  #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(readonly transport: Transport) {}
 
   /** Makes one attempt. Returns when the call expires at the latest. */
   async send(json: string, call: Call): Promise<Reply> {
+    if (this.transport.health.refuses(call)) return failure("the cluster has an outage: no node is ready", false);
     let entry: Entry | undefined;
     const reply = await call.wait<Reply>((deliver) => {
       entry = { json, call, deliver, batchSizeMax: BATCH_REQUESTS_MAX, inFlight: false };
@@ -45,12 +51,19 @@ export class Batcher {
   }
 
   /** The sender starts after the current turn of the event loop, so the calls of one turn share a batch. */
-  #startSender(): void {
+  #startSender(isDue = false): void {
     if (this.#starting || this.#senders >= BATCHES_MAX) return;
+    if (!isDue && this.#senders >= BATCHES_FEW && performance.now() < this.#nextAt) {
+      this.#timer ??= setTimeout(() => this.#startSender(true), BATCH_INTERVAL_MS);
+      return;
+    }
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
     this.#starting = true;
     this.#senders++;
     setImmediate(async () => {
       this.#starting = false;
+      this.#nextAt = performance.now() + BATCH_INTERVAL_MS;
       const batch = this.#take();
       if (this.#queue.length) this.#startSender();
       if (batch.length) await this.#sendBatch(batch);
@@ -103,7 +116,7 @@ export class Batcher {
     batch.forEach((entry, position) => {
       const json = complete ? results[position] : undefined;
       const result = toReply(Number(json?.status) || 0, json);
-      if (trace.node && isNodeFailure(result)) this.transport.nodes.failed(trace.node);
+      if (trace.node && isNodeFailure(result)) this.transport.health.failed(trace.node);
       result.uncertain ||= reply.uncertain;
       result.retryAfterMs = reply.retryAfterMs;
       entry.deliver(result);

@@ -15,30 +15,37 @@ export class Call {
   readonly deadline: number;
   /** The deadline has passed, or the caller has aborted the call. */
   expired = false;
+  aborted = false;
+  /** Until this time, a known outage refuses the call. Only grabs set it. */
+  refusableUntil = 0;
+  refused = false;
   /** An attempt got no definite response, so it may have taken effect, or may still do so. */
   uncertain = false;
   /** That of the last attempt that left the client's queues. */
   trace: Trace | undefined;
-  readonly #timer: ReturnType<typeof setTimeout>;
+  readonly #timer: ReturnType<typeof setTimeout> | undefined;
   #interrupt: ((value: undefined) => void) | undefined;
 
   constructor(
-    timeoutMs: number,
+    readonly timeoutMs: number,
     readonly signal?: AbortSignal,
     /** The W3C trace context of the caller. */
     readonly traceparent?: string,
   ) {
     checkDuration("timeoutMs", timeoutMs);
     this.deadline = performance.now() + timeoutMs;
-    this.#timer = setTimeout(this.#expire, Math.min(timeoutMs, TIMER_MS_MAX));
+    if (timeoutMs < Infinity) this.#timer = setTimeout(this.#expire, Math.min(timeoutMs, TIMER_MS_MAX));
     this.expired = signal?.aborted ?? false;
     signal?.addEventListener("abort", this.#expire);
   }
 
-  readonly #expire = (): void => {
+  readonly #expire = (): void => this.expire(this.signal?.aborted ?? false);
+
+  expire(aborted: boolean): void {
     this.expired = true;
+    this.aborted = aborted;
     this.#interrupt?.(undefined);
-  };
+  }
 
   /** Waits until `start` delivers a value. Returns undefined if the call expires first. One wait at a time. */
   wait<T>(start: (deliver: (value: T) => void) => void): Promise<T | undefined> {

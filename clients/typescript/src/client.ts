@@ -4,11 +4,13 @@ import { Batcher, encode } from "./batcher.js";
 import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
+import { newHttp } from "./http.js";
 import { type Node, Nodes } from "./nodes.js";
 import { OrderQueues } from "./order-queues.js";
+import { Reads } from "./reads.js";
 import { isRefusal, type Reply } from "./reply.js";
 import { Retrier } from "./retry.js";
-import { type Request, routeOf, Transport } from "./transport.js";
+import { type Request, Transport } from "./transport.js";
 
 /** How long the cancel of an abandoned grab is retried in the background. */
 const CANCEL_TIMEOUT_MS = 60_000;
@@ -31,7 +33,7 @@ export interface ClientOptions {
    * only if you never repeat a grab, because an aborted repeat would cancel the first grant.
    */
   cancelAbandoned?: boolean | undefined;
-  /** Replaces the global `fetch`, for example to set a CA or a proxy. */
+  /** Sends the requests in place of `node:http`, for example to set a CA or a proxy. It costs more CPU time. */
   fetch?: typeof fetch | undefined;
   /** Receives each attempt, for your metrics or traces. */
   onAttempt?: ((attempt: api.Attempt) => void) | undefined;
@@ -54,6 +56,9 @@ export class Client {
   readonly #timeoutMs: number;
   readonly #transport: Transport;
   readonly #batcher: Batcher;
+  /** Without a leader, its reads wait, and must not hold up product pages. */
+  readonly #leaderReads: Reads;
+  readonly #pageReads: Reads;
   readonly #retrier: Retrier;
   readonly #orders = new OrderQueues();
   #closing = false;
@@ -64,8 +69,10 @@ export class Client {
     this.#timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? 10_000);
     const hedgeDelayMs = Math.min(checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300), TIMER_MS_MAX);
     const token = options.getToken ?? options.token;
-    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, options.fetch ?? fetch, token);
+    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, newHttp(options.fetch), token);
     this.#batcher = new Batcher(this.#transport);
+    this.#leaderReads = new Reads(this.#transport);
+    this.#pageReads = new Reads(this.#transport);
     this.#retrier = new Retrier(this.#transport, options.onAttempt && ((attempt) => void this.#report(attempt)));
   }
 
@@ -90,9 +97,10 @@ export class Client {
     const json = encode({ grab });
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(grab.order_id);
+    this.#transport.health.beginGrab(call);
     let abandoned = false;
     try {
-      if (ticket.previous) await call.waitFor(ticket.previous);
+      if (ticket.previous && !this.#transport.health.refuses(call)) await call.waitFor(ticket.previous);
       const { body, problem } = await this.#batched("grab", json, call);
       if (problem) {
         if (!isRefusal(problem)) throw new ApiError(problem);
@@ -236,14 +244,14 @@ export class Client {
    */
   async availabilityList(wanted: api.AvailabilityQuery, options?: api.CallOptions): Promise<api.AvailabilityList> {
     const path = `/v1/availability/list?${query({ sku_id: wanted.sku_ids, promotion_id: wanted.promotion_ids })}`;
-    const { nodes } = this.#transport;
+    const { nodes, health } = this.#transport;
     const call = this.#newCall(options);
     let list: api.AvailabilityList | undefined;
     try {
       for (let tries = 1; ; tries++) {
         list = bodyOf<api.AvailabilityList>(await this.#execute({ method: "GET", path, anyNode: true }, call));
         // The node may be cut off from a cluster that still sells.
-        if (list.stale && call.trace?.node) nodes.failed(call.trace.node);
+        if (list.stale && call.trace?.node) health.failed(call.trace.node);
         if (!(list.stale && tries < nodes.all.length && nodes.healthy().length)) return list;
       }
     } catch (error) {
@@ -320,7 +328,11 @@ export class Client {
 
   #execute(request: Request, call: Call): Promise<Reply> {
     const effect = request.method === "GET" ? "read" : request.once ? "once" : "idempotent";
-    return this.#retrier.run(routeOf(request), call, effect, () => this.#transport.exchange(request, call));
+    if (effect === "read" && !request.waitMs) {
+      const reads = request.anyNode ? this.#pageReads : this.#leaderReads;
+      return this.#retrier.run(request, call, effect, () => reads.send(request, call));
+    }
+    return this.#retrier.run(request, call, effect, () => this.#transport.exchange(request, call));
   }
 
   #request(request: Request, options: api.CallOptions | undefined): Promise<Reply> {
@@ -433,10 +445,12 @@ function segment(id: string): string {
 type Query = Record<string, string | number | Date | readonly string[] | undefined>;
 
 function query(parameters: Query): string {
-  const pairs = Object.entries(parameters).flatMap(([name, values]) =>
-    [values ?? []]
-      .flat()
-      .map((value) => `${name}=${encodeURIComponent(value instanceof Date ? value.toISOString() : value)}`),
-  );
+  const pairs = [];
+  for (const name in parameters) {
+    const values = parameters[name] ?? [];
+    for (const value of Array.isArray(values) ? values : [values]) {
+      pairs.push(`${name}=${encodeURIComponent(value instanceof Date ? value.toISOString() : value)}`);
+    }
+  }
   return pairs.join("&");
 }

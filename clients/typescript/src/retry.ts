@@ -2,7 +2,7 @@ import type { Attempt, Problem } from "./api.js";
 import type { Call } from "./call.js";
 import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { isInconclusive, isRetryable, outcomeOf, type Reply } from "./reply.js";
-import type { Transport } from "./transport.js";
+import { type Request, routeOf, type Transport } from "./transport.js";
 
 const BACKOFF_FIRST_MS = 20;
 const BACKOFF_MAX_MS = 500;
@@ -19,12 +19,15 @@ export class Retrier {
   ) {}
 
   /** Repeats `attempt` until its reply is a success or a final rejection. Throws if that does not happen in time. */
-  async run(operation: string, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
+  async run(operation: string | Request, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
     const { transport } = this;
     for (let attempts = 1; ; attempts++) {
       const reply = await (this.onAttempt ? this.#observed(operation, call, attempt) : attempt());
       call.uncertain ||= reply.uncertain && effect !== "read";
-      if (!reply.problem) return reply;
+      if (!reply.problem) {
+        if (effect !== "read") transport.health.reset();
+        return reply;
+      }
       const requestId = call.trace?.requestId;
       if (requestId) reply.problem.request_id = requestId;
       // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
@@ -32,7 +35,7 @@ export class Retrier {
       if (!(inconclusive || isRetryable(reply))) return reply;
 
       const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
-      const forbidden = inconclusive || transport.closed || (call.uncertain && effect === "once");
+      const forbidden = inconclusive || call.refused || transport.closed || (call.uncertain && effect === "once");
       if (!forbidden && performance.now() + delayMs < call.deadline) {
         await transport.pause(call, delayMs);
         if (!call.expired) continue;
@@ -41,12 +44,12 @@ export class Retrier {
     }
   }
 
-  async #observed(operation: string, call: Call, attempt: () => Promise<Reply>): Promise<Reply> {
+  async #observed(operation: string | Request, call: Call, attempt: () => Promise<Reply>): Promise<Reply> {
     const [start, earlier] = [performance.now(), call.trace];
     const reply = await attempt();
     const trace = call.trace === earlier ? undefined : call.trace;
     this.onAttempt?.({
-      operation,
+      operation: typeof operation === "string" ? operation : routeOf(operation),
       node: trace?.node?.url,
       requestId: trace?.requestId,
       durationMs: performance.now() - start,

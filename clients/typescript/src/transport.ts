@@ -1,18 +1,15 @@
-import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
-import type { Call, Trace } from "./call.js";
+import { type Call, TIMER_MS_MAX, type Trace } from "./call.js";
+import { Health } from "./health.js";
+import { type Headers, type Http, type NoResponse, newHeaders, type Response } from "./http.js";
 import type { Node, Nodes } from "./nodes.js";
 import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
 
-const USER_AGENT = "qiang-typescript/0.3.0";
 /** The most copies of one request that are in flight at a time. */
 const COPIES_MAX = 3;
 /** After this many hedge delays, the connection counts as lost even though its node is ready. */
 const STALL_DELAYS = 10;
 /** The shortest interval between health checks during a long poll. */
 const LONG_POLL_CHECK_MS = 1000;
-/** The error codes of Node.js that prove that a request was not sent. */
-const NOT_SENT = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$|CERT|UNABLE_TO_VERIFY|WRONG_VERSION/;
 
 export interface Request {
   method: "GET" | "POST" | "PATCH" | "DELETE";
@@ -26,11 +23,9 @@ export interface Request {
   node?: Node | undefined;
   /** The default is `application/json`. */
   contentType?: string;
-  /** Every node answers it from its own replica, so such requests are spread over the nodes. */
+  /** Every node answers it from its own replica, so it goes to a near node, and calls may share it. */
   anyNode?: boolean;
 }
-
-type Headers = Record<string, string> & { "x-request-id": string };
 
 /** The method and the path, without ids. */
 export function routeOf({ method, path }: Request): string {
@@ -40,132 +35,139 @@ export function routeOf({ method, path }: Request): string {
 /** Sends one request, and a copy to another node if the first node is silent and fails a health check. */
 export class Transport {
   closed = false;
-  readonly #open = new Set<AbortController>();
-  readonly #token: string | (() => string) | undefined;
+  readonly health: Health = new Health(this);
+  readonly #pauses = new Set<() => void>();
+  readonly #token: string | (() => string);
 
   constructor(
     readonly nodes: Nodes,
     readonly hedgeDelayMs: number,
-    readonly fetcher: typeof fetch,
+    readonly http: Http,
     token: string | (() => string) | undefined,
   ) {
-    if (typeof token === "string") authorization(token);
-    this.#token = token;
+    this.#token = typeof token === "string" ? checked(token) : (token ?? "");
   }
 
-  /** Returns the first reply, and fills in `trace`. Never throws, and returns when the call expires at the latest. */
-  async exchange(request: Request, call: Call, trace: Trace = {}): Promise<Reply> {
-    if (this.closed) return failure("the client is closed", false);
-    const headers: Headers = {
-      "content-type": request.contentType ?? "application/json",
-      "user-agent": USER_AGENT,
-      "x-request-id": randomUUID(),
-    };
-    if (call.traceparent) headers.traceparent = call.traceparent;
+  /** The current token, an empty string without one, or the failure of the callback. */
+  token(): string | Reply {
+    const token = this.#token;
     try {
-      const token = this.#token;
-      if (token !== undefined) headers.authorization = authorization(typeof token === "function" ? token() : token);
+      return typeof token === "string" ? token : checked(token());
     } catch (error) {
       return failure(`the token callback failed: ${error}`, false);
     }
-    const done = new AbortController();
-    this.#open.add(done);
-    const used: Node[] = [];
-    const first = await call.wait<[Reply, Trace]>(async (deliver) => {
-      while (!done.signal.aborted && used.length < (request.once ? 1 : COPIES_MAX)) {
-        const node = request.anyNode ? this.nodes.pickAny() : this.nodes.pick(request.node);
-        used.push(node);
-        call.trace = Object.assign(trace, { node, requestId: headers["x-request-id"] });
-        void this.#send(node, request, headers, done.signal).then(deliver);
-        await this.#untilSilent(node, request.waitMs ?? 0, headers, done.signal);
-        if (!done.signal.aborted) this.nodes.failed(node);
-      }
+  }
+
+  /** Returns the first reply, and fills in `trace`. Never throws, and returns when the call expires at the latest. */
+  async exchange(request: Request, call: Call, trace: Trace = {}, token = this.token()): Promise<Reply> {
+    if (this.closed) return failure("the client is closed", false);
+    if (typeof token !== "string") return token;
+    const headers = newHeaders(token, call.traceparent, request.contentType);
+    let exchange: Exchange | undefined;
+    const first = await call.wait<Reply>((deliver) => {
+      call.trace = trace;
+      exchange = new Exchange(this, request, headers, trace, deliver);
     });
-    done.abort();
-    this.#open.delete(done);
-    const last = used.at(-1);
-    if (first) {
-      const [reply, origin] = first;
-      Object.assign(trace, origin);
-      return { ...reply, uncertain: reply.uncertain || used.length > 1 };
-    }
-    if (!last) return failure("the request was not sent", false);
-    if (!call.signal?.aborted) this.nodes.failed(last);
-    return failure(`${last.url} did not respond`, true);
+    exchange?.stop();
+    if (first) return first;
+    if (!trace.node) return failure("the request was not sent", false);
+    if (!call.aborted) this.health.failed(trace.node);
+    return failure(`${trace.node.url} did not respond`, true);
   }
 
   /** Returns early if the call expires or the client is closed. */
   async pause(call: Call, delayMs: number): Promise<void> {
-    const done = new AbortController();
-    this.#open.add(done);
-    await call.wait((deliver) => void sleep(delayMs, undefined, { signal: done.signal }).then(deliver, deliver));
-    done.abort();
-    this.#open.delete(done);
+    let end = () => {};
+    const ended = new Promise<void>((resolve) => {
+      end = resolve;
+    });
+    const timer = setTimeout(end, Math.min(delayMs, TIMER_MS_MAX));
+    this.#pauses.add(end);
+    await call.waitFor(ended);
+    this.#pauses.delete(end);
+    clearTimeout(timer);
   }
 
   close(): void {
     this.closed = true;
-    for (const done of this.#open) done.abort();
+    this.http.close();
+    for (const end of this.#pauses) end();
+  }
+}
+
+/** The copies of one request. */
+class Exchange {
+  /** One for each copy. */
+  readonly #aborts: (() => void)[] = [];
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #done = false;
+
+  constructor(
+    readonly transport: Transport,
+    readonly request: Request,
+    readonly headers: Headers,
+    readonly trace: Trace,
+    readonly deliver: (reply: Reply) => void,
+  ) {
+    trace.requestId = headers["x-request-id"];
+    this.#sendCopy();
   }
 
-  async #send(
-    node: Node,
-    { method, path, body, anyNode }: Request,
-    headers: Headers,
-    signal: AbortSignal,
-  ): Promise<[Reply, Trace]> {
+  stop(): void {
+    this.#done = true;
+    clearTimeout(this.#timer);
+    for (const abort of this.#aborts) abort();
+  }
+
+  #sendCopy(): void {
+    const { request } = this;
+    const { nodes, http, hedgeDelayMs } = this.transport;
+    const node = request.anyNode ? nodes.pickNear() : nodes.pick(request.node);
+    const start = performance.now();
+    this.trace.node = node;
+    this.#aborts.push(http.send(node, request, this.headers, (response) => this.#onResponse(node, start, response)));
+    this.#watch(node, start + (request.waitMs ?? 0) + STALL_DELAYS * hedgeDelayMs);
+  }
+
+  #onResponse(node: Node, start: number, response: Response | NoResponse): void {
+    if (this.#done) return;
+    this.#done = true;
     let reply: Reply;
-    let leader: string | null = null;
-    let requestId = headers["x-request-id"];
-    try {
-      const init = { method, body: body ?? null, signal, headers, redirect: "manual" } as const;
-      const response = await this.fetcher(node.url + path, init);
-      reply = toReply(response.status, parseJson(await response.text()));
-      const retryAfter = response.headers.get("retry-after") ?? "";
-      if (/^\d{1,9}$/.test(retryAfter)) reply.retryAfterMs = Number(retryAfter) * 1000;
-      leader = response.headers.get("qiang-leader");
+    let leader: string | undefined;
+    if ("error" in response) {
+      reply = failure(`${node.url}: ${response.error}`, response.sent);
+    } else {
+      reply = toReply(response.status, response.json);
+      const retryAfter = response.header("retry-after");
+      if (retryAfter && /^\d{1,9}$/.test(retryAfter)) reply.retryAfterMs = Number(retryAfter) * 1000;
+      leader = response.header("qiang-leader");
       // A gateway may have replaced the id.
-      requestId = response.headers.get("x-request-id") ?? requestId;
-    } catch (error) {
-      const cause = ((error as Error | undefined)?.cause ?? error) as { code?: unknown; syscall?: unknown } | undefined;
-      const notSent = cause?.syscall === "connect" || NOT_SENT.test(String(cause?.code));
-      reply = failure(`${node.url}: ${cause}`, !notSent);
+      this.trace.requestId = response.header("x-request-id") ?? this.trace.requestId;
     }
-    if (signal.aborted) return [reply, { node, requestId }];
-    if (isNodeFailure(reply)) this.nodes.failed(node);
-    else if (anyNode) this.nodes.served(node);
-    else this.nodes.responded(node, leader);
-    return [reply, { node, requestId }];
+    if (isNodeFailure(reply)) this.transport.health.failed(node);
+    else if (this.request.anyNode) this.transport.nodes.served(node, performance.now() - start);
+    else this.transport.nodes.responded(node, leader);
+    this.trace.node = node;
+    reply.uncertain ||= this.#aborts.length > 1;
+    this.deliver(reply);
   }
 
-  /** Returns when the node fails a health check, when the request has stalled, or when `done` is aborted. */
-  async #untilSilent(node: Node, waitMs: number, headers: Headers, done: AbortSignal): Promise<void> {
-    const stalledAt = performance.now() + waitMs + STALL_DELAYS * this.hedgeDelayMs;
-    const intervalMs = Math.max(this.hedgeDelayMs, waitMs ? LONG_POLL_CHECK_MS : 0);
-    try {
-      while (performance.now() < stalledAt) {
-        await sleep(intervalMs, undefined, { signal: done });
-        const signal = AbortSignal.timeout(Math.ceil(this.hedgeDelayMs));
-        const init = { signal, headers, redirect: "manual" } as const;
-        const response = await this.fetcher(`${node.url}/readyz`, init);
-        await response.arrayBuffer();
-        if (response.status >= 500) return;
-      }
-    } catch {
-      // The health check failed, or the request is done.
-    }
+  #watch(node: Node, stalledAt: number): void {
+    const intervalMs = Math.max(this.transport.hedgeDelayMs, this.request.waitMs ? LONG_POLL_CHECK_MS : 0);
+    this.#timer = setTimeout(() => void this.#check(node, stalledAt), intervalMs);
+  }
+
+  /** Sends a copy if the node fails a health check, or if its copy has stalled. */
+  async #check(node: Node, stalledAt: number): Promise<void> {
+    const isReady = await this.transport.health.isReady(node);
+    if (this.#done || this.transport.closed) return;
+    if (isReady && performance.now() < stalledAt) return this.#watch(node, stalledAt);
+    this.transport.health.failed(node);
+    if (!this.request.once && this.#aborts.length < COPIES_MAX) this.#sendCopy();
   }
 }
 
-function authorization(token: string): string {
+function checked(token: string): string {
   if (!/^[!-~]+$/.test(token)) throw new TypeError("the token must be printable ASCII without whitespace");
-  return `Bearer ${token}`;
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
+  return String(token);
 }

@@ -5,22 +5,24 @@ import functools
 from collections import deque
 from dataclasses import dataclass
 
+from ._deadlines import Deadlines, Waiter
 from ._encoding import REQUEST_BYTES_MAX
 from ._reply import Call, Reply, Trace
 from ._transport import Request, Transport
 
-# Calls queue up and share a batch only while this many batches are in flight.
-BATCHES_MAX = 4
+# While fewer batches are in flight, a call is sent at once.
+BATCHES_FEW = 4
+# Further batches start at this interval, which keeps a long link full and still lets calls share a batch.
+BATCH_INTERVAL_S = 0.001
+BATCHES_MAX = 64
 BATCH_REQUESTS_MAX = 1024
-# One timer expires the entries of all calls whose deadlines fall into the same interval of this length.
-TIMER_RESOLUTION_S = 0.01
 
 
 @dataclass(slots=True, eq=False)
 class _Entry:
     json: str
     call: Call
-    reply: asyncio.Future[Reply]
+    reply: Waiter
     # The largest batch that this entry may start. It is halved when a whole batch is rejected.
     batch_size_max: int = BATCH_REQUESTS_MAX
 
@@ -35,7 +37,9 @@ class Batcher:
         self._queue: deque[_Entry] = deque()
         self._senders: set[asyncio.Task[None]] = set()
         self._starting = False
-        self._expiring: dict[int, set[_Entry]] = {}
+        self._deadlines = Deadlines()
+        self._timer: asyncio.TimerHandle | None = None
+        self._next_at = 0.0
 
     @functools.cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
@@ -44,31 +48,29 @@ class Batcher:
 
     async def send(self, json: str, call: Call) -> Reply:
         """Makes one attempt, and returns at the call's deadline at the latest."""
+        if self._transport.health.refuses(call):
+            return Reply.failure("the cluster has an outage: no node is ready", False)
         entry = _Entry(json, call, self._loop.create_future())
-        tick = int(call.deadline / TIMER_RESOLUTION_S) + 1
-        expiring = self._expiring.get(tick)
-        if expiring is None:
-            expiring = self._expiring[tick] = set()
-            self._loop.call_at(tick * TIMER_RESOLUTION_S, self._expire, tick)
-        expiring.add(entry)
         self._queue.append(entry)
         self._start_sender()
-        try:
-            return await entry.reply
-        finally:
-            expiring.discard(entry)
-
-    def _expire(self, tick: int) -> None:
-        for entry in self._expiring.pop(tick):
-            entry.deliver(Reply.failure("no node responded", entry.call.in_flight))
+        reply = await self._deadlines.wait(entry.reply, call.deadline)
+        return reply or Reply.failure("no node responded", call.in_flight)
 
     def _start_sender(self) -> None:
         """The sender starts in the next iteration of the event loop, so the calls of one iteration share a batch."""
-        if not self._starting and self._queue and len(self._senders) < BATCHES_MAX:
+        if self._starting or not self._queue or len(self._senders) >= BATCHES_MAX:
+            return
+        if len(self._senders) < BATCHES_FEW or self._loop.time() >= self._next_at:
             self._starting = True
-            sender = asyncio.create_task(self._send_next())
+            sender = self._loop.create_task(self._send_next())
             self._senders.add(sender)
             sender.add_done_callback(self._sender_done)
+        elif not self._timer:
+            self._timer = self._loop.call_at(self._next_at, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._start_sender()
 
     def _sender_done(self, sender: asyncio.Task[None]) -> None:
         self._senders.discard(sender)
@@ -92,6 +94,7 @@ class Batcher:
 
     async def _send_next(self) -> None:
         self._starting = False
+        self._next_at = self._loop.time() + BATCH_INTERVAL_S
         trace = Trace()
         batch = self._take(trace)
         self._start_sender()
@@ -121,7 +124,7 @@ class Batcher:
             status = json.get("status") if isinstance(json, dict) else None
             result = Reply.of(status if isinstance(status, int) else 0, json)
             if status != 200 and trace.node and result.is_node_failure:
-                self._transport.nodes.failed(trace.node)
+                self._transport.health.failed(trace.node)
             result.uncertain |= reply.uncertain
             result.retry_after_s = reply.retry_after_s
             entry.deliver(result)

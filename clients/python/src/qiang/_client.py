@@ -7,15 +7,17 @@ import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import datetime
 from ssl import SSLContext
-from typing import Any, Self, Unpack
+from typing import Any, Self, TypeVar, Unpack
 
-from ._base import Json
+from ._base import Json, Model
 from ._batcher import Batcher
 from ._encoding import encode, encode_items, query, segment, without_none
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
+from ._http import Http
 from ._nodes import Nodes
 from ._order_queues import OrderQueues
+from ._reads import Reads
 from ._reply import Call, Reply, Trace
 from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Waiting
 from ._retry import Effect, Retrier
@@ -29,6 +31,8 @@ FEED_PAUSE_S = 1.0
 MERGE_PATCH = "application/merge-patch+json"
 # Any other value is not sent, so that a faulty tracer cannot fail a call.
 TRACEPARENT = re.compile("[0-9a-f-]{55,}")
+
+M = TypeVar("M", bound=Model)
 
 _log = logging.getLogger("qiang")
 
@@ -63,8 +67,10 @@ class AsyncClient:
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
         self._timeout = _positive("timeout", timeout)
-        self._transport = Transport(Nodes(nodes), _positive("hedge_delay", hedge_delay), token, ssl)
+        self._transport = Transport(Nodes(nodes), Http(token, ssl), _positive("hedge_delay", hedge_delay))
         self._batcher = Batcher(self._transport)
+        # Without a leader, its reads wait, and must not hold up product pages.
+        self._page_reads, self._leader_reads = Reads(self._transport), Reads(self._transport)
         self._retrier = Retrier(self._transport, on_attempt)
         self._orders = OrderQueues()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -134,6 +140,10 @@ class AsyncClient:
         order_id, lines = grab["order_id"], grab["items"]
         json = encode({"grab": grab | {"keys": keys} if keys else grab})
         call = self._new_call(timeout)
+        self._transport.health.begin_grab(call, timeout or self._timeout)
+        if self._transport.health.refuses(call):
+            # This raises at once, and reports the attempt.
+            await self._batched("grab", json, call)
         if not self._orders.try_enter(order_id):
             await self._enter(order_id, call)
         abandoned = False
@@ -332,7 +342,7 @@ class AsyncClient:
     async def availability(self, promotion_id: str, *, timeout: float | None = None) -> Availability:
         """The state, stock and price for a product page. The data can be up to 2 s old."""
         request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id), any_node=True)
-        return Availability.from_json(_body(await self._request(request, timeout)))
+        return _shared(Availability, await self._request(request, timeout))
 
     async def availability_list(
         self, *, sku_ids: Sequence[str] = (), promotion_ids: Sequence[str] = (), timeout: float | None = None
@@ -344,15 +354,15 @@ class AsyncClient:
         path = "/v1/availability/list?" + query(sku_id=sku_ids, promotion_id=promotion_ids)
         call, nodes = self._new_call(timeout), self._transport.nodes
         request = Request("GET", path, any_node=True)
-        result = AvailabilityList.from_json(_body(await self._execute(request, call)))
+        result = _shared(AvailabilityList, await self._execute(request, call))
         with contextlib.suppress(UnavailableError):
             for _ in nodes.all[1:]:
                 if result.stale and call.trace and call.trace.node:
                     # The node may be cut off from a cluster that still sells.
-                    nodes.failed(call.trace.node)
+                    self._transport.health.failed(call.trace.node)
                 if not (result.stale and nodes.healthy()):
                     break
-                result = AvailabilityList.from_json(_body(await self._execute(request, call)))
+                result = _shared(AvailabilityList, await self._execute(request, call))
         return result
 
     async def erase(self, pin: str, *, timeout: float | None = None) -> int:
@@ -431,13 +441,15 @@ class AsyncClient:
     def _batched(self, operation: str, json: str, call: Call) -> Coroutine[Any, Any, Reply]:
         return self._retrier.run(operation, call, "idempotent", lambda: self._batcher.send(json, call))
 
-    async def _request(self, request: Request, timeout: float | None) -> Reply:
-        return await self._execute(request, self._new_call(timeout))
+    def _request(self, request: Request, timeout: float | None) -> Coroutine[Any, Any, Reply]:
+        return self._execute(request, self._new_call(timeout))
 
-    async def _execute(self, request: Request, call: Call) -> Reply:
+    def _execute(self, request: Request, call: Call) -> Coroutine[Any, Any, Reply]:
         effect: Effect = "read" if request.method == "GET" else "once" if request.once else "idempotent"
-        exchange = self._transport.exchange
-        return await self._retrier.run(request.route, call, effect, lambda: exchange(request, call, Trace()))
+        if effect == "read" and not request.wait_s:
+            reads = self._page_reads if request.any_node else self._leader_reads
+            return self._retrier.run(request, call, effect, lambda: reads.send(request, call))
+        return self._retrier.run(request, call, effect, lambda: self._transport.exchange(request, call, Trace()))
 
     async def _until_done(self, name: str, request: Request, timeout: float | None) -> list[Json]:
         """Repeats a request that works in steps, and returns the response to each step."""
@@ -498,6 +510,13 @@ def _body(reply: Reply) -> Json:
     if not reply.is_success:
         raise ApiError(Problem.from_json(reply.status, reply.body))
     return reply.body
+
+
+def _shared(model: type[M], reply: Reply) -> M:
+    """The model must be immutable at every level."""
+    if not isinstance(reply.decoded, model):
+        reply.decoded = model.from_json(_body(reply))
+    return reply.decoded
 
 
 def _result(reply: Reply) -> OrderUpdated | Refusal:

@@ -1,5 +1,6 @@
 """Chooses the node for each attempt. Requests go only to the configured nodes."""
 
+import math
 import random
 from collections.abc import Sequence
 from time import monotonic
@@ -7,6 +8,14 @@ from urllib.parse import urlsplit
 
 # How long a node is skipped after a failure, even if it is named as the leader.
 AVOID_S = 10.0
+# A node is near if its latency is at most this factor of the lowest one, plus the margin.
+NEAR_FACTOR = 1.5
+NEAR_MARGIN_S = 0.001
+# One response raises a node's latency by at most this factor, so that a pause of the client does not count.
+LATENCY_RISE_MAX = 1.1
+# To measure the nodes, the first few reads for each node, and then one read in this many, go to all nodes in turn.
+FIRST_SAMPLES = 3
+SAMPLE_EVERY = 16
 
 
 class Node:
@@ -19,6 +28,7 @@ class Node:
         # `host:port`, as in the `qiang-leader` header.
         self.address = parts.netloc.lower() + default_port
         self.avoid_until = 0.0
+        self.latency_s = math.inf
 
 
 class Nodes:
@@ -27,26 +37,36 @@ class Nodes:
         if not self.all:
             raise ValueError("at least one node URL is required")
         self._preferred = self.all[0]
+        self._reads = 0
+        self._turn = random.randrange(len(self.all))
 
     def pick(self, wanted: Node | None) -> Node:
         """The wanted or the preferred node, unless it failed recently. Otherwise the one with the oldest failure."""
         node = wanted or self._preferred
         return node if node.avoid_until <= monotonic() else min(self.all, key=lambda other: other.avoid_until)
 
-    def pick_any(self) -> Node:
-        """A random node that has not failed recently. If all have, the one with the oldest failure."""
-        return self.pick(random.choice(self.healthy() or self.all))
+    def pick_near(self) -> Node:
+        """Mostly a random near node. If all nodes have failed recently, the one with the oldest failure."""
+        healthy = self.healthy() or [self.pick(None)]
+        self._reads += 1
+        if self._reads <= FIRST_SAMPLES * len(self.all) or self._reads % SAMPLE_EVERY == 0:
+            self._turn += 1
+            return healthy[self._turn % len(healthy)]
+        limit_s = min([node.latency_s for node in healthy]) * NEAR_FACTOR + NEAR_MARGIN_S
+        return random.choice([node for node in healthy if node.latency_s <= limit_s])
 
     def healthy(self) -> list[Node]:
         now = monotonic()
         return [node for node in self.all if node.avoid_until <= now]
 
-    def served(self, node: Node) -> None:
-        """Records a response that does not name the leader."""
+    def served(self, node: Node, duration_s: float) -> None:
+        """Records a response from the node's own replica."""
         node.avoid_until = 0.0
+        # A coarse clock may have measured 0, which could never rise.
+        node.latency_s = min(duration_s, max(node.latency_s, NEAR_MARGIN_S) * LATENCY_RISE_MAX)
 
     def responded(self, node: Node, leader: str) -> None:
-        self.served(node)
+        node.avoid_until = 0.0
         self._preferred = next((other for other in self.all if other.address == leader.lower()), node)
 
     def failed(self, node: Node) -> None:

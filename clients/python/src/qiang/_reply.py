@@ -33,6 +33,9 @@ class Call:
     in_flight: bool = False
     # That of the last attempt that left the client's queues.
     trace: Trace | None = None
+    # Until this time on the monotonic clock, a known outage refuses the call. Only grabs set it.
+    refusable_until: float = 0.0
+    refused: bool = False
 
     @property
     def request_id(self) -> str | None:
@@ -48,6 +51,8 @@ class Reply:
     # A copy of the request may have taken effect without a response, or may still do so.
     uncertain: bool = False
     retry_after_s: float | None = None
+    # The body as an immutable value, so that the calls of a shared read decode it once.
+    decoded: object = None
 
     @classmethod
     def failure(cls, detail: str, uncertain: bool) -> Self:

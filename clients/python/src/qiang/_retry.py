@@ -10,7 +10,7 @@ from typing import Literal, NoReturn
 from ._errors import ApiError, OutcomeUnknownError, UnavailableError
 from ._reply import Call, Reply, Trace
 from ._results import Attempt
-from ._transport import Transport
+from ._transport import Request, Transport
 from ._types import Problem
 
 BACKOFF_FIRST_S = 0.02
@@ -29,7 +29,7 @@ class Retrier:
         self._transport = transport
         self._on_attempt = on_attempt
 
-    async def run(self, operation: str, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]) -> Reply:
+    async def run(self, operation: str | Request, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]) -> Reply:
         attempts = 0
         while True:
             reply = await (
@@ -39,6 +39,8 @@ class Retrier:
             call.in_flight = False
             call.uncertain |= reply.uncertain and effect != "read"
             if reply.is_success:
+                if effect != "read":
+                    self._transport.health.reset()
                 return reply
             reply.body["request_id"] = call.request_id
             # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
@@ -48,13 +50,13 @@ class Retrier:
 
             delay_s = _backoff_s(reply, attempts, len(self._transport.nodes.all))
             forbidden = inconclusive or self._transport.closed or (call.uncertain and effect == "once")
-            if forbidden or asyncio.get_running_loop().time() + delay_s >= call.deadline:
+            if forbidden or call.refused or asyncio.get_running_loop().time() + delay_s >= call.deadline:
                 _give_up(call, Problem.from_json(reply.status, reply.body))
             await self._transport.pause(delay_s)
 
     @staticmethod
     async def _observed(
-        operation: str, call: Call, attempt: Callable[[], Awaitable[Reply]], hook: Callable[[Attempt], object]
+        operation: str | Request, call: Call, attempt: Callable[[], Awaitable[Reply]], hook: Callable[[Attempt], object]
     ) -> Reply:
         started_at, earlier = time.monotonic(), call.trace
         reply = None
@@ -65,8 +67,9 @@ class Retrier:
             reply = reply or Reply.failure("the call was cancelled", trace.node is not None)
             node, duration_s = trace.node.url if trace.node else None, time.monotonic() - started_at
             code = "" if reply.is_success else reply.body["code"]
+            name = operation if isinstance(operation, str) else operation.route
             try:
-                hook(Attempt(operation, node, trace.request_id, duration_s, reply.outcome, reply.status, code))
+                hook(Attempt(name, node, trace.request_id, duration_s, reply.outcome, reply.status, code))
             except Exception:
                 _log.exception("on_attempt failed")
 

@@ -10,9 +10,13 @@ import java.util.concurrent.CompletableFuture;
 
 /** Combines concurrent grabs, confirms and cancels into requests to POST /v1/batch. Used on the event loop. */
 final class Batcher {
-    /** Calls queue up and share a batch only while this many batches are in flight. */
-    private static final int BATCHES_MAX = 4;
+    /** While fewer batches are in flight, a call is sent at once. */
+    private static final int BATCHES_FEW = 4;
 
+    /** Further batches start at this interval, which keeps a long link full and still lets calls share a batch. */
+    private static final long BATCH_INTERVAL_NANOS = 1_000_000;
+
+    private static final int BATCHES_MAX = 64;
     private static final int BATCH_REQUESTS_MAX = 1024;
 
     private static final class Entry {
@@ -36,6 +40,8 @@ final class Batcher {
     private final Deque<Entry> queue = new ArrayDeque<>();
     private int senders;
     private boolean starting;
+    private long nextAt;
+    private EventLoop.Timer timer;
 
     Batcher(Transport transport) {
         this.transport = transport;
@@ -43,6 +49,10 @@ final class Batcher {
 
     /** Makes one attempt. Completes when the call expires at the latest. */
     CompletableFuture<Reply> send(String json, Call call) {
+        if (transport.health.refuses(call)) {
+            Reply refusal = Reply.failure("the cluster has an outage: no node is ready", false);
+            return CompletableFuture.completedFuture(refusal);
+        }
         Entry entry = new Entry(json, call);
         queue.add(entry);
         startSender();
@@ -52,10 +62,20 @@ final class Batcher {
 
     /** The sender runs after the calls that already wait for the event loop, so they share its batch. */
     private void startSender() {
-        if (!starting && !queue.isEmpty() && senders < BATCHES_MAX) {
+        if (starting || queue.isEmpty() || senders >= BATCHES_MAX) {
+            return;
+        }
+        if (senders < BATCHES_FEW || System.nanoTime() - nextAt >= 0) {
             starting = true;
             transport.loop.execute(this::sendNext);
+        } else if (timer == null) {
+            timer = transport.loop.schedule(this::onTimer, nextAt - System.nanoTime());
         }
+    }
+
+    private void onTimer() {
+        timer = null;
+        startSender();
     }
 
     private List<Entry> take() {
@@ -82,6 +102,7 @@ final class Batcher {
             return;
         }
         senders++;
+        nextAt = System.nanoTime() + BATCH_INTERVAL_NANOS;
         Trace trace = new Trace();
         startSender();
         StringJoiner body = new StringJoiner(",", "{\"requests\":[", "]}");
@@ -118,7 +139,7 @@ final class Batcher {
                 int status = json instanceof Map<?, ?> fields ? (int) new JsonObject(fields).number("status") : 0;
                 Reply result = Reply.of(status, json, reply.retryAfter(), reply.node());
                 if (result.isNodeFailure()) {
-                    transport.nodes.failed(reply.node());
+                    transport.health.failed(reply.node());
                 }
                 batch.get(i).reply.complete(result.uncertainIf(reply.uncertain()));
             }

@@ -19,6 +19,11 @@ final class Call {
     /** An attempt got no definite response, so it may have taken effect, or may still do so. */
     boolean uncertain;
 
+    /** Until this time, a known outage refuses the call. Only grabs set it. */
+    long refusableUntil = Long.MIN_VALUE;
+
+    boolean refused;
+
     /** That of the last attempt that left the client's queues, or null. */
     Trace trace;
 

@@ -12,6 +12,20 @@ final class Nodes {
     /** How long a node is skipped after a failure, even if it is named as the leader. */
     private static final long AVOID_NANOS = Duration.ofSeconds(10).toNanos();
 
+    /** A node is near if its latency is at most this factor of the lowest one, plus the margin. */
+    private static final double NEAR_FACTOR = 1.5;
+
+    private static final long NEAR_MARGIN_NANOS = Duration.ofMillis(1).toNanos();
+
+    /** One response raises a node's latency by at most this factor, so that a pause of the client does not count. */
+    private static final double LATENCY_RISE_MAX = 1.1;
+
+    /** To measure the nodes, the first few reads for each node go to all nodes in turn. */
+    private static final long FIRST_SAMPLES = 3;
+
+    /** After those, one read in this many does. */
+    private static final int SAMPLE_EVERY = 16;
+
     static final class Node {
         /** The base URL, without a trailing slash. */
         final String url;
@@ -19,21 +33,39 @@ final class Nodes {
         /** host:port, as in the qiang-leader header. */
         private final String address;
 
+        final boolean secure;
+        final String host;
+        final int port;
+
+        /** The value of the Host header. */
+        final String authority;
+
+        /** The path under which a gateway serves the API, or an empty string. */
+        final String prefix;
+
+        private double latencyNanos = Double.POSITIVE_INFINITY;
         private long avoidUntil = Long.MIN_VALUE;
 
         private Node(String text) {
-            URI uri = URI.create(text);
-            boolean tls = "https".equals(uri.getScheme());
-            if (!(tls || "http".equals(uri.getScheme())) || uri.getHost() == null || text.matches(".*[@?#].*")) {
+            URI uri = URI.create(URI.create(text).toASCIIString());
+            secure = "https".equals(uri.getScheme());
+            if (!(secure || "http".equals(uri.getScheme())) || uri.getHost() == null || text.matches(".*[@?#].*")) {
                 throw new IllegalArgumentException("a node URL must look like http://host:7400 or https://host:7400");
             }
             url = text.replaceAll("/+$", "");
-            address = uri.getHost() + ":" + (uri.getPort() >= 0 ? uri.getPort() : tls ? 443 : 80);
+            // An IPv6 address has brackets only in a URL.
+            host = uri.getHost().replace("[", "").replace("]", "");
+            port = uri.getPort() >= 0 ? uri.getPort() : secure ? 443 : 80;
+            address = uri.getHost() + ":" + port;
+            authority = uri.getRawAuthority();
+            prefix = uri.getRawPath().replaceAll("/+$", "");
         }
     }
 
     final List<Node> all;
     private Node preferred;
+    private long reads;
+    private int turn = ThreadLocalRandom.current().nextInt();
 
     Nodes(List<String> urls) {
         if (urls.isEmpty()) {
@@ -52,10 +84,19 @@ final class Nodes {
         return Collections.min(all, Comparator.comparingLong(other -> other.avoidUntil));
     }
 
-    /** A random node that has not failed recently. If all have, the one with the oldest failure. */
-    Node pickAny() {
+    /** Mostly a random near node. If all nodes have failed recently, the one with the oldest failure. */
+    Node pickNear() {
         List<Node> healthy = healthy();
-        return healthy.isEmpty() ? pick(null) : healthy.get(ThreadLocalRandom.current().nextInt(healthy.size()));
+        reads++;
+        if (healthy.isEmpty()) {
+            return pick(null);
+        } else if (reads <= FIRST_SAMPLES * all.size() || reads % SAMPLE_EVERY == 0) {
+            return healthy.get(Math.floorMod(turn++, healthy.size()));
+        }
+        Node nearest = Collections.min(healthy, Comparator.comparingDouble(node -> node.latencyNanos));
+        double limit = nearest.latencyNanos * NEAR_FACTOR + NEAR_MARGIN_NANOS;
+        List<Node> near = healthy.stream().filter(node -> node.latencyNanos <= limit).toList();
+        return near.get(ThreadLocalRandom.current().nextInt(near.size()));
     }
 
     List<Node> healthy() {
@@ -63,13 +104,15 @@ final class Nodes {
         return all.stream().filter(node -> node.avoidUntil <= now).toList();
     }
 
-    /** Records a response that does not name the leader. */
-    void served(Node node) {
+    /** Records a response from the node's own replica. */
+    void served(Node node, long nanos) {
         node.avoidUntil = Long.MIN_VALUE;
+        // A coarse clock may have measured 0, which could never rise.
+        node.latencyNanos = Math.min(nanos, Math.max(node.latencyNanos, NEAR_MARGIN_NANOS) * LATENCY_RISE_MAX);
     }
 
     void responded(Node node, String leader) {
-        served(node);
+        node.avoidUntil = Long.MIN_VALUE;
         preferred = all.stream().filter(other -> other.address.equalsIgnoreCase(leader)).findAny().orElse(node);
     }
 

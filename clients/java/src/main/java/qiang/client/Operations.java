@@ -21,12 +21,18 @@ final class Operations {
     private final Batcher batcher;
     private final OrderQueues orders;
     private final boolean cancelAbandoned;
+    private final Reads pageReads;
+
+    /** Without a leader, its reads wait, and must not hold up product pages. */
+    private final Reads leaderReads;
 
     Operations(Transport transport, OrderQueues orders, boolean cancelAbandoned) {
         this.transport = transport;
         this.batcher = new Batcher(transport);
         this.orders = orders;
         this.cancelAbandoned = cancelAbandoned;
+        pageReads = new Reads(transport);
+        leaderReads = new Reads(transport);
     }
 
     Operation<GrabResult> grab(Grab grab) {
@@ -52,6 +58,11 @@ final class Operations {
         String orderId = grab.orderId;
         List<Map<String, Object>> items = List.copyOf(grab.items);
         return call -> {
+            transport.health.beginGrab(call);
+            if (transport.health.refuses(call)) {
+                // This fails at once, and reports the attempt.
+                return send.apply(call).thenApply(last -> grabResult(last, call));
+            }
             OrderQueues.Ticket ticket = orders.enter(orderId);
             CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
             return reply.thenApply(last -> grabResult(last, call)).whenComplete((result, error) -> {
@@ -220,7 +231,7 @@ final class Operations {
             Details.AvailabilityList list = new Details.AvailabilityList(reply.bodyOrThrow());
             if (list.stale()) {
                 // The node may be cut off from a cluster that still sells.
-                transport.nodes.failed(reply.node());
+                transport.health.failed(reply.node());
             }
             if (!list.stale() || triesLeft == 1 || transport.nodes.healthy().isEmpty()) {
                 return CompletableFuture.completedFuture(list);
@@ -241,7 +252,11 @@ final class Operations {
 
     /** Sends a request that is not batched, with retries. */
     Operation<Reply> send(Request request) {
-        String route = request.route();
+        String route = transport.onAttempt == null ? "" : request.route();
+        if (request.effect() == Effect.READ && request.longPoll().isZero()) {
+            Reads reads = request.anyNode() ? pageReads : leaderReads;
+            return call -> new Retry(transport, route, call, Effect.READ, () -> reads.send(request, call)).run();
+        }
         return call -> new Retry(
                 transport, route, call, request.effect(), () -> transport.exchange(request, call, new Trace())).run();
     }

@@ -9,7 +9,7 @@ import java.util.regex.Pattern;
  * @param body JSON, or null
  * @param longPoll how long the node may hold the request
  * @param node if not null, this node is used unless it fails
- * @param anyNode every node answers the request from its own replica, so such requests are spread over the nodes
+ * @param anyNode every node answers it from its own replica, so it goes to a near node, and calls may share it
  */
 record Request(
         String method, String path, String contentType, String body, Effect effect, Duration longPoll,

@@ -57,16 +57,19 @@ final class Retry {
         call.uncertain |= reply.uncertain() && effect != Request.Effect.READ;
         // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
         boolean inconclusive = call.uncertain && reply.isInconclusive();
+        if (reply.problem() == null && effect != Request.Effect.READ) {
+            transport.health.reset();
+        }
         if (!inconclusive && !reply.isRetryable()) {
             call.lastReply = reply;
             return CompletableFuture.completedFuture(reply);
         }
         long delay = TimeUnit.MILLISECONDS.toNanos(backoffMs(reply));
         boolean forbidden = inconclusive || transport.closed || (call.uncertain && effect == Request.Effect.ONCE);
-        if (forbidden || delay >= call.deadline - System.nanoTime()) {
+        if (forbidden || call.refused || delay >= call.deadline - System.nanoTime()) {
             throw giveUp(reply);
         }
-        CompletableFuture<Void> pause = transport.pause(call, delay);
+        CompletableFuture<Void> pause = transport.pause(call.newWait(), delay);
         return pause.thenCompose(now -> call.expired ? CompletableFuture.failedFuture(giveUp(reply)) : run());
     }
 

@@ -1,13 +1,11 @@
 package qiang.client;
 
-import java.net.http.HttpClient;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
-import java.util.concurrent.Future;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
@@ -15,7 +13,7 @@ import java.util.regex.Pattern;
 /**
  * Connects callers to the event loop.
  *
- * <p>One thread owns the queues, the timers and the state of the nodes, so they need no locks. It never blocks.
+ * <p>One thread owns the sockets, queues, timers and state of the nodes, so they need no locks. It never blocks.
  * Of the application's code, it runs only the token supplier and the hook for attempts.
  */
 final class Session {
@@ -38,15 +36,9 @@ final class Session {
 
     Session(QiangClient.Builder options) {
         Nodes nodes = new Nodes(options.nodes);
-        HttpClient.Builder http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1);
-        // Otherwise the JVM's proxy would get the requests and the token.
-        http.proxy(HttpClient.Builder.NO_PROXY);
-        if (options.sslContext != null) {
-            http.sslContext(options.sslContext);
-        }
-        threads = new Threads(http);
+        threads = new Threads(nodes.all.size());
         loop = new EventLoop(threads.loop);
-        transport = new Transport(nodes, loop, threads.http, options);
+        transport = new Transport(nodes, loop, new Http(loop, threads.resolver, options.sslContext), options);
         orders = new OrderQueues(loop);
         operations = new Operations(transport, orders, options.cancelAbandoned);
         callbacks = options.executor != null ? options.executor : threads.callbacks;
@@ -142,10 +134,11 @@ final class Session {
     void close(Duration timeout) {
         closing = true;
         CompletableFuture<Void> drained = new CompletableFuture<>();
-        Future<?> timer = loop.schedule(() -> drained.complete(null), timeout.toNanos());
-        loop.execute(() -> orders.drained().thenRun(() -> drained.complete(null)));
+        loop.execute(() -> {
+            drained.thenRun(loop.schedule(() -> drained.complete(null), timeout.toNanos())::cancel);
+            orders.drained().thenRun(() -> drained.complete(null));
+        });
         drained.thenRunAsync(transport::close, loop).join();
-        timer.cancel(false);
         threads.close(System.nanoTime() + THREADS_END_NANOS);
     }
 }

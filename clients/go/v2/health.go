@@ -1,0 +1,171 @@
+package qiang
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// An outage is known when no node has been ready for outageAfter. A grab with a longer timeout
+	// keeps waiting.
+	outageAfter = 10 * time.Second
+	// A grab counts as new for newGrabFor, because its own failure may be what starts the probes.
+	newGrabFor    = time.Second
+	probeInterval = 250 * time.Millisecond
+	// probeTimeout is enough for a handshake with a distant node.
+	probeTimeout = time.Second
+	// The probes stop after probeIdle without a failure or a refused grab, because the client may
+	// never be closed.
+	probeIdle = time.Minute
+)
+
+type readiness int
+
+const (
+	readinessUnknown readiness = iota // the node is unreachable, or too old to report an outage
+	readinessReady
+	readinessRecovering
+	readinessOutage
+)
+
+// check is a health check that all slow requests to one node share.
+type check struct {
+	until  time.Time
+	result func() readiness
+}
+
+// health checks silent nodes. After a failure, it probes all nodes until one is ready, and so
+// detects an outage.
+type health struct {
+	transport *transport
+	// The flags change under the mutex. Calls read them without it.
+	isFailing, isOutage atomic.Bool
+
+	mu      sync.Mutex
+	checks  map[*node]check
+	probed  map[*node]bool
+	reports map[*node]readiness
+	// failingSince is the first failure since a node was last known to be ready.
+	failingSince, neededAt time.Time
+}
+
+func newHealth(t *transport) *health {
+	return &health{transport: t, checks: map[*node]check{}, probed: map[*node]bool{}, reports: map[*node]readiness{}}
+}
+
+// isReady sends at most one check to a node for each hedge delay.
+func (h *health) isReady(target *node) bool {
+	delay := h.transport.config.HedgeDelay
+	h.mu.Lock()
+	shared := h.checks[target]
+	if !time.Now().Before(shared.until) {
+		shared = check{time.Now().Add(delay), sync.OnceValue(func() readiness { return h.readiness(target, delay) })}
+		h.checks[target] = shared
+	}
+	h.mu.Unlock()
+	return shared.result() == readinessReady
+}
+
+func (h *health) failed(failed *node) {
+	h.transport.nodes.failed(failed)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.neededAt = time.Now()
+	if h.isFailing.Swap(true) {
+		return
+	}
+	h.failingSince = h.neededAt
+	clear(h.reports)
+	for _, target := range h.transport.nodes.all {
+		if !h.probed[target] {
+			h.probed[target] = true
+			go h.probe(target)
+		}
+	}
+}
+
+// reset ends the outage, or the suspicion of one.
+func (h *health) reset() {
+	if h.isFailing.Load() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.isFailing.Store(false)
+		h.isOutage.Store(false)
+	}
+}
+
+// refusableUntil returns the time until which a known outage refuses a grab that starts now.
+func refusableUntil(deadline time.Time) time.Time {
+	if now := time.Now(); deadline.Sub(now) <= outageAfter {
+		return now.Add(newGrabFor)
+	}
+	return time.Time{}
+}
+
+// refuses reports whether a grab is new in a known outage.
+func (h *health) refuses(refusableUntil time.Time) bool {
+	if !h.isOutage.Load() || !time.Now().Before(refusableUntil) {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.neededAt = time.Now()
+	return true
+}
+
+func (h *health) probe(target *node) {
+	for h.keepsProbing(target) {
+		nextAt := time.Now().Add(probeInterval)
+		h.record(target, h.readiness(target, max(h.transport.config.HedgeDelay, probeTimeout)))
+		sleep(h.transport.open, time.Until(nextAt))
+	}
+}
+
+func (h *health) keepsProbing(target *node) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.probed[target] = h.isFailing.Load() && h.transport.open.Err() == nil
+	return h.probed[target]
+}
+
+func (h *health) record(target *node, report readiness) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if report == readinessReady && h.isOutage.Load() {
+		h.transport.nodes.responded(target, "")
+	}
+	if report == readinessReady || time.Since(h.neededAt) > probeIdle {
+		h.isFailing.Store(false)
+	}
+	h.reports[target] = report
+	reports := slices.Collect(maps.Values(h.reports))
+	isLong := slices.Contains(reports, readinessOutage) || time.Since(h.failingSince) >= outageAfter
+	isEverywhere := len(reports) == len(h.transport.nodes.all) && !slices.Contains(reports, readinessRecovering)
+	h.isOutage.Store(h.isFailing.Load() && isLong && isEverywhere)
+}
+
+func (h *health) readiness(target *node, timeout time.Duration) readiness {
+	token, err := h.transport.token()
+	if err != nil {
+		return readinessUnknown
+	}
+	ctx, cancel := context.WithTimeout(h.transport.open, timeout)
+	defer cancel()
+	response, content, err := h.transport.fetch(ctx, http.MethodGet, target.url+"/readyz", request{}.header(token), nil)
+	var problem struct{ Outage *bool }
+	switch {
+	case err == nil && response.StatusCode < 500:
+		return readinessReady
+	case err != nil || json.Unmarshal(content, &problem) != nil || problem.Outage == nil:
+		return readinessUnknown
+	case *problem.Outage:
+		return readinessOutage
+	}
+	return readinessRecovering
+}

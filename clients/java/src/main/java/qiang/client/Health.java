@@ -1,0 +1,140 @@
+package qiang.client;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage. Used on the
+ * event loop.
+ */
+final class Health {
+    /** An outage is known when no node has been ready for this long. A grab with a longer timeout keeps waiting. */
+    private static final long OUTAGE_NANOS = Duration.ofSeconds(10).toNanos();
+
+    /** A grab counts as new for this long, because its own failure may be what starts the probes. */
+    private static final long NEW_GRAB_NANOS = Duration.ofSeconds(1).toNanos();
+
+    private static final long PROBE_INTERVAL_NANOS = Duration.ofMillis(250).toNanos();
+
+    /** Enough for a handshake with a distant node. */
+    private static final long PROBE_TIMEOUT_NANOS = Duration.ofSeconds(1).toNanos();
+
+    /** The probes stop after this long without a failure or a refused grab, because the client may never be closed. */
+    private static final long PROBE_IDLE_NANOS = Duration.ofMinutes(1).toNanos();
+
+    /** A node that is not ready reports an outage, or is recovering. An older or unreachable node is unknown. */
+    private enum Readiness { READY, OUTAGE, RECOVERING, UNKNOWN }
+
+    private record Check(long startedAt, CompletableFuture<Readiness> result) {}
+
+    private final Transport transport;
+    private final Map<Nodes.Node, Check> checks = new HashMap<>();
+    private final Set<Nodes.Node> probed = new HashSet<>();
+    private final Map<Nodes.Node, Readiness> reports = new HashMap<>();
+
+    /** The first failure since a node was last known to be ready, or null. */
+    private Long failingSince;
+
+    private long neededAt;
+    private boolean isOutage;
+
+    Health(Transport transport) {
+        this.transport = transport;
+    }
+
+    /** All slow requests to a node share one check for each hedge delay. */
+    CompletableFuture<Boolean> isReady(Nodes.Node node) {
+        Check check = checks.get(node);
+        if (check == null || System.nanoTime() - check.startedAt() >= transport.hedgeDelayNanos) {
+            check = new Check(System.nanoTime(), readiness(node, transport.hedgeDelayNanos));
+            checks.put(node, check);
+        }
+        return check.result().thenApply(Readiness.READY::equals);
+    }
+
+    void failed(Nodes.Node node) {
+        transport.nodes.failed(node);
+        neededAt = System.nanoTime();
+        if (failingSince == null) {
+            failingSince = neededAt;
+            reports.clear();
+            for (Nodes.Node other : transport.nodes.all) {
+                if (probed.add(other)) {
+                    probe(other);
+                }
+            }
+        }
+    }
+
+    /** Ends the outage, or the suspicion of one. */
+    void reset() {
+        failingSince = null;
+        isOutage = false;
+    }
+
+    void beginGrab(Call call) {
+        long now = System.nanoTime();
+        if (call.deadline - now <= OUTAGE_NANOS) {
+            call.refusableUntil = now + NEW_GRAB_NANOS;
+        }
+    }
+
+    /** Whether the call is a new grab in a known outage. A refused call stays refused. */
+    boolean refuses(Call call) {
+        if (isOutage && !call.uncertain && System.nanoTime() < call.refusableUntil) {
+            call.refused = true;
+            neededAt = System.nanoTime();
+        }
+        return call.refused;
+    }
+
+    private void probe(Nodes.Node node) {
+        if (failingSince == null || transport.closed) {
+            probed.remove(node);
+            return;
+        }
+        CompletableFuture<Void> interval = transport.pause(new CompletableFuture<>(), PROBE_INTERVAL_NANOS);
+        readiness(node, Math.max(transport.hedgeDelayNanos, PROBE_TIMEOUT_NANOS))
+                .thenAccept(readiness -> onProbed(node, readiness))
+                .runAfterBoth(interval, () -> probe(node));
+    }
+
+    private void onProbed(Nodes.Node node, Readiness readiness) {
+        if (readiness == Readiness.READY && isOutage) {
+            transport.nodes.responded(node, "");
+        }
+        if (readiness == Readiness.READY || System.nanoTime() - neededAt > PROBE_IDLE_NANOS) {
+            reset();
+        } else if (failingSince != null) {
+            reports.put(node, readiness);
+            isOutage = (reports.containsValue(Readiness.OUTAGE) || System.nanoTime() - failingSince >= OUTAGE_NANOS)
+                    && reports.size() == transport.nodes.all.size()
+                    && !reports.containsValue(Readiness.RECOVERING);
+        }
+    }
+
+    private CompletableFuture<Readiness> readiness(Nodes.Node node, long timeoutNanos) {
+        return transport.withToken(failure -> Readiness.UNKNOWN, token -> {
+            CompletableFuture<Http.Outcome> outcome = new CompletableFuture<>();
+            Http.Headers headers = Http.Headers.withNewId(token, null);
+            Runnable abort = transport.http.send(node, Request.read("/readyz"), headers, outcome::complete);
+            outcome.thenRun(transport.loop.schedule(abort, timeoutNanos)::cancel);
+            return outcome.thenApply(Health::readinessOf);
+        });
+    }
+
+    private static Readiness readinessOf(Http.Outcome outcome) {
+        if (outcome instanceof Http.Response response) {
+            if (response.status() < 500) {
+                return Readiness.READY;
+            } else if (response.json() instanceof Map<?, ?> fields && fields.get("outage") instanceof Boolean outage) {
+                return outage ? Readiness.OUTAGE : Readiness.RECOVERING;
+            }
+        }
+        return Readiness.UNKNOWN;
+    }
+}

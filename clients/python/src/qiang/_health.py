@@ -1,0 +1,104 @@
+"""Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage."""
+
+import asyncio
+from time import monotonic
+from typing import Literal
+
+from ._http import Http, HttpError, new_headers
+from ._nodes import Node, Nodes
+from ._reply import Call
+
+# An outage is known when no node has been ready for this long. A grab with a longer timeout keeps waiting.
+OUTAGE_S = 10.0
+# A grab counts as new for this long, because its own failure may be what starts the probes.
+NEW_GRAB_S = 1.0
+PROBE_INTERVAL_S = 0.25
+# Enough for a handshake with a distant node.
+PROBE_TIMEOUT_S = 1.0
+# The probes stop after this long without a failure or a refused grab, because the client may never be closed.
+PROBE_IDLE_S = 60.0
+
+# A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown".
+Readiness = Literal["ready", "outage", "recovering", "unknown"]
+
+
+class Health:
+    def __init__(self, nodes: Nodes, http: Http, hedge_delay_s: float) -> None:
+        self._nodes = nodes
+        self._http = http
+        self._hedge_delay_s = hedge_delay_s
+        self._checks: dict[Node, tuple[float, asyncio.Task[Readiness]]] = {}
+        self._probes: dict[Node, asyncio.Task[None]] = {}
+        self._reports: dict[Node, Readiness] = {}
+        # The first failure since a node was last known to be ready.
+        self._failing_since: float | None = None
+        self._needed_at = 0.0
+        self._is_outage = False
+
+    async def is_ready(self, node: Node) -> bool:
+        """All slow requests to a node share one check for each hedge delay."""
+        started_at, check = self._checks.get(node, (0.0, None))
+        if not check or (check.done() and monotonic() - started_at >= self._hedge_delay_s):
+            check = asyncio.create_task(self._readiness(node, self._hedge_delay_s))
+            self._checks[node] = monotonic(), check
+        return await asyncio.shield(check) == "ready"
+
+    def failed(self, node: Node) -> None:
+        self._nodes.failed(node)
+        self._needed_at = monotonic()
+        if self._failing_since is None and not self._http.closed:
+            self._failing_since = self._needed_at
+            for other in self._nodes.all:
+                if other not in self._probes:
+                    self._probes[other] = asyncio.create_task(self._probe(other))
+
+    def reset(self) -> None:
+        """Ends the outage, or the suspicion of one."""
+        self._failing_since, self._is_outage = None, False
+        self._reports.clear()
+
+    def begin_grab(self, call: Call, timeout_s: float) -> None:
+        if timeout_s <= OUTAGE_S:
+            call.refusable_until = monotonic() + NEW_GRAB_S
+
+    def refuses(self, call: Call) -> bool:
+        """Whether the call is a new grab in a known outage. A refused call stays refused."""
+        if self._is_outage and not call.uncertain and monotonic() < call.refusable_until:
+            call.refused, self._needed_at = True, monotonic()
+        return call.refused
+
+    async def close(self) -> None:
+        """The connections must be closed, which ends the checks."""
+        for probe in self._probes.values():
+            probe.cancel()
+        tasks = [*self._probes.values(), *(check for _, check in self._checks.values())]
+        await asyncio.gather(*(task for task in tasks if not task.done()), return_exceptions=True)
+
+    async def _probe(self, node: Node) -> None:
+        while self._failing_since is not None:
+            next_at = monotonic() + PROBE_INTERVAL_S
+            self._record(node, await self._readiness(node, max(self._hedge_delay_s, PROBE_TIMEOUT_S)))
+            await asyncio.sleep(next_at - monotonic())
+        del self._probes[node]
+
+    def _record(self, node: Node, readiness: Readiness) -> None:
+        if readiness == "ready" and self._is_outage:
+            self._nodes.responded(node, "")
+        if readiness == "ready" or monotonic() - self._needed_at > PROBE_IDLE_S:
+            self.reset()
+        elif self._failing_since is not None:
+            self._reports[node] = readiness
+            reports = self._reports.values()
+            is_long = "outage" in reports or monotonic() - self._failing_since >= OUTAGE_S
+            self._is_outage = is_long and len(reports) == len(self._nodes.all) and "recovering" not in reports
+
+    async def _readiness(self, node: Node, timeout_s: float) -> Readiness:
+        try:
+            async with asyncio.timeout(timeout_s):
+                response = await self._http.fetch("GET", node.url + "/readyz", new_headers(self._http.token()))
+        except (HttpError, TimeoutError):
+            return "unknown"
+        if response.status < 500:
+            return "ready"
+        outage = response.json.get("outage") if isinstance(response.json, dict) else None
+        return "outage" if outage is True else "recovering" if outage is False else "unknown"

@@ -1,0 +1,112 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Call } from "./call.js";
+import { newHeaders } from "./http.js";
+import type { Node } from "./nodes.js";
+import type { Transport } from "./transport.js";
+
+/** An outage is known when no node has been ready for this long. A grab with a longer timeout keeps waiting. */
+const OUTAGE_MS = 10_000;
+/** A grab counts as new for this long, because its own failure may be what starts the probes. */
+const NEW_GRAB_MS = 1000;
+const PROBE_INTERVAL_MS = 250;
+/** Enough for a handshake with a distant node. */
+const PROBE_TIMEOUT_MS = 1000;
+/** The probes stop after this long without a failure or a refused grab, because the client may never be closed. */
+const PROBE_IDLE_MS = 60_000;
+
+/** A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown". */
+type Readiness = "ready" | "outage" | "recovering" | "unknown";
+
+/** Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage. */
+export class Health {
+  readonly #checks = new Map<Node, { until: number; result: Promise<Readiness> }>();
+  readonly #probed = new Set<Node>();
+  readonly #reports = new Map<Node, Readiness>();
+  /** The first failure since a node was last known to be ready. */
+  #failingSince: number | undefined;
+  #neededAt = 0;
+  #isOutage = false;
+
+  constructor(readonly transport: Transport) {}
+
+  /** All slow requests to a node share one check for each hedge delay. */
+  async isReady(node: Node): Promise<boolean> {
+    const { hedgeDelayMs } = this.transport;
+    let check = this.#checks.get(node);
+    // A timer may fire up to a millisecond early.
+    if (!check || check.until <= performance.now() + 1) {
+      check = { until: performance.now() + hedgeDelayMs, result: this.#readiness(node, hedgeDelayMs) };
+      this.#checks.set(node, check);
+    }
+    return (await check.result) === "ready";
+  }
+
+  failed(node: Node): void {
+    this.transport.nodes.failed(node);
+    this.#neededAt = performance.now();
+    this.#failingSince ??= this.#neededAt;
+    for (const other of this.transport.nodes.all) if (!this.#probed.has(other)) void this.#probe(other);
+  }
+
+  /** Ends the outage, or the suspicion of one. */
+  reset(): void {
+    if (this.#failingSince === undefined) return;
+    this.#failingSince = undefined;
+    this.#isOutage = false;
+    this.#reports.clear();
+  }
+
+  beginGrab(call: Call): void {
+    if (call.timeoutMs <= OUTAGE_MS) call.refusableUntil = call.deadline - call.timeoutMs + NEW_GRAB_MS;
+  }
+
+  /** Whether the call is a new grab in a known outage. A refused call stays refused. */
+  refuses(call: Call): boolean {
+    if (this.#isOutage && !call.uncertain && performance.now() < call.refusableUntil) {
+      call.refused = true;
+      this.#neededAt = performance.now();
+    }
+    return call.refused;
+  }
+
+  async #probe(node: Node): Promise<void> {
+    this.#probed.add(node);
+    while (this.#failingSince !== undefined && !this.transport.closed) {
+      const interval = sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
+      this.#record(node, await this.#readiness(node, Math.max(this.transport.hedgeDelayMs, PROBE_TIMEOUT_MS)));
+      await interval;
+    }
+    this.#probed.delete(node);
+  }
+
+  #record(node: Node, readiness: Readiness): void {
+    const { nodes } = this.transport;
+    if (readiness === "ready" && this.#isOutage) nodes.responded(node, undefined);
+    if (readiness === "ready" || performance.now() - this.#neededAt > PROBE_IDLE_MS) this.reset();
+    if (this.#failingSince === undefined) return;
+    const reports = [...this.#reports.set(node, readiness).values()];
+    const isLong = reports.includes("outage") || performance.now() - this.#failingSince >= OUTAGE_MS;
+    this.#isOutage = isLong && reports.length === nodes.all.length && !reports.includes("recovering");
+  }
+
+  #readiness(node: Node, timeoutMs: number): Promise<Readiness> {
+    return new Promise((resolve) => {
+      const token = this.transport.token();
+      if (typeof token !== "string") return resolve("unknown");
+      const message = { method: "GET", path: "/readyz", background: true };
+      const abort = this.transport.http.send(node, message, newHeaders(token), (response) => {
+        clearTimeout(timer);
+        if ("error" in response) return resolve("unknown");
+        if (response.status < 500) return resolve("ready");
+        const outage = (response.json as { outage?: unknown } | undefined)?.outage;
+        resolve(outage === true ? "outage" : outage === false ? "recovering" : "unknown");
+      });
+      const timer = setTimeout(() => {
+        abort();
+        resolve("unknown");
+      }, timeoutMs);
+      // In some runtimes, a timer is a number.
+      timer.unref?.();
+    });
+  }
+}
