@@ -1,64 +1,188 @@
-"""Measures each client against the plain HTTP client of its language. `clients/check bench` calls it.
+"""Measures the CPU time of a rush through each client, beside Redis. `clients/check bench` calls it. It needs Linux.
 
-Each measurement has its own process, which warms up for as long as it then measures. Every grab is for a new order
-and must be granted, and the promotion's counter must equal the number of grabs that the program reports.
+Each system has four servers. Each language has one program, with the arguments NODE_URLS REDIS_PORTS SCRIPT_SHA. For
+each line `SYSTEM LOAD SALE PROMOTIONS FIRST CALLERS SECONDS` on stdin, it prints `BUYERS GRANTED`.
+
+SYSTEM is "qiang", "redis", or "http" for the language's bare HTTP client. Buyers are numbered from FIRST, and buyer N
+wants the promotion `SALE-{N mod PROMOTIONS}`. A buyer of the load "read" reads once. In a "rush", a buyer reads three
+times and then grabs. Redis gets `HGET` on all servers, and the script on its master.
 """
 
 import argparse
 import asyncio
+import contextlib
+import os
 import shlex
+import shutil
+import socket
 import statistics
 import subprocess
 import tempfile
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
-from cluster import demo
+from adapters import unique
+from cluster import Cluster, demo, free_base_port, until
 
-PLAIN_CLIENTS = {"java": ["java.net.http"], "go": ["net/http"], "python": ["httpx", "aiohttp"], "typescript": ["fetch"]}
+SCRIPT = Path(__file__).parents[2] / "loadtest/peers/redis/q_min.lua"
+UNITS = 1000
+PROMOTIONS_MANY = 1000
+# The title, the load, the number of promotions, and the system beside qiang.
+COMPARISONS = [
+    ("A read of one hot promotion", "read", 1, "redis"),
+    ("A read that is not shared", "read", PROMOTIONS_MANY, "http"),
+    ("A buyer in a rush on one hot promotion", "rush", 1, "redis"),
+    (f"A buyer in a rush over {PROMOTIONS_MANY:,} promotions", "rush", PROMOTIONS_MANY, "redis"),
+]
 
 
-def output_of(*command: str) -> str:
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+@dataclass
+class Redis:
+    ports: list[int]
+    pids: list[int] = field(default_factory=list)
+
+    def ask(self, *words: object, server: int = 0) -> bytes:
+        parts = [str(word).encode() for word in words]
+        with socket.create_connection(("127.0.0.1", self.ports[server])) as connection:
+            connection.sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(p), p) for p in parts))
+            return connection.recv(1 << 16)
+
+    def has(self, key: str) -> bool:
+        with contextlib.suppress(OSError):
+            return all(self.ask("EXISTS", key, server=server) == b":1\r\n" for server in range(len(self.ports)))
+        return False
+
+    def is_up(self) -> bool:
+        with contextlib.suppress(OSError):
+            return self.ask("PING") == b"+PONG\r\n"
+        return False
 
 
-async def measure(arguments: argparse.Namespace, command: str, mode: str) -> float:
-    """Uses a new cluster, so that no measurement inherits the orders of another."""
-    with tempfile.TemporaryDirectory(prefix="qiang-clients-") as folder:
-        async with demo(arguments.qiang, Path(folder), arguments.nodes) as cluster:
-            leader = await cluster.leader()
-            url = cluster.urls[leader]
-            rate = ["--rate-attempts=1000000000", "--rate-window-ms=1000"]
-            output_of(arguments.qiang, "promo", "create", "b", f"--server={url}", "--quantity=2000000000", *rate)
-            load = [mode, url, "b", str(arguments.callers), str(arguments.seconds)]
-            per_second, sent = output_of(*shlex.split(command), *load).split()
-            granted = (await cluster.read("/v1/promotions/b", leader))["granted"]
-            assert granted == int(sent), f"{mode} reported {sent} grabs, but {granted} were granted"
-            return float(per_second)
+@contextlib.asynccontextmanager
+async def replicated_redis(server: str, folder: Path) -> AsyncIterator[Redis]:
+    base = free_base_port()
+    redis = Redis(list(range(base, base + 4)))
+    async with contextlib.AsyncExitStack() as stack:
+        for port in redis.ports:
+            options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always --repl-diskless-sync no"
+            options += "" if port == base else f" --replicaof 127.0.0.1 {base}"
+            process = await asyncio.create_subprocess_exec(
+                server, *options.split(), cwd=tempfile.mkdtemp(dir=folder), stdout=subprocess.DEVNULL
+            )
+            stack.push_async_callback(process.wait)
+            stack.callback(process.kill)
+            redis.pids.append(process.pid)
+        await until(redis.is_up, f"{server} has started")
+        yield redis
+
+
+@dataclass
+class Sale:
+    """The same promotions in both systems, with each system's buyers and grants so far."""
+
+    name: str
+    promotions: int
+    buyers: Counter[str] = field(default_factory=Counter)
+    granted: Counter[str] = field(default_factory=Counter)
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    """User and system time, of all threads."""
+    ticks = [tick for pid in pids for tick in Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
+@dataclass
+class Bench:
+    arguments: argparse.Namespace
+    cluster: Cluster
+    redis: Redis
+
+    async def new_sale(self, promotions: int) -> Sale:
+        sale = Sale(unique("sale"), promotions)
+        ids, quantity = [f"{sale.name}-{number}" for number in range(promotions)], UNITS // promotions
+        price = {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}
+        terms = {"quantity": quantity, "price": price, "payment_timeout_ms": 86_400_000}
+        with ThreadPoolExecutor(16) as threads:
+            list(threads.map(lambda name: self.cluster.post("/v1/promotions", terms | {"promotion_id": name}), ids))
+        for name in ids:
+            self.redis.ask("HSET", name, "b", quantity)
+        await until(partial(self.redis.has, ids[-1]), "the replicas have the sale")
+        return sale
+
+    async def measure(
+        self, program: asyncio.subprocess.Process, system: str, load: str, sale: Sale, seconds: float
+    ) -> tuple[float, float]:
+        """The microseconds of CPU time for each buyer, in the client and in the servers."""
+        assert program.stdin and program.stdout
+        groups = [program.pid], (self.redis if system == "redis" else self.cluster).pids
+        before = [cpu_seconds(pids) for pids in groups]
+        words = system, load, sale.name, sale.promotions, sale.buyers[system], self.arguments.callers, seconds
+        program.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+        result = await program.stdout.readline()
+        assert result, f"the program has failed at {words}"
+        buyers, granted = map(int, result.split())
+        if load == "rush":
+            sale.buyers[system] += buyers
+            sale.granted[system] += granted
+            assert sale.granted[system] == min(UNITS, sale.buyers[system]), f"{system} has sold wrongly: {sale}"
+        client, servers = ((cpu_seconds(p) - start) * 1e6 / buyers for p, start in zip(groups, before, strict=True))
+        return client, servers
+
+    async def compare(self, name: str, command: list[str], many: Sale) -> None:
+        program = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        try:
+            for title, load, promotions, peer in COMPARISONS:
+                rounds: dict[str, list[tuple[float, float]]] = defaultdict(list)
+                for seconds in [self.arguments.warm_up] + [self.arguments.seconds] * self.arguments.rounds:
+                    sale = await self.new_sale(1) if promotions == 1 else many
+                    for system in ("qiang", peer):
+                        rounds[system].append(await self.measure(program, system, load, sale, seconds))
+                ours, theirs = ([*map(statistics.median, zip(*each[1:], strict=True))] for each in rounds.values())
+                costs = [f"{client:.1f} + {servers:.1f}" for client, servers in (ours, theirs)]
+                ratios = f"{ours[0] / theirs[0]:.2f} | {sum(ours) / sum(theirs):.2f}"
+                print(f"| {name} | {title} | {costs[0]} | {peer} | {costs[1]} | {ratios} |", flush=True)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                program.kill()
+            await program.wait()
+
+
+async def run(arguments: argparse.Namespace, server: str, folder: Path) -> None:
+    async with demo(arguments.qiang, folder, 4) as cluster, replicated_redis(server, folder) as redis:
+        await cluster.leader()
+        bench = Bench(arguments, cluster, redis)
+        sha = redis.ask("SCRIPT", "LOAD", SCRIPT.read_text()).split()[1].decode()
+        many = await bench.new_sale(PROMOTIONS_MANY)
+        print(f"Microseconds of CPU time, as client + servers, with {arguments.callers} callers and {server}\n")
+        print(
+            "| Client | Cost of | qiang | Peer | Peer's cost | Ratio, client | Ratio, in total |\n" + "|---" * 7 + "|"
+        )
+        for name, command in arguments.program:
+            targets = [",".join(cluster.urls), ",".join(map(str, redis.ports)), sha]
+            await bench.compare(name, shlex.split(command) + targets, many)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="clients/check bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="clients/check bench", description="Measures a rush through each client.")
     parser.add_argument("--qiang", required=True, help=argparse.SUPPRESS)
     parser.add_argument("--program", nargs=2, action="append", default=[], help=argparse.SUPPRESS)
-    parser.add_argument("--callers", type=int, default=256, help="concurrent callers (default: 256)")
-    parser.add_argument("--seconds", type=float, default=5, help="length of one measurement (default: 5)")
-    parser.add_argument("--rounds", type=int, default=3, help="measurements of each client (default: 3)")
-    parser.add_argument("--nodes", type=int, default=1, choices=(1, 4), help="size of the cluster (default: 1)")
+    parser.add_argument("--callers", type=int, default=64, help="concurrent callers (default: 64)")
+    parser.add_argument("--warm-up", type=float, default=10, help="seconds before the first round (default: 10)")
+    parser.add_argument("--seconds", type=float, default=10, help="length of one round (default: 10)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds, of which the median counts (default: 3)")
     arguments = parser.parse_args()
-
-    print("| Language | qiang client, grabs/s | Plain client | Plain, grabs/s | Ratio | Range of the ratio |")
-    print("|---|---|---|---|---|---|")
-    for language, command in arguments.program:
-        rates: dict[str, list[float]] = {mode: [] for mode in ("client", *PLAIN_CLIENTS[language])}
-        for _ in range(arguments.rounds):
-            for mode, values in rates.items():
-                values.append(asyncio.run(measure(arguments, command, mode)))
-        client = rates.pop("client")
-        for mode, plain in rates.items():
-            ratios = [ours / theirs for ours, theirs in zip(client, plain, strict=True)]
-            cells = [language, f"{statistics.median(client):,.0f}", mode, f"{statistics.median(plain):,.0f}"]
-            cells += [f"{statistics.median(ratios):.1f}", f"{min(ratios):.1f} to {max(ratios):.1f}"]
-            print("|", " | ".join(cells), "|", flush=True)
+    if min(arguments.callers, arguments.rounds) < 1 or min(arguments.warm_up, arguments.seconds) < 0.5:
+        parser.error("it needs at least one caller, one round, and 0.5 seconds")
+    server = next(filter(shutil.which, ("valkey-server", "redis-server")), None)
+    if not server:
+        parser.error("neither valkey-server nor redis-server is installed")
+    with tempfile.TemporaryDirectory(prefix="qiang-clients-") as folder:
+        asyncio.run(run(arguments, server, Path(folder)))
 
 
 main()

@@ -1,50 +1,103 @@
-"""Prints the grabs per second of concurrent callers. Arguments: MODE URL PROMOTION CALLERS SECONDS."""
+"""The buyers of ../../conformance/bench.py, beside redis-py. The first argument is "async" or "blocking"."""
 
 import asyncio
+import http.client
+import importlib
+import itertools
+import json
 import sys
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import aiohttp
-import httpx
 
 import qiang
 
-
-async def main(mode: str, url: str, promotion: str, callers: int, seconds: float) -> None:
-    sent = 0
-    async with (
-        qiang.AsyncClient([url]) as client,
-        aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=callers)) as session,
-        httpx.AsyncClient(timeout=None, trust_env=False) as httpx_client,
-    ):
-
-        async def grab(order: str) -> bool:
-            if mode == "client":
-                result = await client.grab(
-                    order_id=order, pin=order, ip="203.0.113.9", channel="app", items={promotion: 1}
-                )
-                return result.granted
-            items = [{"promotion_id": promotion, "quantity": 1}]
-            body = {"order_id": order, "pin": order, "ip": "203.0.113.9", "channel": "app", "items": items}
-            if mode == "httpx":
-                return "outcome" in (await httpx_client.post(f"{url}/v1/grabs", json=body)).json()
-            async with session.post(f"{url}/v1/grabs", json=body) as response:
-                return "outcome" in await response.json()
-
-        async def caller(end: float) -> None:
-            nonlocal sent
-            while time.monotonic() < end:
-                sent += 1
-                if not await grab(f"{promotion}-{sent}"):
-                    raise RuntimeError("a grab was not granted")
-
-        async def measure() -> float:
-            start, before = time.monotonic(), sent
-            await asyncio.gather(*(caller(start + seconds) for _ in range(callers)))
-            return (sent - before) / (time.monotonic() - start)
-
-        await measure()  # The first round is the warm-up.
-        print(round(await measure()), sent)
+STYLE, URLS, PORTS, SHA = sys.argv[1], sys.argv[2].split(","), sys.argv[3].split(","), sys.argv[4]
+IP, NO_LIMIT = "203.0.113.9", 10**9
+# Only `clients/check bench` installs it.
+redis = importlib.import_module("redis.asyncio" if STYLE == "async" else "redis")
+servers = [redis.Redis(host="127.0.0.1", port=int(port)) for port in PORTS]
 
 
-asyncio.run(main(sys.argv[1], sys.argv[2], sys.argv[3], int(sys.argv[4]), float(sys.argv[5])))
+class Round:
+    def __init__(self, line: str) -> None:
+        self.system, load, self._sale, promotions, first, callers, seconds = line.split()
+        self.is_rush, self.callers = load == "rush", range(int(callers))
+        self.reads = range(3 if self.is_rush else 1)
+        self._promotions, self._first, self._numbers = int(promotions), int(first), itertools.count(int(first))
+        self._end = time.monotonic() + float(seconds)
+
+    def buyers(self) -> Iterator[tuple[str, str]]:
+        """The order id and the promotion of each buyer."""
+        while time.monotonic() < self._end:
+            number = next(self._numbers)
+            yield f"{self._sale}-o{number}", f"{self._sale}-{number % self._promotions}"
+
+    def report(self, granted: int) -> None:
+        print(next(self._numbers) - self._first, granted, flush=True)
+
+
+def redis_grab(order: str, promotion: str) -> Any:
+    return servers[0].evalsha(SHA, 1, promotion, f"r:{order}", f"p:{order}", f"i:{IP}", 1, NO_LIMIT, 1, NO_LIMIT, 0)
+
+
+async def async_caller(run: Round, server: int, client: qiang.AsyncClient, session: aiohttp.ClientSession) -> int:
+    granted = 0
+    for order, promotion in run.buyers():
+        for _ in run.reads:
+            if run.system == "qiang":
+                await client.availability(promotion)
+            elif run.system == "redis":
+                int(await servers[server].hget(promotion, "b"))
+            else:
+                async with session.get(f"{URLS[server]}/v1/availability?promotion_id={promotion}") as response:
+                    int(json.loads(await response.read())["remaining"])
+        if run.is_rush and run.system == "qiang":
+            granted += bool(await client.grab(order_id=order, pin=order, ip=IP, channel="app", items={promotion: 1}))
+        elif run.is_rush:
+            granted += await redis_grab(order, promotion) == 1
+    return granted
+
+
+def blocking_caller(run: Round, server: int, client: qiang.Client) -> int:
+    granted, connection = 0, http.client.HTTPConnection(URLS[server].removeprefix("http://"))
+    for order, promotion in run.buyers():
+        for _ in run.reads:
+            if run.system == "qiang":
+                client.availability(promotion)
+            elif run.system == "redis":
+                int(servers[server].hget(promotion, "b"))
+            else:
+                connection.request("GET", f"/v1/availability?promotion_id={promotion}")
+                int(json.load(connection.getresponse())["remaining"])
+        if run.is_rush and run.system == "qiang":
+            granted += bool(client.grab(order_id=order, pin=order, ip=IP, channel="app", items={promotion: 1}))
+        elif run.is_rush:
+            granted += redis_grab(order, promotion) == 1
+    connection.close()
+    return granted
+
+
+async def serve_async() -> None:
+    async with qiang.AsyncClient(URLS) as client, aiohttp.ClientSession() as session:
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            run = Round(line)
+            callers = [async_caller(run, caller % len(URLS), client, session) for caller in run.callers]
+            run.report(sum(await asyncio.gather(*callers)))
+
+
+def serve_blocking() -> None:
+    with qiang.Client(URLS) as client:
+        for run in map(Round, sys.stdin):
+            with ThreadPoolExecutor(len(run.callers)) as threads:
+                callers = [threads.submit(blocking_caller, run, caller % len(URLS), client) for caller in run.callers]
+            run.report(sum(caller.result() for caller in callers))
+
+
+if STYLE == "async":
+    asyncio.run(serve_async())
+else:
+    serve_blocking()

@@ -1,34 +1,60 @@
-// Prints the grabs per second of concurrent callers. Arguments: MODE URL PROMOTION CALLERS SECONDS.
+// The buyers of ../../conformance/bench.py, beside ioredis.
 
-import { Client, type GrabRequest } from "../src/index.js";
+import { Agent, get } from "node:http";
+import { createRequire } from "node:module";
+import { createInterface } from "node:readline";
+import { Client } from "../src/index.js";
 
-const [mode, url = "", promotion = "", callers, seconds] = process.argv.slice(2);
-const client = new Client([url]);
-
-async function withFetch(grab: GrabRequest): Promise<boolean> {
-  const response = await fetch(`${url}/v1/grabs`, { method: "POST", body: JSON.stringify(grab) });
-  return ((await response.json()) as { outcome?: string }).outcome === "granted";
+interface Redis {
+  hget(key: string, field: string): Promise<string | null>;
+  evalsha(...words: unknown[]): Promise<number>;
 }
 
-const send = mode === "client" ? async (grab: GrabRequest) => (await client.grab(grab)).granted : withFetch;
-let sent = 0;
+const [IP, NO_LIMIT] = ["203.0.113.9", 1e9];
+const [urls = [], ports = [], [sha] = []] = process.argv.slice(2).map((list) => list.split(","));
+// Only `clients/check bench` installs it.
+const Redis: new (port: number, host: string) => Redis = createRequire(import.meta.url)("ioredis");
+const servers = ports.map((port) => new Redis(Number(port), "127.0.0.1"));
+const client = new Client(urls);
+const agent = new Agent({ keepAlive: true, timeout: 5000 });
 
-async function measure(): Promise<number> {
-  const start = performance.now();
-  const before = sent;
-  const caller = async () => {
-    while (performance.now() - start < Number(seconds) * 1000) {
-      const id = `${promotion}-${sent++}`;
-      const items = [{ promotion_id: promotion, quantity: 1 }];
-      if (!(await send({ order_id: id, pin: id, ip: "203.0.113.9", channel: "app", items }))) {
-        throw new Error(`${id} was not granted`);
+async function remaining(system: string, server: number, promotion: string): Promise<number> {
+  if (system === "qiang") return (await client.availability(promotion)).remaining;
+  if (system === "redis") return Number((await servers[server]?.hget(promotion, "b")) ?? Number.NaN);
+  return new Promise((resolve) => {
+    get(`${urls[server]}/v1/availability?promotion_id=${promotion}`, { agent }, (response) => {
+      const chunks: Buffer[] = [];
+      response.on("data", (chunk) => chunks.push(chunk));
+      response.on("end", () => resolve(JSON.parse(chunks.join("")).remaining));
+    });
+  });
+}
+
+async function isGranted(system: string, id: string, promotion_id: string): Promise<boolean> {
+  if (system === "redis") {
+    const words = [promotion_id, `r:${id}`, `p:${id}`, `i:${IP}`, 1, NO_LIMIT, 1, NO_LIMIT, 0];
+    return (await servers[0]?.evalsha(sha, 1, ...words)) === 1;
+  }
+  const items = [{ promotion_id, quantity: 1 }];
+  return (await client.grab({ order_id: id, pin: id, ip: IP, channel: "app", items })).granted;
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const [system = "", load, sale, ...numbers] = line.split(" ");
+  const [promotions = 1, first = 0, callers = 1, seconds = 0] = numbers.map(Number);
+  const end = performance.now() + seconds * 1000;
+  let [buyers, granted] = [0, 0];
+  const call = async (_: unknown, caller: number) => {
+    while (performance.now() < end) {
+      const number = first + buyers++;
+      const promotion = `${sale}-${number % promotions}`;
+      for (let reads = load === "rush" ? 3 : 1; reads > 0; reads--) {
+        if (!((await remaining(system, caller % urls.length, promotion)) >= 0)) throw new Error("a read has failed");
       }
+      if (load === "rush" && (await isGranted(system, `${sale}-o${number}`, promotion))) granted++;
     }
   };
-  await Promise.all(Array.from({ length: Number(callers) }, caller));
-  return ((sent - before) * 1000) / (performance.now() - start);
+  await Promise.all(Array.from({ length: callers }, call));
+  console.log(`${buyers} ${granted}`);
 }
-
-await measure(); // The first round is the warm-up.
-console.log(Math.round(await measure()), sent);
-await client.close();
+process.exit();

@@ -1,22 +1,33 @@
-// Command bench prints the grabs per second of concurrent callers.
-// Arguments: MODE URL PROMOTION CALLERS SECONDS.
+// Command bench has the buyers of clients/conformance/bench.py. The module has no dependencies, so
+// each caller speaks to Redis on its own sockets, without the pool of a Redis library.
 package main
 
 import (
-	"bytes"
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"qiang/v2"
+)
+
+const ip, noLimit = "203.0.113.9", "1000000000"
+
+var (
+	urls, ports, sha = strings.Split(os.Args[1], ","), strings.Split(os.Args[2], ","), os.Args[3]
+
+	client = must(qiang.NewClient(qiang.Config{Nodes: urls}))
+	bare   = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}
 )
 
 func must[T any](value T, err error) T {
@@ -26,43 +37,95 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func main() {
-	mode, url, promotion := os.Args[1], os.Args[2], os.Args[3]
-	callers, duration := must(strconv.Atoi(os.Args[4])), must(time.ParseDuration(os.Args[5]+"s"))
-	client := must(qiang.NewClient(qiang.Config{Nodes: []string{url}}))
-	plain := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: callers}}
+type redis struct {
+	net.Conn
+	input *bufio.Reader
+}
 
-	granted := func(grab qiang.Grab) bool {
-		if mode == "client" {
-			return must(client.Grab(context.Background(), grab)).Granted
-		}
-		response := must(plain.Post(url+"/v1/grabs", "application/json", bytes.NewReader(must(json.Marshal(grab)))))
-		defer response.Body.Close()
-		var result qiang.GrabResult
-		return json.Unmarshal(must(io.ReadAll(response.Body)), &result) == nil && len(result.Items) == 1
+func dial(server int) redis {
+	connection := must(net.Dial("tcp", "127.0.0.1:"+ports[server]))
+	return redis{connection, bufio.NewReader(connection)}
+}
+
+// ask sends a command whose reply is a number.
+func (r redis) ask(words ...string) int {
+	out := strconv.AppendInt(append(make([]byte, 0, 256), '*'), int64(len(words)), 10)
+	for _, word := range words {
+		out = strconv.AppendInt(append(out, "\r\n$"...), int64(len(word)), 10)
+		out = append(append(out, "\r\n"...), word...)
 	}
+	must(r.Write(append(out, "\r\n"...)))
+	line := must(r.input.ReadString('\n'))
+	if line[0] == '$' && line[1] != '-' {
+		line = must(r.input.ReadString('\n'))
+	}
+	return must(strconv.Atoi(strings.Trim(line, ":\r\n")))
+}
 
-	var sent atomic.Int64
-	measure := func() float64 {
-		start, before := time.Now(), sent.Load()
+type round struct {
+	system, load, sale string
+	promotions, first  int64
+	end                time.Time
+	buyers, granted    atomic.Int64
+}
+
+func (r *round) call(server int) {
+	master, replica := dial(0), dial(server)
+	defer master.Close()
+	defer replica.Close()
+	for time.Now().Before(r.end) {
+		number := r.first + r.buyers.Add(1) - 1
+		promotion := r.sale + "-" + strconv.FormatInt(number%r.promotions, 10)
+		r.read(replica, server, promotion)
+		if r.load == "rush" {
+			r.read(replica, server, promotion)
+			r.read(replica, server, promotion)
+			if r.grab(master, r.sale+"-o"+strconv.FormatInt(number, 10), promotion) {
+				r.granted.Add(1)
+			}
+		}
+	}
+}
+
+func (r *round) read(replica redis, server int, promotion string) {
+	switch r.system {
+	case "qiang":
+		must(client.Availability(context.Background(), promotion))
+	case "redis":
+		replica.ask("HGET", promotion, "b")
+	default:
+		response := must(bare.Get(urls[server] + "/v1/availability?promotion_id=" + promotion))
+		defer response.Body.Close()
+		var result qiang.Availability
+		if json.Unmarshal(must(io.ReadAll(response.Body)), &result) != nil || result.State == "" {
+			log.Fatal("a read has failed: ", response.Status)
+		}
+	}
+}
+
+func (r *round) grab(master redis, id, promotion string) bool {
+	if r.system == "redis" {
+		return master.ask("EVALSHA", sha, "1", promotion, "r:"+id, "p:"+id, "i:"+ip, "1", noLimit, "1", noLimit, "0") == 1
+	}
+	items := []qiang.Units{{PromotionID: promotion, Quantity: 1}}
+	grab := qiang.Grab{OrderID: id, Pin: id, IP: ip, Channel: "app", Items: items}
+	return must(client.Grab(context.Background(), grab)).Granted
+}
+
+func main() {
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		r, callers, seconds := &round{}, 0, ""
+		must(fmt.Sscan(lines.Text(), &r.system, &r.load, &r.sale, &r.promotions, &r.first, &callers, &seconds))
+		r.end = time.Now().Add(must(time.ParseDuration(seconds + "s")))
 		var group sync.WaitGroup
-		for range callers {
+		for caller := range callers {
 			group.Add(1)
 			go func() {
 				defer group.Done()
-				for time.Since(start) < duration {
-					id := promotion + "-" + strconv.FormatInt(sent.Add(1), 10)
-					items := []qiang.Units{{PromotionID: promotion, Quantity: 1}}
-					if !granted(qiang.Grab{OrderID: id, Pin: id, IP: "203.0.113.9", Channel: "app", Items: items}) {
-						log.Fatal(id, " was not granted")
-					}
-				}
+				r.call(caller % len(urls))
 			}()
 		}
 		group.Wait()
-		return float64(sent.Load()-before) / time.Since(start).Seconds()
+		fmt.Println(r.buyers.Load(), r.granted.Load())
 	}
-	measure() // The first round is the warm-up.
-	rate := measure()
-	fmt.Printf("%.0f %d\n", rate, sent.Load())
 }

@@ -1,73 +1,130 @@
 package qiang.client;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStream;
+import java.io.InputStreamReader;
+import java.net.Proxy;
+import java.net.Socket;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpRequest.BodyPublishers;
-import java.net.http.HttpResponse.BodyHandlers;
-import java.util.Collections;
+import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
-import java.util.concurrent.Callable;
+import java.util.Objects;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 
-/** Prints the grabs per second of concurrent threads. Arguments: MODE URL PROMOTION CALLERS SECONDS. */
+/**
+ * The buyers of clients/conformance/bench.py. The build has no dependencies, so each thread speaks to Redis on its own
+ * sockets, without the pool of a Redis library. The bare HTTP client is HttpURLConnection.
+ */
 final class Bench {
-    private final HttpClient plain = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
-    private final AtomicLong sent = new AtomicLong();
+    private static final String IP = "203.0.113.9";
+    private static final String MANY = "1000000000";
+
+    private final List<String> urls;
+    private final String[] ports;
+    private final String sha;
     private final QiangClient client;
-    private final URI grabs;
-    private final String promotion;
 
-    private Bench(String mode, String url, String promotion) {
-        client = mode.equals("client") ? QiangClient.builder(List.of(url)).build() : null;
-        grabs = URI.create(url + "/v1/grabs");
-        this.promotion = promotion;
+    private Bench(String[] arguments) {
+        urls = List.of(arguments[0].split(","));
+        ports = arguments[1].split(",");
+        sha = arguments[2];
+        client = QiangClient.builder(urls).build();
     }
 
-    public static void main(String[] arguments) throws InterruptedException, ExecutionException {
-        Bench bench = new Bench(arguments[0], arguments[1], arguments[2]);
-        int callers = Integer.parseInt(arguments[3]);
-        double seconds = Double.parseDouble(arguments[4]);
-        bench.measure(callers, seconds); // The first round is the warm-up.
-        System.out.println(Math.round(bench.measure(callers, seconds)) + " " + bench.sent);
+    public static void main(String[] arguments) throws IOException, InterruptedException, ExecutionException {
+        System.setProperty("http.maxConnections", "1024");
+        Bench bench = new Bench(arguments);
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            bench.run(line.split(" "));
+        }
     }
 
-    private double measure(int callers, double seconds) throws InterruptedException, ExecutionException {
-        long start = System.nanoTime();
-        long before = sent.get();
-        Callable<Void> caller = () -> {
-            while (System.nanoTime() - start < seconds * 1e9) {
-                String id = promotion + "-" + sent.incrementAndGet();
-                if (!granted(Grab.order(id).pin(id).ip("203.0.113.9").channel("app").item(promotion, 1))) {
-                    throw new IllegalStateException(id + " was not granted");
+    private record Round(String system, boolean isRush, String sale, long promotions, AtomicLong next, long end) {}
+
+    private void run(String[] words) throws InterruptedException, ExecutionException {
+        long first = Long.parseLong(words[4]);
+        long end = System.nanoTime() + (long) (Double.parseDouble(words[6]) * 1e9);
+        Round round = new Round(
+                words[0], words[1].equals("rush"), words[2], Long.parseLong(words[3]), new AtomicLong(first), end);
+        List<FutureTask<Long>> callers = new ArrayList<>();
+        for (int caller = 0; caller < Integer.parseInt(words[5]); caller++) {
+            int server = caller % urls.size();
+            callers.add(new FutureTask<>(() -> call(round, server)));
+            new Thread(callers.get(caller)).start();
+        }
+        long granted = 0;
+        for (FutureTask<Long> caller : callers) {
+            granted += caller.get();
+        }
+        System.out.println((round.next().get() - first) + " " + granted);
+    }
+
+    private long call(Round round, int server) throws IOException {
+        long granted = 0;
+        try (Redis master = new Redis(ports[0]); Redis replica = new Redis(ports[server])) {
+            while (System.nanoTime() - round.end() < 0) {
+                long number = round.next().getAndIncrement();
+                String promotion = round.sale() + "-" + number % round.promotions();
+                for (int reads = round.isRush() ? 3 : 1; reads > 0; reads--) {
+                    read(round.system(), replica, server, promotion);
+                }
+                if (round.isRush() && grab(round.system(), master, round.sale() + "-o" + number, promotion)) {
+                    granted++;
                 }
             }
-            return null;
-        };
-        ExecutorService threads = Executors.newFixedThreadPool(callers);
-        try {
-            for (Future<Void> result : threads.invokeAll(Collections.nCopies(callers, caller))) {
-                result.get();
-            }
-        } finally {
-            threads.shutdown();
         }
-        return (sent.get() - before) * 1e9 / (System.nanoTime() - start);
+        return granted;
     }
 
-    private boolean granted(Grab grab) throws IOException, InterruptedException {
-        if (client != null) {
-            return client.grab(grab).granted();
+    private void read(String system, Redis replica, int server, String promotion) throws IOException {
+        switch (system) {
+            case "qiang" -> client.availability(promotion);
+            case "redis" -> replica.ask("HGET", promotion, "b");
+            default -> {
+                URI uri = URI.create(urls.get(server) + "/v1/availability?promotion_id=" + promotion);
+                try (InputStream body = uri.toURL().openConnection(Proxy.NO_PROXY).getInputStream()) {
+                    Objects.requireNonNull(JsonParser.parse(new String(body.readAllBytes(), UTF_8)));
+                }
+            }
         }
-        HttpRequest request =
-                HttpRequest.newBuilder(grabs).POST(BodyPublishers.ofString(Encoding.json(grab.fields))).build();
-        Object response = JsonParser.parse(plain.send(request, BodyHandlers.ofString()).body());
-        return response instanceof Map<?, ?> fields && "granted".equals(fields.get("outcome"));
+    }
+
+    private boolean grab(String system, Redis master, String id, String key) throws IOException {
+        return system.equals("redis")
+                ? master.ask("EVALSHA", sha, "1", key, "r:" + id, "p:" + id, "i:" + IP, "1", MANY, "1", MANY, "0") == 1
+                : client.grab(Grab.order(id).pin(id).ip(IP).channel("app").item(key, 1)).granted();
+    }
+
+    private static final class Redis implements AutoCloseable {
+        private final Socket socket;
+        private final BufferedReader input;
+
+        Redis(String port) throws IOException {
+            socket = new Socket("127.0.0.1", Integer.parseInt(port));
+            input = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8));
+        }
+
+        /** Sends a command whose reply is a number. */
+        long ask(String... words) throws IOException {
+            StringBuilder out = new StringBuilder().append('*').append(words.length);
+            for (String word : words) {
+                out.append("\r\n$").append(word.length()).append("\r\n").append(word);
+            }
+            socket.getOutputStream().write(out.append("\r\n").toString().getBytes(UTF_8));
+            String line = input.readLine();
+            boolean isString = line.startsWith("$") && !line.equals("$-1");
+            return Long.parseLong(isString ? input.readLine() : line.replace(":", ""));
+        }
+
+        @Override
+        public void close() throws IOException {
+            socket.close();
+        }
     }
 }
