@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import Callable
 from functools import partial
 
@@ -9,14 +10,14 @@ from adapters import Client, Json
 from fixture import Fixture, expect
 from mock_node import TIME, Mock, Request, problem, success
 
-BATCHES_MAX = 4
+BATCHES_MAX = 64
 ABANDONED = {"cancel": {"order_id": "o", "reason": "downstream", "promotion_ids": ["P"]}}
 WAITING: Json = {"status": 202, "order_id": "o", "outcome": "waiting", "position": 3, "replayed": False}
 PROMOTION: Json = {"promotion_id": "P", "state": "ended", "limits": {}, "rate": None, "price": None, "created_at": TIME}
 
 
 async def occupy_all_batches(c: Client, mock: Mock) -> list[Request]:
-    """Each of these calls is sent at once and alone. Further calls must queue."""
+    """Each of these calls is sent alone, although no batch completes. Further calls must queue."""
     held = []
     for number in range(BATCHES_MAX):
         c.grab(f"held-{number}")
@@ -185,6 +186,16 @@ async def test_a_slow_node_that_is_ready_gets_no_hedge(t: Fixture) -> None:
     (await slow.next()).succeed()
     expect(await grab, granted=True)
     assert not other.requests
+
+
+async def test_slow_requests_share_the_health_checks_of_their_node(t: Fixture) -> None:
+    slow = await t.mock()
+    c, start = await t.client(slow, hedge_delay_ms=1000), time.monotonic()
+    for number in range(8):
+        c("get_promotion", f"p-{number}")
+        await slow.next()
+    checks = [await slow.health_checks.get() for _ in range(3)]
+    assert checks[-1].received_at - start >= 2.9
 
 
 async def test_a_timeout_below_the_hedge_delay_still_leaves_a_frozen_node(t: Fixture) -> None:

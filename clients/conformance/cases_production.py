@@ -1,6 +1,9 @@
 """Gateways, request ids, the hook and the token callback, against mocks."""
 
+import asyncio
+import json
 import re
+import ssl
 import tomllib
 from functools import partial
 from pathlib import Path
@@ -46,6 +49,49 @@ async def test_the_notice_of_a_gateway_is_not_an_empty_list(t: Fixture) -> None:
     (await gateway.next()).respond(200, {"code": "maintenance"})
     (await gateway.next()).respond(200, {"orders": [{"order_id": "o", "state": "held", "items": []}], "next": None})
     assert [order["order_id"] for order in await call] == ["o"]
+
+
+async def test_a_gateway_may_add_a_prefix_and_frame_its_responses_in_any_way(t: Fixture) -> None:
+    gateway, body = await t.mock(), json.dumps(PROMOTION | {"title": "茶"}, ensure_ascii=False).encode()
+    c = await t.client(gateway.url + "/qiang/")
+    # The chunks split a character.
+    chunks = b"".join(b"%X;note=1\r\n%b\r\n" % (len(part), part) for part in (body[:-3], body[-3:]))
+    ok, length = b"HTTP/1.1 200 OK\r\n", b"Content-Length: %d\r\n\r\n" % len(body)
+    for raw, closes, is_complete in (
+        (ok + b"Transfer-Encoding: chunked\r\n\r\n" + chunks + b"0\r\nTrailing: 1\r\n\r\n", False, True),
+        (b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + ok + length + body, False, True),
+        (ok + b"Connection: close\r\n" + length + body, True, True),
+        (b"HTTP/1.0 200 OK\r\n\r\n" + body, True, True),
+        (ok + b"Content-Length: 999\r\n\r\n" + body, True, False),
+        (ok + b"Content-Length: -1\r\n\r\n" + body, True, False),
+    ):
+        # This request is never repeated, so a retry cannot hide a fault.
+        call = c("stop_promotion", "P")
+        while (request := await gateway.next()).path == "/qiang/readyz":
+            request.respond(200, "")
+        assert request.path == "/qiang/v1/promotions/P/stop", request.path
+        for piece in (raw[:16], raw[16:-1], raw[-1:]):
+            await asyncio.sleep(0.01)
+            request.write(piece)
+        if closes:
+            request.drop()
+        if is_complete:
+            expect(await call, title="茶")
+        else:
+            await call.fails("unknown")
+
+
+async def test_large_requests_and_responses_reuse_one_tls_connection(t: Fixture) -> None:
+    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(t.secure.certificate, t.secure.certificate.with_suffix(".key"))
+        tls.maximum_version = version
+        mock = await t.mock(tls)
+        mock.handler = lambda request: request.respond(200, PROMOTION | json.loads(request.body))
+        c = await t.client(mock, ca=str(t.secure.authority))
+        for title in ("0123456789" * 10_000, "short"):
+            expect(await c("merge_promotion", "P", title=title), title=title)
+        assert mock.connections == 1
 
 
 async def test_requests_name_the_client_and_its_version(t: Fixture) -> None:

@@ -29,20 +29,30 @@ async def test_a_call_from_another_event_loop_fails_before_it_sends_anything(t: 
     assert len(mock.requests) == 2
 
 
-async def test_a_closed_client_leaves_no_thread(t: Fixture) -> None:
+async def test_a_client_starts_a_few_threads_and_leaves_none(t: Fixture) -> None:
     mock, adapter = await t.mock(), await t.adapter.another()
     try:
         before = set(await adapter.send("threads", "", {}))
         c = await adapter.open([mock.url], timeout_ms=30_000, hedge_delay_ms=10_000)
-        grab = c.grab("o")
-        (await mock.next()).succeed()
-        await grab
+        count = await adapter.send("threads_started", "", {})
+        for _ in range(40):
+            grab = c.grab("o")
+            (await mock.next()).succeed()
+            await grab
+        assert await adapter.send("threads_started", "", {}) - count < 12
         read = c("get_promotion", "P")
         await mock.next()
         await c("close")
         started = set(await adapter.send("threads", "", {})) - before
-        # The JDK completes HTTP responses on its shared pool. With two cores, it uses a short thread for each.
-        assert not [name for name in started if not name.startswith(("ForkJoinPool.commonPool", "Thread-"))], started
+        assert not started, started
         await read.fails("unavailable")
     finally:
         await adapter.stop()
+
+
+async def test_a_supplied_fetch_sends_the_requests(t: Fixture) -> None:
+    frozen, mock = await t.mock(), await t.mock()
+    frozen.ready, mock.handler = None, Request.succeed
+    c = await t.client(t.dead_node(), frozen, mock, own_fetch=True, hedge_delay_ms=100)
+    expect(await c.grab("o"), granted=True)
+    expect(mock.requests[0].query, own="fetch")

@@ -68,6 +68,9 @@ class Request:
     def succeed(self, **headers: str) -> None:
         self.respond(200, {"results": [success(request) for request in self.batch]}, **headers)
 
+    def write(self, raw: bytes) -> None:
+        self._writer.write(raw)
+
     def drop(self) -> None:
         self._writer.close()
 
@@ -81,6 +84,8 @@ class Mock:
         self.handler: Callable[[Request], None] | None = None
         # The status of /readyz. With None, the node is frozen.
         self.ready: int | None = 200
+        # What a node that is not ready reports. With None, it is too old to report that.
+        self.outage: bool | None = None
         self.health_checks: asyncio.Queue[Request] = asyncio.Queue()
         self._unhandled: asyncio.Queue[Request] = asyncio.Queue()
         self._writers: list[asyncio.StreamWriter] = []
@@ -96,6 +101,10 @@ class Mock:
         for writer in self._writers:
             writer.close()
 
+    @property
+    def connections(self) -> int:
+        return len(self._writers)
+
     async def next(self) -> Request:
         return await self._unhandled.get()
 
@@ -110,5 +119,5 @@ class Mock:
                     self.requests.append(request)
                     (self.handler or self._unhandled.put_nowait)(request)
                 elif self.ready:
-                    request.respond(self.ready, "")
+                    request.respond(self.ready, "" if self.outage is None else {"outage": self.outage})
                     self.health_checks.put_nowait(request)

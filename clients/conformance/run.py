@@ -13,8 +13,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import cases_api
+import cases_checkout
 import cases_fair
 import cases_mock
+import cases_outage
 import cases_production
 import cases_runtime
 import cases_storefront
@@ -31,7 +33,10 @@ Case = Callable[[Fixture], Awaitable[None]]
 CASES: dict[str, Case] = {
     f"{group}::{name.removeprefix('test_')}": case
     for group, module in (
+        # These wait longest, so they start first.
+        ("outage", cases_outage),
         ("api", cases_api),
+        ("checkout", cases_checkout),
         ("fair", cases_fair),
         ("mock", cases_mock),
         ("production", cases_production),
@@ -43,20 +48,27 @@ CASES: dict[str, Case] = {
 }
 
 
-# The cases that apply to only one adapter.
+# The cases that apply only to some adapters.
 ONLY_FOR: dict[Case, str] = {
     # Only this client passes its results through an executor.
     cases_mock.test_a_grant_is_cancelled_if_its_future_was_cancelled_just_before: "java_async",
-    cases_runtime.test_a_closed_client_leaves_no_thread: "java_async",
+    cases_runtime.test_a_client_starts_a_few_threads_and_leaves_none: "java_async",
     cases_runtime.test_a_call_from_another_event_loop_fails_before_it_sends_anything: "python_async",
     cases_runtime.test_the_blocking_client_runs_no_event_loop_on_a_gevent_worker: "python_blocking",
+    cases_runtime.test_a_supplied_fetch_sends_the_requests: "typescript",
+    # The results of the others are immutable.
+    cases_storefront.test_each_caller_of_a_shared_read_gets_its_own_copy: "go typescript",
 }
 # A thread that is blocked in Python cannot be interrupted by another thread.
-ABORTING = (cases_mock.test_an_aborted_grab_is_cancelled, cases_mock.test_by_default_an_aborted_grab_is_not_cancelled)
+ABORTING = (
+    cases_mock.test_an_aborted_grab_is_cancelled,
+    cases_mock.test_by_default_an_aborted_grab_is_not_cancelled,
+    cases_storefront.test_a_shared_read_outlives_the_call_that_started_it,
+)
 
 
 def applies(case: Case, adapter: str) -> bool:
-    return ONLY_FOR.get(case, adapter) == adapter and not (case in ABORTING and adapter == "python_blocking")
+    return adapter in ONLY_FOR.get(case, adapter).split() and not (case in ABORTING and adapter == "python_blocking")
 
 
 class Report:

@@ -19,7 +19,7 @@ CHANGE_TYPES: list[str] = SCHEMAS["Change"]["properties"]["type"]["enum"]
 
 # The fields that no client exposes: those of other routes, and those that a method sets or consumes.
 OMITTED = {
-    "Grab": "wait",
+    "Grab": "wait replace",
     "Order": "status",
     "Promotion": "done stale",
     "Problem": "type title shards sheets columns notes missing line",

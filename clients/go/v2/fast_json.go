@@ -37,9 +37,23 @@ func encodeGrabFast(grab grabRequest) ([]byte, bool) {
 	for _, item := range grab.Items {
 		add(separator, item.PromotionID)
 		out = strconv.AppendInt(append(out, `","quantity":`...), item.Quantity, 10)
+		if item.TotalCents != nil {
+			out = strconv.AppendInt(append(out, `,"total_cents":`...), *item.TotalCents, 10)
+		}
+		if item.Currency != "" {
+			add(`,"currency":"`, item.Currency)
+			out = append(out, '"')
+		}
 		separator = `},{"promotion_id":"`
 	}
-	out = append(out, "}]}}"...)
+	out = append(out, "}]"...)
+	if grab.Replace {
+		out = append(out, `,"replace":true`...)
+	}
+	if grab.Revision != 0 {
+		out = strconv.AppendInt(append(out, `,"revision":`...), grab.Revision, 10)
+	}
+	out = append(out, "}}"...)
 	return out, ok && len(grab.Items) > 0 && len(out) <= requestBytesMax
 }
 

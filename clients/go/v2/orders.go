@@ -16,12 +16,14 @@ const cancelTimeout = time.Minute
 // grabRequest is a grab in a batch.
 type grabRequest struct {
 	Grab
-	Wait bool `json:"wait,omitempty"`
+	Wait    bool `json:"wait,omitempty"`
+	Replace bool `json:"replace,omitempty"`
 }
 
 // closingRequest is a confirm or a cancel in a batch.
 type closingRequest struct {
-	OrderID string `json:"order_id"`
+	OrderID string  `json:"order_id"`
+	Items   []Units `json:"items,omitempty"`
 	*Cancel
 }
 
@@ -63,7 +65,7 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 	// A promotion may have refused this copy, but could still grant a copy that is stuck in another node.
 	mayBeGranted := errors.Is(err, ErrOutcomeUnknown) ||
 		(last.uncertain && last.isRefusal() && last.problem.PromotionID != "" && last.problem.Order == nil)
-	if mayBeGranted && c.config.CancelAbandoned {
+	if mayBeGranted && c.config.CancelAbandoned && !grab.Replace {
 		go c.cancelAbandoned(grab.OrderID, slices.Clone(grab.Items), leave)
 	} else {
 		leave()
@@ -108,6 +110,8 @@ func grabResult(last reply, err error) (result GrabOrWaitResult, _ error) {
 		PayBy    time.Time `json:"pay_by"`
 		Items    []GrantedItem
 		Position *int64
+		Changed  bool
+		Order    *Order
 	}
 	if err := decode(http.MethodPost, last, &grant); err != nil {
 		return result, err
@@ -115,6 +119,7 @@ func grabResult(last reply, err error) (result GrabOrWaitResult, _ error) {
 	switch grant.Outcome {
 	case "granted":
 		result.GrabResult = GrabResult{Granted: true, Replayed: grant.Replayed, PayBy: grant.PayBy, Items: grant.Items}
+		result.Changed, result.Order = grant.Changed, grant.Order
 	case "waiting":
 		result.Waiting, result.Position, result.Replayed = true, grant.Position, grant.Replayed
 	default:
@@ -133,7 +138,7 @@ func (c *Client) cancelAbandoned(orderID string, items []Units, leave func()) {
 	}
 	body := abandonment(promotionIDs)
 	ctx, deadline := context.Background(), time.Now().Add(cancelTimeout)
-	if _, err := orderResult(c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, &body})); err != nil {
+	if _, err := orderResult(c.closeOrder(ctx, deadline, "cancel", closingRequest{OrderID: orderID, Cancel: &body})); err != nil {
 		c.config.Logger.Warn("qiang: cannot cancel an abandoned order; it may hold stock until it expires",
 			"order_id", orderID, "error", err)
 	}
@@ -150,10 +155,21 @@ func (c *Client) Abandon(ctx context.Context, orderID string, promotionIDs []str
 	return c.Cancel(ctx, orderID, abandonment(promotionIDs))
 }
 
-// Confirm marks an order as paid. If it is refused with CodeOrderReturned, refund the payment.
+// Confirm marks all that an order holds as paid. For a cart, or after Reserve, use [Client.Settle].
 func (c *Client) Confirm(ctx context.Context, orderID string) (OrderResult, error) {
 	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
 		return c.closeOrder(ctx, deadline, "confirm", closingRequest{OrderID: orderID})
+	}))
+}
+
+// ConfirmItems marks only these items as paid. Unlike Settle, it leaves a refused order as it is.
+func (c *Client) ConfirmItems(ctx context.Context, orderID string, items []Units) (OrderResult, error) {
+	// An empty list is not sent, so the server would confirm the whole order.
+	if len(items) == 0 {
+		return OrderResult{}, invalidRequest("items must not be empty")
+	}
+	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
+		return c.closeOrder(ctx, deadline, "confirm", closingRequest{OrderID: orderID, Items: items})
 	}))
 }
 
@@ -164,7 +180,7 @@ func (c *Client) Cancel(ctx context.Context, orderID string, cancel Cancel) (Ord
 		return OrderResult{}, invalidRequest("missing must not be empty")
 	}
 	return orderResult(c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
-		return c.closeOrder(ctx, deadline, "cancel", closingRequest{orderID, &cancel})
+		return c.closeOrder(ctx, deadline, "cancel", closingRequest{OrderID: orderID, Cancel: &cancel})
 	}))
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
-	"net/url"
 )
 
 // CreatePromotion creates a promotion. Creating it again with the same values is not an error.
@@ -128,8 +127,13 @@ func (c *Client) DeletePromotion(ctx context.Context, id string) (Promotion, err
 }
 
 // Availability reads the state, stock and price for a product page. The data can be up to 2 s old.
-func (c *Client) Availability(ctx context.Context, promotionID string) (availability Availability, err error) {
-	path := "/v1/availability?" + query("promotion_id", promotionID).Encode()
+func (c *Client) Availability(ctx context.Context, promotionID string) (Availability, error) {
+	return c.AvailabilityOn(ctx, promotionID, "")
+}
+
+// AvailabilityOn is like Availability, and shows what a buyer on this sales channel gets.
+func (c *Client) AvailabilityOn(ctx context.Context, promotionID, channel string) (availability Availability, err error) {
+	path := "/v1/availability?" + query("promotion_id", promotionID, "channel", channel).Encode()
 	_, err = c.call(ctx, request{method: http.MethodGet, path: path, anyNode: true}, &availability)
 	return availability, err
 }
@@ -139,7 +143,11 @@ func (c *Client) Availability(ctx context.Context, promotionID string) (availabi
 func (c *Client) AvailabilityList(ctx context.Context, wanted AvailabilityQuery) (AvailabilityList, error) {
 	ctx, cancel := context.WithDeadline(ctx, c.deadline(ctx))
 	defer cancel()
-	values := url.Values{"sku_id": wanted.SkuIDs, "promotion_id": wanted.PromotionIDs}
+	values := query("channel", wanted.Channel)
+	values["sku_id"], values["promotion_id"] = wanted.SkuIDs, wanted.PromotionIDs
+	if wanted.Current {
+		values.Set("current", "true")
+	}
 	req := request{method: http.MethodGet, path: "/v1/availability/list?" + values.Encode(), anyNode: true}
 	var last AvailabilityList
 	for range c.transport.nodes.all {

@@ -26,6 +26,10 @@ type GrabResult struct {
 	Replayed bool          `json:"replayed"`
 	PayBy    time.Time     `json:"pay_by"`
 	Items    []GrantedItem `json:"items"`
+	// Changed means that the order of a replayed Grab has other items or another pin by now.
+	Changed bool `json:"changed"`
+	// Order is the order as it is now, if it has changed, or if it existed before a Reserve.
+	Order *Order `json:"order"`
 	// Refusal is set if the call returned no error and Granted is false.
 	Refusal *Problem `json:"refusal"`
 }
@@ -50,6 +54,18 @@ type OrderResult struct {
 	Order Order `json:"order"`
 	// Refusal is set if the call returned no error and OK is false.
 	Refusal *Problem `json:"refusal"`
+}
+
+// Settlement is the final result of a payment. Each list has at most one line for a promotion.
+type Settlement struct {
+	_ extensible
+
+	Order Order `json:"order"`
+	// Sold has the paid units that are confirmed, with their value.
+	Sold []Units `json:"sold"`
+	// Unsold is the rest of the payment. You owe the buyer its totals, minus your earlier refunds.
+	// A line without units is an overpayment.
+	Unsold []Units `json:"unsold"`
 }
 
 // OrderFilter selects orders. Zero values match all.
@@ -78,6 +94,10 @@ type AvailabilityQuery struct {
 
 	SkuIDs       []string
 	PromotionIDs []string
+	// Channel shows what a buyer on this sales channel gets.
+	Channel string
+	// Current lists only the running and the next sale of each SKU.
+	Current bool
 }
 
 // SinglePrice returns a price without a higher original price.

@@ -21,12 +21,17 @@ type Grab struct {
 
 	Channel string `json:"channel"`
 
-	// All items are granted, or none. Items for the same promotion are summed first.
+	// All items are granted, or none. Items for the same promotion are summed first. The list may be empty only
+	// with `replace`.
 	Items []Units `json:"items"`
 
 	// Up to four keys of the buyer, such as a card or a device, for `limits.per_key`. Only salted hashes are
 	// stored.
 	Keys map[string]string `json:"keys,omitempty"`
+
+	// With `replace`: a number that increases with each call for this order, such as the time in microseconds. A
+	// lower or repeated revision changes nothing.
+	Revision int64 `json:"revision,omitempty"`
 }
 
 // Optional fields are not sent while they have their zero value.
@@ -36,6 +41,13 @@ type Units struct {
 	PromotionID string `json:"promotion_id"`
 
 	Quantity int64 `json:"quantity"`
+
+	// With `replace`, or in a confirm: what the buyer was shown for all units of this item, in minor units. Needs
+	// `currency`.
+	TotalCents *int64 `json:"total_cents,omitempty"`
+
+	// The ISO 4217 code of `total_cents`.
+	Currency string `json:"currency,omitempty"`
 }
 
 // Optional fields are not sent while they have their zero value.
@@ -306,6 +318,12 @@ type Order struct {
 
 	// Only if the order joined a waiting list: when it did. Null once it is served.
 	JoinedAt *time.Time `json:"joined_at"`
+
+	// The highest revision that a grab with `replace` was granted. Absent if there was none.
+	Revision int64 `json:"revision"`
+
+	// Present with `revision`. True if the order has expired or was emptied, and can be held again.
+	Reusable *bool `json:"reusable"`
 }
 
 // An error, in the format of RFC 9457.
@@ -353,6 +371,12 @@ type Problem struct {
 
 	// With `rate_limited`: present and true if the promotion is also sold out. Do not retry then.
 	SoldOut *bool `json:"sold_out"`
+
+	// With `price_changed`: what the line costs. Absent if it has no price in a single currency.
+	TotalCents *int64 `json:"total_cents"`
+
+	// The ISO 4217 code of `total_cents`.
+	Currency string `json:"currency"`
 
 	// Names the request in the logs.
 	RequestID string `json:"request_id"`
@@ -723,6 +747,12 @@ type Change struct {
 
 	// The order's limited keys. Only when it is granted, joins a list, or is exchanged.
 	KeyHashes []KeyHash `json:"key_hashes"`
+
+	// In `order.granted`: present and true if the order had expired or was emptied, and is held again.
+	Again *bool `json:"again"`
+
+	// Present and true in a call-off after `ends_at`. It stops late payments.
+	AfterEnd *bool `json:"after_end"`
 }
 
 type AvailabilityList struct {
@@ -804,6 +834,9 @@ const (
 	CodeOrderWaiting          = "order_waiting"
 	CodePoolsFixed            = "pools_fixed"
 	CodePromotionInUse        = "promotion_in_use"
+	CodePriceChanged          = "price_changed"
+	CodeStaleRevision         = "stale_revision"
+	CodeNotHeld               = "not_held"
 )
 
 var changeTypes = []string{

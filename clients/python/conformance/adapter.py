@@ -37,7 +37,7 @@ CONVERSIONS: dict[str, Any] = {
 clients: dict[str, Any] = {}
 attempts: dict[str, list[dict[str, Any]]] = {}
 running: dict[int, asyncio.Task[None]] = {}
-threads = ThreadPoolExecutor(64)
+threads = ThreadPoolExecutor(1024)
 
 
 def open_client(client: str, args: dict[str, Any]) -> Any:
@@ -89,7 +89,9 @@ async def execute(command: dict[str, Any]) -> Any:
         worker = [sys.executable, str(Path(__file__).with_name("gevent_worker.py")), args["url"]]
         done = await in_thread(subprocess.run, worker, capture_output=True, text=True, timeout=50)
         return {"status": done.returncode, "output": done.stdout + done.stderr}
-    if op != "merge_promotion":
+    if op in ("reserve", "settle", "confirm") and "items" in args:
+        args["items"] = [qiang.Line(**item) for item in args["items"]]
+    elif op != "merge_promotion":
         args = {name: CONVERSIONS[name](v) if name in CONVERSIONS and v is not None else v for name, v in args.items()}
     if "timeout_ms" in command:
         args["timeout"] = command["timeout_ms"] / 1000
@@ -102,7 +104,7 @@ async def execute(command: dict[str, Any]) -> Any:
         return await collect(method(**args), None)
     ids = [args.pop("id")] if "id" in args else []
     result = await (in_thread(method, *ids, **args) if IS_BLOCKING else method(*ids, **args))
-    if op in ("grab", "grab_or_wait"):
+    if op in ("reserve", "grab", "grab_or_wait"):
         assert bool(result) == result.granted
         return {"granted": result.granted, "waiting": isinstance(result, qiang.Waiting), **dataclasses.asdict(result)}
     if op in ("confirm", "cancel", "abandon", "change_order"):

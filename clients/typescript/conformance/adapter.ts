@@ -40,6 +40,7 @@ function open(name: string, args: Arguments): qiang.Client {
     hedgeDelayMs: args.hedge_delay_ms,
     cancelAbandoned: args.cancel_abandoned,
     onAttempt: args.hook && onAttempt,
+    fetch: args.own_fetch ? (url, init) => fetch(`${url}?own=fetch`, init) : undefined,
     getTraceparent: () => args.traceparent,
   });
 }
@@ -58,9 +59,11 @@ async function execute(
   const { id, ...body } = args;
   const operations: Record<string, () => Promise<unknown>> = {
     close: () => client.close(),
+    reserve: () => client.reserve(body, options),
+    settle: () => client.settle(id, body.items, options),
     grab: () => client.grab(body, options),
     grab_or_wait: () => client.grabOrWait(body, options),
-    confirm: () => client.confirm(id, options),
+    confirm: () => (body.items ? client.confirmItems(id, body.items, options) : client.confirm(id, options)),
     cancel: () => client.cancel(id, body, options),
     abandon: () => client.abandon(id, body.promotion_ids, options),
     erase: () => client.erase(id, options),
@@ -76,8 +79,13 @@ async function execute(
     resume_promotion: () => client.resumePromotion(id, options),
     call_off_promotion: () => client.callOffPromotion(id, body, options),
     delete_promotion: () => client.deletePromotion(id, options),
-    availability: () => client.availability(id, options),
+    availability: () => client.availability(id, { ...options, ...body }),
     availability_list: () => client.availabilityList(body, options),
+    change_own_copy: async () => {
+      const list = await client.availabilityList({}, options);
+      for (const { price } of list.promotions) if (price) price.promotion_cents++;
+      return list;
+    },
     changes: () => readFeed(client, body, options.signal),
   };
   const operation = operations[op];

@@ -1,6 +1,7 @@
 // The options, filters and results of the client's methods.
 
 import type {
+  Channel,
   ErrorCode,
   Item,
   Limits,
@@ -11,6 +12,7 @@ import type {
   PromotionChange,
   PromotionState,
   Rate,
+  Units,
   WaitingList,
 } from "./types.js";
 
@@ -51,6 +53,19 @@ export interface Grant {
   replayed: boolean;
   pay_by: string;
   items: (Item & { remaining: number })[];
+  /** The order of a replayed `grab` has other items or another pin by now. */
+  changed?: boolean;
+  /** The order as it is now, if it has changed, or if it existed before a `reserve`. */
+  order?: Order;
+}
+
+/** The final result of a payment. Each list has at most one line for a promotion. */
+export interface Settlement {
+  order: Order;
+  /** The paid units that are confirmed, with their value. */
+  sold: Units[];
+  /** You owe the buyer these totals, minus your earlier refunds. A line without units is an overpayment. */
+  unsold: Units[];
 }
 
 export type GrabResult = ({ granted: true } & Grant) | ({ granted: false } & Refusal);
@@ -98,4 +113,10 @@ export interface PromotionFilter {
 export interface AvailabilityQuery {
   sku_ids?: readonly string[];
   promotion_ids?: readonly string[];
+  /** Shows what a buyer on this channel gets. */
+  channel?: Channel | undefined;
+  /** Lists only the running and the next sale of each SKU. */
+  current?: boolean | undefined;
 }
+
+export interface AvailabilityOptions extends CallOptions, Pick<AvailabilityQuery, "channel"> {}

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type * as api from "./api.js";
 import { Batcher, encode } from "./batcher.js";
 import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
+import { nextRevision, Payment } from "./checkout.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { newHttp } from "./http.js";
@@ -76,6 +77,31 @@ export class Client {
     this.#retrier = new Retrier(this.#transport, options.onAttempt && ((attempt) => void this.#report(attempt)));
   }
 
+  /**
+   * Makes the order hold exactly these items, whatever it held before. Call it at each checkout. No items release
+   * everything. A refusal changes nothing. The default `revision` is the time of the call.
+   */
+  reserve(cart: api.GrabRequest, options?: api.CallOptions): Promise<api.GrabResult> {
+    const grab = { ...cart, replace: true, revision: cart.revision ?? nextRevision() };
+    return this.grab(grab, options);
+  }
+
+  /**
+   * Reports a payment, and makes the order final: it confirms as much of the paid lines as possible, and cancels the
+   * order if that is nothing. It never cancels a confirmed order. Repeating it is safe. An error, also
+   * `order_not_found`, is no reason for a refund.
+   */
+  async settle(orderId: string, items: readonly api.Units[], options?: api.CallOptions): Promise<api.Settlement> {
+    const payment = new Payment(orderId, items);
+    return this.#onOrder(orderId, options, async (call) => {
+      for (;;) {
+        const [kind, body] = payment.request();
+        const settlement = payment.advance(orderResult(await this.#batched(kind, encode({ [kind]: body }), call)));
+        if (settlement) return settlement;
+      }
+    });
+  }
+
   /** Reserves stock for an order. A refusal such as `sold_out` is a result, not an error. */
   async grab(grab: api.GrabRequest, options?: api.CallOptions): Promise<api.GrabResult> {
     const result = await this.#grab(grab, options);
@@ -91,13 +117,14 @@ export class Client {
 
   /** Of the results that are not granted, only a refusal has a `status`. */
   async #grab(
-    grab: api.GrabRequest & { wait?: true },
+    grab: api.GrabRequest & { wait?: true; replace?: true },
     options: api.CallOptions | undefined,
   ): Promise<api.GrabResult | ({ granted: false } & api.Waiting)> {
     const json = encode({ grab });
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(grab.order_id);
     this.#transport.health.beginGrab(call);
+    const mayCancel = this.#options.cancelAbandoned && !grab.replace;
     let abandoned = false;
     try {
       if (ticket.previous && !this.#transport.health.refuses(call)) await call.waitFor(ticket.previous);
@@ -122,20 +149,31 @@ export class Client {
         replayed: grant.replayed,
         pay_by: grant.pay_by,
         items: grant.items,
+        ...(grant.order && { changed: grant.changed ?? false, order: grant.order }),
       };
     } catch (error) {
       abandoned = error instanceof OutcomeUnknownError;
       throw error;
     } finally {
       call.finish();
-      if (abandoned && this.#options.cancelAbandoned) void this.#cancelAbandoned(json).finally(ticket.leave);
+      if (abandoned && mayCancel) void this.#cancelAbandoned(json).finally(ticket.leave);
       else ticket.leave();
     }
   }
 
-  /** Marks an order as paid. If the result's code is `order_returned`, refund the payment. */
+  /** Marks all that an order holds as paid. For a cart, or after `reserve`, use `settle`. */
   async confirm(orderId: string, options?: api.CallOptions): Promise<api.OrderResult> {
     const json = encode({ confirm: { order_id: orderId } });
+    return orderResult(await this.#onOrder(orderId, options, (call) => this.#batched("confirm", json, call)));
+  }
+
+  /** Marks only these items as paid. Unlike `settle`, it leaves a refused order as it is. */
+  async confirmItems(
+    orderId: string,
+    items: readonly api.Units[],
+    options?: api.CallOptions,
+  ): Promise<api.OrderResult> {
+    const json = encode({ confirm: { order_id: orderId, items } });
     return orderResult(await this.#onOrder(orderId, options, (call) => this.#batched("confirm", json, call)));
   }
 
@@ -233,8 +271,8 @@ export class Client {
   }
 
   /** The state, stock and price for a product page. The data can be up to 2 s old. */
-  async availability(promotionId: string, options?: api.CallOptions): Promise<api.Availability> {
-    const path = `/v1/availability?${query({ promotion_id: promotionId })}`;
+  async availability(promotionId: string, options?: api.AvailabilityOptions): Promise<api.Availability> {
+    const path = `/v1/availability?${query({ promotion_id: promotionId, channel: options?.channel })}`;
     return bodyOf(await this.#request({ method: "GET", path, anyNode: true }, options));
   }
 
@@ -243,7 +281,9 @@ export class Client {
    * older, and `stale`, only if no node has a leader.
    */
   async availabilityList(wanted: api.AvailabilityQuery, options?: api.CallOptions): Promise<api.AvailabilityList> {
-    const path = `/v1/availability/list?${query({ sku_id: wanted.sku_ids, promotion_id: wanted.promotion_ids })}`;
+    const { sku_ids: sku_id, promotion_ids: promotion_id, channel } = wanted;
+    const current = wanted.current ? "true" : undefined;
+    const path = `/v1/availability/list?${query({ sku_id, promotion_id, channel, current })}`;
     const { nodes, health } = this.#transport;
     const call = this.#newCall(options);
     let list: api.AvailabilityList | undefined;
@@ -306,11 +346,11 @@ export class Client {
     return new Call(options?.timeoutMs ?? this.#timeoutMs, options?.signal, traceparent);
   }
 
-  async #onOrder(
+  async #onOrder<T>(
     orderId: string,
     options: api.CallOptions | undefined,
-    run: (call: Call) => Promise<Reply>,
-  ): Promise<Reply> {
+    run: (call: Call) => Promise<T>,
+  ): Promise<T> {
     const call = this.#newCall(options);
     const ticket = this.#orders.enter(orderId);
     try {

@@ -90,6 +90,9 @@ export type ErrorCode = Open<
   | "order_waiting"
   | "pools_fixed"
   | "promotion_in_use"
+  | "price_changed"
+  | "stale_revision"
+  | "not_held"
 >;
 
 /** The order id is the idempotency key: a retry with the same id and content returns the original result. */
@@ -99,18 +102,33 @@ export interface GrabRequest {
   /** The buyer's IPv4 or IPv6 address. qiang trusts the value that the client sends. */
   ip: string;
   channel: Channel;
-  /** All items are granted, or none. Items for the same promotion are summed first. */
+  /**
+   * All items are granted, or none. Items for the same promotion are summed first. The list may be empty only
+   * with `replace`.
+   */
   items: readonly { promotion_id: string; quantity: number }[];
   /**
    * Up to four keys of the buyer, such as a card or a device, for `limits.per_key`. Only salted hashes are
    * stored.
    */
   keys?: Readonly<Record<string, string>>;
+  /**
+   * With `replace`: a number that increases with each call for this order, such as the time in microseconds. A
+   * lower or repeated revision changes nothing.
+   */
+  revision?: number;
 }
 
 export interface Units {
   promotion_id: string;
   quantity: number;
+  /**
+   * With `replace`, or in a confirm: what the buyer was shown for all units of this item, in minor units. Needs
+   * `currency`.
+   */
+  total_cents?: number;
+  /** The ISO 4217 code of `total_cents`. */
+  currency?: string;
 }
 
 export interface Cancel {
@@ -315,6 +333,10 @@ export interface Order {
   missing?: string[];
   /** Only if the order joined a waiting list: when it did. Null once it is served. */
   joined_at?: string | null;
+  /** The highest revision that a grab with `replace` was granted. Absent if there was none. */
+  revision?: number;
+  /** Present with `revision`. True if the order has expired or was emptied, and can be held again. */
+  reusable?: boolean;
 }
 
 /** An error, in the format of RFC 9457. */
@@ -349,6 +371,10 @@ export interface Problem {
   retry_after_ms?: number;
   /** With `rate_limited`: present and true if the promotion is also sold out. Do not retry then. */
   sold_out?: boolean;
+  /** With `price_changed`: what the line costs. Absent if it has no price in a single currency. */
+  total_cents?: number;
+  /** The ISO 4217 code of `total_cents`. */
+  currency?: string;
   /** Names the request in the logs. */
   request_id?: string;
 }
@@ -620,6 +646,10 @@ export interface Change {
   pool_items?: PoolItem[];
   /** The order's limited keys. Only when it is granted, joins a list, or is exchanged. */
   key_hashes?: KeyHash[];
+  /** In `order.granted`: present and true if the order had expired or was emptied, and is held again. */
+  again?: boolean;
+  /** Present and true in a call-off after `ends_at`. It stops late payments. */
+  after_end?: boolean;
   [field: string]: unknown;
 }
 

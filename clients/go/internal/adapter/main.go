@@ -28,7 +28,9 @@ type arguments struct {
 	ID, Token, CA, Pin, State string
 	Nodes, Types              []string
 	Call, Count               int
-	Refund                    bool
+	Items                     []qiang.Units
+	Channel                   string
+	Refund, Current           bool
 	Follow                    *bool
 	After                     qiang.FeedPosition
 	TimeoutMs                 time.Duration `json:"timeout_ms"`
@@ -154,6 +156,10 @@ func execute(ctx context.Context, cmd command) (any, error) {
 	switch cmd.Op {
 	case "close":
 		return nil, c.Close()
+	case "reserve":
+		return grab(c.Reserve(ctx, parse[qiang.Grab](cmd.Args)))
+	case "settle":
+		return c.Settle(ctx, args.ID, args.Items)
 	case "grab":
 		return grab(c.Grab(ctx, parse[qiang.Grab](cmd.Args)))
 	case "grab_or_wait":
@@ -163,6 +169,9 @@ func execute(ctx context.Context, cmd command) (any, error) {
 		}
 		return result, err
 	case "confirm":
+		if args.Items != nil {
+			return order(c.ConfirmItems(ctx, args.ID, args.Items))
+		}
 		return order(c.Confirm(ctx, args.ID))
 	case "cancel":
 		return order(c.Cancel(ctx, args.ID, parse[qiang.Cancel](cmd.Args)))
@@ -186,7 +195,15 @@ func execute(ctx context.Context, cmd command) (any, error) {
 	case "get_promotion":
 		return c.GetPromotion(ctx, args.ID)
 	case "availability_list":
-		return c.AvailabilityList(ctx, qiang.AvailabilityQuery{SkuIDs: args.SkuIDs, PromotionIDs: args.PromotionIDs})
+		return c.AvailabilityList(ctx, qiang.AvailabilityQuery{
+			SkuIDs: args.SkuIDs, PromotionIDs: args.PromotionIDs, Channel: args.Channel, Current: args.Current,
+		})
+	case "change_own_copy":
+		list, err := c.AvailabilityList(ctx, qiang.AvailabilityQuery{})
+		for _, sale := range list.Promotions {
+			sale.Price.PromotionCents++
+		}
+		return list, err
 	case "list_promotions":
 		filter := qiang.PromotionFilter{PromotionIDs: args.PromotionIDs, SkuID: args.SkuID, State: args.State}
 		return collect(c.ListPromotions(ctx, filter), 0)
@@ -211,6 +228,9 @@ func execute(ctx context.Context, cmd command) (any, error) {
 	case "delete_promotion":
 		return c.DeletePromotion(ctx, args.ID)
 	case "availability":
+		if args.Channel != "" {
+			return c.AvailabilityOn(ctx, args.ID, args.Channel)
+		}
 		return c.Availability(ctx, args.ID)
 	case "changes":
 		stop := args.Follow != nil && !*args.Follow

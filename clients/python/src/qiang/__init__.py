@@ -4,7 +4,7 @@ from ._client import AsyncClient
 from ._codes import Code
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
-from ._results import Attempt, FeedPosition, Granted, GrantedItem, OrderUpdated, Refusal, Waiting
+from ._results import Attempt, FeedPosition, Granted, GrantedItem, Line, OrderUpdated, Refusal, Settlement, Waiting
 from ._sync import ChangeFeed, Client
 from ._types import (
     AddedUnits,
@@ -54,6 +54,7 @@ __all__ = [
     "Kept",
     "KeyHash",
     "Limits",
+    "Line",
     "Order",
     "OrderUpdated",
     "OutcomeUnknownError",
@@ -67,6 +68,7 @@ __all__ = [
     "Refund",
     "Refusal",
     "Revenue",
+    "Settlement",
     "UnavailableError",
     "Waiting",
     "WaitingList",

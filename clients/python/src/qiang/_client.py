@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar, Unpack
 
 from ._base import Json, Model
 from ._batcher import Batcher
+from ._checkout import Lines, Payment, next_revision, to_lines
 from ._encoding import encode, encode_items, query, segment, without_none
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
@@ -19,7 +20,7 @@ from ._nodes import Nodes
 from ._order_queues import OrderQueues
 from ._reads import Reads
 from ._reply import Call, Reply, Trace
-from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Waiting
+from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Settlement, Waiting
 from ._retry import Effect, Retrier
 from ._transport import Request, Transport
 from ._types import Availability, AvailabilityList, Order, Problem, Promotion, PromotionTerms
@@ -32,6 +33,7 @@ MERGE_PATCH = "application/merge-patch+json"
 # Any other value is not sent, so that a faulty tracer cannot fail a call.
 TRACEPARENT = re.compile("[0-9a-f-]{55,}")
 
+T = TypeVar("T")
 M = TypeVar("M", bound=Model)
 
 _log = logging.getLogger("qiang")
@@ -98,6 +100,43 @@ class AsyncClient:
         # The remaining cancels fail at their next attempt, and log their orders.
         await asyncio.gather(*self._cancels)
 
+    async def reserve(
+        self,
+        *,
+        order_id: str,
+        pin: str,
+        ip: str,
+        channel: str,
+        items: Lines,
+        keys: Mapping[str, str] | None = None,
+        revision: int | None = None,
+        timeout: float | None = None,
+    ) -> Granted | Refusal:
+        """Makes the order hold exactly these items, whatever it held before. Call it at each checkout.
+
+        `items` has `Line`s, or maps promotion ids to quantities. No items release everything. A refusal changes
+        nothing. The default `revision` is the time of the call.
+        """
+        grab: Json = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": to_lines(items)}
+        grab |= {"replace": True, "revision": next_revision() if revision is None else revision}
+        return _decided(await self._grab(grab, keys, timeout))
+
+    async def settle(self, order_id: str, items: Lines, *, timeout: float | None = None) -> Settlement:
+        """Reports a payment, and makes the order final. Repeating it is safe.
+
+        It confirms as much of the paid lines as possible, and cancels the order if that is nothing. It never cancels
+        a confirmed order. An error, also `order_not_found`, is no reason for a refund.
+        """
+        payment = Payment(order_id, items)
+
+        async def until_final(call: Call) -> Settlement:
+            while True:
+                kind, body = payment.request()
+                if settlement := payment.advance(_result(await self._batched(kind, encode({kind: body}), call))):
+                    return settlement
+
+        return await self._on_order(order_id, timeout, until_final)
+
     async def grab(
         self,
         *,
@@ -114,10 +153,7 @@ class AsyncClient:
         `keys` identifies the buyer for limits per key, such as `{"card": fingerprint}`.
         """
         grab = {"order_id": order_id, "pin": pin, "ip": ip, "channel": channel, "items": encode_items(items)}
-        result = await self._grab(grab, keys, timeout)
-        if isinstance(result, Waiting):
-            return Refusal(409, result.code, "the order is on a waiting list")
-        return result
+        return _decided(await self._grab(grab, keys, timeout))
 
     async def grab_or_wait(
         self,
@@ -166,16 +202,18 @@ class AsyncClient:
             abandoned = call.uncertain or call.in_flight
             raise
         finally:
-            if abandoned and self._cancel_abandoned:
+            if abandoned and self._cancel_abandoned and "replace" not in grab:
                 task = asyncio.create_task(self._cancel_grab(order_id, [line["promotion_id"] for line in lines]))
                 self._cancels.add(task)
                 task.add_done_callback(self._cancels.discard)
             else:
                 self._orders.leave(order_id)
 
-    async def confirm(self, order_id: str, *, timeout: float | None = None) -> OrderUpdated | Refusal:
-        """Marks an order as paid. If the result's code is `order_returned`, refund the payment."""
-        json = encode({"confirm": {"order_id": order_id}})
+    async def confirm(
+        self, order_id: str, *, items: Lines | None = None, timeout: float | None = None
+    ) -> OrderUpdated | Refusal:
+        """Marks an order, or only these items, as paid. Unlike `settle`, it leaves a refused order as it is."""
+        json = encode({"confirm": without_none(order_id=order_id, items=None if items is None else to_lines(items))})
         return _result(await self._on_order(order_id, timeout, lambda call: self._batched("confirm", json, call)))
 
     async def cancel(
@@ -339,19 +377,29 @@ class AsyncClient:
     async def delete_promotion(self, promotion_id: str, *, timeout: float | None = None) -> Promotion:
         return await self._promotion(Request("DELETE", _path(promotion_id)), timeout)
 
-    async def availability(self, promotion_id: str, *, timeout: float | None = None) -> Availability:
-        """The state, stock and price for a product page. The data can be up to 2 s old."""
-        request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id), any_node=True)
+    async def availability(
+        self, promotion_id: str, *, channel: str | None = None, timeout: float | None = None
+    ) -> Availability:
+        """The state, stock and price for a product page on `channel`. The data can be up to 2 s old."""
+        request = Request("GET", "/v1/availability?" + query(promotion_id=promotion_id, channel=channel), any_node=True)
         return _shared(Availability, await self._request(request, timeout))
 
     async def availability_list(
-        self, *, sku_ids: Sequence[str] = (), promotion_ids: Sequence[str] = (), timeout: float | None = None
+        self,
+        *,
+        sku_ids: Sequence[str] = (),
+        promotion_ids: Sequence[str] = (),
+        channel: str | None = None,
+        current: bool = False,
+        timeout: float | None = None,
     ) -> AvailabilityList:
         """The running and coming promotions of these SKUs, and these promotions: up to 100 ids together.
 
+        `channel` shows what a buyer on that channel gets. `current` lists only each SKU's running and next sale.
         The data can be up to 2 s old. It is older, and `stale`, only if no node has a leader.
         """
-        path = "/v1/availability/list?" + query(sku_id=sku_ids, promotion_id=promotion_ids)
+        options = {"channel": channel, "current": "true" if current else None}
+        path = "/v1/availability/list?" + query(sku_id=sku_ids, promotion_id=promotion_ids, **options)
         call, nodes = self._new_call(timeout), self._transport.nodes
         request = Request("GET", path, any_node=True)
         result = _shared(AvailabilityList, await self._execute(request, call))
@@ -428,9 +476,7 @@ class AsyncClient:
         except TimeoutError:
             raise UnavailableError("the request was not executed: an earlier call on the order still runs") from None
 
-    async def _on_order(
-        self, order_id: str, timeout: float | None, run: Callable[[Call], Coroutine[Any, Any, Reply]]
-    ) -> Reply:
+    async def _on_order(self, order_id: str, timeout: float | None, run: Callable[[Call], Coroutine[Any, Any, T]]) -> T:
         call = self._new_call(timeout)
         await self._enter(order_id, call)
         try:
@@ -517,6 +563,10 @@ def _shared(model: type[M], reply: Reply) -> M:
     if not isinstance(reply.decoded, model):
         reply.decoded = model.from_json(_body(reply))
     return reply.decoded
+
+
+def _decided(result: Granted | Waiting | Refusal) -> Granted | Refusal:
+    return Refusal(409, result.code, "the order is on a waiting list") if isinstance(result, Waiting) else result
 
 
 def _result(reply: Reply) -> OrderUpdated | Refusal:

@@ -71,6 +71,9 @@ class Code(StrEnum):
     ORDER_WAITING = "order_waiting"
     POOLS_FIXED = "pools_fixed"
     PROMOTION_IN_USE = "promotion_in_use"
+    PRICE_CHANGED = "price_changed"
+    STALE_REVISION = "stale_revision"
+    NOT_HELD = "not_held"
 
 
 CHANGE_TYPES = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import ClassVar, Literal, Self
 
@@ -21,7 +21,11 @@ class GrantedItem:
 
 @dataclass(slots=True)
 class Granted:
-    """A granted grab. `replayed` means that an earlier attempt had been granted, which is a normal success."""
+    """A granted grab. `replayed` means that an earlier attempt had been granted, which is a normal success.
+
+    `changed` means that the order of a replayed `grab` has other items or another pin by now. `order` is the order as
+    it is now, if it has changed, or if it existed before a `reserve`.
+    """
 
     granted: ClassVar[Literal[True]] = True
     code: ClassVar[None] = None
@@ -30,6 +34,8 @@ class Granted:
     replayed: bool
     pay_by: datetime
     items: list[GrantedItem]
+    changed: bool = field(default=False, kw_only=True, compare=False)
+    order: Order | None = field(default=None, kw_only=True, compare=False)
 
     @classmethod
     def from_json(cls, json: Json) -> Self:
@@ -38,7 +44,32 @@ class Granted:
             GrantedItem(i["promotion_id"], i["quantity"], i["remaining"], i.get("price_cents"), i.get("currency"))
             for i in json["items"]
         ]
-        return cls(json["order_id"], json["replayed"], datetime.fromisoformat(json["pay_by"]), items)
+        granted = cls(json["order_id"], json["replayed"], datetime.fromisoformat(json["pay_by"]), items)
+        if order := json.get("order"):
+            granted.changed, granted.order = json.get("changed", False), Order.from_json(order)
+        return granted
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A sale line of a cart or of a payment. `total_cents` is the price of all its units, and needs `currency`."""
+
+    promotion_id: str
+    quantity: int
+    total_cents: int | None = None
+    currency: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Settlement:
+    """The final result of a payment. `sold` and `unsold` each have at most one line for a promotion.
+
+    You owe the buyer the totals of `unsold`, minus your earlier refunds. A line without units is an overpayment.
+    """
+
+    order: Order
+    sold: tuple[Line, ...]
+    unsold: tuple[Line, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,9 @@ class Retrier:
         self._transport = transport
         self._on_attempt = on_attempt
 
-    async def run(self, operation: str | Request, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]) -> Reply:
+    async def run(
+        self, operation: str | Request, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]
+    ) -> Reply:
         attempts = 0
         while True:
             reply = await (

@@ -199,6 +199,8 @@ class Client:
         """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
         self._worker().close()
 
+    reserve = _blocking(AsyncClient.reserve)
+    settle = _blocking(AsyncClient.settle)
     grab = _blocking(AsyncClient.grab)
     grab_or_wait = _blocking(AsyncClient.grab_or_wait)
     confirm = _blocking(AsyncClient.confirm)

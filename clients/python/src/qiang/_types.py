@@ -128,6 +128,10 @@ class Order(Model):
     missing: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     #: Only if the order joined a waiting list: when it did. Null once it is served.
     joined_at: datetime | None = dataclasses.field(default=None, compare=False)
+    #: The highest revision that a grab with `replace` was granted. Absent if there was none.
+    revision: int | None = dataclasses.field(default=None, compare=False)
+    #: Present with `revision`. True if the order has expired or was emptied, and can be held again.
+    reusable: bool | None = dataclasses.field(default=None, compare=False)
 
 
 # An error, in the format of RFC 9457.
@@ -162,6 +166,10 @@ class Problem(ProblemBase):
     retry_after_ms: int | None = dataclasses.field(default=None, compare=False)
     #: With `rate_limited`: present and true if the promotion is also sold out. Do not retry then.
     sold_out: bool | None = dataclasses.field(default=None, compare=False)
+    #: With `price_changed`: what the line costs. Absent if it has no price in a single currency.
+    total_cents: int | None = dataclasses.field(default=None, compare=False)
+    #: The ISO 4217 code of `total_cents`.
+    currency: str | None = dataclasses.field(default=None, compare=False)
     #: Names the request in the logs.
     request_id: str | None = dataclasses.field(default=None, compare=False)
 
@@ -445,6 +453,10 @@ class Change(ChangeBase):
     pool_items: tuple[PoolItem, ...] = dataclasses.field(default=(), compare=False)
     #: The order's limited keys. Only when it is granted, joins a list, or is exchanged.
     key_hashes: tuple[KeyHash, ...] = dataclasses.field(default=(), compare=False)
+    #: In `order.granted`: present and true if the order had expired or was emptied, and is held again.
+    again: bool | None = dataclasses.field(default=None, compare=False)
+    #: Present and true in a call-off after `ends_at`. It stops late payments.
+    after_end: bool | None = dataclasses.field(default=None, compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.UncheckedIOException;
+import java.lang.management.ManagementFactory;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.RecordComponent;
@@ -103,6 +104,7 @@ final class Adapter {
                 fields.putAll(fieldsOf(detailed.problem()));
             } else if (detailed.order() != null) {
                 fields.put("order", fieldsOf(detailed.order()));
+                fields.put("changed", detailed.changed());
             }
             return fields;
         }
@@ -171,6 +173,8 @@ final class Adapter {
                 return inThread(() -> run(this::open));
             } else if (op.equals("attempts")) {
                 return inThread(() -> attempts.get(command.string("client")));
+            } else if (op.equals("threads_started")) {
+                return inThread(() -> ManagementFactory.getThreadMXBean().getTotalStartedThreadCount());
             } else if (op.equals("threads")) {
                 return inThread(() -> Thread.getAllStackTraces().keySet().stream().map(Thread::getName).toList());
             }
@@ -186,6 +190,8 @@ final class Adapter {
                 case "close" -> inThread(() -> run(c::close));
                 case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
                 case "grab_or_wait" -> either(() -> c.grabOrWait(grab()), () -> a.grabOrWait(grab()));
+                case "reserve" -> either(() -> c.reserve(grab()), () -> a.reserve(grab()));
+                case "settle" -> either(() -> c.settle(id, lines()), () -> a.settle(id, lines()));
                 case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
                 case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
                 case "abandon" -> either(() -> c.abandon(id, promotionIds), () -> a.abandon(id, promotionIds));
@@ -223,11 +229,15 @@ final class Adapter {
         /** Null if the operation has no variant with details. */
         private CompletableFuture<?> startWithDetails(String op, QiangClient c, String id) {
             AsyncQiangClient a = c.async();
+            String channel = args.string("channel");
             return switch (op) {
                 case "grab" -> either(() -> c.grabWithDetails(grab()), () -> a.grabWithDetails(grab()));
                 case "grab_or_wait" -> either(
                         () -> c.grabOrWaitWithDetails(grab()), () -> a.grabOrWaitWithDetails(grab()));
-                case "confirm" -> either(() -> c.confirmWithDetails(id), () -> a.confirmWithDetails(id));
+                case "reserve" -> either(() -> c.reserveWithDetails(grab()), () -> a.reserveWithDetails(grab()));
+                case "confirm" -> args.has("items")
+                        ? either(() -> c.confirmItems(id, lines()), () -> a.confirmItems(id, lines()))
+                        : either(() -> c.confirmWithDetails(id), () -> a.confirmWithDetails(id));
                 case "cancel" -> either(
                         () -> c.cancelWithDetails(id, cancel()), () -> a.cancelWithDetails(id, cancel()));
                 case "change_order" -> either(
@@ -235,7 +245,11 @@ final class Adapter {
                         () -> a.changeOrderWithDetails(id, orderChange()));
                 case "get_order" -> either(() -> c.getOrderDetails(id), () -> a.getOrderDetails(id));
                 case "get_promotion" -> either(() -> c.getPromotionDetails(id), () -> a.getPromotionDetails(id));
-                case "availability" -> either(() -> c.availabilityDetails(id), () -> a.availabilityDetails(id));
+                case "availability_list" -> either(
+                        () -> c.availabilityList(availabilityQuery()), () -> a.availabilityList(availabilityQuery()));
+                case "availability" -> channel != null
+                        ? either(() -> c.availabilityOn(id, channel), () -> a.availabilityOn(id, channel))
+                        : either(() -> c.availabilityDetails(id), () -> a.availabilityDetails(id));
                 case "list_orders" -> inThread(() -> c.listOrderDetails(orderFilter()).toList());
                 case "list_promotions" -> inThread(() -> c.listPromotionDetails(promotionFilter()).toList());
                 default -> null;
@@ -308,9 +322,26 @@ final class Adapter {
 
         private Grab grab() {
             Grab grab = Grab.order(args.string("order_id")).pin(args.string("pin")).ip(args.string("ip"));
-            args.objects("items", item -> grab.item(item.string("promotion_id"), item.number("quantity")));
+            if (command.string("op").equals("reserve")) {
+                grab.lines(lines());
+            } else {
+                lines().forEach(line -> grab.item(line.promotionId(), line.quantity()));
+            }
+            ifSet("revision", name -> grab.revision(args.number(name)));
             forEachKey(grab::key);
             return grab.channel(args.string("channel"));
+        }
+
+        private List<Line> lines() {
+            return args.objects("items", item -> new Line(
+                    item.string("promotion_id"), item.number("quantity"), item.longOrNull("total_cents"),
+                    item.string("currency")));
+        }
+
+        private AvailabilityQuery availabilityQuery() {
+            AvailabilityQuery query = new AvailabilityQuery().channel(args.string("channel"));
+            query.skuIds(args.strings("sku_ids")).promotionIds(args.strings("promotion_ids"));
+            return query.current(args.flag("current"));
         }
 
         private void forEachKey(BiConsumer<String, String> action) {

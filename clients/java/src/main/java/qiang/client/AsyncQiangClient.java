@@ -24,6 +24,16 @@ public final class AsyncQiangClient {
         this.timeout = timeout;
     }
 
+    /** See {@link QiangClient#reserve}. */
+    public CompletableFuture<GrabResult> reserve(Grab cart) {
+        return session.async(timeout, () -> operations.reserve(cart));
+    }
+
+    /** See {@link QiangClient#settle}. */
+    public CompletableFuture<Settlement> settle(String orderId, Collection<Line> paid) {
+        return session.async(timeout, () -> operations.settle(orderId, paid));
+    }
+
     /** See {@link QiangClient#grab}. */
     public CompletableFuture<GrabResult> grab(Grab grab) {
         return session.async(timeout, () -> operations.grab(grab));
@@ -37,6 +47,11 @@ public final class AsyncQiangClient {
     /** See {@link QiangClient#confirm}. */
     public CompletableFuture<OrderResult> confirm(String orderId) {
         return session.async(timeout, () -> operations.confirm(orderId));
+    }
+
+    /** See {@link QiangClient#confirmItems}. */
+    public CompletableFuture<Detailed<OrderResult>> confirmItems(String orderId, Collection<Line> items) {
+        return session.async(timeout, () -> detailed(operations.confirmItems(orderId, items)));
     }
 
     /** See {@link QiangClient#cancel}. */
@@ -104,15 +119,30 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> operations.availability(promotionId));
     }
 
-    /** See {@link QiangClient#availabilityList}. */
+    /** See {@link QiangClient#availabilityOn}. */
+    public CompletableFuture<Details.Availability> availabilityOn(String promotionId, String channel) {
+        return session.async(timeout, () -> operations.availabilityOn(promotionId, channel));
+    }
+
+    /** See {@link QiangClient#availabilityList(Collection, Collection)}. */
     public CompletableFuture<Details.AvailabilityList> availabilityList(
             Collection<String> skuIds, Collection<String> promotionIds) {
-        return session.async(timeout, () -> operations.availabilityList(skuIds, promotionIds));
+        return availabilityList(new AvailabilityQuery().skuIds(skuIds).promotionIds(promotionIds));
+    }
+
+    /** See {@link QiangClient#availabilityList(AvailabilityQuery)}. */
+    public CompletableFuture<Details.AvailabilityList> availabilityList(AvailabilityQuery query) {
+        return session.async(timeout, () -> operations.availabilityList(query));
     }
 
     /** See {@link QiangClient#erase}. */
     public CompletableFuture<Long> erase(String pin) {
         return session.async(timeout, () -> operations.erase(pin));
+    }
+
+    /** See {@link QiangClient#reserveWithDetails}. */
+    public CompletableFuture<Detailed<GrabResult>> reserveWithDetails(Grab cart) {
+        return session.async(timeout, () -> detailed(operations.reserve(cart)));
     }
 
     /** See {@link QiangClient#grabWithDetails}. */

@@ -68,6 +68,9 @@ public final class Codes {
     public static final String ORDER_WAITING = "order_waiting";
     public static final String POOLS_FIXED = "pools_fixed";
     public static final String PROMOTION_IN_USE = "promotion_in_use";
+    public static final String PRICE_CHANGED = "price_changed";
+    public static final String STALE_REVISION = "stale_revision";
+    public static final String NOT_HELD = "not_held";
 
     private Codes() {}
 }

@@ -23,9 +23,20 @@ public final class Detailed<R> {
         return result instanceof Refusal refusal ? reply.details(refusal.problem()) : null;
     }
 
-    /** The updated order. Null unless the result is an {@link Order}. */
+    /**
+     * The order as it is now, if the result is an {@link Order}. A {@link Grant} has it if the order has changed, or if
+     * it existed before a reservation. Otherwise null.
+     */
     public Details.Order order() {
+        if (result instanceof Grant) {
+            return reply.body().object("order", Details.Order::new);
+        }
         return result instanceof Order ? new Details.Order(reply.body()) : null;
+    }
+
+    /** Whether the result is a replayed {@link Grant} whose order has other items or another pin by now. */
+    public boolean changed() {
+        return result instanceof Grant && reply.body().flag("changed");
     }
 
     /** The {@code X-Request-Id} of the last attempt. */

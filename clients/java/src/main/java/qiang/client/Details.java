@@ -582,6 +582,27 @@ public final class Details {
         public Boolean getServed() {
             return served();
         }
+
+        /** The highest revision that a grab with <code>replace</code> was granted. Absent if there was none. */
+        public Long revision() {
+            return json.longOrNull("revision");
+        }
+
+        public Long getRevision() {
+            return revision();
+        }
+
+        /**
+         * Present with <code>revision</code>. True if the order has expired or was emptied, and can be held
+         * again.
+         */
+        public Boolean reusable() {
+            return json.flagOrNull("reusable");
+        }
+
+        public Boolean getReusable() {
+            return reusable();
+        }
     }
 
     /** An error, in the format of RFC 9457. */
@@ -727,6 +748,24 @@ public final class Details {
 
         public String getKey() {
             return key();
+        }
+
+        /** With <code>price_changed</code>: what the line costs. Absent if it has no price in a single currency. */
+        public Long totalCents() {
+            return json.longOrNull("total_cents");
+        }
+
+        public Long getTotalCents() {
+            return totalCents();
+        }
+
+        /** The ISO 4217 code of <code>total_cents</code>. */
+        public String currency() {
+            return json.string("currency");
+        }
+
+        public String getCurrency() {
+            return currency();
         }
 
         /** Names the request in the logs. */
@@ -2050,6 +2089,27 @@ public final class Details {
 
         public List<KeyHash> getKeyHashes() {
             return keyHashes();
+        }
+
+        /**
+         * In <code>order.granted</code>: present and true if the order had expired or was emptied, and is held
+         * again.
+         */
+        public Boolean again() {
+            return json.flagOrNull("again");
+        }
+
+        public Boolean getAgain() {
+            return again();
+        }
+
+        /** Present and true in a call-off after <code>ends_at</code>. It stops late payments. */
+        public Boolean afterEnd() {
+            return json.flagOrNull("after_end");
+        }
+
+        public Boolean getAfterEnd() {
+            return afterEnd();
         }
     }
 

@@ -1,6 +1,7 @@
 package qiang.client;
 
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -52,6 +53,18 @@ public final class Grab {
     /** Adds an item. Either all items are granted or none is. */
     public Grab item(String promotionId, long quantity) {
         items.add(Map.of("promotion_id", promotionId, "quantity", quantity));
+        return this;
+    }
+
+    /** Adds the lines of a cart. Only {@link QiangClient#reserve} accepts lines with totals. */
+    public Grab lines(Collection<Line> lines) {
+        lines.forEach(line -> items.add(line.toJson()));
+        return this;
+    }
+
+    /** For {@link QiangClient#reserve}: a number that increases with each call. The default is the time of the call. */
+    public Grab revision(long revision) {
+        fields.put("revision", revision);
         return this;
     }
 }

@@ -98,10 +98,8 @@ final class Http {
         if (headers.traceparent() != null) {
             text.append("\r\ntraceparent: ").append(headers.traceparent());
         }
-        if (request.effect() != Request.Effect.READ) {
-            text.append("\r\nContent-Type: ").append(request.contentType());
-            text.append("\r\nContent-Length: ").append(body.length());
-        }
+        text.append("\r\nContent-Type: ").append(request.contentType());
+        text.append("\r\nContent-Length: ").append(body.length());
         return ByteBuffer.wrap(text.append("\r\n\r\n").append(body).toString().getBytes(StandardCharsets.ISO_8859_1));
     }
 

@@ -1,6 +1,7 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.LinkedHashMap;
@@ -9,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import qiang.client.Request.Effect;
 
@@ -16,6 +18,8 @@ import qiang.client.Request.Effect;
 final class Operations {
     /** How long the cancel of an abandoned grab is retried in the background. */
     private static final long CANCEL_TIMEOUT_NANOS = Duration.ofMinutes(1).toNanos();
+
+    private static final AtomicLong LAST_REVISION = new AtomicLong();
 
     private final Transport transport;
     private final Batcher batcher;
@@ -35,8 +39,36 @@ final class Operations {
         leaderReads = new Reads(transport);
     }
 
+    Operation<GrabResult> reserve(Grab cart) {
+        Map<String, Object> fields = new LinkedHashMap<>(cart.fields);
+        fields.put("replace", true);
+        fields.computeIfAbsent("revision", name -> nextRevision());
+        return decided(sendGrab(cart, fields));
+    }
+
+    /** The time in microseconds. It increases even if the clock does not. */
+    private static long nextRevision() {
+        Instant now = Instant.now();
+        long micros = now.getEpochSecond() * 1_000_000 + now.getNano() / 1000;
+        return LAST_REVISION.updateAndGet(last -> Math.max(micros, last + 1));
+    }
+
+    Operation<Settlement> settle(String orderId, Collection<Line> paid) {
+        Payment payment = new Payment(orderId, paid);
+        Operation<Settlement> steps = call -> untilFinal(payment, call);
+        return onOrder(orderId, steps, Function.identity());
+    }
+
+    private CompletableFuture<Settlement> untilFinal(Payment payment, Call call) {
+        return batched(payment.kind(), payment.fields()).apply(call).thenApply(payment::advance).thenCompose(
+                result -> result == null ? untilFinal(payment, call) : CompletableFuture.completedFuture(result));
+    }
+
     Operation<GrabResult> grab(Grab grab) {
-        Operation<GrabOrWaitResult> send = sendGrab(grab, grab.fields);
+        return decided(sendGrab(grab, grab.fields));
+    }
+
+    private static Operation<GrabResult> decided(Operation<GrabOrWaitResult> send) {
         return call -> send.apply(call).thenApply(result -> {
             if (result instanceof GrabResult decided) {
                 return decided;
@@ -56,6 +88,7 @@ final class Operations {
     private Operation<GrabOrWaitResult> sendGrab(Grab grab, Map<String, Object> fields) {
         Operation<Reply> send = batched("grab", fields);
         String orderId = grab.orderId;
+        boolean mayCancel = cancelAbandoned && !fields.containsKey("replace");
         List<Map<String, Object>> items = List.copyOf(grab.items);
         return call -> {
             transport.health.beginGrab(call);
@@ -70,12 +103,12 @@ final class Operations {
                 boolean abandoned = result instanceof Refusal refusal
                         ? call.uncertain && refusal.problem().promotionId() != null && refusal.problem().order() == null
                         : error != null && error.getCause() instanceof OutcomeUnknownException;
-                if (abandoned && cancelAbandoned) {
+                if (abandoned && mayCancel) {
                     cancelAbandoned(orderId, items, ticket);
                 } else {
                     ticket.leave();
                 }
-                if (cancelAbandoned && (result instanceof Grant || result instanceof Waiting)) {
+                if (mayCancel && (result instanceof Grant || result instanceof Waiting)) {
                     call.cancelOrder = () -> cancelAbandoned(orderId, items, orders.enter(orderId));
                 }
             });
@@ -112,6 +145,11 @@ final class Operations {
 
     Operation<OrderResult> confirm(String orderId) {
         return onOrder(orderId, batched("confirm", Map.of("order_id", orderId)), Operations::orderResult);
+    }
+
+    Operation<OrderResult> confirmItems(String orderId, Collection<Line> items) {
+        Map<String, ?> fields = Map.of("order_id", orderId, "items", items.stream().map(Line::toJson).toList());
+        return onOrder(orderId, batched("confirm", fields), Operations::orderResult);
     }
 
     Operation<OrderResult> cancel(String orderId, Cancel cancel) {
@@ -215,14 +253,20 @@ final class Operations {
     }
 
     Operation<Availability> availability(String promotionId) {
-        String query = Encoding.query(Map.of("promotion_id", promotionId));
-        Request request = Request.readFromAnyNode("/v1/availability" + query);
-        return call -> send(request).apply(call).thenApply(reply -> Availability.of(reply.bodyOrThrow()));
+        return availability(Map.of("promotion_id", promotionId), Availability::of);
     }
 
-    Operation<Details.AvailabilityList> availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
-        String query = Encoding.query(Map.of("sku_id", List.copyOf(skuIds), "promotion_id", List.copyOf(promotionIds)));
-        Request request = Request.readFromAnyNode("/v1/availability/list" + query);
+    Operation<Details.Availability> availabilityOn(String promotionId, String channel) {
+        return availability(Map.of("promotion_id", promotionId, "channel", channel), Details.Availability::new);
+    }
+
+    private <T> Operation<T> availability(Map<String, ?> query, Function<JsonObject, T> convert) {
+        Operation<Reply> read = send(Request.readFromAnyNode("/v1/availability" + Encoding.query(query)));
+        return call -> read.apply(call).thenApply(reply -> convert.apply(reply.bodyOrThrow()));
+    }
+
+    Operation<Details.AvailabilityList> availabilityList(AvailabilityQuery query) {
+        Request request = Request.readFromAnyNode("/v1/availability/list" + Encoding.query(query.fields));
         return call -> freshestList(request, call, transport.nodes.all.size());
     }
 
@@ -266,10 +310,10 @@ final class Operations {
         return call -> new Retry(transport, kind, call, Effect.IDEMPOTENT, () -> batcher.send(json, call)).run();
     }
 
-    private <T> Operation<T> onOrder(String orderId, Operation<Reply> send, Function<Reply, T> convert) {
+    private <R, T> Operation<T> onOrder(String orderId, Operation<R> send, Function<R, T> convert) {
         return call -> {
             OrderQueues.Ticket ticket = orders.enter(orderId);
-            CompletableFuture<Reply> reply = ticket.inTurn(call, () -> send.apply(call));
+            CompletableFuture<R> reply = ticket.inTurn(call, () -> send.apply(call));
             return reply.whenComplete((value, error) -> ticket.leave()).thenApply(convert);
         };
     }

@@ -58,6 +58,23 @@ public final class QiangClient implements AutoCloseable {
         return new AsyncQiangClient(session, timeout);
     }
 
+    /**
+     * Makes the order hold exactly these items, whatever it held before. Call it at each checkout. No items release
+     * everything. A refusal changes nothing.
+     */
+    public GrabResult reserve(Grab cart) {
+        return session.block(timeout, operations.reserve(cart));
+    }
+
+    /**
+     * Reports a payment, and makes the order final: it confirms as much of the paid lines as possible, and cancels the
+     * order if that is nothing. It never cancels a confirmed order. Repeating it is safe. An exception, also for
+     * {@code order_not_found}, is no reason for a refund.
+     */
+    public Settlement settle(String orderId, Collection<Line> paid) {
+        return session.block(timeout, operations.settle(orderId, paid));
+    }
+
     /** Reserves stock for an order. A refusal such as {@code sold_out} is a result, not an exception. */
     public GrabResult grab(Grab grab) {
         return session.block(timeout, operations.grab(grab));
@@ -68,9 +85,14 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.grabOrWait(grab));
     }
 
-    /** Marks an order as paid. If the result's code is {@code order_returned}, refund the payment. */
+    /** Marks all that an order holds as paid. For a cart, or after {@link #reserve}, use {@link #settle}. */
     public OrderResult confirm(String orderId) {
         return session.block(timeout, operations.confirm(orderId));
+    }
+
+    /** Marks only these items as paid. Unlike {@link #settle}, it leaves a refused order as it is. */
+    public Detailed<OrderResult> confirmItems(String orderId, Collection<Line> items) {
+        return session.block(timeout, detailed(operations.confirmItems(orderId, items)));
     }
 
     /** Releases all units of an order. */
@@ -141,12 +163,22 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, operations.availability(promotionId));
     }
 
+    /** Like {@link #availabilityDetails}, and shows what a buyer on this sales channel gets. */
+    public Details.Availability availabilityOn(String promotionId, String channel) {
+        return session.block(timeout, operations.availabilityOn(promotionId, channel));
+    }
+
     /**
      * The running and coming promotions of some SKUs, and some promotions by id: up to 100 ids together. The data can
      * be up to 2 s old. It is older, and {@code stale}, only if no node has a leader.
      */
     public Details.AvailabilityList availabilityList(Collection<String> skuIds, Collection<String> promotionIds) {
-        return session.block(timeout, operations.availabilityList(skuIds, promotionIds));
+        return availabilityList(new AvailabilityQuery().skuIds(skuIds).promotionIds(promotionIds));
+    }
+
+    /** An availability list for one sales channel, or with only each SKU's running and next sale. */
+    public Details.AvailabilityList availabilityList(AvailabilityQuery query) {
+        return session.block(timeout, operations.availabilityList(query));
     }
 
     /**
@@ -165,6 +197,11 @@ public final class QiangClient implements AutoCloseable {
     /** Reads the matching promotions page by page. The timeout applies to each page. */
     public Stream<Promotion> listPromotions(PromotionFilter filter) {
         return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Promotion::of);
+    }
+
+    /** Like {@link #reserve}, with all fields of the response, such as the total after {@code price_changed}. */
+    public Detailed<GrabResult> reserveWithDetails(Grab cart) {
+        return session.block(timeout, detailed(operations.reserve(cart)));
     }
 
     /** Like {@link #grab}, with all fields of the response. */

@@ -1,0 +1,141 @@
+"""`reserve` and `settle`: against the four nodes, and against mocks for what a node does only in a race."""
+
+import asyncio
+import time
+from typing import Any
+
+from adapters import Call, Client, Json, unique
+from cases_mock import assert_next_is_not_a_cancel
+from fixture import Fixture, expect
+from mock_node import TIME, Mock, Request, problem
+
+PRICE = {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}
+
+
+def line(promotion_id: str, quantity: int, total_cents: int | None = None) -> Json:
+    total_cents = 500 * quantity if total_cents is None else total_cents
+    return {"promotion_id": promotion_id, "quantity": quantity, "total_cents": total_cents, "currency": "CNY"}
+
+
+def reserve(c: Client, order_id: str, *items: Json, **others: Any) -> Call:
+    return c.grab(order_id, op="reserve", items=items, **others)
+
+
+async def test_an_order_holds_exactly_the_last_cart(t: Fixture) -> None:
+    c, order = await t.client(details=True), unique("o")
+    sale = await t.promotion(c, 2, price=PRICE)
+    expect(await reserve(c, order, line(sale, 2)), granted=True, order=None)
+    for quantity in (1, 2, 0, 1):
+        expect(await reserve(c, order, *[line(sale, 1)] * quantity), granted=True, order={"order_id": order})
+        expect(await c("get_promotion", sale), remaining=2 - quantity)
+    held = {"state": "held", "items": [{"quantity": 1}]}
+    expect(await reserve(c, order, line(sale, 2, 999)), code="price_changed", total_cents=1000, order=held)
+    expect(await reserve(c, order, line(sale, 2), revision=1), code="stale_revision", order=held)
+    expect(await c("confirm", order, items=[line(sale, 2)]), code="not_held", order=held)
+    expect(await c("confirm", order, items=[line(sale, 1)]), ok=True, order={"state": "confirmed"})
+
+
+async def test_a_replayed_grab_says_that_its_order_has_changed(t: Fixture) -> None:
+    c, order = await t.client(details=True), unique("o")
+    sale = await t.promotion(c)
+    await c.grab(order, sale, 2)
+    await c("change_order", order, items=[{"promotion_id": sale, "quantity": 1}])
+    expect(await c.grab(order, sale, 2), replayed=True, changed=True, order={"items": [{"quantity": 1}]})
+
+
+async def test_a_payment_sells_what_is_left_and_never_cancels_a_confirmed_order(t: Fixture) -> None:
+    c, order = await t.client(), unique("o")
+    tea, cup = await t.promotion(c, price=PRICE), await t.promotion(c, price=PRICE)
+    cart = [line(tea, 1), line(cup, 1), line(tea, 1)]
+    await c("settle", order, items=cart).is_rejected("order_not_found")
+    expect(await reserve(c, order, *cart), granted=True)
+    await c("call_off_promotion", cup, refund=False)
+    for _ in range(2):
+        expect(await c("settle", order, items=cart), sold=[line(tea, 2)], unsold=[line(cup, 1)])
+    expect(await c("settle", order, items=[line(cup, 1)]), sold=[], order={"state": "confirmed"})
+    await c("cancel", order, reason="user", refund=True)
+    expect(await c("settle", order, items=cart), sold=[], unsold=[line(tea, 2), line(cup, 1)])
+
+
+async def test_a_late_payment_takes_the_remaining_units_or_makes_the_order_final(t: Fixture) -> None:
+    c, first, second = await t.client(), unique("o"), unique("o")
+    sale = await t.promotion(c, 3, price=PRICE, payment_timeout_ms=1000)
+    for order, quantity in ((first, 2), (second, 1)):
+        expect(await reserve(c, order, line(sale, quantity)), granted=True)
+    await c("changes", promotion_id=sale, types=["order.returned"], count=2)
+    await c("change_promotion", sale, payment_timeout_ms=600_000)
+    expect(await c.grab(rival := unique("o"), sale, 2, pin="bob"), granted=True)
+    expect(await c("settle", first, items=[line(sale, 2)]), sold=[line(sale, 1)], unsold=[line(sale, 1)])
+    expect(await c("settle", second, items=[line(sale, 1)]), sold=[], unsold=[line(sale, 1)])
+    # The shop has refunded this payment, so a delayed copy must not sell the unit.
+    await c("cancel", rival, reason="user")
+    expect(await c("settle", second, items=[line(sale, 1)]), sold=[], order={"state": "returned", "reusable": False})
+
+
+async def test_a_reservation_keeps_its_revision_in_retries_and_is_never_cancelled(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock, cancel_abandoned=True)
+    call = reserve(c, "o", line("P", 2))
+    (await mock.next()).drop()
+    (await mock.next()).reject(504, "outcome_unknown", retry_after="3600")
+    await call.fails("unknown")
+    await assert_next_is_not_a_cancel(c, mock)
+    mock.handler = Request.succeed
+    await asyncio.gather(reserve(c, "o"), reserve(c, "o"))
+    first, retry, _, *later = (request.batch[0].get("grab", {}) for request in mock.requests)
+    expect(first, replace=True, items=[line("P", 2)])
+    assert first == retry and abs(first["revision"] / 1e6 - time.time()) < 120, (first, retry)
+    assert first["revision"] < later[0]["revision"] != later[1]["revision"] and later[0]["items"] == [], later
+
+
+def order_of(state: str, **items: Json) -> Json:
+    lines = [{"promotion_id": name, "price_cents": 500, "currency": "CNY"} | item for name, item in items.items()]
+    return {"status": 200, "order_id": "o", "state": state, "items": lines}
+
+
+async def step(mock: Mock, items: list[Json], result: Json) -> None:
+    """Expects a confirm of these items, or a cancel if there are none."""
+    request = await mock.next()
+    kind, body = ("confirm", {"items": items}) if items else ("cancel", {"reason": "downstream"})
+    assert request.batch == [{kind: {"order_id": "o", **body}}], request.batch
+    request.results(result)
+
+
+async def test_each_refusal_of_a_payment_reduces_one_line(t: Fixture) -> None:
+    mock = await t.mock()
+    a, b, c, d = line("A", 3), line("B", 2, 1100), line("C", 1, 400), line("D", 1)
+    order = order_of("returned", A={"quantity": 2, "pools": ["hall"]}, B={"quantity": 2})
+    call = (await t.client(mock))("settle", "o", items=[a, b, c, d])
+
+    def refusal(code: str, promotion_id: str, **fields: object) -> Json:
+        return problem(409, code, promotion_id=promotion_id, order=order, **fields)
+
+    await step(mock, [a, b, c, d], refusal("newer_refusal", "D"))
+    await step(mock, [a, b, c], refusal("price_changed", "C", total_cents=500, currency="CNY"))
+    await step(mock, [a, b], refusal("not_held", "A"))
+    await step(mock, [line("A", 2), b], refusal("sold_out", "hall", remaining=1))
+    await step(mock, [line("A", 1), b], refusal("price_changed", "B", total_cents=950, currency="CNY"))
+    added = [{"quantity": 1, "price_cents": 450, "currency": "CNY", "at": TIME}]
+    sold = [line("A", 1), line("B", 2, 950)]
+    await step(mock, sold, order_of("confirmed", A={"quantity": 1}, B={"quantity": 2, "added": added}))
+    expect(await call, sold=sold, unsold=[line("A", 2), line("B", 0, 150), c, d])
+
+
+async def test_a_payment_has_no_result_until_its_order_is_final(t: Fixture) -> None:
+    mock, paid = await t.mock(), [{"promotion_id": "P", "quantity": 1}]
+    c = await t.client(mock)
+    sold_out = problem(409, "sold_out", promotion_id="P", remaining=0, order=order_of("returned", P={"quantity": 1}))
+    call = c("settle", "o", items=paid)
+    await step(mock, paid, sold_out)
+    (await mock.next()).reject(504, "outcome_unknown", retry_after="3600")
+    await call.fails("unknown")
+    # A delayed copy of the confirm succeeds just before the cancel.
+    call = c("settle", "o", items=paid)
+    await step(mock, paid, sold_out)
+    await step(mock, [], problem(409, "order_confirmed"))
+    await step(mock, paid, order_of("confirmed", P={"quantity": 1}))
+    expect(await call, sold=[{"quantity": 1, "total_cents": None}], unsold=[])
+    mock.handler = lambda request: request.results(problem(409, "order_returned"))
+    await c("settle", "o", items=paid).fails("unknown")
+    for invalid in ([], [line("P", 0)], [line("P", 1), *paid]):
+        await c("settle", "o", items=invalid).is_rejected("invalid_request")

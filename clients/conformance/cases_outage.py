@@ -1,0 +1,85 @@
+"""Failing fast while no node is ready, against mocks."""
+
+import time
+
+from adapters import Call, Client, unique
+from fixture import Fixture, expect
+from mock_node import Mock, Request, problem
+
+DEFAULT_TIMEOUT_MS = 10_000
+
+
+async def unready_node(t: Fixture, outage: bool | None) -> Mock:
+    mock = await t.mock()
+    mock.ready, mock.outage = 503, outage
+    mock.handler = lambda request: request.results(*(problem(503, "unavailable") for _ in request.batch))
+    return mock
+
+
+def recover(mock: Mock) -> None:
+    mock.ready, mock.handler = 200, Request.succeed
+
+
+async def is_refused(grab: Call) -> bool:
+    return "has an outage" in (await grab.outcome).get("message", "")
+
+
+async def probed(mock: Mock, count: int) -> None:
+    """Waits for new probes. A client sends the next one only after it has recorded the last."""
+    while not mock.health_checks.empty():
+        mock.health_checks.get_nowait()
+    for _ in range(count):
+        await mock.health_checks.get()
+
+
+async def until_refused(c: Client) -> None:
+    while not await is_refused(c.grab(unique("o"), timeout_ms=1000)):
+        pass
+
+
+async def test_only_new_grabs_are_refused_in_an_outage_and_sales_resume_by_themselves(t: Fixture) -> None:
+    mock = await unready_node(t, outage=True)
+    refuse, mock.handler = mock.handler, None
+    c = await t.client(mock, t.dead_node(), timeout_ms=DEFAULT_TIMEOUT_MS, hook="record")
+    lost = c.grab("lost")
+    (await mock.next()).drop()
+    mock.handler = refuse
+    await until_refused(c)
+    waiting = [lost, c("confirm", "a"), c("cancel", "b", reason="user"), c.grab("patient", timeout_ms=30_000)]
+    # A grab does not even wait for an earlier call on its order.
+    for op, order in (("grab", "new"), ("grab_or_wait", "new"), ("reserve", "lost")):
+        grab = c.grab(order, op=op, pin="refused")
+        assert await grab.fails("unavailable") and await is_refused(grab)
+    assert not any(b"refused" in request.body for request in mock.requests)
+    assert sum(not one.get("node") and one["outcome"] == "not_executed" for one in await c("attempts")) >= 3
+    recover(mock)
+    for call in waiting:
+        await call
+    expect(await c.grab("o"), granted=True)
+
+
+async def test_a_node_that_is_ready_or_expects_to_recover_rules_out_an_outage(t: Fixture) -> None:
+    for ready in (200, 503):
+        cut_off, other = await unready_node(t, outage=True), await unready_node(t, outage=False)
+        other.ready = ready
+        c = await t.client(cut_off, other, timeout_ms=DEFAULT_TIMEOUT_MS)
+        first = c.grab("first")
+        await probed(cut_off, 2)
+        second = c.grab("second")
+        await probed(cut_off, 1)
+        recover(other)
+        expect({"grabs": [await first, await second]}, grabs=[{"granted": True}] * 2)
+
+
+async def test_an_outage_that_no_node_reports_is_known_after_10_s_and_ends_with_a_probe(t: Fixture) -> None:
+    mock = await unready_node(t, outage=None)
+    mock.handler = lambda request: request.reject(503, "unavailable", retry_after="3600")
+    c, start = await t.client(mock, timeout_ms=DEFAULT_TIMEOUT_MS), time.monotonic()
+    while not await is_refused(c.grab("o")):
+        await probed(mock, 4)
+    assert time.monotonic() - start >= 10
+    recover(mock)
+    await probed(mock, 1)
+    while await is_refused(grab := c.grab("o")):
+        pass
+    expect(await grab, granted=True)
