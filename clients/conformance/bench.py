@@ -12,6 +12,7 @@ import argparse
 import asyncio
 import contextlib
 import os
+import re
 import shlex
 import shutil
 import socket
@@ -137,6 +138,8 @@ class Bench:
         program = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         try:
             for title, load, promotions, peer in COMPARISONS:
+                if not re.search(self.arguments.only, f"{name} | {title}"):
+                    continue
                 rounds: dict[str, list[tuple[float, float]]] = defaultdict(list)
                 for seconds in [self.arguments.warm_up] + [self.arguments.seconds] * self.arguments.rounds:
                     sale = await self.new_sale(1) if promotions == 1 else many
@@ -175,6 +178,7 @@ def main() -> None:
     parser.add_argument("--warm-up", type=float, default=10, help="seconds before the first round (default: 10)")
     parser.add_argument("--seconds", type=float, default=10, help="length of one round (default: 10)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds, of which the median counts (default: 3)")
+    parser.add_argument("--only", default="", metavar="REGEX", help="measure only the rows that match")
     arguments = parser.parse_args()
     if min(arguments.callers, arguments.rounds) < 1 or min(arguments.warm_up, arguments.seconds) < 0.5:
         parser.error("it needs at least one caller, one round, and 0.5 seconds")

@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import os
 import threading
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from ssl import SSLContext
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -29,6 +31,9 @@ class _Worker:
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._on_exit: Callable[[], object] | None = None
+        # Waking the loop costs a system call, so one wake-up starts all calls that have arrived by then.
+        self._arrivals: deque[Callable[[], None]] = deque()
+        self._is_woken = False
 
     def _started_loop(self) -> asyncio.AbstractEventLoop:
         """Needs the lock."""
@@ -59,12 +64,18 @@ class _Worker:
             if self._on_exit:
                 self._on_exit()
 
+    def _start_arrivals(self) -> None:
+        self._is_woken = False
+        while self._arrivals:
+            self._arrivals.popleft()()
+
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         tasks: list[asyncio.Task[T]] = []
         notify, wait = new_signal()
+        context = contextvars.copy_context()
 
         def start() -> None:
-            tasks.append(asyncio.create_task(coroutine))
+            tasks.append(loop.create_task(coroutine, context=context))
             tasks[0].add_done_callback(lambda _: notify())
 
         with self._lock:
@@ -72,12 +83,18 @@ class _Worker:
                 coroutine.close()
                 raise UnavailableError("the request was not executed: the client is closed")
             loop = self._started_loop()
-            loop.call_soon_threadsafe(start)
+            self._arrivals.append(start)
         try:
+            if not self._is_woken:
+                self._is_woken = True
+                # If the loop has been closed meanwhile, its shutdown has run this call.
+                with contextlib.suppress(RuntimeError):
+                    loop.call_soon_threadsafe(self._start_arrivals)
             wait()
         except BaseException:
             # KeyboardInterrupt, or gevent's timeout, aborts the call. The loop may have been closed meanwhile.
             with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(self._start_arrivals)
                 loop.call_soon_threadsafe(lambda: tasks[0].cancel())
             raise
         return tasks[0].result()
@@ -91,6 +108,9 @@ class _Worker:
             wait()
 
     async def _shut_down(self) -> None:
+        self._start_arrivals()
+        # These calls came before the close, so they begin before it.
+        await asyncio.sleep(0)
         await self.client.close()
         # The remaining calls fail at their next attempt, and their threads wait for that result.
         while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
