@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::ops::{Bound, Deref};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dashmap::DashMap;
@@ -47,6 +47,14 @@ pub struct ReadView {
     /// The promotions that keep units for waiting entries. A snapshot may leave outdated ids.
     keeping: Arc<Mutex<BTreeSet<PromotionId>>>,
     by_sku: Arc<SkuIndex>,
+    changes: Arc<Changes>,
+}
+
+/// The promotions that have changed since [`ReadView::take_changed`] was last called.
+#[derive(Debug, Default)]
+struct Changes {
+    is_tracked: AtomicBool,
+    ids: Mutex<BTreeSet<PromotionId>>,
 }
 
 fn indexed(published: &PublishedPromotion) -> Indexed<'_> {
@@ -92,6 +100,7 @@ impl Default for ReadView {
             closed_last: Arc::default(),
             keeping: Arc::default(),
             by_sku: Arc::default(),
+            changes: Arc::default(),
         }
     }
 }
@@ -104,10 +113,27 @@ impl ReadView {
             Some((id, false)) => drop(lock(&self.keeping).remove(id)),
             None => {}
         }
+        let id = change.promotion().0.id().clone();
         change.publish(|published, visibility| match visibility {
             Visibility::Begins => self.put(published),
             Visibility::Ends => self.take(published),
         });
+        if self.changes.is_tracked.load(Ordering::SeqCst) {
+            lock(&self.changes.ids).insert(id);
+        }
+    }
+
+    /// The promotions that have changed since the last call. There must be only one caller. `None`
+    /// if any may have changed: at the first call, and after the shards were reset.
+    pub fn take_changed(&self) -> Option<BTreeSet<PromotionId>> {
+        let was_tracked = self.changes.is_tracked.swap(true, Ordering::SeqCst);
+        let ids = std::mem::take(&mut *lock(&self.changes.ids));
+        was_tracked.then_some(ids)
+    }
+
+    /// Stops noting changes until the next call of [`ReadView::take_changed`].
+    pub fn stop_tracking(&self) {
+        self.changes.is_tracked.store(false, Ordering::SeqCst);
     }
 
     /// Removes all promotions, when the shards are reset. Large trees are freed without a lock.
@@ -121,6 +147,7 @@ impl ReadView {
         lock(&self.keeping).clear();
         let open = std::mem::take(&mut *lock(&self.open));
         drop(open);
+        self.stop_tracking();
     }
 
     /// How many promotions there are, in any state.

@@ -75,6 +75,8 @@ pub(crate) struct ServerContext {
     pub(crate) workers: Workers,
     /// Promotion state changes. Each receiver is a subscriber.
     pub(crate) event_feed: watch::Sender<EventFeed>,
+    /// The availability of all open promotions. Each receiver is a subscriber to all of them.
+    pub(crate) availability_feed: watch::Sender<EventFeed>,
     pub(crate) phase: watch::Receiver<Phase>,
 }
 
@@ -107,6 +109,7 @@ impl ServerContext {
             connections: Connections::new(settings.header_timeout),
             connection_permits,
             workers,
+            availability_feed: watch::Sender::new(EventFeed::new(origin.clone())),
             event_feed: watch::Sender::new(EventFeed::new(origin)),
             phase: phase.subscribe(),
         });

@@ -166,13 +166,20 @@ impl EventFeed {
             available: None,
             at: Time(at),
         };
+        self.put(
+            change.promotion_id.clone(),
+            payload.to_message(change.event),
+        );
+    }
+
+    /// Replaces the message of a promotion.
+    pub(crate) fn put(&mut self, id: PromotionId, text: String) {
         self.last += 1;
-        let before = self.numbers.insert(change.promotion_id.clone(), self.last);
+        let before = self.numbers.insert(id, self.last);
         if let Some(before) = before {
             self.messages.remove(&before);
             self.open.remove(&before);
         }
-        let text = payload.to_message(change.event);
         self.messages.insert(self.last, text);
         self.open.insert(self.last);
     }
@@ -206,6 +213,14 @@ impl EventFeed {
         true
     }
 
+    /// Removes all messages. Their numbers are not used again.
+    pub(crate) fn clear(&mut self) {
+        self.numbers.clear();
+        self.messages.clear();
+        self.open.clear();
+        self.closed.clear();
+    }
+
     /// The number of the latest message.
     pub(crate) fn last(&self) -> u64 {
         self.last
@@ -226,13 +241,27 @@ impl EventFeed {
     /// `since` is the number at which the subscription started. Messages of closed promotions are
     /// skipped unless their number is above it.
     pub(crate) fn after(&self, number: u64, since: u64) -> Option<(Bytes, u64)> {
+        self.render(self.numbers_after(number, since))
+    }
+
+    /// The messages that [`Self::after`] would format, with their numbers.
+    pub(crate) fn messages_after(
+        &self,
+        number: u64,
+        since: u64,
+    ) -> impl Iterator<Item = (u64, &str)> {
+        let numbers = self.numbers_after(number, since).take(MESSAGES_MAX);
+        numbers.map(|number| (*number, self.messages[number].as_str()))
+    }
+
+    fn numbers_after(&self, number: u64, since: u64) -> impl Iterator<Item = &u64> {
         let after = |number: u64| (Bound::Excluded(number), Bound::Unbounded);
         let older = self
             .open
             .range(after(number))
-            .take_while(|own| **own <= since);
+            .take_while(move |own| **own <= since);
         let newer = self.messages.range(after(number.max(since)));
-        self.render(older.chain(newer.map(|(own, _)| own)))
+        older.chain(newer.map(|(own, _)| own))
     }
 
     /// Like [`Self::after`], but only for the promotions `ids`. The cost does not depend on the

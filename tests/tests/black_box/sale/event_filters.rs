@@ -139,7 +139,7 @@ fn every_change_of_what_a_page_shows_is_an_availability_event() {
 #[test]
 fn without_ids_availability_events_cover_all_open_promotions_until_they_close() {
     let node = Node::start();
-    // A scan compares 256 promotions at a time.
+    // The node reports 256 promotions at a time.
     let line = |number| format!(r#"{{"promotion_id":"P{number:03}","quantity":1}}"#);
     let lines: Vec<String> = (0..300).map(line).collect();
     node.post_text("/v1/promotions/import", &lines.join("\n"));
@@ -157,6 +157,28 @@ fn without_ids_availability_events_cover_all_open_promotions_until_they_close() 
     }
     node.promotion("A").starts_in_ms(3_600_000).create();
     assert_eq!(next(), json!(["A", "scheduled"]));
+}
+
+#[test]
+fn every_subscriber_learns_of_a_start_and_of_the_sell_out_of_a_pool() {
+    let node = Node::start();
+    node.promotion("pool").with("quantity", 1).create();
+    let member = node.promotion("A").with("pools", json!(["pool"]));
+    member.starts_in_ms(3_600_000).create();
+    let mut subscribers = [(); 2].map(|()| Subscriber::new(&node, "availability=true", ""));
+    let mut all_learn = |state: &str| {
+        for subscriber in &mut subscribers {
+            let mut events = std::iter::repeat_with(|| subscriber.next_availability()).take(4);
+            let is_wanted = |event: Value| event["promotion_id"] == "A" && event["state"] == state;
+            assert!(events.any(is_wanted), "{state}");
+        }
+    };
+    all_learn("scheduled");
+    let soon = json!({"starts_at": qiang_tests::rfc3339(1_000)});
+    node.promotion_by_id("A").patch(&soon).expect(200);
+    all_learn("active");
+    node.grab("o-1", "ann").of("pool", 1).granted();
+    all_learn("sold_out");
 }
 
 #[test]

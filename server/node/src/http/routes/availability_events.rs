@@ -1,141 +1,282 @@
-//! The `availability` events of `GET /v1/events`. Each subscriber's task regularly compares the
-//! availabilities in the replica with those that it has sent. So the events report exactly what
-//! `/v1/availability` shows, whatever has caused a change, and add no work to grabs.
+//! The `availability` events of `GET /v1/events`. They report exactly what `/v1/availability`
+//! shows, whatever has caused a change.
+//!
+//! One task produces the events of all open promotions, for all subscribers. It looks at a
+//! promotion only when the promotion or one of its pools has changed, started or ended. A
+//! subscriber that names a few promotions looks at those itself, because they may be closed.
 //!
 //! Invariant: a slow subscriber may miss intermediate changes, but gets the latest availability of
 //! each promotion. Nothing is sent while the replica is behind.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
+use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Bound;
 use std::time::{Duration, Instant};
 
 use qiang_api::reply::availability_view::{AvailabilityJson, AvailabilityView, Disclosure};
 use qiang_api::reply::streamed::{Block, send_text};
 use qiang_api::reply::time::Time;
+use qiang_engine::promotion::Terms;
 use qiang_engine::{PromotionId, UnixMs};
-use qiang_raft::ReadView;
 use serde::Serialize;
-use tokio::sync::mpsc;
-use tokio::task::yield_now;
+use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use super::events::{CHUNK_PAUSE, modify_silently};
+use crate::frontend::event_feed::{EventFeed, MESSAGES_MAX};
 use crate::service::Service;
 
-/// The shortest pause between two scans. A promotion causes at most four events per second.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// How often changes are collected. A promotion causes at most four events per second.
+const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause after a scan, as a multiple of the time that it has worked. With very many promotions,
-/// this limits a subscriber to 5% of a core.
-const PAUSE_FACTOR: u32 = 19;
-
-/// The most open promotions that a scan compares before other tasks may run.
-const PAGE_PROMOTIONS: usize = 256;
-
-/// The data of an event.
-#[derive(Serialize)]
+/// The data of an event, without the time at which it is sent.
+#[derive(Hash, Serialize)]
 struct EventData<'a> {
     #[serde(flatten)]
     availability: AvailabilityJson<'a>,
     sku_ids: &'a [String],
-    server_time: Time,
 }
 
-/// What one subscriber follows, and what it has received.
-struct Subscription<'a> {
-    service: &'a Service,
-    /// If empty, the subscriber follows all open promotions.
-    ids: &'a BTreeSet<PromotionId>,
-    /// The hash of the last event of each promotion that is followed, and its latest view.
-    sent: BTreeMap<PromotionId, (u64, AvailabilityView)>,
+/// Appends the event for the JSON object `data`.
+fn write_event(data: &str, now: UnixMs, text: &mut String) {
+    let (fields, now) = (data.strip_suffix('}').unwrap_or(data), Time(now));
+    write!(
+        text,
+        "event: availability\ndata: {fields},\"server_time\":\"{now}\"}}\n\n"
+    )
+    .expect("writing to a string cannot fail");
 }
 
-impl Subscription<'_> {
-    /// Adds the events of the next promotions after `after` to `text`. Returns the id after which
-    /// the scan continues, or `None` at its end.
-    fn scan_page(
-        &mut self,
-        replica: &ReadView,
-        after: Option<PromotionId>,
-        text: &mut String,
-    ) -> Option<PromotionId> {
-        let followed: Vec<PromotionId> = if self.ids.is_empty() {
-            let open = replica.open_ids_after(after.clone());
-            open.take(PAGE_PROMOTIONS).collect()
-        } else {
-            self.ids.iter().cloned().collect()
-        };
-        let last = followed.get(PAGE_PROMOTIONS - 1).cloned();
-        // A promotion that has closed since the last scan gets one more event.
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let end = last.clone().map_or(Bound::Unbounded, Bound::Included);
-        let known = self.sent.range((start, end)).map(|(id, _)| id);
-        let closed = known.filter(|id| followed.binary_search(id).is_err());
-        let closed: Vec<PromotionId> = closed.cloned().collect();
-        let storefront = self.service.storefront(Disclosure::FULL);
-        for id in followed.iter().chain(&closed) {
-            if let Some(view) = storefront.one_in(replica, id) {
-                self.add_if_changed(view, storefront.now, text);
-            } else if let Some((_, mut view)) = self.sent.get(id).cloned() {
-                // A discard deletes and purges at once, so no scan sees the deleted promotion.
-                view.mark_deleted();
-                self.add_if_changed(view, storefront.now, text);
-                self.sent.remove(id);
-            }
-        }
-        for id in &closed {
-            self.sent.remove(id);
-        }
-        last
-    }
+fn is_recent(service: &Service) -> bool {
+    service.recent_reads().read(|_| ()).is_some()
+}
 
-    fn add_if_changed(&mut self, view: AvailabilityView, now: UnixMs, text: &mut String) {
+/// The latest view of each promotion that is followed, and the hash of its last event.
+#[derive(Default)]
+struct LastViews(HashMap<PromotionId, (u64, AvailabilityView)>);
+
+impl LastViews {
+    /// Reads a promotion again. Returns the data of its event, if it needs one.
+    fn refresh(&mut self, service: &Service, id: &PromotionId) -> Option<String> {
+        let (last_hash, last) = self.0.remove(id).unzip();
+        let storefront = service.storefront(Disclosure::FULL);
+        let view = storefront.one_in(service.read_view(), id).or_else(|| {
+            // A discard deletes and purges at once, so nobody sees the deleted promotion.
+            let mut view = last?;
+            view.mark_deleted();
+            Some(view)
+        })?;
         let data = EventData {
             availability: view.json(),
             sku_ids: &view.terms().sku_ids,
-            server_time: Time(now),
         };
         let mut hasher = DefaultHasher::new();
-        (&data.availability, data.sku_ids).hash(&mut hasher);
+        data.hash(&mut hasher);
         let hash = hasher.finish();
-        let id = view.promotion_id();
-        if self.sent.get(id).is_none_or(|(sent, _)| *sent != hash) {
-            text.push_str("event: availability\ndata: ");
-            text.push_str(&serde_json::to_string(&data).expect("all keys are strings"));
-            text.push_str("\n\n");
+        let json = || serde_json::to_string(&data).expect("all keys are strings");
+        let event = (last_hash != Some(hash)).then(json);
+        self.0.insert(id.clone(), (hash, view));
+        event
+    }
+}
+
+/// What changes a promotion's availability, apart from a change of the promotion itself.
+#[derive(Default)]
+struct Causes {
+    /// The starts and ends.
+    times: BTreeSet<(UnixMs, Option<PromotionId>)>,
+    /// Each pool with each of its members.
+    members: BTreeSet<(PromotionId, Option<PromotionId>)>,
+}
+
+impl Causes {
+    fn set(&mut self, id: &PromotionId, terms: &Terms, is_followed: bool) {
+        fn set<T: Ord>(all: &mut BTreeSet<T>, item: T, is_present: bool) {
+            if is_present {
+                all.insert(item);
+            } else {
+                all.remove(&item);
+            }
         }
-        self.sent.insert(id.clone(), (hash, view));
+        for at in [terms.starts_at, terms.ends_at].into_iter().flatten() {
+            set(&mut self.times, (at, Some(id.clone())), is_followed);
+        }
+        for pool in &terms.pools {
+            set(
+                &mut self.members,
+                (pool.clone(), Some(id.clone())),
+                is_followed,
+            );
+        }
+    }
+
+    /// Adds the promotions that start or end between two times, and then the members of all.
+    fn add_affected(&self, ids: &mut BTreeSet<PromotionId>, one: UnixMs, other: UnixMs) {
+        let passed = (one.min(other), None)..(one.max(other).plus_ms(1), None);
+        ids.extend(self.times.range(passed).filter_map(|(_, id)| id.clone()));
+        for pool in ids.clone() {
+            let members = self.members.range((pool.clone(), None)..);
+            let members = members.take_while(|(own, _)| *own == pool);
+            ids.extend(members.filter_map(|(_, id)| id.clone()));
+        }
+    }
+}
+
+/// The state of the task that follows all open promotions.
+#[derive(Default)]
+struct Producer {
+    views: LastViews,
+    causes: Causes,
+    /// The promotions without a first event. They wait for the changes of the others, so that a
+    /// large import does not delay a sell-out.
+    unreported: BTreeSet<PromotionId>,
+    collected_at: UnixMs,
+}
+
+impl Producer {
+    /// Reports the changes since the last round, and then new promotions until the round is over.
+    async fn round(&mut self, service: &Service, feed: &watch::Sender<EventFeed>) {
+        let (started_at, replica) = (Instant::now(), service.read_view());
+        let mut ids = replica.take_changed().unwrap_or_else(|| {
+            let followed = self.views.0.keys().cloned();
+            followed.chain(replica.open_ids_after(None)).collect()
+        });
+        let before = std::mem::replace(&mut self.collected_at, service.now());
+        self.causes
+            .add_affected(&mut ids, before, self.collected_at);
+        // A promotion that changes again while it waits is probably on sale.
+        let is_urgent = |id: &_| self.views.0.contains_key(id) || self.unreported.contains(id);
+        let (urgent, new): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_urgent);
+        self.unreported.extend(new);
+        for chunk in urgent.chunks(MESSAGES_MAX) {
+            self.report(chunk, service, feed).await;
+        }
+        feed.borrow().scanned_at.send_replace(started_at);
+        while !self.unreported.is_empty() {
+            let ids = std::iter::from_fn(|| self.unreported.pop_first());
+            let chunk: Vec<_> = ids.take(MESSAGES_MAX).collect();
+            self.report(&chunk, service, feed).await;
+            if started_at.elapsed() >= INTERVAL {
+                break;
+            }
+        }
+        while modify_silently(feed, |feed| feed.expire(started_at)) {
+            sleep(CHUNK_PAUSE).await;
+        }
+    }
+
+    async fn report(
+        &mut self,
+        ids: &[PromotionId],
+        service: &Service,
+        feed: &watch::Sender<EventFeed>,
+    ) {
+        // A replica that is being reset lacks promotions that still exist.
+        if !is_recent(service) {
+            self.unreported.extend(ids.iter().cloned());
+            return sleep(INTERVAL).await;
+        }
+        let (mut events, mut closed) = (Vec::new(), Vec::new());
+        for id in ids {
+            let is_open = service
+                .read_view()
+                .with_promotion(id, |own| own.closed().is_none());
+            let is_open = is_open == Some(true);
+            match self.views.0.get(id) {
+                Some((_, last)) => self.causes.set(id, last.terms(), false),
+                None if is_open => {}
+                None => continue,
+            }
+            events.extend(self.views.refresh(service, id).map(|data| (id, data)));
+            if let Some((_, view)) = self.views.0.get(id).filter(|_| is_open) {
+                self.causes.set(id, view.terms(), true);
+            } else {
+                self.views.0.remove(id);
+                closed.push(id.clone());
+            }
+        }
+        feed.send_modify(|feed| {
+            for (id, data) in events {
+                feed.put(id.clone(), data);
+            }
+            feed.close(&closed, Instant::now());
+        });
+        sleep(CHUNK_PAUSE).await;
+    }
+}
+
+/// Fills `feed` while it has subscribers.
+pub(super) async fn produce(service: &Service, feed: &watch::Sender<EventFeed>) {
+    let mut producer: Option<Producer> = None;
+    loop {
+        let started_at = Instant::now();
+        if feed.receiver_count() == 0 {
+            if producer.take().is_some() {
+                service.read_view().stop_tracking();
+                feed.send_modify(EventFeed::clear);
+            }
+        } else if is_recent(service) {
+            producer.get_or_insert_default().round(service, feed).await;
+        }
+        sleep(INTERVAL.saturating_sub(started_at.elapsed())).await;
     }
 }
 
 /// Sends the availability of each promotion in `ids`, or of every open promotion if `ids` is empty:
 /// at first, and whenever it changes. Stops when the subscriber disconnects or stalls.
-pub(super) async fn send_availability(
+pub(super) async fn send(
     service: &Service,
+    feed: &watch::Sender<EventFeed>,
     ids: &BTreeSet<PromotionId>,
     to: &mpsc::Sender<Block>,
 ) {
-    let sent = BTreeMap::new();
-    let mut subscription = Subscription { service, ids, sent };
-    let mut after = None;
-    let mut worked = Duration::ZERO;
+    if ids.is_empty() {
+        return send_all(service, feed.subscribe(), to).await;
+    }
+    let mut views = LastViews::default();
     loop {
-        let started_at = Instant::now();
         let mut text = String::new();
-        if service.recent_reads().read(|_| ()).is_some() {
-            after = subscription.scan_page(service.read_view(), after, &mut text);
-        } else {
-            sleep(PAUSE_MIN).await;
-            continue;
+        if is_recent(service) {
+            for data in ids.iter().filter_map(|id| views.refresh(service, id)) {
+                write_event(&data, service.now(), &mut text);
+            }
         }
-        worked += started_at.elapsed();
         if !send_text(to, text).await {
             return;
         }
-        if after.is_some() {
-            yield_now().await;
-        } else {
-            sleep(PAUSE_MIN.max(PAUSE_FACTOR * std::mem::take(&mut worked))).await;
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn send_all(
+    service: &Service,
+    mut feed: watch::Receiver<EventFeed>,
+    to: &mpsc::Sender<Block>,
+) {
+    let (came, mut scanned_at) = (Instant::now(), feed.borrow().scanned_at.subscribe());
+    if scanned_at.wait_for(|at| *at >= came).await.is_err() {
+        return;
+    }
+    // New events do not wait for those that the feed already had.
+    let since = feed.borrow().last();
+    let mut unsent = [since..u64::MAX, 0..since];
+    loop {
+        while !is_recent(service) {
+            sleep(INTERVAL).await;
+        }
+        let (mut text, now) = (String::new(), service.now());
+        feed.mark_unchanged();
+        for range in &mut unsent {
+            for (number, data) in feed.borrow().messages_after(range.start, since) {
+                if number > range.end {
+                    break;
+                }
+                write_event(data, now, &mut text);
+                range.start = number;
+            }
+        }
+        if text.is_empty() && feed.changed().await.is_err() || !send_text(to, text).await {
+            return;
         }
     }
 }

@@ -19,7 +19,7 @@ use qiang_engine::{PromotionId, UnixMs};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 
-use super::availability_events::send_availability;
+use super::availability_events;
 use crate::frontend::connection::probes::Probes;
 use crate::frontend::event_feed::{
     EventFeed, LastStates, MESSAGES_MAX, StateChange, remaining_message,
@@ -40,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The pause between two chunks of an update. An update blocks the feed's readers, and without a
 /// pause, the scanner would take the lock again before they wake up.
-const CHUNK_PAUSE: Duration = Duration::from_millis(1);
+pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(1);
 
 /// How often an idle subscriber gets a heartbeat. Proxies close connections that are silent for a
 /// minute.
@@ -69,6 +69,7 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
     }
     let service = context.service.clone();
     let feed = context.event_feed.subscribe();
+    let availability = context.availability_feed.clone();
     let id = request.headers.get(LAST_EVENT_ID);
     let id = id.and_then(|id| id.to_str().ok());
     let last_sent = id.map_or(0, |id| feed.borrow().number_of(id));
@@ -80,7 +81,8 @@ pub(crate) fn listen(context: &ServerContext, request: ApiRequest<'_>) -> ApiRes
         tokio::select! {
             () = send_events(feed, &ids, last_sent, to) => {}
             () = send_remaining(&service, &ids, &end), if with_remaining => {}
-            () = send_availability(&service, &ids, &end), if with_availability => {}
+            () = availability_events::send(&service, &availability, &ids, &end),
+                if with_availability => {}
             () = probe(probes, &end) => {}
             () = wait_past_phase(&mut phase, Phase::Serving) => {
                 let _ = end.send_timeout(Ok(Bytes::new()), STALL_TIMEOUT).await;
@@ -178,6 +180,7 @@ pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
     let mut phase = context.phase.clone();
     tokio::select! {
         () = scan_loop(&context) => {}
+        () = availability_events::produce(&context.service, &context.availability_feed) => {}
         () = wait_past_phase(&mut phase, Phase::Serving) => {}
     }
 }
@@ -231,7 +234,7 @@ async fn pause_if_full<T>(chunk: &[T]) {
 }
 
 /// Changes the feed without waking the subscribers.
-fn modify_silently<T: Default>(
+pub(super) fn modify_silently<T: Default>(
     feed: &watch::Sender<EventFeed>,
     modify: impl FnOnce(&mut EventFeed) -> T,
 ) -> T {
