@@ -172,6 +172,11 @@ text_id! {
     /// Identifies a buyer's account. It is not a PIN code.
     Pin
 }
+text_id! {
+    /// Identifies a plan: a spreadsheet that is imported again and again.
+    #[derive(Serialize)]
+    PlanName
+}
 
 impl Borrow<str> for PromotionId {
     fn borrow(&self) -> &str {
@@ -180,6 +185,12 @@ impl Borrow<str> for PromotionId {
 }
 
 impl<'de> Deserialize<'de> for PromotionId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(IdVisitor(Self::new))
+    }
+}
+
+impl<'de> Deserialize<'de> for PlanName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(IdVisitor(Self::new))
     }

@@ -105,6 +105,10 @@ pub const SEARCH_SCAN_BUDGET: usize = 1_024;
 /// delays grabs about as long as an order search does.
 pub const PROMOTIONS_SCAN_BUDGET: usize = 1_024;
 
+/// The bytes of terms at which one shard's page of a plan is full. A page may be sent to another
+/// node.
+pub const PLAN_PAGE_BYTES: usize = 1 << 20;
+
 /// The most orders that one search command returns.
 pub const ORDERS_FOUND_MAX: usize = 256;
 
@@ -224,7 +228,7 @@ const PURGED_ITEMS_MAX: usize = 3 * (PURGE_BUDGET * ITEMS_MAX + SHARDS as usize 
 /// The largest log entry in bytes. It must fit into one message between nodes. Items count three
 /// times: the record on an order's first shard lists them twice, and the order details once.
 pub const ENTRY_BYTES_MAX: usize = BATCH_TERMS_BYTES
-    + TERMS_BYTES_MAX
+    + 2 * TERMS_BYTES_MAX
     + 3 * (BATCH_ITEMS_MAX + EXPIRY_BUDGET_IDLE + 2 * SHARDS as usize * ORDER_LINES_MAX)
         * ITEM_BYTES_MAX
     + 3 * (CHUNK_ITEMS_MAX + COMMAND_ITEMS_MAX + WAITING_BUDGET) * ITEM_BYTES_MAX

@@ -120,3 +120,8 @@ pub const FORWARDED_BATCHES: u16 = 16;
 
 /// A vote request names the leader that transferred its leadership to the candidate.
 pub const TRANSFER_SOURCE: u16 = 17;
+/// Shards store what a plan last said about each of its promotions.
+pub const PLANS: u16 = 17;
+
+/// The shards filter a list of promotions by time and text.
+pub const PROMOTION_SEARCH: u16 = 17;

@@ -40,6 +40,7 @@ impl ErasedPins {
             | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionReopened { .. }
             | FlowRecord::PromotionForgotten { .. }
+            | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_)
             | FlowRecord::Booked(_)
             | FlowRecord::Sealed { .. }

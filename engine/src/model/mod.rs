@@ -5,5 +5,6 @@ pub mod command;
 pub mod keys;
 pub mod money;
 pub mod order;
+pub mod plan;
 pub mod promotion;
 pub mod waiting_list;

@@ -332,7 +332,7 @@ fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
             protocol_version,
             ..context()
         };
-        list_promotions(&shard, &shards, state, after.as_ref(), 9, &context)
+        list_promotions(&shard, &shards, state, None, after.as_ref(), 9, &context)
     };
     let (mut found, mut after) = (Vec::new(), None);
     loop {

@@ -12,6 +12,7 @@ use qiang_engine::change::{
 };
 use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
+use qiang_engine::command::PlanCommand;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
@@ -82,6 +83,10 @@ impl Leader {
                 | Command::DiscardPromotion { promotion_id }
                 | Command::CallOff { promotion_id, .. }
                 | Command::ChangePromotion { promotion_id, .. } => shard_index_of(promotion_id),
+                Command::Plan(plan) => match &**plan {
+                    PlanCommand::Write { promotion_id, .. } => shard_index_of(promotion_id),
+                    _ => ShardIndex(0),
+                },
                 _ => ShardIndex(0),
             };
             self.sequencer.handle_command(shard, command, ()).unwrap();

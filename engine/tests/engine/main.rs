@@ -22,6 +22,7 @@ mod limits;
 mod model;
 mod multi_shard_orders;
 mod order_search;
+mod plans;
 mod protocol_gate;
 mod records;
 mod replay;

@@ -19,6 +19,7 @@ use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, ShardSet, Visibility};
 use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
 
+use crate::plans::{stated_version, statement, write};
 use crate::support::SingleStep;
 use crate::support::{DrivenShard, create, grab, order_id, pin, promotion_id};
 
@@ -376,4 +377,19 @@ fn growing_filters_are_rebuilt_with_one_level_and_keep_every_order() {
     }
     assert_eq!((levels_max, host.known_keys.filters().levels()), (4, 1));
     assert!((0..orders).all(|number| host.may_know_order(&format!("o-{number}"))));
+}
+
+#[test]
+fn a_statement_is_purged_with_its_promotion_only_if_its_end_has_passed() {
+    for (end, stays) in [(1_000, false), (1_001, true)] {
+        let mut leader = Host::leader();
+        let promotion_id = promotion_id("N");
+        let delete = Command::DeletePromotion { promotion_id };
+        let plan = write(None, Some(statement(1, end)), Some(create("N", 1)));
+        leader.batch([Some(plan), Some(delete), None]);
+        assert_eq!(leader.shard().promotion_count(), 0);
+        assert_eq!(stated_version(leader.shard()).is_some(), stays);
+        leader.begin_write_session();
+        assert!(*leader.shard() == Shard::new(1));
+    }
 }

@@ -410,6 +410,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 after,
                 limit,
             } => Command::ListPromotions {
+                search: Since(None),
                 state: *state,
                 after: after.as_ref().map(promotion_at),
                 limit: *limit,

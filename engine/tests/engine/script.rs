@@ -236,6 +236,7 @@ impl<'l> ScriptLine<'l> {
                 promotion_id: named(),
             },
             "list" => Command::ListPromotions {
+                search: Since(None),
                 state: None,
                 after: self.text("after").map(promotion_id),
                 limit: self.number("limit").unwrap_or(100),
@@ -332,6 +333,7 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
                 format_promotion(view, now)
             )
         }
+        Answer::Planned { .. } => unreachable!("no script has a plan"),
         Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
             let views: Vec<String> = views
                 .iter()

@@ -3,7 +3,8 @@
 //!
 //! An import has three steps. `file` turns bytes into cells, `headings` works out what each column
 //! means, and `row` turns each row into a promotion. `cell` parses numbers, money and times.
-//! `preview` and `warnings` report each row to the user. `write` implements the export.
+//! `preview` and `warnings` report each row to the user. `plan` compares the rows with the
+//! promotions of their plan. `write` implements the export.
 //!
 //! Invariant: if the importer cannot fully parse a cell that it reads, it refuses the row. Content
 //! that it does not read never affects a promotion. Such content causes a warning that quotes a
@@ -13,6 +14,7 @@ pub mod cell;
 mod error;
 pub mod file;
 mod headings;
+pub mod plan;
 mod preview;
 mod row;
 #[cfg(test)]
@@ -20,11 +22,12 @@ mod tests;
 pub mod warnings;
 pub mod write;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::num::NonZero;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use qiang_engine::ids::PlanName;
 use qiang_engine::promotion::Channel;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -38,6 +41,7 @@ use cell::time::DateOrder;
 use error::{Result, check_count};
 use file::{FileBounds, Grid, Opened};
 use headings::{Fit, Scorer, Table};
+use plan::{Planned, SheetPlan};
 use warnings::Warning;
 
 /// The user's options for reading a file.
@@ -61,10 +65,11 @@ pub struct SheetOptions {
     pub update: bool,
     /// A date without a year means its next occurrence after this time.
     pub now: Timestamp,
-    /// The `created_at` and `starts_at` of existing promotions, by id. They ensure that a date
-    /// without a year gets the same year as in the first import. [`Row::id_if_year_is_assumed`]
-    /// gives the ids to look up.
+    /// Existing promotions in the API's format, by id. They ensure that a row means what it meant
+    /// in the first import, such as the same year. [`Sheet::lookups`] gives the ids to look up.
     pub existing: HashMap<String, Value>,
+    /// The promotions of the [plan](SheetOptions::plan).
+    pub planned: Planned,
     pub bounds: FileBounds,
     /// The channels that the cluster declares, or `None` if they are unknown. With `None`, only the
     /// node checks whether a channel exists.
@@ -72,6 +77,16 @@ pub struct SheetOptions {
 }
 
 impl SheetOptions {
+    /// The plan that the sheet describes, if any.
+    pub fn plan(&self) -> Option<&PlanName> {
+        self.mapping.plan.as_ref().or(self.saved.plan.as_ref())
+    }
+
+    /// Whether existing promotions are updated, as they are in every plan.
+    pub fn updates(&self) -> bool {
+        self.update || self.plan().is_some()
+    }
+
     fn id_from(&self) -> &[String] {
         if self.mapping.id_from.is_empty() {
             &self.saved.id_from
@@ -114,6 +129,9 @@ pub struct Sheet {
     /// The rows must be imported with `current_stock=true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub current_stock: bool,
+    /// The file is qiang's own export of promotions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_export: bool,
     /// A row is the existing promotion that has its SKU and start, whatever id that has.
     #[serde(skip)]
     pub is_identified_by_sku_and_start: bool,
@@ -121,6 +139,11 @@ pub struct Sheet {
     pub layout: Layout,
     /// Sorted by row number.
     pub rows: Vec<Row>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<SheetPlan>,
+    /// If promotions with these ids exist, read the file again with [`SheetOptions::existing`].
+    #[serde(skip)]
+    pub lookups: BTreeSet<String>,
     /// The mapping to save. If a later file has the same headings, this mapping suppresses the
     /// warnings about its unread columns and notes.
     #[serde(skip)]
@@ -141,6 +164,10 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         Opened::Lines(_) if !options.id_from().is_empty() => {
             let reason = "ids are built only from a table, and this file is JSON".to_owned();
             return Err(SheetError::InvalidMapping("id_from", reason));
+        }
+        Opened::Lines(_) if options.plan().is_some() => {
+            let reason = "a plan needs a table, and this file is JSON".to_owned();
+            return Err(SheetError::InvalidMapping("plan", reason));
         }
         Opened::Lines(lines) => return Ok(Content::Lines(lines)),
         Opened::Tables(visible, hidden) => (visible, hidden),
@@ -164,6 +191,10 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         // per kind of warning.
         shared.dedup_by_key(|unread| unread.code);
     }
+    let plan = SheetPlan::read(&mut rows, &table)?;
+    let mut lookups = table.lookups.take();
+    let with_assumed_year = rows.iter().filter_map(Row::id_if_year_is_assumed);
+    lookups.extend(with_assumed_year.map(str::to_owned));
     let unread = layout.columns.iter().filter(|own| own.field.is_none());
     let unread = unread.filter(|own| !table.filter_heading_cells.contains(&own.cell));
     let ignored = unread.map(|column| json!({"cell": column.cell, "heading": column.heading}));
@@ -174,11 +205,14 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         total_rows,
         past_slots: NonZero::new(past_slots),
         current_stock: table.is_current_stock,
+        is_export: table.is_export,
         is_identified_by_sku_and_start: table.is_identified_by_sku_and_start(),
         mapping: table.mapping(),
         filtered_rows: table.filtered_rows,
         layout,
         rows,
+        plan,
+        lookups,
     })))
 }
 

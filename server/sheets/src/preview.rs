@@ -5,9 +5,11 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use qiang_api::reply::plan_view::PlanNotes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::cell::time::time_of;
 use super::cell::{CellError, shortened};
 use super::file::cell_name;
 use super::headings::Heading;
@@ -36,6 +38,8 @@ pub struct Row {
     /// The promotion only holds the stock that the time slots of the row share.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pool: bool,
+    #[serde(flatten)]
+    pub plan: PlanNotes,
     /// The id that the row had in an earlier import, if there was one.
     #[serde(skip)]
     pub earlier_id: Option<String>,
@@ -45,6 +49,14 @@ pub struct Row {
     /// The price uses the default currency, because neither the file nor the user states one.
     #[serde(skip)]
     pub has_default_currency: bool,
+    /// The table has a column of sale prices, and the row's cell is empty.
+    #[serde(skip)]
+    pub lacks_price: bool,
+    /// The terms that a literal reading of the cells would give, by JSON pointer: an original price
+    /// of 0, a SKU with its apostrophe, an end as its day begins. Promotions that older versions
+    /// have imported have these.
+    #[serde(skip)]
+    pub literal_terms: Vec<(&'static str, Value)>,
 }
 
 /// The result of importing a row.
@@ -61,6 +73,12 @@ pub enum Outcome {
     /// A promotion with the same id and terms already exists.
     Exists,
     Refused,
+    /// In a plan: the row and its promotion are over, so the row is ignored.
+    Past,
+    /// In a plan: staff have discarded or deleted the promotion, and it stays so.
+    Removed,
+    /// In a plan: the promotion has ended before the row's end, and it stays so.
+    Ended,
 }
 
 /// Why a row is refused.
@@ -110,6 +128,35 @@ impl fmt::Display for Unread {
 }
 
 impl Row {
+    /// The promotion's id. Empty if it cannot be read.
+    pub fn id(&self) -> &str {
+        self.promotion_id.as_deref().unwrap_or_default()
+    }
+
+    /// A field of the promotion, or null.
+    pub fn term(&self, name: &str) -> &Value {
+        self.promotion
+            .as_ref()
+            .map_or(&Value::Null, |own| &own[name])
+    }
+
+    /// The strings in a list field of the promotion.
+    pub fn texts<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let list = self.term(name).as_array().into_iter().flatten();
+        list.filter_map(Value::as_str)
+    }
+
+    /// A time field of the promotion.
+    pub fn time(&self, name: &str) -> Option<Timestamp> {
+        time_of(self.term(name))
+    }
+
+    /// Whether importing the row may change its promotion or its plan.
+    pub fn is_pending(&self) -> bool {
+        let is_changed = matches!(self.outcome, Outcome::Valid | Outcome::Changed);
+        self.problems.is_empty() && (is_changed || self.plan.unrecorded)
+    }
+
     /// Records the node's result for this row. For a dry run, it also computes the warnings. The
     /// dry run refuses the row if the row states no currency, and the default currency would
     /// replace the promotion's current one.
@@ -124,6 +171,10 @@ impl Row {
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
             self.warnings = Warning::of_changes(promotion, &self.changes, now);
             self.warnings.append(&mut self.cell_warnings);
+            // Without a column of SKUs, an existing promotion keeps its own.
+            if outcome == Outcome::Changed && promotion.get("sku_ids").is_none() {
+                self.warnings.retain(|own| *own != Warning::NoSku);
+            }
             // The slots have the prices and the limits, so they have the warnings too.
             self.warnings.retain(|_| !self.is_pool);
         }
@@ -178,7 +229,7 @@ impl Row {
     /// The id to look up, if one of the row's dates has no year. See [`SheetOptions::existing`].
     ///
     /// [`SheetOptions::existing`]: super::SheetOptions::existing
-    pub fn id_if_year_is_assumed(&self) -> Option<&str> {
+    pub(super) fn id_if_year_is_assumed(&self) -> Option<&str> {
         let is_assumed = self.cell_warnings.contains(&Warning::YearAssumed);
         self.earlier_id.as_deref().filter(|_| is_assumed)
     }

@@ -30,7 +30,7 @@ pub enum Warning {
     LimitAboveQuantity,
     #[error("ends at 0:00 of its last day (write 23:59:59 to include that day)")]
     EndsAsDayBegins,
-    #[error("has a date without a year, which is read as its next occurrence")]
+    #[error("has a date without a year, so check the year that was chosen")]
     YearAssumed,
     #[error("has a time that is stored as UTC but is read as the spreadsheet shows it")]
     UtcMarkIgnored,
@@ -60,6 +60,17 @@ pub enum Warning {
     UnreadTerm,
     #[error("overlaps another sale of its SKU and shares no pool with it")]
     Overlaps,
+    #[error("has no sale price, although other rows have one (write none if it needs no price)")]
+    NoPrice,
+    #[error("has no SKU, so no product page finds it")]
+    NoSku,
+    #[error("has one SKU with a space between two long numbers (separate two SKUs with a comma)")]
+    SpaceInSku,
+    #[error(
+        "may mean one night fewer, because its last slot starts on its end date (give each night a \
+         row with one date)"
+    )]
+    NightAfterEndDate,
 }
 
 impl Warning {

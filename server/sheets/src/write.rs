@@ -9,7 +9,7 @@ use qiang_api::fields::{Field, Form, Measure};
 use serde_json::{Value, json};
 
 use super::cell::time::{time_of, written};
-use super::cell::{guarded, ids, money};
+use super::cell::{guarded, has_two_numbers, ids, money, protected_sku};
 use super::file::BYTE_ORDER_MARK;
 
 use Source::{Item, ItemMoney, Missing, Own, Term, Time, Totals};
@@ -247,7 +247,11 @@ fn text(value: &Value) -> Option<String> {
         }
         Value::Array(items) => {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
-            let list = Some(guarded(&items.join(", ")));
+            let is_plain = |id: &&str| protected_sku(id).is_none() && !has_two_numbers(id);
+            let list = items
+                .iter()
+                .all(is_plain)
+                .then(|| guarded(&items.join(", ")));
             let list = list.filter(|list| ids(list, items.len()).is_ok_and(|read| read == items));
             list.or_else(|| Some(guarded(&value.to_string())))
         }

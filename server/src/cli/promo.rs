@@ -9,6 +9,8 @@ mod lines;
 mod list;
 mod mapping;
 mod mapping_step;
+mod parts;
+mod plan;
 mod shown;
 mod terms;
 mod verify_draw;

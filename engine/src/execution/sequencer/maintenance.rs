@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::order::SubOrder;
 use crate::protocol;
 use crate::record::FlowRecord;
-use crate::shard::{Records, Retention, ScheduleRules, ShardSet, ShardStock};
+use crate::shard::{Records, Retention, ScheduleRules, ShardSet, ShardStock, statement_purge};
 
 /// A batch with fewer records than this counts as idle, and gets the larger expiry budget.
 const FEW_RECORDS: usize = 64;
@@ -188,7 +188,9 @@ impl<R> Sequencer<R> {
             && let Some(record) =
                 ScheduleRules::of(self.replica.shard(shard)).promotion_purge_record(now, retention)
         {
-            let records: Records = smallvec![(shard, record)];
+            let statement = statement_purge(self.replica.shard(shard), &record);
+            let records = [record].into_iter().chain(statement);
+            let records: Records = records.map(|record| (shard, record)).collect();
             if !self.batch.context.allows(&records) {
                 break;
             }

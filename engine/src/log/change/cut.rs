@@ -100,6 +100,10 @@ impl Requests {
     /// decision without an event, such as a purge, counts as part of the next event.
     fn start_of(&mut self, decision: &[&StoredRecord]) -> usize {
         let position = self.events;
+        // A statement has no event, and stays with the change that it follows.
+        if matches!(decision[0].record, FlowRecord::PromotionPlanned(_)) {
+            return position.saturating_sub(1);
+        }
         self.events += usize::from(ChangeEvent::of(decision).is_some());
         if let Some(start) = self.take_withdrawal(decision[0]) {
             return start;

@@ -84,6 +84,7 @@ impl FlowRecord {
             | FlowRecord::PinErased(_)
             | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::Booked(_)
+            | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_) => None,
         }
     }

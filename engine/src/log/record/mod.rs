@@ -22,6 +22,7 @@ use crate::order::pool::PoolLink;
 use crate::order::{
     GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink,
 };
+use crate::plan::StatementChanged;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
 use crate::waiting_list::{Listing, Ticket};
 
@@ -145,6 +146,8 @@ pub enum FlowRecord {
     Booked(Box<Booking>),
     /// Sets the revenue of a promotion that was created before the cluster wrote bookings.
     RevenueCounted(Box<RevenueCounted>),
+    /// A plan's statement changed. It follows the records of the command that ran with it, if any.
+    PromotionPlanned(Box<StatementChanged>),
 }
 
 /// The start of a call-off, or its continuation by a repeated request.

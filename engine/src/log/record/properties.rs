@@ -14,6 +14,7 @@ impl FlowRecord {
         match self {
             FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => protocol::ERASURE,
             FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
+            FlowRecord::PromotionPlanned(_) => protocol::PLANS,
             FlowRecord::Booked(booking) if booking.moves_revenue() => protocol::MOVED_REVENUE,
             FlowRecord::Booked(_) | FlowRecord::RevenueCounted(_) => protocol::EXACT_MONEY,
             FlowRecord::PromotionCreated { promotion } if promotion.revenue.is_counted() => {
@@ -72,6 +73,7 @@ impl FlowRecord {
             FlowRecord::PinErased(erased) => erased.at,
             FlowRecord::Booked(booking) => booking.at,
             FlowRecord::RevenueCounted(counted) => counted.at,
+            FlowRecord::PromotionPlanned(changed) => changed.at,
             FlowRecord::PromotionClosed { at, .. }
             | FlowRecord::Sealed { at, .. }
             | FlowRecord::Confirmed { at, .. }
@@ -132,6 +134,10 @@ impl FlowRecord {
                     + promotion.revenue.bytes()
             }
             FlowRecord::RevenueCounted(counted) => counted.before.bytes() + counted.after.bytes(),
+            FlowRecord::PromotionPlanned(changed) => {
+                let statements = changed.before.iter().chain(&changed.after);
+                statements.map(|own| own.terms.bytes()).sum()
+            }
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
                 let terms = [&changed.terms_before, &changed.terms_after];
@@ -170,6 +176,7 @@ impl FlowRecord {
             FlowRecord::PinErased(_) => "pin_erased",
             FlowRecord::Booked(_) => "booked",
             FlowRecord::RevenueCounted(_) => "revenue_counted",
+            FlowRecord::PromotionPlanned(_) => "promotion_planned",
         }
     }
 
@@ -194,6 +201,7 @@ impl FlowRecord {
             FlowRecord::PromotionClosed { promotion_id, .. } => promotion_id == id,
             FlowRecord::PromotionCalledOff(call_off) => call_off.promotion_id == *id,
             FlowRecord::RevenueCounted(counted) => counted.promotion_id == *id,
+            FlowRecord::PromotionPlanned(changed) => changed.promotion_id == *id,
             FlowRecord::Booked(booking) => {
                 let mut amounts = booking.amounts.iter();
                 amounts.any(|amount| amount.promotion_id == *id)
@@ -244,6 +252,7 @@ impl FlowRecord {
             FlowRecord::Booked(booking) => booking.order_id == *id,
             FlowRecord::PinErased(_)
             | FlowRecord::PromotionCalledOff(_)
+            | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_)
             | FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)

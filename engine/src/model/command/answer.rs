@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::search::Position;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::order::{GrantedItems, Order, Prices};
+use crate::plan::PlannedPromotion;
 use crate::promotion::{Channel, PromotionView};
 
 /// The response to a successful grab.
@@ -69,6 +70,12 @@ pub enum Answer {
         views: Vec<PromotionView>,
         /// The id after which to continue.
         scanned_to: PromotionId,
+    },
+    /// Promotions with their statements. Since protocol 17.
+    Planned {
+        found: Vec<PlannedPromotion>,
+        /// The id after which a list continues, or `None` at its end.
+        next: Option<PromotionId>,
     },
 }
 

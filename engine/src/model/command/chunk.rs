@@ -155,9 +155,11 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::CallOff { .. }
         | Command::EndPromotion { .. } => (1, 1, TERMS_BYTES_MAX),
         Command::DiscardPromotion { .. } => (2, 2, TERMS_BYTES_MAX),
+        Command::Plan(plan) if plan.is_write() => (3, 3, 2 * TERMS_BYTES_MAX),
         Command::GetOrder { .. }
         | Command::GetPromotion { .. }
         | Command::ListPromotions { .. }
+        | Command::Plan(_)
         | Command::FindHolders { .. }
         | Command::FindOrders(_) => (0, 0, 0),
     };

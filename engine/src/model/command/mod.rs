@@ -6,6 +6,7 @@ mod audited;
 mod chunk;
 mod grab;
 mod order_change;
+mod plan;
 mod promotion_change;
 mod search;
 mod size;
@@ -24,8 +25,9 @@ pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub(crate) use grab::lower_of;
 pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
 pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
+pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
-pub use search::{OrderFilter, OrderSearch, OrderStage, Position};
+pub use search::{OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
 pub(crate) use size::ChangeSetSize;
 
 /// A request to the engine.
@@ -85,6 +87,7 @@ pub enum Command {
         after: Option<PromotionId>,
         /// The most promotions to return.
         limit: usize,
+        search: Since<17, Box<PromotionSearch>>,
     },
     ChangeOrder(Box<OrderChange>),
     EndPromotion {
@@ -120,6 +123,8 @@ pub enum Command {
     DiscardPromotion {
         promotion_id: PromotionId,
     },
+    /// Read or write what a plan has said about its promotions.
+    Plan(Box<PlanCommand>),
 }
 
 impl Command {
@@ -162,6 +167,11 @@ impl Command {
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
             Command::CallOff { .. } => return protocol::CALL_OFFS,
             Command::DiscardPromotion { .. } => return protocol::DISCARDS,
+            Command::Plan(_) => return protocol::PLANS,
+            Command::ListPromotions {
+                search: Since(Some(_)),
+                ..
+            } => return protocol::PROMOTION_SEARCH,
             Command::ErasePin { .. } => return protocol::ERASURE,
             Command::ChangePromotion { change, .. } => return change.min_protocol_version(),
             Command::FindOrders(search)
@@ -199,6 +209,9 @@ impl Command {
     }
 
     pub fn is_read(&self) -> bool {
+        if let Command::Plan(plan) = self.inner() {
+            return !plan.is_write();
+        }
         matches!(
             self.inner(),
             Command::GetOrder { .. }
@@ -230,7 +243,11 @@ impl Command {
     /// - A retried end or call-off would end a promotion that was reopened since.
     /// - A retried change of an order would undo a later change of its owner.
     /// - A retried discard would remove a promotion that was created with the same id since.
+    /// - A retried write of a plan would create a promotion that was pruned since.
     pub fn is_idempotent(&self) -> bool {
+        if let Command::Plan(plan) = self.inner() {
+            return !plan.is_write();
+        }
         !matches!(
             self.inner(),
             Command::ChangePromotion { .. }

@@ -1,9 +1,37 @@
-//! The filter and the position of an order search. Each command runs one step of the search.
+//! The filters of searches, and the position of an order search. Each command runs one step.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
+use crate::promotion::Promotion;
+
+/// Selects promotions by the period of their sale, and by text.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromotionSearch {
+    pub from: Option<UnixMs>,
+    pub to: Option<UnixMs>,
+    /// A part of the id, the title or a SKU, in lower case.
+    pub text: String,
+}
+
+impl PromotionSearch {
+    pub fn matches(&self, promotion: &Promotion) -> bool {
+        let terms = &promotion.terms;
+        let start = promotion
+            .created_at
+            .max(terms.starts_at.unwrap_or_default());
+        let end = terms.ends_at.or(promotion.closed.map(|(_, at)| at));
+        let lasts_until = |from| start >= from || end.is_none_or(|end| end > from);
+        let skus = terms.sku_ids.iter().map(String::as_str);
+        let mut texts = [promotion.id.as_str(), &terms.title]
+            .into_iter()
+            .chain(skus);
+        self.from.is_none_or(lasts_until)
+            && self.to.is_none_or(|to| start < to)
+            && texts.any(|text| text.to_lowercase().contains(&self.text))
+    }
+}
 
 /// The state of an order, as the API names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -314,7 +314,7 @@ impl Promotion {
     }
 
     /// Whether the promotion ended by reaching its end time. False if it was called off earlier.
-    pub(crate) fn has_run_out(&self, now: UnixMs) -> bool {
+    pub fn has_run_out(&self, now: UnixMs) -> bool {
         let ended_at = self.closed.map_or(now, |(_, at)| at);
         self.state(now) == PromotionState::Ended
             && self.terms.ends_at.is_some_and(|end| end <= ended_at)

@@ -25,6 +25,8 @@ pub enum ApplyError {
     /// The list of erased accounts is not what the record expects.
     #[error("an erased account is not in the state that the record expects")]
     WrongErasure,
+    #[error("the plan of promotion {0} is not in the state that the record expects")]
+    WrongStatement(PromotionId),
     /// A counter of the promotion would fall below zero or stop balancing.
     #[error("the counters of promotion {0} would not balance")]
     Unbalanced(PromotionId),

@@ -5,5 +5,6 @@ mod erasure;
 pub(super) mod error;
 mod money;
 pub(super) mod moves;
+mod plans;
 pub(super) mod records;
 mod replace_order;

@@ -73,6 +73,9 @@ impl Shard {
             FlowRecord::PinErased(erased) => self.erase_pin(erased, true),
             FlowRecord::Booked(booking) => self.book(booking, true),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, true),
+            FlowRecord::PromotionPlanned(own) => {
+                self.replace_statement(&own.promotion_id, own.before.as_ref(), own.after.as_ref())
+            }
             FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
                 self.change_terms(changed, true)
@@ -158,6 +161,9 @@ impl Shard {
             FlowRecord::PinErased(erased) => self.erase_pin(erased, false),
             FlowRecord::Booked(booking) => self.book(booking, false),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, false),
+            FlowRecord::PromotionPlanned(own) => {
+                self.replace_statement(&own.promotion_id, own.after.as_ref(), own.before.as_ref())
+            }
             FlowRecord::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, false)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))

@@ -48,6 +48,7 @@ impl Shard {
             | FlowRecord::OrderChanged(_)
             | FlowRecord::Sealed { .. }
             | FlowRecord::Booked(_)
+            | FlowRecord::PromotionPlanned(_)
             | FlowRecord::RevenueCounted(_)
             | FlowRecord::Undone { .. }
             | FlowRecord::Told { .. }

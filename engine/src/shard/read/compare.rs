@@ -32,6 +32,7 @@ impl Shard {
         };
         self.digest == other.digest
             && self.has_same_promotions(other)
+            && self.plans == other.plans
             && self.erased_pins.iter().eq(other.erased_pins.iter())
             && sorted(self.pin_units()) == sorted(other.pin_units())
             && sorted(self.ip_units()) == sorted(other.ip_units())

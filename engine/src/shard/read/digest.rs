@@ -2,8 +2,10 @@
 //! and order adds one hash to a wrapping sum. `apply` updates the sum by subtracting the old hash
 //! and adding the new one.
 
+use crate::ids::PromotionId;
 use crate::money::{Cents, Currency, Refund, Revenue};
 use crate::order::OrderState;
+use crate::plan::Statement;
 use crate::promotion::{CloseReason, Promotion};
 use crate::routing::murmur_hash_64a;
 
@@ -71,6 +73,12 @@ pub(crate) fn refund_term(order_id: &[u8], refund: &Refund) -> u64 {
         let hash = murmur_hash_64a(amount.promotion_id.as_bytes(), hash);
         mix_amount(hash, amount.currency, amount.cents)
     })
+}
+
+/// What a plan's statement adds to the digest.
+pub(crate) fn statement_term(id: &PromotionId, statement: &Statement) -> u64 {
+    let plan = murmur_hash_64a(statement.plan.as_bytes(), statement.version);
+    mix(murmur_hash_64a(id.as_bytes(), plan), statement.quantity)
 }
 
 fn mix_amount(hash: u64, currency: Currency, cents: Cents) -> u64 {

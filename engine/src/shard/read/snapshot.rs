@@ -1,17 +1,18 @@
 //! Saves and loads one shard as a sequence of length-prefixed blocks.
 //!
 //! The first block holds the promotion count, the order count and the digest. The blocks of
-//! promotions follow, and then the blocks of orders. If the shard has erased accounts, the first
-//! block also holds their count, and their blocks come before the orders. After loading, the
-//! shard's digest must equal the saved digest.
+//! promotions follow, and then the blocks of orders. If the shard has erased accounts or statements
+//! of plans, the first block also holds their counts, and their blocks come before the orders.
+//! After loading, the shard's digest must equal the saved digest.
 
 use std::io::{self, Read, Write};
 
 use crate::codec::{self, DecodeError, Since};
 use crate::erasure::PinHash;
-use crate::ids::{TryId, UnixMs};
+use crate::ids::{PromotionId, TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
 use crate::order::SubOrder;
+use crate::plan::Statement;
 use crate::promotion::Promotion;
 use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, Shard};
 
@@ -27,8 +28,9 @@ const BLOCK_ERASED_PINS: usize = 4096;
 
 const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as usize);
 
-/// The counts of promotions, orders and nonces; the digest; and the count of erased accounts.
-type FirstBlock = ((u64, u64, u64), u64, Since<14, u64>);
+/// The counts of promotions, orders and nonces; the digest; and the counts of erased accounts and
+/// of statements.
+type FirstBlock = ((u64, u64, u64), u64, Since<14, u64>, Since<17, u64>);
 
 /// Why a saved state could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +61,7 @@ pub(crate) enum SaveCursor {
 pub(crate) enum SavedBlock {
     Promotions(Vec<u8>),
     ErasedPins(Vec<u8>),
+    Statements(Vec<u8>),
     Orders(Vec<u8>),
     /// Nonces of the former two-phase commit. Only old files have them.
     Nonces(Vec<u8>),
@@ -72,6 +75,7 @@ impl SavedBlock {
         match self {
             Self::Promotions(bytes)
             | Self::ErasedPins(bytes)
+            | Self::Statements(bytes)
             | Self::Orders(bytes)
             | Self::Nonces(bytes) => bytes.len(),
             Self::End(_) => 0,
@@ -81,8 +85,8 @@ impl SavedBlock {
 
 /// Reads the blocks of one shard without decoding their items.
 pub(crate) struct BlockReader {
-    /// How many promotions, erased accounts, orders and nonces are left to read.
-    left: [u64; 4],
+    /// How many promotions, erased accounts, statements, orders and nonces are left to read.
+    left: [u64; 5],
     /// `None` after the end of the shard.
     digest: Option<u64>,
 }
@@ -90,10 +94,16 @@ pub(crate) struct BlockReader {
 impl BlockReader {
     /// Reads the first block of a shard.
     pub(crate) fn new(input: &mut impl Read) -> Result<Self, LoadError> {
-        let ((promotions, orders, nonces), digest, Since(erased_pins)): FirstBlock =
+        let ((promotions, orders, nonces), digest, Since(erased_pins), Since(statements)): FirstBlock =
             codec::decode(&read_block(input)?)?;
         Ok(BlockReader {
-            left: [promotions, erased_pins.unwrap_or_default(), orders, nonces],
+            left: [
+                promotions,
+                erased_pins.unwrap_or_default(),
+                statements.unwrap_or_default(),
+                orders,
+                nonces,
+            ],
             digest: Some(digest),
         })
     }
@@ -103,6 +113,7 @@ impl BlockReader {
         let kinds = [
             SavedBlock::Promotions,
             SavedBlock::ErasedPins,
+            SavedBlock::Statements,
             SavedBlock::Orders,
             SavedBlock::Nonces,
         ];
@@ -137,13 +148,23 @@ impl Shard {
             );
             let erased_pins: Vec<_> = self.erased_pins.iter().collect();
             let erased_count = Some(erased_pins.len() as u64).filter(|count| *count > 0);
-            let first: FirstBlock = (counts, self.digest, Since(erased_count));
+            let statements: Vec<_> = self.plans.iter().collect();
+            let statement_count = Some(statements.len() as u64).filter(|count| *count > 0);
+            let first: FirstBlock = (
+                counts,
+                self.digest,
+                Since(erased_count),
+                Since(statement_count),
+            );
             write_block(out, &codec::encode(&first))?;
             let promotions: Vec<&Promotion> = self.promotions().collect();
             for block in promotions.chunks(BLOCK_PROMOTIONS) {
                 write_block(out, &codec::encode(&block))?;
             }
             for block in erased_pins.chunks(BLOCK_ERASED_PINS) {
+                write_block(out, &codec::encode(&block))?;
+            }
+            for block in statements.chunks(BLOCK_PROMOTIONS) {
                 write_block(out, &codec::encode(&block))?;
             }
             *cursor = SaveCursor::Orders(0);
@@ -178,6 +199,11 @@ impl Shard {
             SavedBlock::ErasedPins(bytes) => {
                 for (hash, through) in codec::decode::<Vec<(PinHash, u64)>>(bytes)? {
                     self.set_erased_pin(hash, Some(through));
+                }
+            }
+            SavedBlock::Statements(bytes) => {
+                for (id, statement) in codec::decode::<Vec<(PromotionId, Statement)>>(bytes)? {
+                    self.replace_statement(&id, None, Some(&statement))?;
                 }
             }
             SavedBlock::Orders(bytes) => {

@@ -16,6 +16,7 @@ pub(super) mod earlier_revenue;
 mod erasure;
 mod exchange;
 pub(super) mod grab;
+pub(super) mod plans;
 pub(super) mod promotions;
 pub(super) mod purchase_limits;
 mod required_shards;

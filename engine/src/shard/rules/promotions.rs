@@ -7,7 +7,7 @@ use smallvec::smallvec;
 use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::{PoolRules, new_pools};
-use crate::command::{Answer, Code, Command, PromotionChange, Rejection};
+use crate::command::{Answer, Code, Command, PromotionChange, PromotionSearch, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
@@ -80,8 +80,18 @@ pub(super) fn decide(
             state,
             after,
             limit,
+            search,
         } => {
-            let page = list_promotions(shard, shards, *state, after.as_ref(), *limit, context);
+            let search = search.0.as_deref();
+            let page = list_promotions(
+                shard,
+                shards,
+                *state,
+                search,
+                after.as_ref(),
+                *limit,
+                context,
+            );
             return respond(page);
         }
         Command::Grab(_)
@@ -91,6 +101,7 @@ pub(super) fn decide(
         | Command::Cancel { .. }
         | Command::FindOrders(_)
         | Command::ErasePin { .. }
+        | Command::Plan(_)
         | Command::DiscardPromotion { .. }
         | Command::GetOrder { .. } => {
             unreachable!("this command is decided over several shards")
@@ -328,30 +339,43 @@ pub(crate) fn list_promotions(
     shard: &Shard,
     shards: &ShardSet<'_>,
     state: Option<PromotionState>,
+    search: Option<&PromotionSearch>,
     after: Option<&PromotionId>,
     limit: usize,
     context: &DecisionContext,
 ) -> Answer {
-    let in_state = |number: &PromotionNumber| {
+    let matches = |number: &PromotionNumber| {
         let promotion = &shard.promotions[*number];
-        state.is_none_or(|state| {
-            promotion.state_with_pools(PoolRules::of(shards).pool_remaining(promotion), context.now)
-                == state
-        })
+        search.is_none_or(|search| search.matches(promotion))
+            && state.is_none_or(|state| {
+                promotion
+                    .state_with_pools(PoolRules::of(shards).pool_remaining(promotion), context.now)
+                    == state
+            })
     };
     let id_of = |number: PromotionNumber| &shard.promotions[number].id;
     let stages = PromotionStage::of_state(state);
-    // Only open promotions may be in another state, so only their scan needs a limit.
-    let is_limited = state.is_some()
-        && stages.contains(&PromotionStage::Open)
-        && context.protocol_version >= protocol::SCAN_LIMITS;
-    let mut open = shard.promotions.after(PromotionStage::Open, after);
-    let last = is_limited.then(|| open.nth(PROMOTIONS_SCAN_BUDGET - 1));
-    let last = last.flatten().map(id_of);
+    // Only a scan that may skip promotions needs a limit. Only open ones may be in another state.
+    let may_skip = |stage: &&PromotionStage| {
+        let by_state = state.is_some() && **stage == PromotionStage::Open;
+        search.is_some() || by_state && context.protocol_version >= protocol::SCAN_LIMITS
+    };
+    let last_of = |stage: &_| {
+        shard
+            .promotions
+            .after(*stage, after)
+            .nth(PROMOTIONS_SCAN_BUDGET - 1)
+    };
+    let last = stages
+        .iter()
+        .filter(may_skip)
+        .filter_map(last_of)
+        .map(id_of)
+        .min();
     let first_of = |stage: &PromotionStage| {
         let numbers = shard.promotions.after(*stage, after);
         let numbers = numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
-        numbers.filter(in_state).take(limit)
+        numbers.filter(matches).take(limit)
     };
     let mut numbers: Vec<_> = stages.iter().flat_map(first_of).collect();
     numbers.sort_by_key(|number| id_of(*number));

@@ -67,6 +67,10 @@ impl<'a> ShardSet<'a> {
             Command::FindOrders(_)
             | Command::ErasePin { .. }
             | Command::DiscardPromotion { .. } => all(),
+            Command::Plan(plan) => match plan.command() {
+                Some(command) => return self.named_shards(sent_to, command),
+                None => ShardMask::of(sent_to.unwrap_or_default()),
+            },
             _ if new_pools(command).is_some() => all(),
             Command::ListPromotions { .. } => {
                 let shard = sent_to.unwrap_or_default();

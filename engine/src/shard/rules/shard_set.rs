@@ -14,6 +14,7 @@
 use smallvec::SmallVec;
 
 use super::close_order::Cancel;
+use super::plans;
 use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use super::{discard, promotions};
@@ -123,6 +124,7 @@ impl<'a> ShardSet<'a> {
             Command::DiscardPromotion { promotion_id } => {
                 discard::decide(self, shard_index, promotion_id, context.now)
             }
+            Command::Plan(plan) => plans::decide(self, shard_index, plan, context),
             Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search, context))),
             Command::ErasePin {
                 pin,
@@ -213,7 +215,7 @@ impl<'a> ShardSet<'a> {
             FlowRecord::OrderReplaced(replaced) => &replaced.after.order_id,
             _ => {
                 return self.complete(match records {
-                    [_, (_, FlowRecord::PromotionForgotten { promotion, .. })] => {
+                    [_, (_, FlowRecord::PromotionForgotten { promotion, .. }), ..] => {
                         discard::answer(promotion)
                     }
                     _ => shard.answer(record, context),

@@ -1,4 +1,4 @@
-//! The four tables of a shard, and the containers that they are built from.
+//! The tables of a shard, and the containers that they are built from.
 //!
 //! | table | holds | a row is found by |
 //! |---|---|---|
@@ -6,6 +6,7 @@
 //! | [`orders::Orders`] | sub-orders, by id and by deadline | `OrderSlot` |
 //! | [`buyers::Buyers`] | what each pin, address and key has bought | `UsageSlot` |
 //! | [`waiting_lists::WaitingLists`] | the waiting orders, in sequence | `PromotionNumber` |
+//! | [`plans::Plans`] | what each plan last said | `PromotionId` |
 //!
 //! Invariant: a table's fields are private, and no table knows the shard. If an operation needs
 //! another table, that table is an argument. `apply` keeps the tables consistent with each other.
@@ -21,6 +22,7 @@ mod known_keys;
 pub(super) mod member_lists;
 pub(super) mod numbers;
 pub(super) mod orders;
+pub(super) mod plans;
 pub(super) mod prices;
 pub(super) mod promotions;
 pub(super) mod rank_tree;

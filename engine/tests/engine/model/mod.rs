@@ -227,10 +227,12 @@ impl Model {
                 self.sale(promotion_id)?;
                 Ok(self.view_answer(promotion_id, false, context))
             }
+            Command::Plan(_) => unreachable!("plans have a model of their own"),
             Command::ListPromotions {
                 state,
                 after,
                 limit,
+                ..
             } => {
                 let mut views = Vec::new();
                 for promotion_id in self.sales.keys() {

@@ -19,6 +19,7 @@ pub enum FlowKind {
     PromotionCalledOff,
     PromotionForgotten,
     RevenueCounted,
+    PromotionPlanned,
     Granted,
     Waiting,
     Sealed,
@@ -54,6 +55,7 @@ impl FlowKind {
             }
             FlowRecord::PromotionForgotten { .. } => Self::PromotionForgotten,
             FlowRecord::RevenueCounted(_) => Self::RevenueCounted,
+            FlowRecord::PromotionPlanned(_) => Self::PromotionPlanned,
             FlowRecord::Granted(_)
             | FlowRecord::GrantedTogether(_)
             | FlowRecord::Placed(_)

@@ -290,6 +290,9 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
         FlowRecord::PromotionForgotten { promotion, .. } => FlowBody::Promotion {
             promotion_id: &promotion.id,
         },
+        FlowRecord::PromotionPlanned(changed) => FlowBody::Promotion {
+            promotion_id: &changed.promotion_id,
+        },
         FlowRecord::RevenueCounted(counted) => FlowBody::Promotion {
             promotion_id: &counted.promotion_id,
         },

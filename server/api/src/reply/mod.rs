@@ -22,6 +22,7 @@ pub mod json_writer;
 pub mod money_json;
 pub mod order_extras;
 pub mod order_view;
+pub mod plan_view;
 pub mod problem;
 pub mod promotion_view;
 mod refusals;

@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
+use qiang_engine::UnixMs;
 use qiang_engine::ids::IdError;
 
 use crate::Problem;
+use crate::reply::time::parse_time;
 
 /// Maximum number of query parameters. No route has this many.
 const PARAMETERS_MAX: usize = 16;
@@ -164,6 +166,26 @@ impl<'a> Query<'a> {
         parse_number(name, &text, least, most)
     }
 
+    /// Takes the times `from` and `to`.
+    ///
+    /// # Errors
+    /// 400 if one is not a time, or if `to` is not later than `from`.
+    pub fn take_period(&mut self) -> Result<(Option<UnixMs>, Option<UnixMs>), Problem> {
+        let mut take = |name: &str| {
+            // An unescaped + in a UTC offset is decoded as a space.
+            let time = self
+                .take(name)
+                .map(|text| parse_time(&text.replace(' ', "+")));
+            time.transpose()
+                .map_err(|what| Problem::invalid(name, &what))
+        };
+        let (from, to) = (take("from")?, take("to")?);
+        if to.is_some() && to <= from {
+            return Err(Problem::invalid("to", "must be later than from"));
+        }
+        Ok((from, to))
+    }
+
     /// Takes the parameter `name` as a boolean, or false if it is absent.
     ///
     /// # Errors
@@ -227,7 +249,7 @@ pub fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T
 ///
 /// # Errors
 /// 400, with `name` as the field.
-pub(crate) fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
+pub fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
     match id {
         "." | ".." => Err(Problem::invalid(
             name,

@@ -26,7 +26,9 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         Route::PinErase(_) => Permission::EraseBuyers,
         // Browsers send no token with a CORS preflight request.
         Route::Availability | Route::AvailabilityList if method == Method::OPTIONS => return None,
-        Route::Promotions | Route::Promotion(_) if reads => Permission::ReadPromotions,
+        Route::Promotions | Route::Promotion(_) | Route::Plan(_) if reads => {
+            Permission::ReadPromotions
+        }
         Route::PromotionsCsv | Route::Availability | Route::AvailabilityList | Route::Events => {
             Permission::ReadPromotions
         }
@@ -37,6 +39,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
         | Route::PromotionStop(_)
         | Route::PromotionResume(_)
         | Route::PromotionDiscard(_)
+        | Route::Plan(_)
         | Route::SheetPreview => Permission::ChangePromotions,
         Route::Timeline => Permission::ReadTimeline,
         Route::Changes

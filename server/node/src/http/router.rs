@@ -9,7 +9,7 @@ use qiang_api::request::query::Query;
 use qiang_api::request::route::IMPORT;
 use qiang_api::{Problem, Route};
 
-use super::routes::promotions::{self, import, sheets};
+use super::routes::promotions::{self, import, plans, sheets};
 use super::routes::{
     audit, availability, changes, cluster, config, console, downloads, events, feed_snapshot,
     flows, health, openapi, orders, pins, timeline, token,
@@ -71,6 +71,8 @@ pub(super) async fn dispatch(
         Route::PromotionResume(id) => promotions::stop(context, id, false, request).await,
         Route::PromotionDiscard(id) => promotions::discard(context, id, request).await,
         Route::PromotionCallOff(id) => promotions::call_off(context, id, request).await,
+        Route::Plan(plan) if method == Method::POST => plans::act(context, plan, request).await,
+        Route::Plan(plan) => plans::list(context, plan, query).await,
         Route::Availability | Route::AvailabilityList if method == Method::OPTIONS => {
             Ok(preflight())
         }

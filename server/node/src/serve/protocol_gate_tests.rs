@@ -210,6 +210,22 @@ async fn the_options_of_waiting_lists_wait_for_protocol_15() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn plans_wait_for_protocol_17_but_searches_do_not() {
+    let requests = [
+        r#"POST /v1/promotions/import?plan=p {"promotion_id":"C","quantity":1}"#,
+        "POST /v1/sheets/preview?plan=p id,qty\nC,1",
+        r#"POST /v1/plans/p {"action":"keep","promotion_ids":["C"]}"#,
+        "GET /v1/plans/p ",
+    ];
+    let requests = requests.map(str::to_owned);
+    let is_refused = |response: &str| response.contains("needs peer protocol 17");
+    assert_all(16, &requests, is_refused).await;
+    assert_all(17, &requests, is_success).await;
+    let finds_one = |response: &str| response.contains(r#""B""#) && !response.contains(r#""A""#);
+    assert_all(16, &["GET /v1/promotions?search=b ".to_owned()], finds_one).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn discards_and_caps_by_the_current_stock_wait_for_protocol_16() {
     let requests = [
         r#"POST /v1/promotions/import?update=true&current_stock=true {"promotion_id":"B","quantity":0}"#,

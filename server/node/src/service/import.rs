@@ -8,14 +8,16 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use futures::future::join_all;
 use qiang_api::request::offer::Offer;
-use qiang_engine::command::Code;
-use qiang_engine::promotion::{CloseReason, Promotion};
+use qiang_engine::command::{Code, PlanCommand};
+use qiang_engine::ids::PlanName;
+use qiang_engine::plan::PlannedPromotion;
+use qiang_engine::promotion::{CloseReason, Promotion, Terms};
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, ShardId};
 use qiang_raft::{CommandResult, ListKind};
 use tokio::time::Instant;
 
-use super::{Service, as_read};
+use super::{Service, as_read, shards};
 
 /// The maximum number of promotions in flight. This is small compared with a shard's batch limit,
 /// but large enough to fill one commit.
@@ -71,6 +73,13 @@ pub enum Imported {
     Valid,
 }
 
+/// A pool must exist before its members, and can be discarded only after them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PoolOrder {
+    PoolsFirst,
+    MembersFirst,
+}
+
 impl Service {
     /// Creates promotions and returns one result for each. Those that miss the deadline are
     /// `unavailable`. It is safe to retry the whole import. `by` is the token's name for the audit
@@ -123,14 +132,72 @@ impl Service {
         self.find(reads.collect()).await
     }
 
-    /// Runs the commands that change the promotions of these offers.
-    pub(crate) async fn change_each(&self, changes: Vec<(&Offer, Command)>) -> Vec<CommandResult> {
-        let step = |(offer, command)| ImportStep {
-            command,
-            ..ImportStep::look_up_offer(offer)
+    /// The promotion and the plan's statement for each of these ids.
+    pub(crate) async fn find_planned(
+        &self,
+        ids: &[&PromotionId],
+    ) -> Vec<Result<PlannedPromotion, Refusal>> {
+        let read = |id: &&PromotionId| ImportStep {
+            command: PlanCommand::Get((*id).clone()).into(),
+            ..ImportStep::look_up(id, TERMS_BYTES)
         };
-        self.execute_each(changes.into_iter().map(step).collect(), self.deadline())
-            .await
+        let results = self.execute_each(ids.iter().map(read).collect(), self.deadline());
+        let only = |result| planned_in(result)?.0.pop().ok_or(Refusal::Unavailable);
+        results.await.into_iter().map(only).collect()
+    }
+
+    /// One page of a plan, and the id after which the next page starts. The promotions are sorted
+    /// by shard, and then by id.
+    pub(crate) async fn plan_page(
+        &self,
+        plan: &PlanName,
+        mut after: Option<PromotionId>,
+    ) -> Result<(Vec<PlannedPromotion>, Option<PromotionId>), Refusal> {
+        let (deadline, first) = (self.deadline(), after.as_ref().map(shard_of));
+        let mut page = Vec::new();
+        for shard in shards().filter(|shard| Some(*shard) >= first) {
+            let (plan, after) = (plan.clone(), after.take());
+            let read = self.execute(shard, PlanCommand::List { plan, after }.into(), deadline);
+            let (found, mut next) = planned_in(read.await)?;
+            page.extend(found);
+            if page.len() >= CHUNK_MAX {
+                next = next.or_else(|| Some(page.last()?.id.clone()));
+            }
+            if next.is_some() {
+                return Ok((page, next));
+            }
+        }
+        Ok((page, None))
+    }
+
+    /// Runs commands that each change one promotion with such terms. Those with pools run before
+    /// or after all others, as `order` says. The results are in the order of the commands.
+    pub(crate) async fn change_each(
+        &self,
+        changes: Vec<(&PromotionId, &Terms, Command)>,
+        order: PoolOrder,
+    ) -> Vec<CommandResult> {
+        let deadline = self.deadline();
+        let mut results = vec![Err(Refusal::Unavailable); changes.len()];
+        let mut rounds: [(Vec<usize>, Vec<ImportStep>); 2] = Default::default();
+        for (at, (id, terms, command)) in changes.into_iter().enumerate() {
+            let is_later = terms.pools.is_empty() == (order == PoolOrder::MembersFirst);
+            let (positions, steps) = &mut rounds[usize::from(is_later)];
+            positions.push(at);
+            steps.push(ImportStep {
+                command,
+                ..ImportStep::look_up(id, terms.bytes())
+            });
+        }
+        for (positions, steps) in rounds {
+            for (at, result) in positions
+                .into_iter()
+                .zip(self.execute_each(steps, deadline).await)
+            {
+                results[at] = result;
+            }
+        }
+        results
     }
 
     async fn find(&self, reads: Vec<ImportStep>) -> Vec<Found> {
@@ -186,6 +253,15 @@ impl Service {
             }
         }
         outcomes
+    }
+}
+
+fn planned_in(
+    result: CommandResult,
+) -> Result<(Vec<PlannedPromotion>, Option<PromotionId>), Refusal> {
+    match result.map_err(as_read)? {
+        Answer::Planned { found, next } => Ok((found, next)),
+        _ => Err(Refusal::Unavailable),
     }
 }
 
@@ -268,8 +344,6 @@ fn check_pool(id: &PromotionId, found: &Found, pending: Option<&Offer>) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use qiang_engine::promotion::Terms;
-
     use super::*;
     use qiang_engine::UnixMs;
     use qiang_engine::money::Revenue;

@@ -20,7 +20,10 @@ use futures::future::join_all;
 use qiang_api::Problem;
 use qiang_api::cluster_config::{ClusterConfig, RETENTION_MS_MAX, UnknownFields};
 use qiang_api::request::channels::DeclaredChannels;
+use qiang_engine::codec::Since;
+use qiang_engine::command::PromotionSearch;
 use qiang_engine::promotion::{Channel, PromotionState, PromotionView};
+use qiang_engine::protocol::PROMOTION_SEARCH;
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, PromotionId, Refusal, ShardId, UnixMs, protocol};
 use qiang_raft::{
@@ -178,7 +181,9 @@ impl Service {
         while views.len() < limit {
             let wanted = (limit - views.len()).min(LIST_CHUNK_MAX);
             let found;
-            (found, after) = self.list_chunk(state, after, wanted, deadline).await?;
+            (found, after) = self
+                .list_chunk(state, None, after, wanted, deadline)
+                .await?;
             views.extend(found);
             if after.is_none() {
                 break;
@@ -190,9 +195,11 @@ impl Service {
 
     /// Returns up to about `wanted` promotions after `after`. Unless they are the last ones, it
     /// also returns the id after which to continue.
+    /// The caller must apply `search` too, because the shards of an older protocol do not.
     async fn list_chunk(
         &self,
         state: Option<PromotionState>,
+        search: Option<&PromotionSearch>,
         after: Option<PromotionId>,
         wanted: usize,
         deadline: Instant,
@@ -200,11 +207,13 @@ impl Service {
         // Ask each shard for about twice its average share of `wanted`. If the promotions are
         // spread very unevenly, the caller needs more chunks.
         let each = wanted.min(2 * wanted / usize::from(SHARDS) + LIST_CHUNK_MIN);
+        let search = search.filter(|_| self.node.protocol_version() >= PROMOTION_SEARCH);
         let execute = |shard| {
             let command = Command::ListPromotions {
                 state,
                 after: after.clone(),
                 limit: each,
+                search: Since(search.cloned().map(Box::new)),
             };
             self.execute(shard, command, deadline)
         };

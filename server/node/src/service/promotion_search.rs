@@ -1,18 +1,18 @@
-//! Finds promotions by id, SKU and state.
+//! Finds promotions by id, SKU, state, time and text.
 //!
 //! Invariant: every read is linearizable, and one search for a page does a bounded amount of work.
 
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use qiang_engine::command::Code;
+use qiang_engine::command::{Code, PromotionSearch};
 use qiang_engine::promotion::{Promotion, PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Refusal};
 use qiang_raft::{SkuLookup, SkuSelection};
 
 use super::{LIST_CHUNK_MAX, Service, as_read};
 
-/// How many promotions a search by SKU examines before it returns a cursor.
+/// How many promotions a search examines before it returns a cursor.
 const EXAMINED_MAX: usize = 4096;
 
 /// The most SKUs in one request to the leader's index.
@@ -25,12 +25,18 @@ pub(crate) struct PromotionFilter {
     pub(crate) ids: BTreeSet<PromotionId>,
     pub(crate) sku_id: Option<String>,
     pub(crate) state: Option<PromotionState>,
+    pub(crate) search: Option<PromotionSearch>,
 }
 
 impl PromotionFilter {
-    fn matches_sku(&self, view: &PromotionView) -> bool {
+    /// Checks the SKU, the time and the text.
+    fn matches_terms(&self, view: &PromotionView) -> bool {
         let sku_ids = &view.promotion.terms.sku_ids;
         self.sku_id.as_ref().is_none_or(|id| sku_ids.contains(id))
+            && self
+                .search
+                .as_ref()
+                .is_none_or(|search| search.matches(&view.promotion))
     }
 }
 
@@ -58,6 +64,8 @@ impl Service {
                 .await?
         } else if let Some(sku_id) = &filter.sku_id {
             return self.find_by_sku(filter, sku_id, after, wanted).await;
+        } else if filter.search.is_some() {
+            return self.scan(filter, after, wanted).await;
         } else {
             self.list_promotions(filter.state, after, wanted).await?
         };
@@ -100,14 +108,14 @@ impl Service {
         Some(ids.into_iter().collect())
     }
 
-    /// Reads every promotion, for the reasons given at [`Self::scan_for_sku`].
+    /// Reads every promotion, for the reasons given at [`Self::scan`].
     async fn scan_for_skus(&self, skus: &BTreeSet<&str>) -> Result<Vec<Promotion>, Refusal> {
         let deadline = self.deadline();
         let mut found = Vec::new();
         let mut after = None;
         loop {
             let (views, next) = self
-                .list_chunk(None, after, LIST_CHUNK_MAX, deadline)
+                .list_chunk(None, None, after, LIST_CHUNK_MAX, deadline)
                 .await?;
             let promotions = views.into_iter().map(|view| view.promotion);
             let sells = |own: &Promotion| own.terms.sku_ids.iter().any(|id| skus.contains(&**id));
@@ -148,7 +156,7 @@ impl Service {
         let now = self.now();
         views.retain(|view| {
             let state = view.state(now);
-            filter.matches_sku(view) && filter.state.is_none_or(|wanted| wanted == state)
+            filter.matches_terms(view) && filter.state.is_none_or(|wanted| wanted == state)
         });
         Ok(views)
     }
@@ -169,7 +177,7 @@ impl Service {
         };
         let matches = self.node.leader_reads().find_by_sku(lookup).await;
         let Some(ids) = matches.and_then(|mut matches| matches.pop()) else {
-            return self.scan_for_sku(filter, after, wanted).await;
+            return self.scan(filter, after, wanted).await;
         };
         let mut found = FoundPromotions::default();
         for chunk in ids.chunks(LIST_CHUNK_MAX) {
@@ -184,7 +192,7 @@ impl Service {
 
     /// Searches without the leader's index. Unlike a lookup in the index, the commands of a scan
     /// wait for an election, can be relayed, and are understood by a leader of an older version.
-    async fn scan_for_sku(
+    async fn scan(
         &self,
         filter: &PromotionFilter,
         mut after: Option<PromotionId>,
@@ -197,12 +205,13 @@ impl Service {
                 found.resume_after = after;
                 break;
             }
-            let chunk = self.list_chunk(filter.state, after, LIST_CHUNK_MAX, deadline);
+            let search = filter.search.as_ref();
+            let chunk = self.list_chunk(filter.state, search, after, LIST_CHUNK_MAX, deadline);
             let (mut views, next) = chunk.await?;
-            // A chunk that was filtered by state can be short, but it costs as much as a full one.
+            // A chunk that was filtered can be short, but it costs as much as a full one.
             examined += views.len().max(LIST_CHUNK_MAX);
             after = next;
-            views.retain(|view| filter.matches_sku(view));
+            views.retain(|view| filter.matches_terms(view));
             found.views.append(&mut views);
             if after.is_none() {
                 break;

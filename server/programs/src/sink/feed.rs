@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::program::Failure;
 
 /// The types of `GET /v1/flows`.
-const FLOW_TYPES: [&str; 19] = [
+const FLOW_TYPES: [&str; 20] = [
     "promotion_created",
     "promotion_changed",
     "promotion_closed",
@@ -30,6 +30,7 @@ const FLOW_TYPES: [&str; 19] = [
     "pin_erased",
     "promotion_called_off",
     "revenue_counted",
+    "promotion_planned",
 ];
 
 /// What a sink delivers.

@@ -282,6 +282,7 @@ impl CounterChange {
             | FlowRecord::PromotionCalledOff(_)
             | FlowRecord::PromotionClosed { .. }
             | FlowRecord::Sealed { .. }
+            | FlowRecord::PromotionPlanned(_)
             | FlowRecord::Told { .. }
             | FlowRecord::Checkpoint { .. } => CounterChange::Nothing,
         }

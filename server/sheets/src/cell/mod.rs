@@ -32,6 +32,9 @@ const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\n', '\r'];
 /// such as `1.00012E+11`.
 const MANGLED_DIGITS: usize = 12;
 
+/// Shorter numbers in a SKU are usually a size, a year or a group of digits.
+const LONG_NUMBER_DIGITS: usize = 5;
+
 /// Labels of total rows, without spaces.
 const TOTALS: &str = "合计|总计|小计|共计|累计|汇总|总合计|总和|合計|總計|小計|共計|匯總|\
     total|totals|subtotal|grandtotal|sum";
@@ -235,6 +238,19 @@ pub(super) fn id(cell: &str) -> Parsed<String> {
         None if is_mangled(trimmed(cell)) => Err(mangled()),
         None => checked_id(trimmed(cell)),
     }
+}
+
+/// The digits of a SKU such as `'7310`. A shop's export adds the apostrophe so that a spreadsheet
+/// keeps the SKU as text.
+pub(super) fn protected_sku(cell: &str) -> Option<&str> {
+    let digits = trimmed(cell).strip_prefix('\'');
+    digits.filter(|digits| is_digits(digits))
+}
+
+/// Whether a SKU looks like two, as `100012043978 100012043979` does.
+pub(super) fn has_two_numbers(sku: &str) -> bool {
+    let is_long = |word: &&str| is_digits(word) && word.len() >= LONG_NUMBER_DIGITS;
+    sku.split_whitespace().filter(is_long).count() > 1
 }
 
 /// Parses a list of at most `max` ids, separated by any of the [`COMMAS`]. The list can also be a

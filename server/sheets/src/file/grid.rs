@@ -94,6 +94,8 @@ pub(crate) struct Style {
     pub(crate) is_rounded: bool,
     /// The stored time ends with `Z` (UTC). Spreadsheets ignore this suffix.
     pub(crate) is_marked_utc: bool,
+    /// The cell shows the time 0:00, although its text has only the date.
+    pub(crate) shows_midnight: bool,
 }
 
 impl Style {

@@ -5,6 +5,7 @@ use std::ops::Not;
 use std::str::FromStr;
 
 use qiang_api::fields::Field;
+use qiang_engine::ids::PlanName;
 use serde::{Deserialize, Serialize};
 
 use super::meaning::Meaning;
@@ -40,6 +41,12 @@ pub struct Mapping {
     pub current_stock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date_order: Option<DateOrder>,
+    /// An end date without a time includes that day, as it does in every plan.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub includes_end_date: bool,
+    /// The plan that the sheet describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<PlanName>,
 }
 
 /// What the quantity of a row with time slots applies to.

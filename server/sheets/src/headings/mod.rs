@@ -27,7 +27,11 @@ pub(super) use locate::{Fit, Heading, Score, Scorer, score};
 pub use mapping::{Assignment, Mapping, SlotQuantity};
 pub(super) use meaning::PERIODS;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use qiang_api::fields::{Field, Measure};
+use serde_json::Value;
 
 use super::cell::time::DateOrders;
 use super::cell::{is_none, is_one_of, normalized, number, shortened, trimmed, unguarded};
@@ -74,6 +78,9 @@ pub(super) struct Table<'a> {
     pub(super) date_orders: DateOrders,
     /// See [`Mapping::current_stock`].
     pub(super) is_current_stock: bool,
+    pub(super) is_export: bool,
+    /// The ids that [`Table::existing`] was asked for.
+    pub(super) lookups: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Table<'a> {
@@ -119,6 +126,8 @@ impl<'a> Table<'a> {
             id_parts: Vec::new(),
             date_orders: DateOrders::default(),
             is_current_stock: options.mapping.current_stock,
+            is_export,
+            lookups: RefCell::default(),
         };
         table.select_columns(mapped)?;
         table.select_rows()?;
@@ -147,6 +156,12 @@ impl<'a> Table<'a> {
         let chosen = self.choose_id_parts();
         self.check_required(&ties)?;
         chosen
+    }
+
+    /// The existing promotion with this id, if the caller has already looked it up.
+    pub(super) fn existing(&self, id: &str) -> Option<&'a Value> {
+        self.lookups.borrow_mut().insert(id.to_owned());
+        self.options.existing.get(id)
     }
 
     pub(super) fn slots(&self) -> Option<SlotQuantity> {
@@ -284,6 +299,7 @@ impl<'a> Table<'a> {
         mapping.slots = self.slots();
         mapping.current_stock = self.is_current_stock;
         mapping.date_order = self.options.date_order();
+        mapping.plan = self.options.plan().cloned();
         add_new(&mut mapping.ignore_columns, unread.map(|own| name(own.at)));
         add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());

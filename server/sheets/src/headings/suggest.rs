@@ -55,6 +55,17 @@ impl Table<'_> {
             }
         }
     }
+
+    /// Whether a field's column has the heading of a shop system, however it was chosen.
+    pub(crate) fn has_shop_heading(&self, field: Field) -> bool {
+        let own = self
+            .column(field)
+            .map(|own| key(&self.heading(own.at).text));
+        let lists = SHOP_HEADINGS.iter().filter(|list| list.field == field);
+        let lists = lists.flat_map(|list| [list.specific, list.general]);
+        let mut names = lists.flat_map(|names| names.split_terminator('|'));
+        names.any(|name| Some(key(name)) == own)
+    }
 }
 
 /// The suggestions for a table whose known headings have been assigned.

@@ -56,13 +56,31 @@ impl RowReader<'_> {
             });
         }
         let id = cell::checked_id(&(parts.join("-") + suffix));
-        id.map_err(|error| self.refuse(Field::Id, &error)).ok()
+        let id = id.map_err(|error| self.refuse(Field::Id, &error)).ok()?;
+        Some(self.unprotected(id))
+    }
+
+    /// Removes the protective apostrophe of the row's SKU from an id, unless a promotion has the id
+    /// as it is written.
+    pub(super) fn unprotected(&self, id: String) -> String {
+        let sku = self.given(Field::Skus);
+        let Some(digits) = sku.and_then(|(cell, _)| cell::protected_sku(cell)) else {
+            return id;
+        };
+        let plain = id.replace(&format!("'{digits}"), digits);
+        let is_planned = self.table.options.planned.contains_key(&id);
+        if plain == id || is_planned || self.table.existing(&id).is_some() {
+            id
+        } else {
+            plain
+        }
     }
 
     /// Makes a date without a year mean what it meant when the row was first imported. For an
     /// existing promotion, dates count from its creation. An update counts from the promotion's
     /// current start instead, or from now if that start is in the future. Slots count from their
-    /// first day if they exist or are not all over.
+    /// first day if they exist or are not all over. A plan keeps the rows of past weeks, so there a
+    /// date may always lie in the recent past.
     pub(super) fn recall_year(&mut self) {
         let options = self.table.options;
         let mut slots = Vec::new();
@@ -76,14 +94,16 @@ impl RowReader<'_> {
         }
         let known = (self.row.earlier_id.as_ref()).and_then(|id| options.existing.get(id));
         let time = |name| time_of(&known?[name]);
-        let start = time("starts_at").filter(|_| options.update);
+        let start = time("starts_at").filter(|_| options.updates());
         let from = match slots.first().zip(slots.last()) {
             Some((first, last)) if known.is_some() || last.end.timestamp() > options.now => {
                 Some(first.start.timestamp())
             }
             _ => start.or(time("created_at")),
         };
-        self.today = from.unwrap_or(options.now).min(options.now);
+        let recently = options.plan().and(options.now.checked_sub(LOOK_BACK).ok());
+        let latest = recently.unwrap_or(options.now);
+        self.today = from.unwrap_or(latest).min(latest);
     }
 
     /// The id and the times of the row, if a date without a year may lie in the recent past. Of
@@ -108,6 +128,16 @@ fn start_in_id(start: &Zoned) -> String {
         _ => "%Y%m%d-%H%M%S",
     };
     start.strftime(format).to_string()
+}
+
+/// An id without the start that [`start_in_id`] has added. `None` if it has none.
+pub(crate) fn without_start(id: &str) -> Option<String> {
+    let digits = |part: &str| part.parse::<u32>().map_or(0, |_| part.len());
+    let is_start = |pair: &[&str]| matches!((digits(pair[0]), digits(pair[1])), (8, 4 | 6));
+    let mut parts: Vec<&str> = id.split('-').collect();
+    let at = parts.windows(2).rposition(is_start)?;
+    parts.drain(at..at + 2);
+    Some(parts.join("-"))
 }
 
 /// The number of the first row that has each id.

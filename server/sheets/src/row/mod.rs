@@ -5,11 +5,15 @@
 
 mod appearance;
 mod ids;
+mod mentions;
+mod omissions;
 mod samples;
 mod slots;
 mod terms;
 mod times;
 mod totals;
+
+use std::collections::HashSet;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -23,7 +27,10 @@ use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
 use super::{Result, Row, SheetError, Unread, Warning, check_count};
 use ids::UsedIds;
+pub(crate) use ids::without_start;
+pub(crate) use mentions::{Mention, read_mentions};
 use samples::Samples;
+use slots::Slot;
 pub use slots::is_pool_of_slots;
 use times::Schedule;
 use totals::Totals;
@@ -34,6 +41,10 @@ const SKU_BYTES: usize = 128;
 
 /// The maximum number of unread cells that a row lists. The layout lists all columns.
 const UNREAD_MAX: usize = 32;
+
+/// A plan keeps the rows of past weeks. Their slots become no promotions, so this many of them count
+/// as one row towards the size of a file.
+const PAST_SLOTS_PER_ROW: usize = 16;
 
 /// The rows of a table.
 #[derive(Debug, Default)]
@@ -59,6 +70,12 @@ pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
     // The slots that are refused or over count too, because they take as long to read.
     let mut sales = 0;
     let mut skus = 0;
+    let open = table.options.planned.values().filter(|sale| sale.is_open());
+    let open_starts = open.filter_map(|sale| Some(sale.planned_starts_at?.timestamp()));
+    let open_starts: HashSet<Timestamp> = open_starts.collect();
+    let is_past = |slot: &Slot| {
+        slot.end.timestamp() <= table.options.now && !open_starts.contains(&slot.start.timestamp())
+    };
     for &number in &table.rows {
         let mut reader = RowReader::new(table, number);
         let id = reader.id();
@@ -73,6 +90,14 @@ pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
         reader.promotion = json!({"promotion_id": id, "quantity": quantity});
         reader.row.promotion_id = id;
         let schedule = reader.terms()?;
+        if let (Some(_), Schedule::Slots(slots)) = (table.options.plan(), &schedule)
+            && !slots.is_empty()
+            && slots.iter().all(is_past)
+        {
+            all.past_slots += slots.len();
+            bounds.check_rows(all.past_slots / PAST_SLOTS_PER_ROW)?;
+            continue;
+        }
         sales += schedule.len();
         skus += schedule.len() * reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         bounds.check_rows(sales)?;
@@ -85,16 +110,40 @@ pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
             Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut all.past_slots),
         };
         for mut row in rows {
+            keep_literal_terms(&mut row, table);
             used_ids.claim(&mut row, table);
             samples.shorten(&mut row);
             all.rows.push(row);
         }
         bounds.check_rows(all.rows.len())?;
     }
-    if all.rows.is_empty() && table.filtered_rows.is_empty() {
+    if all.rows.is_empty() && table.filtered_rows.is_empty() && all.past_slots == 0 {
         return Err(SheetError::Empty);
     }
+    omissions::check(&mut all.rows, table);
     Ok(all)
+}
+
+/// Gives a row the [literal terms](Row::literal_terms) that its promotion has, if the import may
+/// not change that promotion. The row would otherwise be refused, although no cell has changed.
+fn keep_literal_terms(row: &mut Row, table: &Table<'_>) {
+    let (Some(id), Some(promotion)) = (&row.promotion_id, &mut row.promotion) else {
+        return;
+    };
+    // A plan leaves ended promotions alone by itself.
+    if row.literal_terms.is_empty() || table.options.plan().is_some() {
+        return;
+    }
+    let is_fixed = |known: &&Value| !table.options.update || known["state"] == "ended";
+    let Some(known) = table.existing(id).filter(is_fixed) else {
+        return;
+    };
+    for (pointer, literal) in &row.literal_terms {
+        if known.pointer(pointer) == Some(literal) {
+            let names = pointer.split('/').skip(1);
+            *names.fold(&mut *promotion, |value, name| &mut value[name]) = literal.clone();
+        }
+    }
 }
 
 /// The state of reading one row.
@@ -143,7 +192,7 @@ impl<'a> RowReader<'a> {
 
     fn id(&mut self) -> Option<String> {
         self.require(Field::Id, "the promotion id");
-        self.read(Field::Id, |cell, _| match trimmed(cell) {
+        let id = self.read(Field::Id, |cell, _| match trimmed(cell) {
             "." | ".." => Err(CellError::new("not_an_id", "cannot be used in a URL path")),
             word if cell::is_total(word) => {
                 let reason = "labels a total that does not match the rows above: remove the row, \
@@ -151,7 +200,8 @@ impl<'a> RowReader<'a> {
                 Err(CellError::new("not_an_id", reason))
             }
             _ => cell::id(cell),
-        })
+        })?;
+        Some(self.unprotected(id))
     }
 
     fn quantity(&mut self) -> Option<u64> {
@@ -237,7 +287,7 @@ impl<'a> RowReader<'a> {
         if value.is_null() {
             let column = self.table.column(field).or(self.table.column(field.day()));
             value = match field {
-                _ if !self.table.options.update || column.is_none() => return,
+                _ if !self.table.options.updates() || column.is_none() => return,
                 Field::PaymentTimeout | Field::Channels => return,
                 Field::Title => json!(""),
                 Field::Skus => json!([]),

@@ -10,10 +10,11 @@ use qiang_api::fields::Field;
 use serde_json::{Value, json};
 
 use super::RowReader;
+use super::ids::without_start;
 use super::times::api_time;
 use crate::cell::time::{Span, Written};
 use crate::cell::{CellError, Parsed};
-use crate::{Result, Row, SlotQuantity};
+use crate::{Result, Row, SlotQuantity, Warning};
 
 /// The most days that one row covers. A longer range is probably a mistyped year.
 const DAYS_MAX: usize = 366;
@@ -21,18 +22,17 @@ const DAYS_MAX: usize = 366;
 /// The most slots of one day: one for each quarter of an hour.
 const SLOTS_MAX: usize = 96;
 
-const DAY: SignedDuration = SignedDuration::from_hours(24);
+pub(super) const DAY: SignedDuration = SignedDuration::from_hours(24);
 
 /// The id of a row's pool is the id of its first slot with this suffix.
-const POOL_SUFFIX: &str = "-pool";
+pub(super) const POOL_SUFFIX: &str = "-pool";
 
 /// Whether `id` has the form of the pool that the slots of a row share, such as
 /// `MILK-20271111-1000-pool`.
 pub fn is_pool_of_slots(id: &str) -> bool {
-    let digits = |part: &str| part.parse::<u32>().map_or(0, |_| part.len());
-    let parts = id.strip_suffix(POOL_SUFFIX).unwrap_or_default().split('-');
-    let lengths: Vec<usize> = parts.map(digits).collect();
-    lengths.windows(2).any(|pair| matches!(pair, [8, 4 | 6]))
+    id.strip_suffix(POOL_SUFFIX)
+        .and_then(without_start)
+        .is_some()
 }
 
 /// One time slot on one day.
@@ -65,7 +65,8 @@ impl RowReader<'_> {
         let daily = self.with_ends(daily);
         let slots = zone.zip(daily).and_then(|(zone, daily)| {
             let mut slots = Vec::new();
-            for date in self.dates(&zone)? {
+            let dates = self.dates(&zone)?;
+            for &date in &dates {
                 for (start, end) in &daily {
                     let slot = slot_on(date, start, *end, &zone);
                     slots.push(
@@ -73,6 +74,21 @@ impl RowReader<'_> {
                             .ok()?,
                     );
                 }
+            }
+            // "Friday 20:00 to Saturday 2:00" has the same cells as two nights.
+            let is_like_one_sale = dates.len() == 2 || self.given(Field::End).is_some();
+            if let ([(start, end)], [_, .., last]) = (&daily[..], &slots[..])
+                && end.clock <= start.clock
+                && last.end.date() > last.start.date()
+                && is_like_one_sale
+            {
+                self.row.warn(Warning::NightAfterEndDate);
+            }
+            // A change of the clocks can skip a whole slot.
+            slots.retain(|slot| slot.start < slot.end);
+            if slots.is_empty() {
+                let reason = "is skipped when the clocks change: choose another time";
+                self.refuse(Field::Start, &CellError::new("not_a_time", reason));
             }
             Some(slots)
         });
@@ -154,7 +170,8 @@ impl RowReader<'_> {
 
     /// One row for each slot, after the row of their pool if they share one. Slots that are over
     /// are left out and counted in `past`, so that a sheet can be corrected in the middle of its
-    /// week. If all are over, they are kept, and get the usual warning.
+    /// week. If all are over, they are kept, and get the usual warning. A plan keeps them too,
+    /// because staff may have extended one.
     pub(super) fn into_slot_rows(mut self, slots: Vec<Slot>, past: &mut usize) -> Vec<Row> {
         let is_shared = self.table.slots() == Some(SlotQuantity::Shared);
         let first = slots.first().filter(|_| is_shared);
@@ -163,6 +180,7 @@ impl RowReader<'_> {
         let ids = slots.iter().map(|slot| self.id_at(Some(&slot.start), ""));
         let ids: Vec<String> = ids.flatten().collect();
         let now = self.table.options.now;
+        let is_plan = self.table.options.plan().is_some();
         let mut model = self.finish();
         let Some(promotion) = &mut model.promotion else {
             return vec![model];
@@ -172,7 +190,7 @@ impl RowReader<'_> {
             promotion["pools"] = own.into_iter().chain([id.into()]).collect();
         }
         let is_over = |slot: &Slot| slot.end.timestamp() <= now;
-        let keeps_all = slots.iter().all(is_over);
+        let keeps_all = is_plan || slots.iter().all(is_over);
         let mut rows = Vec::from_iter(pool);
         for (slot, id) in slots.into_iter().zip(ids) {
             if is_over(&slot) && !keeps_all {
@@ -226,7 +244,7 @@ fn slot_on(date: Date, start: &Written, mut end: Written, zone: &TimeZone) -> Pa
         end.clock = end.clock.map(|clock| clock + DAY);
     }
     Ok(Slot {
-        start: start.on(date).instant(zone, None)?,
-        end: end.instant(zone, None)?,
+        start: start.on(date).first_instant(zone)?,
+        end: end.first_instant(zone)?,
     })
 }

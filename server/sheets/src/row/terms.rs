@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::RowReader;
+use crate::Warning;
 use crate::cell::number::{count, duration, limit};
 use crate::cell::{self, COMMAS, CellError, Parsed, Unit, money, trimmed};
 
@@ -14,7 +15,15 @@ impl RowReader<'_> {
     pub(super) fn price(&mut self) {
         let both = [Field::OriginalPrice, Field::Price];
         let given = both.map(|field| self.given(field));
-        if given.iter().all(Option::is_none) {
+        // A shop's export has 0 for a product without an original price.
+        let is_zero = |(cell, _): (&str, &Unit)| {
+            let mut digits = cell.chars().filter(|c| c.is_numeric()).peekable();
+            digits.peek().is_some() && digits.all(|digit| digit == '0')
+        };
+        if given[1].is_none() && given[0].is_none_or(is_zero) {
+            let cell = self.table.column(Field::Price).map(|own| self.text(own));
+            let is_meant = |cell| cell::is_one_of(&cell::normalized(cell), "none|无");
+            self.row.lacks_price = cell.is_some_and(|cell| !is_meant(cell));
             return self.set(Field::Price, Value::Null);
         }
         self.require(Field::Price, "the sale price (活动价)");
@@ -26,9 +35,14 @@ impl RowReader<'_> {
         self.row.has_default_currency = currency.is_none();
         let currency = currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
         for field in both {
-            self.term(field, |cell, unit| {
+            let mut cents = self.read(field, |cell, unit| {
                 money::cents_in_column(cell, unit, &currency)
             });
+            if field == Field::OriginalPrice && cents == Some(0) {
+                let literal = ("/price/original_cents", cents.take().into());
+                self.row.literal_terms.push(literal);
+            }
+            self.set(field, cents);
         }
         self.set(Field::Currency, currency);
     }
@@ -40,11 +54,12 @@ impl RowReader<'_> {
             match field.spec().form {
                 Form::Title => self.term(field, |cell, _| cell::title(cell)),
                 Form::Channels => self.term(field, |cell, _| cell::channels(cell, declared)),
-                Form::Limit(scopes) => self.term(field, |cell, unit| limit(cell, unit, scopes)),
+                Form::Limit(scopes) => self.limit(field, scopes),
                 Form::Count(min, max) | Form::Code(min, max) => {
                     self.term(field, |cell, unit| count(cell, unit, min..=max));
                 }
                 Form::Duration(max) => self.term(field, |cell, unit| duration(cell, unit, max)),
+                Form::Ids(max) if field == Field::Skus => self.skus(max),
                 Form::Ids(max) => self.term(field, |cell, _| cell::ids(cell, max)),
                 Form::KeyLimits => self.term(field, key_limits),
                 Form::YesOrNo => self.term(field, |cell, _| yes_or_no(cell)),
@@ -68,6 +83,32 @@ impl RowReader<'_> {
         if given.any(|own| *own == Field::DrawAt || own.spec().path.starts_with("waiting_list.")) {
             self.require(Field::WaitingList, "the size of its waiting list");
         }
+    }
+
+    /// Shop systems write 0 for no limit. In other files, 0 may be meant to stop the sale.
+    fn limit(&mut self, field: Field, scopes: &str) {
+        let table = self.table;
+        self.term(field, |cell, unit| match limit(cell, unit, scopes) {
+            Err(error) if error.code == "zero_limit" && table.has_shop_heading(field) => Ok(None),
+            units => units.map(Some),
+        });
+    }
+
+    fn skus(&mut self, max: usize) {
+        let mut skus = self.read(Field::Skus, |cell, _| cell::ids(cell, max));
+        let text = self.given(Field::Skus).map_or("", |(cell, _)| cell);
+        if let (Some(digits), Some(literal)) = (cell::protected_sku(text), &mut skus)
+            && *literal != [digits]
+        {
+            self.row.literal_terms.push(("/sku_ids", json!(literal)));
+            *literal = vec![digits.to_owned()];
+        }
+        // A JSON array leaves no doubt where a SKU ends.
+        let is_array = trimmed(text).starts_with('[');
+        if !is_array && skus.iter().flatten().any(|sku| cell::has_two_numbers(sku)) {
+            self.row.warn(Warning::SpaceInSku);
+        }
+        self.set(Field::Skus, skus);
     }
 
     fn term<T: Serialize>(&mut self, field: Field, parse: impl Fn(&str, &Unit) -> Parsed<T>) {

@@ -9,7 +9,7 @@ use jiff::{Timestamp, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
-use super::slots::Slot;
+use super::slots::{DAY, Slot};
 use crate::cell::time::{self, Written};
 use crate::cell::{CellError, shortened, trimmed};
 use crate::file::cell_name;
@@ -82,15 +82,15 @@ impl RowReader<'_> {
         let (start, period_end) = self.written(Field::Start, !has_end_time && !has_end_day);
         let mut end = period_end.or_else(|| self.written(Field::End, false).0);
         let starts_at = self.moment(start, None)?;
-        if let Some((_, end)) = &mut end {
-            if let (Some((_, start)), Some(at)) = (&start, &starts_at) {
-                end.follow(start, at.date());
-            }
-            if end.clock.is_none() {
-                self.row.warn(Warning::EndsAsDayBegins);
-            }
+        if let (Some((_, end)), Some((_, start)), Some(at)) = (&mut end, &start, &starts_at) {
+            end.follow(start, at.date());
         }
-        let ends_at = self.moment(end, starts_at.as_ref())?;
+        let ends_at = match end {
+            Some((field, day)) if day.clock.is_none() => {
+                self.end_on_day(field, day, starts_at.as_ref())?
+            }
+            _ => self.moment(end, starts_at.as_ref())?,
+        };
         if let Some((field, _)) = end.filter(|_| ends_at.is_some() && ends_at <= starts_at) {
             let error = CellError::new("ends_before_start", "does not end later than the start");
             self.refuse(field, &error);
@@ -98,6 +98,33 @@ impl RowReader<'_> {
         self.set(Field::Start, starts_at.as_ref().map(api_time));
         self.set(Field::End, ends_at.as_ref().map(api_time));
         Ok(starts_at)
+    }
+
+    /// The end for a date without a time: the end of that day if the options say so, or else its
+    /// beginning.
+    fn end_on_day(
+        &mut self,
+        field: Field,
+        mut day: Written,
+        start: Option<&Zoned>,
+    ) -> Result<Option<Zoned>> {
+        let (table, options) = (self.table, self.table.options);
+        let style = (table.column(field)).map(|own| table.grid.style(self.row.number, own.at));
+        let is_included = options.plan().is_some() || options.saved.includes_end_date;
+        if !is_included || style.is_some_and(|style| style.shows_midnight) {
+            self.row.warn(Warning::EndsAsDayBegins);
+            return self.moment(Some((field, day)), start);
+        }
+        // Some zones skip midnight when the clocks change, but none skips noon.
+        day.clock = Some(DAY / 2);
+        let Some(noon) = self.moment(Some((field, day)), start)? else {
+            return Ok(None);
+        };
+        let literal = noon.start_of_day().ok().as_ref().map(api_time);
+        self.row.literal_terms.push(("/ends_at", literal.into()));
+        day.clock = Some(DAY);
+        let end = day.on(noon.date()).first_instant(noon.time_zone());
+        Ok(end.map_err(|error| self.refuse(field, &error)).ok())
     }
 
     /// Whether the start and the end have their own date columns, which hold the same date.

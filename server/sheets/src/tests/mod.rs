@@ -5,7 +5,9 @@ mod cells;
 mod formatting;
 mod mappings;
 mod notes;
+mod plans;
 mod schedules;
+mod shop_exports;
 mod suggestions;
 
 use std::cell::Cell;
@@ -54,6 +56,7 @@ fn options(flags: &[&str]) -> SheetOptions {
         update: false,
         now: "2127-06-01T04:00:00Z".parse().unwrap(),
         existing: HashMap::new(),
+        planned: Planned::new(),
         channels: Some(Vec::new()),
         bounds: FileBounds {
             rows: 100_000,

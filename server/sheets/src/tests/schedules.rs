@@ -19,7 +19,7 @@ fn id_from(parts: &str) -> SheetOptions {
     })
 }
 
-fn slots(quantity: SlotQuantity) -> SheetOptions {
+pub(super) fn slots(quantity: SlotQuantity) -> SheetOptions {
     with(Mapping {
         slots: Some(quantity),
         ..Mapping::default()
@@ -27,7 +27,7 @@ fn slots(quantity: SlotQuantity) -> SheetOptions {
 }
 
 /// For each row, the value at `pointer` in its promotion, or the code that refuses it.
-fn each(file: &str, options: &SheetOptions, pointer: &str) -> Value {
+pub(super) fn each(file: &str, options: &SheetOptions, pointer: &str) -> Value {
     let value = |row: &Row| match &row.promotion {
         Some(promotion) => json!(promotion.pointer(pointer)),
         None => json!(row.problems[0].code),
@@ -258,4 +258,20 @@ fn a_mapped_column_keeps_the_zone_of_its_heading() {
         let read = each(&file, &options(&["starts_at=C"]), "/starts_at");
         assert_eq!(read, json!([expected]), "{heading}");
     }
+}
+
+#[test]
+fn slots_past_midnight_work_when_the_clocks_change() {
+    let mut options = slots(SlotQuantity::Each);
+    options.time_zone = Some(crate::cell::time::zone("Europe/Berlin").unwrap());
+    let ends = |day: &str, times: &str| {
+        let file = format!("SKU,qty,start date,time\nM,1,{day},{times}\n");
+        each(&file, &options, "/ends_at")
+    };
+    let (spring, autumn) = ("2027-03-28T01:00:00.000Z", "2027-10-31T00:00:00.000Z");
+    assert_eq!(ends("2027/3/27", "22:00-2:00"), json!([spring]));
+    assert_eq!(ends("2027/3/27", "22:00-2:30"), json!([spring]));
+    assert_eq!(ends("2027/3/28", "1:00-2:00;2:00-3:00"), json!([spring]));
+    assert_eq!(ends("2027/3/28", "2:00-3:00"), json!(["not_a_time"]));
+    assert_eq!(ends("2027/10/30", "22:00-2:00"), json!([autumn]));
 }

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::Args;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use qiang_api::reply::plan_view::PlanAction;
 use qiang_engine::promotion::Channel;
 use qiang_programs::client::Client;
 use qiang_programs::client::url::url_encode;
@@ -19,16 +20,18 @@ use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_sheets as sheets;
 use qiang_sheets::cell::{money, time};
 use qiang_sheets::file::{FileBounds, has_json_lines};
+use qiang_sheets::plan::Planned;
 use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
 use serde_json::{Value, json};
 
 use super::import_report::{
-    explain, print_advice, print_left_out, print_missed_terms, print_table,
+    explain, print_advice, print_left_out, print_missed_terms, print_plan_notes, print_table,
 };
 use super::lines::{self, LineResult, Mode, Tally};
 use super::mapping::MappingArgs;
-use super::mapping_step;
+use super::plan::{self, LeftoverArgs};
+use super::{mapping_step, parts};
 use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
@@ -66,7 +69,11 @@ pub(crate) struct ImportArgs {
     /// removes its term, and a term without a column stays as it is.
     #[arg(long)]
     update: bool,
+    #[command(flatten)]
+    leftovers: LeftoverArgs,
     /// Refuse rows with a column, note, comment or sheet that is not read, instead of warning
+    ///
+    /// In a plan, also refuse rows without a SKU, with two SKUs in one, or with a doubtful night.
     #[arg(long)]
     strict: bool,
     /// Create the valid rows even if others are refused, and exit with 0
@@ -87,9 +94,19 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
     let (start, rest) = args.open().map_err(unreadable)?;
     let mut options = args.options()?;
+    match options.plan() {
+        Some(name) => options.planned = plan::read(name, client).await?,
+        None if args.leftovers.is_chosen() => {
+            return Err(Failure::Usage(
+                "--prune and --keep need --plan NAME".to_owned(),
+            ));
+        }
+        None => {}
+    }
     let mode = Mode {
         dry_run: args.dry_run,
-        update: args.update,
+        update: options.updates(),
+        plan: None,
         current_stock: options.mapping.current_stock,
         match_sku_and_start: false,
     };
@@ -97,7 +114,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     let tally = if start.len() > FILE_BYTES_MAX {
         let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
         let builds_ids = options.mapping.id_from.len() + options.saved.id_from.len() > 0;
-        if !has_json_lines(&start) || has_filter || builds_ids {
+        if !has_json_lines(&start) || has_filter || builds_ids || options.plan().is_some() {
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
             return Err(args.refusal(&SheetError::TooLarge(size)));
         }
@@ -107,10 +124,9 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
         if prompt.has_person() && !out.is_json() {
             mapping_step::run(&start, &mut options, out)?;
         }
-        match read_file(&start, &options, client).await {
+        match read_file(&start, &options, client).await? {
             Ok(Content::Sheet(sheet)) => {
-                let zone = options.time_zone.unwrap_or_else(TimeZone::system);
-                import_sheet(*sheet, &zone, args, *prompt, client, out).await?
+                import_sheet(*sheet, &options, args, *prompt, client, out).await?
             }
             Ok(Content::Lines(text)) => {
                 if prompt.has_person() && !args.dry_run {
@@ -134,20 +150,20 @@ async fn read_file(
     file: &[u8],
     options: &SheetOptions,
     client: &Client,
-) -> Result<Content, SheetError> {
-    let content = sheets::read(file, options)?;
-    let Content::Sheet(sheet) = &content else {
+) -> Result<Result<Content, SheetError>, Failure> {
+    let content = sheets::read(file, options);
+    let Ok(Content::Sheet(sheet)) = &content else {
         return Ok(content);
     };
     let mut informed = options.clone();
-    informed.existing = existing(&sheet.rows, client).await;
+    informed.existing = existing(&sheet.lookups, client).await?;
     if sheet.rows.iter().any(names_channels) {
         informed.channels = declared_channels(client).await;
     }
     if informed.existing.is_empty() && informed.channels == options.channels {
         return Ok(content);
     }
-    sheets::read(file, &informed)
+    Ok(sheets::read(file, &informed))
 }
 
 /// The cluster's channels. `None` if the configuration cannot be read, for example because the
@@ -159,20 +175,22 @@ async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     Some(channels.collect())
 }
 
-/// Fetches the existing promotion of each row that has a date without a year. Stops silently at the
-/// first failed request, because the later dry run reports the failure.
-async fn existing(rows: &[Row], client: &Client) -> HashMap<String, Value> {
+/// Fetches those of the promotions that exist. A missed one could be created a second time, so any
+/// other failure ends the import.
+async fn existing(
+    ids: &BTreeSet<String>,
+    client: &Client,
+) -> Result<HashMap<String, Value>, Failure> {
     let mut existing = HashMap::new();
-    let ids: BTreeSet<&str> = rows.iter().filter_map(Row::id_if_year_is_assumed).collect();
     for id in ids {
         let path = format!("/v1/promotions/{}", url_encode(id));
         match client.get(&path).await.and_then(|found| found.json()) {
-            Ok(promotion) => _ = existing.insert(id.to_owned(), promotion),
+            Ok(promotion) => _ = existing.insert(id.clone(), promotion),
             Err(Failure::Refused(_)) => {}
-            Err(_) => break,
+            Err(failure) => return Err(failure),
         }
     }
-    existing
+    Ok(existing)
 }
 
 /// Whether a row has a cell with channels, valid or not.
@@ -230,6 +248,7 @@ impl ImportArgs {
             update: self.update,
             now: Timestamp::now(),
             existing: HashMap::new(),
+            planned: Planned::new(),
             bounds: BOUNDS,
         })
     }
@@ -248,7 +267,7 @@ impl ImportArgs {
 
 async fn import_sheet(
     mut sheet: Sheet,
-    zone: &TimeZone,
+    options: &SheetOptions,
     args: &ImportArgs,
     prompt: Prompt,
     client: &Client,
@@ -256,11 +275,15 @@ async fn import_sheet(
 ) -> Result<Tally, Failure> {
     let preview = Mode {
         dry_run: true,
-        update: args.update,
+        update: options.updates(),
+        plan: options.plan(),
         current_stock: sheet.current_stock,
         match_sku_and_start: sheet.is_identified_by_sku_and_start,
     };
     let mut tally = send(&mut sheet.rows, preview, client).await?;
+    sheet.find_leftovers(options);
+    args.leftovers.drop_pruned_overlaps(&mut sheet);
+    let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
     print_missed_terms(&sheet.layout);
     // Print the table only if the cluster checked every row. Rows that failed with a server error
     // would wrongly appear as refused.
@@ -269,15 +292,20 @@ async fn import_sheet(
     }
     let has_unread = print_left_out(&sheet, prompt.has_person() && !out.is_json());
     print_advice(&sheet.rows);
-    if args.update && sheet.current_stock {
+    if preview.update && sheet.current_stock {
         print_stderr(
             "the quantity is read as the current stock: a lower one only caps what remains",
         );
     }
-    let is_held_back = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
-    let sends = !args.dry_run && !is_held_back && tally.created + tally.updated > 0;
-    if sends && prompt.has_person() {
-        prompt.confirm(&question(&tally, sheet.rows.len(), has_unread))?;
+    print_plan_notes(&sheet.rows, out.is_json());
+    let plan = sheet.plan.as_ref().filter(|_| tally.failed == 0);
+    let choice = plan.map_or(Ok(()), |plan| args.leftovers.review(plan, zone));
+    let has_problems = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
+    let is_held_back = has_problems || choice.is_err();
+    let sends = !args.dry_run && !is_held_back;
+    if sends {
+        let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
+        confirm(&sheet.rows, &tally, pruned, has_unread, prompt)?;
     }
     // A saved mapping suppresses the warnings about content that this run did not read. So do not
     // save it if the import is refused.
@@ -285,6 +313,10 @@ async fn import_sheet(
         args.save_mapping(sheet.mapping)?;
     }
     if sends {
+        // Pruning comes first, so that an interrupted import does not leave a slot on sale twice.
+        if let Some(plan) = plan {
+            args.leftovers.apply(plan, client).await?;
+        }
         // The preview has given each row its final id.
         let mode = Mode {
             dry_run: false,
@@ -292,7 +324,7 @@ async fn import_sheet(
             ..preview
         };
         tally = send(&mut sheet.rows, mode, client).await?;
-    } else if !args.dry_run && is_held_back {
+    } else if !args.dry_run && has_problems {
         // The preview may have been redirected to a file, or have scrolled off the screen.
         if let Some(first) = sheet.rows.iter().find_map(|row| row.problems.first()) {
             let detail = printable(&first.detail);
@@ -309,61 +341,89 @@ async fn import_sheet(
             .iter()
             .try_for_each(|row| out.json_line(&json!(row).to_string()))?;
     }
+    if !has_problems {
+        choice?;
+    }
     Ok(tally)
 }
 
-/// The confirmation prompt for a sheet.
-fn question(tally: &Tally, rows: usize, has_unread: bool) -> String {
+/// Asks a person before anything changes. A script must confirm only that a plan may change the
+/// promotions that it adopts, because the plan cannot know which of their values were set by hand.
+fn confirm(
+    rows: &[Row],
+    tally: &Tally,
+    pruned: usize,
+    has_unread: bool,
+    prompt: Prompt,
+) -> Result<(), Failure> {
+    let is_adopted = |row: &&Row| row.plan.adopts && row.outcome == Outcome::Changed;
+    let adopted = rows.iter().filter(is_adopted).count();
+    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
+    if adopted == 0 && !(has_changes && prompt.has_person()) {
+        return Ok(());
+    }
     let action = match (tally.created, tally.updated) {
         (created, 0) => format!("Create {created}"),
         (0, updated) => format!("Update {updated}"),
         (created, updated) => format!("Create {created} and update {updated}"),
     };
-    let unread = has_unread.then_some(", without the content that is not read");
-    format!("{action} of {rows}{}?", unread.unwrap_or_default())
+    let clauses = [
+        (true, format!("{action} of {}", rows.len())),
+        (
+            adopted > 0,
+            format!("including {adopted} that the plan adopts"),
+        ),
+        (
+            has_unread,
+            "without the content that is not read".to_owned(),
+        ),
+        (pruned > 0, format!("and discard {pruned}")),
+    ];
+    let clauses = clauses
+        .into_iter()
+        .filter_map(|(applies, text)| applies.then_some(text));
+    prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
 }
 
-/// Sends the valid rows and records the node's result in each. The tally counts all rows.
-async fn send(rows: &mut [Row], mode: Mode, client: &Client) -> Result<Tally, Failure> {
-    let count = |outcome| rows.iter().filter(|row| row.outcome == outcome).count() as u64;
-    let (there_already, refused) = (count(Outcome::Exists), count(Outcome::Refused));
-    let valid: Vec<&mut Row> = rows
-        .iter_mut()
-        .filter(|row| matches!(row.outcome, Outcome::Valid | Outcome::Changed))
-        .collect();
-    let promotions = valid.iter().filter_map(|row| row.promotion.as_ref());
-    let text = promotions
-        .map(Value::to_string)
-        .collect::<Vec<_>>()
-        .join("\n");
-    let mut valid = valid.into_iter();
-    // Counts updates that pass the node's dry run, but that `Row::record` then refuses locally.
-    let mut withheld = 0;
-    let note = |result: &LineResult, _: &str| {
-        let surplus =
-            || Failure::Server(format!("{} sent more results than rows", client.server()));
-        let row = valid.next().ok_or_else(surplus)?;
-        if let Some(outcome) = result.outcome {
-            row.record(outcome, result.changes.clone(), Timestamp::now());
-            withheld += u64::from(row.outcome == Outcome::Refused);
-        } else {
-            let detail = result.detail.as_deref().unwrap_or_default();
-            row.refuse(result.code.as_deref().unwrap_or_default(), detail);
-            // The preview showed this row as valid, so the refusal must be reported here.
-            if !mode.dry_run {
-                print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
+/// Sends the pending rows and records the node's result in each. The tally counts all rows.
+async fn send(rows: &mut [Row], mode: Mode<'_>, client: &Client) -> Result<Tally, Failure> {
+    let mut tally = Tally::default();
+    for row in rows.iter().filter(|row| !row.is_pending()) {
+        tally.add(row.outcome);
+    }
+    for part in parts::split(rows, mode.dry_run) {
+        let mut positions = part.rows.iter();
+        let note = |result: &LineResult, text: &str| {
+            if let Some(row) = positions.next().map(|at| &mut rows[*at]) {
+                record(row, result, mode);
+                if result.has_failed(text) {
+                    tally.failed += 1;
+                } else {
+                    tally.add(row.outcome);
+                }
             }
-        }
-        if let Some(id) = &result.promotion_id {
-            row.relate(id, result.overlaps.clone());
-        }
-        Ok(())
-    };
-    let mut tally = lines::send(text.as_bytes(), mode, client, note).await?;
-    tally.there_already += there_already;
-    tally.updated -= withheld;
-    tally.refused += refused + withheld;
+            Ok(())
+        };
+        lines::send(part.text.as_bytes(), mode, client, note).await?;
+    }
     Ok(tally)
+}
+
+fn record(row: &mut Row, result: &LineResult, mode: Mode<'_>) {
+    if let Some(outcome) = result.outcome {
+        row.record(outcome, result.changes.clone(), Timestamp::now());
+    } else {
+        let detail = result.detail.as_deref().unwrap_or_default();
+        row.refuse(result.code.as_deref().unwrap_or_default(), detail);
+        // The preview showed this row as valid, so the refusal must be reported here.
+        if !mode.dry_run {
+            print_stderr(format_args!("row {}: {}", row.number, printable(detail)));
+        }
+    }
+    if let Some(id) = &result.promotion_id {
+        row.relate(id, result.overlaps.clone());
+    }
+    row.plan = result.plan.clone();
 }
 
 /// JSON lines have no preview, so a person is asked to confirm only if there are warnings.

@@ -9,7 +9,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
 use qiang_sheets::warnings::Warning;
-use qiang_sheets::{Layout, Row, Sheet, SheetError};
+use qiang_sheets::{Layout, Outcome, Row, Sheet, SheetError};
 use serde_json::{Value, json};
 
 use super::shown::{self, start_and_end};
@@ -82,6 +82,11 @@ pub(super) fn print_advice(rows: &[Row]) {
             "--update moves the sale that exists; to add another sale, add --id-from sku,start",
         ),
         (
+            rows.iter().any(|row| row.plan.other_plan.is_some()),
+            "to move a sale to this plan, remove its row from the other plan's sheet, and import \
+             that with --keep",
+        ),
+        (
             any("slots_needed"),
             "for one promotion per day and slot, add --slots each, or --slots shared if the slots \
              share the quantity",
@@ -93,6 +98,44 @@ pub(super) fn print_advice(rows: &[Row]) {
     ];
     for (_, line) in advice.iter().filter(|(applies, _)| *applies) {
         print_stderr(line);
+    }
+}
+
+fn overridden_edits(row: &Row) -> Option<String> {
+    let (number, id, fields) = (row.number, row.id(), row.plan.overrides.join(", "));
+    let fields = fields.replace("price.promotion_cents", "sale price");
+    let fields = fields.replace("price.original_cents", "original price");
+    let line = format!("row {number}, warning: it overrides an edit by hand of {fields} ({id})");
+    (!fields.is_empty()).then(|| printable(&line))
+}
+
+/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the overridden
+/// edits, unless the output `is_json`.
+pub(super) fn print_plan_notes(rows: &[Row], is_json: bool) {
+    for row in rows {
+        if let Some(line) = overridden_edits(row).filter(|_| is_json) {
+            print_stderr(line);
+        }
+        let what = match row.outcome {
+            Outcome::Removed => "was discarded or deleted, and stays so",
+            Outcome::Ended => "has ended before the row's end, and stays so",
+            _ => continue,
+        };
+        print_stderr(printable(&format!(
+            "row {}: {} {what}",
+            row.number,
+            row.id()
+        )));
+    }
+    let past = rows.iter().filter(|row| row.outcome == Outcome::Past);
+    let adopted = rows.iter().filter(|row| row.plan.adopts);
+    for (label, count) in [
+        ("sales that are over and ignored", past.count()),
+        ("existing promotions that the plan adopts", adopted.count()),
+    ] {
+        if count > 0 {
+            print_stderr(format_args!("{label}: {count}"));
+        }
     }
 }
 
@@ -127,7 +170,8 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         "ENDS",
         "TITLE",
     ];
-    out.table(&columns, &rows.iter().map(cells).collect::<Vec<_>>())?;
+    let current = rows.iter().filter(|row| row.outcome != Outcome::Past);
+    out.table(&columns, &current.map(cells).collect::<Vec<_>>())?;
     let offset = || zone.to_offset(Timestamp::now()).to_string();
     let name = zone
         .iana_name()
@@ -142,6 +186,9 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             let id = row.promotion_id.as_deref().unwrap_or_default();
             let line = format!("row {number}, changed: {changes} ({id})");
             out.text(&printable(&line))?;
+            if let Some(line) = overridden_edits(row) {
+                out.text(&line)?;
+            }
         }
         // Unread content is listed once for the whole sheet.
         let is_unread = |warning| {
@@ -284,6 +331,11 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
 fn advice(layout: &Layout) -> Vec<String> {
     let mut advice = Vec::new();
     if !layout.columns.is_empty() {
+        if layout.missing.contains(&"promotion_id") {
+            let line =
+                "If a column has the SKU, add --column sku_ids=HEADING: it is then the id too.";
+            advice.push(line.to_owned());
+        }
         let missing = layout.missing.iter();
         advice.extend(missing.map(|field| {
             format!("Add the column, or name it with --column {field}=HEADING (or its letter).")

@@ -8,6 +8,8 @@ use std::io::{BufRead, Read};
 
 use jiff::tz::TimeZone;
 use qiang_api::limits::{BODY_BYTES_MAX, IMPORT_LINES_MAX};
+use qiang_api::reply::plan_view::PlanNotes;
+use qiang_engine::ids::PlanName;
 use qiang_programs::client::Client;
 use qiang_programs::client::url::with_query;
 use qiang_programs::program::Failure;
@@ -25,18 +27,19 @@ use crate::cli::output::Output;
     clippy::struct_excessive_bools,
     reason = "each is a parameter of the route"
 )]
-pub(super) struct Mode {
+pub(super) struct Mode<'a> {
     pub(super) dry_run: bool,
     /// Whether existing promotions are updated.
     pub(super) update: bool,
     pub(super) current_stock: bool,
     pub(super) match_sku_and_start: bool,
+    pub(super) plan: Option<&'a PlanName>,
 }
 
 /// Imports the lines, and prints the result of each.
 pub(super) async fn import(
     lines: impl BufRead,
-    mode: Mode,
+    mode: Mode<'_>,
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
@@ -50,7 +53,7 @@ pub(super) async fn import(
 /// Sends the lines in chunks. Calls `each` with every result and its raw JSON line.
 pub(super) async fn send(
     lines: impl BufRead,
-    mode: Mode,
+    mode: Mode<'_>,
     client: &Client,
     mut each: impl FnMut(&LineResult, &str) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
@@ -75,7 +78,7 @@ pub(super) async fn send(
     Ok(tally)
 }
 
-fn import_path(first_line: u64, mode: Mode) -> String {
+fn import_path(first_line: u64, mode: Mode<'_>) -> String {
     let flag = |is_set: bool| is_set.then(|| "true".to_owned());
     let parameters = [
         ("first_line", Some(first_line.to_string())),
@@ -83,12 +86,17 @@ fn import_path(first_line: u64, mode: Mode) -> String {
         ("update", flag(mode.update)),
         ("current_stock", flag(mode.current_stock)),
         ("match_sku_and_start", flag(mode.match_sku_and_start)),
+        ("plan", mode.plan.map(PlanName::to_string)),
     ];
     with_query("/v1/promotions/import", &parameters)
 }
 
 /// Finds out with a dry run whether a line of `part` may lower a quantity.
-async fn may_lower_stock(part: &LineChunk, mode: Mode, client: &Client) -> Result<bool, Failure> {
+async fn may_lower_stock(
+    part: &LineChunk,
+    mode: Mode<'_>,
+    client: &Client,
+) -> Result<bool, Failure> {
     let probe = Mode {
         dry_run: true,
         current_stock: false,
@@ -178,9 +186,17 @@ pub(super) struct LineResult {
     pub(super) changes: Vec<Value>,
     pub(super) code: Option<String>,
     pub(super) detail: Option<String>,
+    #[serde(flatten)]
+    pub(super) plan: PlanNotes,
 }
 
 impl LineResult {
+    /// Whether the line has failed with a server error. `text` is the result's JSON.
+    pub(super) fn has_failed(&self, text: &str) -> bool {
+        let failure = || Failure::from_problem(self.status, text.as_bytes());
+        self.outcome.is_none() && matches!(failure(), Failure::Server(_))
+    }
+
     /// A refusal lists no changes, so it counts unless its cause cannot be a lower quantity.
     fn may_lower_stock(&self) -> bool {
         let lowers = |change: &Value| {
@@ -217,6 +233,8 @@ pub(super) struct Tally {
     pub(super) created: u64,
     pub(super) updated: u64,
     pub(super) there_already: u64,
+    /// The lines of a plan that are past, or whose promotions are removed or have ended.
+    pub(super) ignored: u64,
     pub(super) refused: u64,
     /// Lines that failed with a server error; a retry may succeed.
     pub(super) failed: u64,
@@ -224,24 +242,31 @@ pub(super) struct Tally {
 
 impl Tally {
     fn count(&mut self, result: &LineResult, text: &str) {
-        let count = match result.outcome {
-            Some(Outcome::Exists) => &mut self.there_already,
-            Some(Outcome::Changed | Outcome::Updated) => &mut self.updated,
-            Some(_) => &mut self.created,
-            None => match Failure::from_problem(result.status, text.as_bytes()) {
-                Failure::Server(_) => &mut self.failed,
-                _ => &mut self.refused,
-            },
+        if result.has_failed(text) {
+            self.failed += 1;
+        } else {
+            self.add(result.outcome.unwrap_or(Outcome::Refused));
+        }
+    }
+
+    pub(super) fn add(&mut self, outcome: Outcome) {
+        let count = match outcome {
+            Outcome::Valid | Outcome::Created => &mut self.created,
+            Outcome::Changed | Outcome::Updated => &mut self.updated,
+            Outcome::Exists => &mut self.there_already,
+            Outcome::Past | Outcome::Removed | Outcome::Ended => &mut self.ignored,
+            Outcome::Refused => &mut self.refused,
         };
         *count += 1;
     }
 
     /// Prints the totals. With `skip_bad`, refused lines do not make the command fail.
-    pub(super) fn end(&self, mode: Mode, skip_bad: bool) -> Result<(), Failure> {
+    pub(super) fn end(&self, mode: Mode<'_>, skip_bad: bool) -> Result<(), Failure> {
         let Tally {
             created,
             updated,
             there_already,
+            ignored,
             refused,
             failed,
         } = self;
@@ -251,6 +276,9 @@ impl Tally {
             told = format!("{told}, {updated} {would}updated");
         }
         told = format!("{told}, {there_already} there already, {refused} refused");
+        if *ignored > 0 {
+            told = format!("{told}, {ignored} ignored");
+        }
         if *failed > 0 {
             told = format!("{told}, {failed} without a result: import the same file again");
         }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use qiang_api::fields::Field;
+use qiang_engine::ids::PlanName;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_sheets::cell::time::DateOrder;
@@ -60,6 +61,12 @@ pub(super) struct MappingArgs {
     /// Whether the month or the day comes first in 2/1/2027, if no other date in the file shows it
     #[arg(long, value_name = "mdy|dmy")]
     date_order: Option<DateOrder>,
+    /// Import the sheet as this plan: only the cells that have changed since its last import apply
+    ///
+    /// A plan implies --update. Edits by hand stay, past rows are ignored, and an end date without
+    /// a time includes that day.
+    #[arg(long, value_name = "NAME")]
+    plan: Option<PlanName>,
     /// Read the table with a saved mapping, or with the built-in one for shopify or woocommerce
     #[arg(long, value_name = "FILE")]
     mapping: Option<PathBuf>,
@@ -79,6 +86,7 @@ impl MappingArgs {
             slots: self.slots,
             current_stock: self.current_stock,
             date_order: self.date_order,
+            plan: self.plan.clone(),
             ..Mapping::default()
         }
     }

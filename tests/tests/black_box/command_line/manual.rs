@@ -136,6 +136,7 @@ fn the_api_examples_work_as_printed() {
         "reference/availability.md",
         "reference/timeline.md",
         "reference/spreadsheets.md",
+        "reference/plans.md",
         "reference/changes.md",
         "reference/flows.md",
         "reference/events.md",

@@ -57,6 +57,8 @@ const TABLE: &[(&str, &str)] = &[
     ("POST /v1/promotions", "merchandiser"),
     ("POST /v1/promotions/import", "merchandiser"),
     ("POST /v1/sheets/preview", "merchandiser"),
+    ("GET /v1/plans/{}", EVERY_ROLE),
+    ("POST /v1/plans/{}", "merchandiser"),
     ("PATCH /v1/promotions/{}", "merchandiser"),
     ("POST /v1/promotions/{}/stop", "merchandiser"),
     ("POST /v1/promotions/{}/resume", "merchandiser"),

@@ -5,6 +5,8 @@ mod corrections;
 mod downloads;
 mod files;
 mod mapping;
+mod plan_model;
+mod plans;
 mod weekly;
 mod workbooks;
 

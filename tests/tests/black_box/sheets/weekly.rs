@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{MIDNIGHT, saved};
 
 #[track_caller]
-fn import(node: &Node, sheet: &str, flags: &str) -> Run {
+pub(super) fn import(node: &Node, sheet: &str, flags: &str) -> Run {
     let file = saved(node, sheet);
     let arguments = ["promo", "import", &file, "--time-zone", "+08:00"].into_iter();
     node.cli(
@@ -16,7 +16,7 @@ fn import(node: &Node, sheet: &str, flags: &str) -> Run {
     )
 }
 
-fn ids(node: &Node) -> Value {
+pub(super) fn ids(node: &Node) -> Value {
     let listed = node.get("/v1/promotions").json();
     let promotions = listed["promotions"].as_array().expect("a list").iter();
     promotions.map(|own| own["promotion_id"].clone()).collect()

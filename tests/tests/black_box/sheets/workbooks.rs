@@ -162,3 +162,17 @@ fn a_formula_that_was_never_calculated_is_no_empty_cell() {
     let read = rows(&preview(&Node::start(), workbook(row, "A", "")));
     assert_eq!(read, json!([[2, "B2 error_cell"]]));
 }
+
+#[test]
+fn in_a_plan_an_end_includes_its_day_unless_the_cell_shows_midnight() {
+    let node = Node::start();
+    let styles = r#"<cellXfs><xf/><xf numFmtId="14"/><xf numFmtId="22"/></cellXfs>"#;
+    let row = |style| {
+        format!(r#"<row><c><v>{style}</v></c><c><v>5</v></c><c s="{style}"><v>73051</v></c></row>"#)
+    };
+    let file = workbook(&[1, 2].map(row).concat(), "", styles);
+    let path = "/v1/sheets/preview?time_zone=UTC&plan=p&column=ends_at=C";
+    let rows = rows(&node.post_bytes(path, &file));
+    assert_eq!(rows[0][1]["ends_at"], "2100-01-02T00:00:00.000Z");
+    assert_eq!(rows[1][1]["ends_at"], "2100-01-01T00:00:00.000Z");
+}

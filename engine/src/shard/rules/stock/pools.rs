@@ -30,6 +30,7 @@ pub(crate) fn new_pools(command: &Command) -> Option<(&PromotionId, &[PromotionI
             promotion_id,
             change,
         } => (promotion_id, change.extras.0.as_ref()?.pools.as_ref()?),
+        Command::Plan(plan) => return new_pools(plan.command()?),
         _ => return None,
     };
     (!pools.is_empty()).then_some((promotion_id, pools))

@@ -32,6 +32,7 @@ pub enum Route<'a> {
     PromotionResume(&'a str),
     PromotionCallOff(&'a str),
     PromotionDiscard(&'a str),
+    Plan(&'a str),
     Availability,
     AvailabilityList,
     Changes,
@@ -92,7 +93,7 @@ impl<'a> Route<'a> {
         }
     }
 
-    /// Matches the routes that contain an order id, a pin or a promotion id.
+    /// Matches the routes that contain an order id, a pin, a promotion id or a plan.
     fn of_named(path: &'a str) -> Option<Self> {
         if let Some(rest) = path.strip_prefix("/v1/orders/") {
             return match split_id(rest)? {
@@ -111,6 +112,10 @@ impl<'a> Route<'a> {
                 (id, "/discard") => Some(Route::PromotionDiscard(id)),
                 _ => None,
             };
+        }
+        if let Some(rest) = path.strip_prefix("/v1/plans/") {
+            let (plan, action) = split_id(rest)?;
+            return action.is_empty().then_some(Route::Plan(plan));
         }
         let (pin, action) = split_id(path.strip_prefix("/v1/pins/")?)?;
         (action == "/erase").then_some(Route::PinErase(pin))
@@ -137,6 +142,7 @@ impl<'a> Route<'a> {
             Route::PromotionResume(_) => "promotion_resume",
             Route::PromotionCallOff(_) => "promotion_call_off",
             Route::PromotionDiscard(_) => "promotion_discard",
+            Route::Plan(_) => "plan",
             Route::Availability => "availability",
             Route::AvailabilityList => "availability_list",
             Route::Changes => "changes",
@@ -174,7 +180,7 @@ impl<'a> Route<'a> {
             | Route::PromotionCallOff(_)
             | Route::PromotionDiscard(_)
             | Route::ConfigRollback => "POST",
-            Route::Promotions => "GET, HEAD, POST",
+            Route::Promotions | Route::Plan(_) => "GET, HEAD, POST",
             Route::Promotion(IMPORT) => "GET, HEAD, POST, PATCH, DELETE",
             Route::Promotion(_) => "GET, HEAD, PATCH, DELETE",
             Route::Availability | Route::AvailabilityList => "GET, HEAD, OPTIONS",

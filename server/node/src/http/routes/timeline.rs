@@ -4,10 +4,9 @@
 
 use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Reply};
-use qiang_api::reply::time::{Time, parse_time};
+use qiang_api::reply::time::Time;
 use qiang_api::reply::timeline_view::{Counts, Steps, TimelineJson};
 use qiang_api::request::query::Query;
-use qiang_engine::UnixMs;
 
 use crate::frontend::ServerContext;
 use crate::timeline::{CountKind, MergedTimeline, TimelineQuery};
@@ -67,22 +66,14 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
 }
 
 fn parse_query(query: Option<&str>) -> Result<TimelineQuery, Problem> {
-    let time = |name: &str, text: Option<String>| -> Result<Option<UnixMs>, Problem> {
-        // An unescaped + in a UTC offset is decoded as a space.
-        let time = text.map(|text| parse_time(&text.replace(' ', "+")));
-        time.transpose()
-            .map_err(|what| Problem::invalid(name, &what))
-    };
     let mut query = Query::parse(query)?;
+    let (from, to) = query.take_period()?;
     let timeline_query = TimelineQuery {
         promotion_id: query.take_id("promotion_id")?,
-        from: time("from", query.take("from"))?,
-        to: time("to", query.take("to"))?,
+        from,
+        to,
         steps_max: query.take_number("steps", 2, STEPS_MAX, STEPS_DEFAULT)? as u32,
     };
     query.finish()?;
-    if timeline_query.to.is_some() && timeline_query.to <= timeline_query.from {
-        return Err(Problem::invalid("to", "must be later than from"));
-    }
     Ok(timeline_query)
 }

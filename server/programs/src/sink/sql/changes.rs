@@ -147,6 +147,7 @@ impl Changes {
             | FlowKind::Forgotten
             | FlowKind::OrdersErased
             | FlowKind::PinErased
+            | FlowKind::PromotionPlanned
             | FlowKind::Checkpoint
             | FlowKind::Unknown => return,
         };
@@ -228,6 +229,7 @@ impl Changes {
             | FlowKind::Forgotten
             | FlowKind::OrdersErased
             | FlowKind::PinErased
+            | FlowKind::PromotionPlanned
             | FlowKind::Checkpoint
             | FlowKind::Unknown => return,
         };
@@ -302,6 +304,7 @@ impl Changes {
                 | FlowKind::Forgotten
                 | FlowKind::OrdersErased
                 | FlowKind::PinErased
+                | FlowKind::PromotionPlanned
                 | FlowKind::Checkpoint
                 | FlowKind::Unknown => return,
             }

@@ -85,6 +85,7 @@ impl Changes {
             | FlowKind::Undone
             | FlowKind::Told
             | FlowKind::Forgotten
+            | FlowKind::PromotionPlanned
             | FlowKind::Checkpoint
             | FlowKind::Unknown => {}
         }

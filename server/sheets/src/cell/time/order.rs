@@ -39,6 +39,9 @@ pub(super) enum Evidence {
     Proves(char, DateOrder),
     /// The date fits both orders. Until it is resolved, it is held with the month first.
     Open(char),
+    /// The date has a two-digit year, like `4/25/27`. The year could also come first, so only the
+    /// user can state the order. Until then, it is held with the month first.
+    ShortYear,
 }
 
 /// The order of the dates of one file. A date proves the order only for dates with the same
@@ -82,8 +85,8 @@ impl DateOrders {
                 let reason = "does not have the stated order of day and month";
                 return Err(CellError::new("unclear_time", reason));
             }
-            Evidence::Open(separator) => {
-                let proved = || self.proved_for(|own| own == separator);
+            Evidence::Open(_) | Evidence::ShortYear => {
+                let proved = || self.proved_for(|own| time.evidence == Evidence::Open(own));
                 let order = self.stated.or_else(proved).ok_or_else(ambiguous_date)?;
                 if order == DateOrder::DayFirst {
                     time.day = time.day.map(|(year, first, second)| (year, second, first));

@@ -1,6 +1,6 @@
 //! Parses times as people write them: `2027/11/11 0:00`, `11月11日 20点`, `11 Nov 2027 8:00 PM`.
 //!
-//! Invariant: the century and the order of day and month are never guessed.
+//! Invariant: the order of day, month and year is never guessed.
 
 use std::ops::Range;
 
@@ -31,6 +31,9 @@ static PARTS_OF_DAY: [(&str, Range<i8>); 6] = [
 
 /// The maximum length of a time, in bytes. Every valid format is shorter.
 pub(super) const TIME_BYTES_MAX: usize = 80;
+
+/// The century of a two-digit year.
+const CENTURY: i16 = 2000;
 
 /// A number, and the text that follows it up to the next number.
 type Part<'a> = (&'a str, &'a str);
@@ -157,8 +160,12 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
         [first, second] => (None, first, second),
         _ => return Err(not_a_time()),
     };
-    if year.is_some_and(|year| year < 1000) {
-        return Err(ambiguous_date());
+    if let Some(year) = year.filter(|year| *year < 1000) {
+        if date[2].0.len() != 2 || date[0].1 != date[1].1 {
+            return Err(ambiguous_date());
+        }
+        let day = (Some(CENTURY + year), first, second);
+        return Ok((Some(day), Evidence::ShortYear, rest));
     }
     let separator = date[0].1.chars().next().unwrap_or_default();
     let proves = |order| Evidence::Proves(separator, order);

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use jiff::civil::{Date, DateTime};
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::{AmbiguousOffset, AmbiguousZoned, Offset, TimeZone};
 use jiff::{SignedDuration, SpanRelativeTo, Zoned};
 use qiang_engine::limits::TIME_MS_MAX;
 
@@ -206,7 +206,29 @@ impl Written {
     /// Converts the time to an instant in `zone`. The time of day defaults to 0:00. A date without
     /// a year means its next occurrence on or after `today`, and is an error if `today` is `None`.
     pub(crate) fn instant(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<Zoned> {
-        if matches!(self.evidence, Evidence::Open(_)) {
+        let at = self.in_zone(zone, today)?;
+        if at.is_ambiguous() {
+            let reason = "is skipped or repeated when the clocks change: write it with its offset";
+            return Err(CellError::new("unclear_time", reason));
+        }
+        in_range(at.unambiguous().ok())
+    }
+
+    /// The first instant at which the clocks of `zone` show this time or a later one. Unlike
+    /// [`Written::instant`], it also exists when the clocks change.
+    pub(crate) fn first_instant(&self, zone: &TimeZone) -> Parsed<Zoned> {
+        let at = self.in_zone(zone, None)?;
+        let is_skipped = matches!(at.offset(), AmbiguousOffset::Gap { .. });
+        let earlier = in_range(at.earlier().ok())?;
+        if !is_skipped {
+            return Ok(earlier);
+        }
+        let change = zone.following(earlier.timestamp()).next();
+        in_range(change.map(|change| change.timestamp().to_zoned(zone.clone())))
+    }
+
+    fn in_zone(&self, zone: &TimeZone, today: Option<Date>) -> Parsed<AmbiguousZoned> {
+        if matches!(self.evidence, Evidence::Open(_) | Evidence::ShortYear) {
             return Err(ambiguous_date());
         }
         let date = self.date(today).ok_or_else(not_a_time)?;
@@ -214,16 +236,8 @@ impl Written {
             let reason = format!("is a {:?}, not the weekday that it names", date.weekday());
             return Err(CellError::new("other_day", reason));
         }
-        let out_of_range = || CellError::new("out_of_range", "is not between 1970 and 2499");
         let civil = DateTime::from(date).checked_add(self.clock.unwrap_or_default());
-        let at = zone.to_ambiguous_zoned(civil.map_err(|_| out_of_range())?);
-        if at.is_ambiguous() {
-            let reason = "is skipped or repeated when the clocks change: write it with its offset";
-            return Err(CellError::new("unclear_time", reason));
-        }
-        let range = 0..=TIME_MS_MAX.cast_signed();
-        let is_in_range = |at: &Zoned| range.contains(&at.timestamp().as_millisecond());
-        (at.unambiguous().ok().filter(is_in_range)).ok_or_else(out_of_range)
+        Ok(zone.to_ambiguous_zoned(civil.map_err(|_| out_of_range())?))
     }
 
     fn date(&self, today: Option<Date>) -> Option<Date> {
@@ -235,4 +249,14 @@ impl Written {
         let years = today.year()..=today.year() + LEAP_YEARS_MAX;
         years.filter_map(in_year).find(|date| *date >= today)
     }
+}
+
+fn in_range(at: Option<Zoned>) -> Parsed<Zoned> {
+    let range = 0..=TIME_MS_MAX.cast_signed();
+    let at = at.filter(|at| range.contains(&at.timestamp().as_millisecond()));
+    at.ok_or_else(out_of_range)
+}
+
+fn out_of_range() -> CellError {
+    CellError::new("out_of_range", "is not between 1970 and 2499")
 }

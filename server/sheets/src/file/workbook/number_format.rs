@@ -22,7 +22,8 @@ pub(super) fn built_in(id: u32) -> &'static str {
         1 | 3 | 37 | 38 => "0",
         2 | 4 | 39 | 40 => "0.00",
         9 | 10 => "0%",
-        14..=22 | 27..=36 | 45..=47 | 50..=58 => "yyyy-mm-dd",
+        22 => "yyyy-mm-dd h:mm",
+        14..=21 | 27..=36 | 45..=47 | 50..=58 => "yyyy-mm-dd",
         _ => "",
     }
 }
@@ -39,6 +40,11 @@ pub(super) fn number_text(number: f64) -> String {
 /// Whether the format `code` shows a date or a time of day.
 pub(super) fn is_time(code: &str) -> bool {
     code.len() <= CODE_BYTES_MAX && Section::parse(&mut simplified(code).chars()).is_time
+}
+
+/// Whether the format `code` of a time shows the hour.
+pub(super) fn has_hours(code: &str) -> bool {
+    Section::parse(&mut simplified(code).chars()).has_hours
 }
 
 fn simplified(code: &str) -> String {
@@ -80,6 +86,7 @@ struct Section {
     trailing_commas: usize,
     is_percent: bool,
     is_time: bool,
+    has_hours: bool,
 }
 
 /// Which part of the number a digit placeholder belongs to.
@@ -112,6 +119,7 @@ impl Section {
                 c => {
                     section.is_percent |= c == '%';
                     section.is_time |= "ymdhs".contains(c);
+                    section.has_hours |= c == 'h';
                     section.literal().push(c);
                 }
             }

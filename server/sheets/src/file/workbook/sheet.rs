@@ -100,9 +100,16 @@ impl Book {
             ("b", _) => (value != "0").to_string(),
             ("d", _) => {
                 style.is_marked_utc = value.ends_with('Z');
-                value.trim_end_matches('Z').to_owned()
+                let text = value.trim_end_matches('Z');
+                let is_date = number_format::is_time(code) && !number_format::has_hours(code);
+                let date = text.trim_end_matches(['0', ':', '.']).strip_suffix('T');
+                date.filter(|_| is_date).unwrap_or(text).to_owned()
             }
-            ("" | "n", Ok(days)) if number_format::is_time(code) => self.time_text(days),
+            ("" | "n", Ok(days)) if number_format::is_time(code) => {
+                let text = self.time_text(days);
+                style.shows_midnight = !text.contains(':') && number_format::has_hours(code);
+                text
+            }
             ("" | "n", Ok(number)) => {
                 (style.shown, style.is_rounded) = number_format::show(code, number);
                 number_text(number)

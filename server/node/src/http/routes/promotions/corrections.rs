@@ -1,4 +1,5 @@
-//! An import with `update=true`: creates the new promotions, and corrects those that exist.
+//! An import with `update=true` or a plan: creates the new promotions, and corrects those that
+//! exist.
 //!
 //! Invariant: a correction is one command, with a compare-and-set on the promotion's version. The
 //! command holds the absolute quantity from the import, not a number of units to add. So a retry or
@@ -6,82 +7,81 @@
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::FieldChange;
+use qiang_api::reply::plan_view::PlanNotes;
 use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::request::offer::Offer;
 use qiang_api::request::promotion_body::{parse_change, read_offer};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, PromotionChange, Revision};
 use qiang_engine::promotion::{Promotion, PromotionState, Terms};
-use qiang_engine::{Command, Refusal};
+use qiang_engine::{Command, Refusal, Rejection};
 use serde_json::{Map, Value, json};
 
-use super::import::{LineOutcome, LineResult, create};
+use super::import::{LineOutcome, LineResult, Rules, create};
 use super::merge_patch::merged;
+use super::plan_rule;
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
+use crate::service::import::PoolOrder;
 
 /// Maximum number of attempts to correct a promotion while other requests keep changing it.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The lines of an import. Their ids must be distinct.
+/// One line of an import.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Lines<'a> {
-    pub offers: &'a [Offer],
-    /// Each offer's JSON, which shows the fields that were given.
-    pub bodies: &'a [Value],
-    pub is_current_stock: bool,
-    /// Each line stands for the sale with its SKUs and its start, so it cannot move a sale.
-    pub is_identified_by_start: bool,
+pub(super) struct Line<'a> {
+    pub offer: &'a Offer,
+    /// The offer's JSON, which shows the fields that were given.
+    pub body: &'a Value,
+    pub rules: &'a Rules,
 }
 
-/// Returns one result for each line.
+/// A line's outcome in a dry run, and the command that brings it about. A new promotion outside a
+/// plan has no command of its own.
+pub(super) type Step = (LineOutcome, Option<Command>);
+
+/// Returns one result for each line. The lines have the same rules and distinct ids.
 pub(super) async fn import(
     context: &ServerContext,
-    lines: Lines<'_>,
+    lines: &[Line<'_>],
     dry_run: bool,
     by: Option<&str>,
-) -> Vec<LineResult> {
-    let service = &context.service;
-    let offers = lines.offers;
-    let mut results: Vec<LineResult> = offers.iter().map(|_| Ok(LineOutcome::Exists)).collect();
-    let mut pending: Vec<usize> = (0..offers.len()).collect();
+) -> Vec<(LineResult, PlanNotes)> {
+    let unchanged = |_| (Ok(LineOutcome::Exists), PlanNotes::default());
+    let mut results: Vec<(LineResult, PlanNotes)> = lines.iter().map(unchanged).collect();
+    let mut pending: Vec<usize> = (0..lines.len()).collect();
     for _ in 0..ATTEMPTS_MAX {
-        let wanted: Vec<&Offer> = pending.iter().map(|at| &offers[*at]).collect();
-        let found = service.find_existing(&wanted).await;
+        let steps = decide(context, pending.iter().map(|at| lines[*at]).collect()).await;
         let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
-        for (at, found) in pending.drain(..).zip(found) {
-            let correction = match found {
-                Ok(Some(known)) => compare(context, &known, lines, at),
-                Ok(None) => {
-                    new.push(at);
-                    continue;
-                }
-                Err(refusal) => Err(refusal.into()),
-            };
-            results[at] = correction.map(|correction| match correction {
-                None => LineOutcome::Exists,
-                Some((_, changes)) if dry_run => LineOutcome::Changed(changes),
-                Some((command, changes)) => {
-                    changed.push(at);
-                    commands.push((&offers[at], command.audited(by)));
-                    LineOutcome::Updated(changes)
-                }
+        for (at, (step, mut notes)) in pending.drain(..).zip(steps) {
+            notes.unrecorded &= dry_run;
+            let result = step.map(|(outcome, command)| {
+                let Some(command) = command.filter(|_| !dry_run) else {
+                    new.extend((outcome == LineOutcome::Valid).then_some(at));
+                    return outcome;
+                };
+                let offer = lines[at].offer;
+                changed.push(at);
+                commands.push((&offer.promotion_id, &*offer.terms, command.audited(by)));
+                outcome.done()
             });
+            results[at] = (result, notes);
         }
         // New promotions come first, because a correction may name one as its pool.
-        let new_offers: Vec<Offer> = new.iter().map(|at| offers[*at].clone()).collect();
+        let new_offers: Vec<Offer> = new.iter().map(|at| lines[*at].offer.clone()).collect();
         let created = create(context, &new_offers, dry_run, by).await;
         for (at, result) in new.into_iter().zip(created) {
-            results[at] = result;
+            results[at].0 = result;
         }
-        for (at, result) in changed.into_iter().zip(service.change_each(commands).await) {
+        let done = context.service.change_each(commands, PoolOrder::PoolsFirst);
+        for (at, result) in changed.into_iter().zip(done.await) {
             let Err(refusal) = result else { continue };
             if matches!(&refusal, Refusal::Rejected(rejection)
                 if matches!(rejection.code, Code::VersionConflict { .. }))
             {
                 pending.push(at);
             }
-            results[at] = Err(refusal.into());
+            results[at].0 = Err(refusal.into());
         }
         if pending.is_empty() {
             break;
@@ -90,43 +90,94 @@ pub(super) async fn import(
     results
 }
 
-/// Builds the command that updates `known` to the values of line `at`, and lists the changed
-/// fields. Returns `None` if nothing differs.
-fn compare(
+/// Reads the promotion of each line, and compares the two.
+async fn decide(
     context: &ServerContext,
-    known: &Promotion,
-    lines: Lines<'_>,
-    at: usize,
-) -> Result<Option<(Command, Vec<FieldChange>)>, Problem> {
-    let offer = &lines.offers[at];
-    let body = &lines.bodies[at];
-    let now = context.service.now();
-    let rejected = |code| Problem::from(offer.rejected(code));
-    if known.state(now) == PromotionState::Deleted {
-        return Err(rejected(Code::Deleted));
+    lines: Vec<Line<'_>>,
+) -> Vec<(Result<Step, Problem>, PlanNotes)> {
+    let mut steps = Vec::with_capacity(lines.len());
+    if let Some(plan) = lines.first().and_then(|line| line.rules.plan.as_ref()) {
+        let ids: Vec<_> = lines.iter().map(|line| &line.offer.promotion_id).collect();
+        for (line, found) in lines.iter().zip(context.service.find_planned(&ids).await) {
+            let mut notes = PlanNotes::default();
+            let decide = |found| plan_rule::decide(context, plan, *line, &found, &mut notes);
+            steps.push((found.map_err(Problem::from).and_then(decide), notes));
+        }
+    } else {
+        let offers: Vec<&Offer> = lines.iter().map(|line| line.offer).collect();
+        for (line, found) in lines
+            .iter()
+            .zip(context.service.find_existing(&offers).await)
+        {
+            let step = match found {
+                Ok(Some(known)) => compare(context, &known, *line),
+                Ok(None) => Ok((LineOutcome::Valid, None)),
+                Err(refusal) => Err(refusal.into()),
+            };
+            steps.push((step, PlanNotes::default()));
+        }
+    }
+    steps
+}
+
+/// Without a plan, a promotion gets every value of its line.
+fn compare(context: &ServerContext, known: &Promotion, line: Line<'_>) -> Result<Step, Problem> {
+    let Line { offer, body, rules } = line;
+    let state = known.state(context.service.now());
+    if state == PromotionState::Deleted {
+        return Err(offer.rejected(Code::Deleted).into());
     }
     let old = view(&known.terms, known.imported_quantity());
-    let wanted = read_offer(corrected(old.clone(), body).to_string().as_bytes());
-    let wanted = wanted.map_err(|reason| Problem::invalid("", &reason))?;
-    let new = view(&wanted.terms, wanted.quantity);
+    let wanted = offer_of(&corrected(old, body))?;
+    // A new end time would reopen a called-off sale, so an import never changes an ended promotion.
+    if state == PromotionState::Ended {
+        let is_old_row = known.was_created_with(offer.quantity, &offer.terms);
+        return if is_old_row || changes_to(known, &wanted).is_empty() {
+            Ok((LineOutcome::Exists, None))
+        } else {
+            Err(offer.rejected(Code::Ended).into())
+        };
+    }
+    if rules.match_sku_and_start {
+        check_same_start(known, &wanted)?;
+        check_same_stock(&known.terms, line)?;
+    }
+    update(context, known, wanted, rules)
+}
+
+/// Parses a promotion that was merged from a line and stored terms.
+pub(super) fn offer_of(promotion: &Value) -> Result<Offer, Problem> {
+    let offer = read_offer(promotion.to_string().as_bytes());
+    offer.map_err(|reason| Problem::invalid("", &reason))
+}
+
+fn changes_to(known: &Promotion, wanted: &Offer) -> Vec<FieldChange> {
+    let old = view(&known.terms, known.imported_quantity());
+    changes_between(&old, &view(&wanted.terms, wanted.quantity))
+}
+
+/// The fields in which two [views](view) differ.
+pub(super) fn changes_between(old: &Value, new: &Value) -> Vec<FieldChange> {
     let mut changes = Vec::new();
-    diff(String::new(), &old, &new, &mut changes);
-    if !has_original_price(&old) && !has_original_price(&new) {
+    diff(String::new(), old, new, &mut changes);
+    if !has_original_price(old) && !has_original_price(new) {
         changes.retain(|change| change.field != "price.original_cents");
     }
-    if lines.is_identified_by_start && known.state(now) != PromotionState::Ended {
-        check_same_sale(known, body, &changes)?;
-    }
+    changes
+}
+
+/// The step that gives `known` the values of `wanted`.
+pub(super) fn update(
+    context: &ServerContext,
+    known: &Promotion,
+    wanted: Offer,
+    rules: &Rules,
+) -> Result<Step, Problem> {
+    let changes = changes_to(known, &wanted);
     if changes.is_empty() {
-        return Ok(None);
+        return Ok((LineOutcome::Exists, None));
     }
-    // A new end time would reopen a called-off sale, so an import never changes an ended promotion.
-    if known.state(now) == PromotionState::Ended {
-        let is_old_row = known.was_created_with(offer.quantity, &offer.terms);
-        return is_old_row
-            .then_some(None)
-            .ok_or_else(|| rejected(Code::Ended));
-    }
+    let new = view(&wanted.terms, wanted.quantity);
     let mut fields = Map::new();
     for change in &changes {
         let name = change.field.split('.').next().unwrap_or_default();
@@ -140,7 +191,7 @@ fn compare(
             first slot, or discard the slots and their pool";
         return Err(Problem::invalid("pools", reason));
     }
-    let is_cap = lines.is_current_stock && wanted.quantity < known.imported_quantity();
+    let is_cap = rules.current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
         caps_remaining: Since(is_cap.then_some(())),
         quantity: fields.remove("quantity").map(|_| wanted.quantity),
@@ -152,24 +203,20 @@ fn compare(
         revision: Since((revision != Revision::default()).then_some(revision)),
         ..parse_change(json!(fields).to_string().as_bytes(), &context.service)?
     };
-    known.predict_change(&change, now).map_err(rejected)?;
+    let predicted = known.predict_change(&change, context.service.now());
+    predicted.map_err(|code| Rejection::new(code, Some(known.id.clone())))?;
     let command = Command::ChangePromotion {
         promotion_id: known.id.clone(),
         change: context.fit_to_protocol(change),
     };
     context.check_protocol(&command)?;
-    Ok(Some((command, changes)))
+    Ok((LineOutcome::Changed(changes), Some(command)))
 }
 
-/// Refuses a line that has the id of `known`, but describes another sale: one with another start,
-/// or one with its own stock in place of a time slot that shares a pool.
-fn check_same_sale(
-    known: &Promotion,
-    body: &Value,
-    changes: &[FieldChange],
-) -> Result<(), Problem> {
+/// Refuses a line that has the id of `known`, but describes a sale with another start.
+fn check_same_start(known: &Promotion, wanted: &Offer) -> Result<(), Problem> {
     let id = &known.id;
-    if changes.iter().any(|change| change.field == "starts_at") {
+    if wanted.terms.starts_at != known.terms.starts_at {
         let reason = format!(
             "differs from the start of {id}, which has this row's id: to correct that sale, give \
              it and the row the same start; to add a sale, start it a minute later or import it \
@@ -177,9 +224,15 @@ fn check_same_sale(
         );
         return Err(Problem::invalid("starts_at", &reason));
     }
-    let mut pools = known.terms.pools.iter();
+    Ok(())
+}
+
+/// Refuses a line with its own stock in place of a time slot that shares a pool.
+pub(super) fn check_same_stock(old: &Terms, line: Line<'_>) -> Result<(), Problem> {
+    let id = &line.offer.promotion_id;
+    let mut pools = old.pools.iter();
     let shared = pools.find(|pool| qiang_sheets::is_pool_of_slots(pool.as_str()));
-    if let (Some(pool), None) = (shared, body.get("pools")) {
+    if let (Some(pool), None) = (shared, line.body.get("pools")) {
         let reason = format!(
             "is missing, but {id} shares the quantity of {pool}: import the row with shared \
              slots, or first discard the slots and their pool"
@@ -200,7 +253,7 @@ fn changes_slot_pool(old: &Terms, new: &Terms) -> bool {
 }
 
 /// A promotion in the format of the request that creates it, without its id.
-fn view(terms: &Terms, quantity: u64) -> Value {
+pub(super) fn view(terms: &Terms, quantity: u64) -> Value {
     let mut view = json!(TermsJson::from(terms));
     view["quantity"] = quantity.into();
     if let Some(draw) = view.get_mut("draw") {
@@ -213,12 +266,12 @@ fn view(terms: &Terms, quantity: u64) -> Value {
 }
 
 /// Whether a separate original price is set. Without one, both price fields hold the same value.
-fn has_original_price(promotion: &Value) -> bool {
+pub(super) fn has_original_price(promotion: &Value) -> bool {
     promotion["price"]["original_cents"] != promotion["price"]["promotion_cents"]
 }
 
 /// Merges the fields of `body` into a promotion. Absent fields keep their values.
-fn corrected(mut old: Value, body: &Value) -> Value {
+pub(super) fn corrected(mut old: Value, body: &Value) -> Value {
     // `per_key` is replaced as a whole, so a key that is no longer listed loses its limit.
     if body["limits"].get("per_key").is_some() {
         old["limits"]["per_key"] = Value::Null;

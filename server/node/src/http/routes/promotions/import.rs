@@ -9,18 +9,22 @@ use std::collections::{BTreeSet, HashSet};
 use qiang_api::Problem;
 use qiang_api::limits::IMPORT_LINES_MAX;
 use qiang_api::reply::audit_view::FieldChange;
+use qiang_api::reply::plan_view::PlanNotes;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::channels::DeclaredChannels;
 use qiang_api::request::offer::Offer;
 use qiang_api::request::promotion_body::parse_create;
 use qiang_api::request::query::Query;
-use qiang_engine::{PromotionId, Refusal};
+use qiang_engine::ids::PlanName;
+use qiang_engine::promotion::Promotion;
+use qiang_engine::{PromotionId, Refusal, protocol};
 use qiang_sheets::file::BYTE_ORDER_MARK;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::{corrections, same_sku};
+use super::corrections::{self, Line};
+use super::{plans, same_sku};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
 
@@ -38,6 +42,33 @@ pub(super) enum LineOutcome {
     /// The promotion would be updated.
     Changed(Vec<FieldChange>),
     Updated(Vec<FieldChange>),
+    /// In a plan: the line and its promotion are over.
+    Past,
+    /// In a plan: the promotion was discarded or deleted.
+    Removed,
+    /// In a plan: the promotion has ended before the line's end.
+    Ended,
+}
+
+impl LineOutcome {
+    /// The outcome of doing what a dry run predicts.
+    pub(super) fn done(self) -> Self {
+        match self {
+            LineOutcome::Valid => LineOutcome::Created,
+            LineOutcome::Changed(changes) => LineOutcome::Updated(changes),
+            other => other,
+        }
+    }
+}
+
+/// How a line relates to other promotions and to its plan.
+#[derive(Debug, Default, PartialEq, Serialize)]
+pub(super) struct Relations {
+    /// Only a dry run looks for these.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overlaps: Vec<String>,
+    #[serde(flatten)]
+    pub plan: PlanNotes,
 }
 
 pub(super) type LineResult = Result<LineOutcome, Problem>;
@@ -49,26 +80,26 @@ pub(crate) async fn import(context: &ServerContext, request: ApiRequest<'_>) -> 
     let mut batch = Batch::new(query.rules);
     let parsed = parse_lines(request.body, &mut batch, &context.service)?;
     let needed = (batch.offers.iter()).map(|offer| offer.terms.min_protocol_version());
+    let needed = needed.chain(batch.rules.plan.iter().map(|_| protocol::PLANS));
     context.require_protocol(needed.max().unwrap_or_default())?;
-    let overlaps = batch.relate(context, query.dry_run).await?;
-    let results = batch.run(context, query.dry_run, request.by()).await;
+    let results = batch.run(context, query.dry_run, request.by()).await?;
     let mut out = Vec::with_capacity(RESULT_BYTES * parsed.len());
-    let mut results = batch.ids().zip(&overlaps).zip(results);
+    let mut results = batch.ids().zip(results);
     for (at, parsed) in parsed {
+        let mut relations = Relations::default();
         let result = parsed.and_then(|()| {
-            let ((id, overlaps), result) = results.next().expect("every offer has its result");
+            let (id, (result, own)) = results.next().expect("every offer has its result");
+            relations = own;
             let about = |problem: Problem| problem.about(Some(id.clone()));
-            result
-                .map(|outcome| (id, outcome, &overlaps[..]))
-                .map_err(about)
+            result.map(|outcome| (id, outcome)).map_err(about)
         });
-        write_result(query.first_line + at, &result, &mut out);
+        write_result(query.first_line + at, &result, &relations, &mut out);
     }
     Ok(Reply::new(200, Media::Ndjson, out))
 }
 
 /// How an import treats the promotions that exist.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     /// Existing promotions are corrected.
     pub update: bool,
@@ -76,6 +107,8 @@ pub(super) struct Rules {
     pub current_stock: bool,
     /// A line is the existing promotion that has its SKUs and its start, whatever id that has.
     pub match_sku_and_start: bool,
+    /// The plan that the lines belong to. It needs `update`.
+    pub plan: Option<PlanName>,
 }
 
 /// The promotions of the valid lines, in order.
@@ -122,12 +155,12 @@ impl Batch {
     }
 
     /// Gives the promotions the ids of their existing matches, if the rules ask for that. Returns
-    /// the ids of the sales that each one overlaps. Only a dry run looks for those.
-    pub(super) async fn relate(
+    /// the promotions of their SKUs, if that or a dry run needs them.
+    async fn match_ids(
         &mut self,
         context: &ServerContext,
         dry_run: bool,
-    ) -> Result<Vec<Vec<String>>, Problem> {
+    ) -> Result<Vec<Promotion>, Problem> {
         let must_match = self.rules.match_sku_and_start;
         let skus = self.offers.iter().flat_map(|offer| &offer.terms.sku_ids);
         let skus: BTreeSet<&str> = skus
@@ -142,33 +175,45 @@ impl Batch {
         };
         let now = context.service.now();
         if must_match {
-            same_sku::adopt_ids(&mut self.offers, &known, now);
+            same_sku::adopt_ids(&mut self.offers, &known, self.rules.plan.is_some(), now);
         }
-        Ok(if dry_run {
-            same_sku::overlaps(&self.offers, &known, now)
-        } else {
-            vec![Vec::new(); self.offers.len()]
-        })
+        Ok(known)
     }
 
-    /// Returns one result for each promotion.
+    /// Returns one result for each promotion. The promotions then have their final ids.
     pub(super) async fn run(
-        &self,
+        &mut self,
         context: &ServerContext,
         dry_run: bool,
         by: Option<&str>,
-    ) -> Vec<LineResult> {
-        if self.rules.update {
-            let lines = corrections::Lines {
-                offers: &self.offers,
-                bodies: &self.bodies,
-                is_current_stock: self.rules.current_stock,
-                is_identified_by_start: self.rules.match_sku_and_start,
-            };
-            corrections::import(context, lines, dry_run, by).await
+    ) -> Result<Vec<(LineResult, Relations)>, Problem> {
+        let known = self.match_ids(context, dry_run).await?;
+        let rules = &self.rules;
+        let results = if rules.update {
+            let lines = self.offers.iter().zip(&self.bodies);
+            let lines: Vec<_> = lines
+                .map(|(offer, body)| Line { offer, body, rules })
+                .collect();
+            corrections::import(context, &lines, dry_run, by).await
         } else {
-            create(context, &self.offers, dry_run, by).await
-        }
+            let results = create(context, &self.offers, dry_run, by).await.into_iter();
+            results.map(|own| (own, PlanNotes::default())).collect()
+        };
+        // Where a plan changes nothing, the promotion counts as it is, and not as its line says.
+        let is_compared = |result: &LineResult| {
+            let changes = matches!(result, Ok(LineOutcome::Valid | LineOutcome::Changed(_)));
+            dry_run && (changes || rules.plan.is_none())
+        };
+        let compared = self.offers.iter().zip(&results);
+        let compared = compared.filter(|(_, (result, _))| is_compared(result));
+        let compared: Vec<Offer> = compared.map(|(offer, _)| offer.clone()).collect();
+        let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
+        let relate = |(result, plan): (LineResult, PlanNotes)| {
+            let overlaps = is_compared(&result).then(|| found.next()).flatten();
+            let overlaps = overlaps.filter(|_| result.is_ok()).unwrap_or_default();
+            (result, Relations { overlaps, plan })
+        };
+        Ok(results.into_iter().map(relate).collect())
     }
 }
 
@@ -203,8 +248,10 @@ struct ImportQuery {
 fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
     let mut query = Query::parse(query)?;
     let dry_run = query.take_flag("dry_run")?;
+    let plan = plans::take_plan(&mut query)?;
     let rules = Rules {
-        update: query.take_flag("update")?,
+        update: query.take_flag("update")? || plan.is_some(),
+        plan,
         current_stock: query.take_flag("current_stock")?,
         match_sku_and_start: query.take_flag("match_sku_and_start")?,
     };
@@ -265,17 +312,22 @@ pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Resul
     })
 }
 
-/// The promotion of a line, what happened to it, and the sales that it overlaps.
-type Accepted<'a> = (&'a PromotionId, LineOutcome, &'a [String]);
+/// The promotion of a line, and what happened to it.
+type Accepted<'a> = (&'a PromotionId, LineOutcome);
 
 /// Appends the result of one line.
-fn write_result(line: u64, result: &Result<Accepted<'_>, Problem>, out: &mut Vec<u8>) {
+fn write_result(
+    line: u64,
+    result: &Result<Accepted<'_>, Problem>,
+    relations: &Relations,
+    out: &mut Vec<u8>,
+) {
     out.extend_from_slice(format!("{{\"line\":{line},").as_bytes());
+    for (name, value) in json!(relations).as_object().into_iter().flatten() {
+        out.extend_from_slice(format!("\"{name}\":{value},").as_bytes());
+    }
     match result {
-        Ok((id, outcome, overlaps)) => {
-            if !overlaps.is_empty() {
-                out.extend_from_slice(format!("\"overlaps\":{},", json!(overlaps)).as_bytes());
-            }
+        Ok((id, outcome)) => {
             let is_created = *outcome == LineOutcome::Created;
             let status = if is_created { 201 } else { 200 };
             let outcome = serde_json::to_string(outcome).unwrap_or_default();
@@ -347,12 +399,12 @@ mod tests {
         let id = PromotionId::new("A").unwrap();
         let written = |result: &Result<Accepted<'_>, Problem>| -> Value {
             let mut out = Vec::new();
-            write_result(7, result, &mut out);
+            write_result(7, result, &Relations::default(), &mut out);
             assert_eq!(out.pop(), Some(b'\n'));
             serde_json::from_slice(&out).unwrap()
         };
         let created = serde_json::json!({"line": 7, "status": 201, "promotion_id": "A", "outcome": "created"});
-        assert_eq!(written(&Ok((&id, LineOutcome::Created, &[]))), created);
+        assert_eq!(written(&Ok((&id, LineOutcome::Created))), created);
         let refused = written(&Err(Problem::invalid("quantity", "is missing")));
         let fields = ["line", "status", "code", "field"].map(|field| refused[field].to_string());
         assert_eq!(fields, ["7", "400", "\"invalid_request\"", "\"quantity\""]);

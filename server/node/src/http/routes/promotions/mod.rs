@@ -5,6 +5,8 @@
 mod corrections;
 pub(crate) mod import;
 mod merge_patch;
+mod plan_rule;
+pub(crate) mod plans;
 pub(crate) mod same_sku;
 pub(crate) mod sheets;
 
@@ -15,7 +17,7 @@ use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
 use qiang_api::request::promotion_body::{parse_change, parse_create};
 use qiang_api::request::query::{Query, path_id};
-use qiang_engine::command::Code;
+use qiang_engine::command::{Code, PromotionSearch};
 use qiang_engine::ids::check_id;
 use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
@@ -318,7 +320,11 @@ pub(super) fn take_state(query: &mut Query<'_>) -> Result<Option<PromotionState>
 
 fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
     let mut query = Query::parse_with_repeats(query, &["promotion_id"])?;
+    let (from, to) = query.take_period()?;
+    let text = query.take("search").unwrap_or_default().to_lowercase();
+    let search = PromotionSearch { from, to, text };
     let filter = PromotionFilter {
+        search: (search != PromotionSearch::default()).then_some(search),
         state: take_state(&mut query)?,
         ids: query.take_ids("promotion_id")?,
         sku_id: query.take("sku_id"),
@@ -376,6 +382,7 @@ mod tests {
             ("limit", "limit=0"),
             ("limit", "limit=1001"),
             ("limit", "limit=many"),
+            ("from", "from=Monday"),
             ("after", "after=a%0Ab"),
             ("colour", "colour=red"),
         ] {

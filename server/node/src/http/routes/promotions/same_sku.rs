@@ -18,7 +18,7 @@ const COMPARED_MAX: usize = 32;
 /// Gives each offer the id of the existing promotion that has its SKUs and its start. An offer
 /// keeps its id if that exists, or if several promotions match. A deleted promotion matches if no
 /// other does, so that the same sheet cannot revive it.
-pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) {
+pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool, now: UnixMs) {
     let identity = |terms: &Terms| {
         let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
         (skus, terms.starts_at)
@@ -31,9 +31,12 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], now: UnixMs) 
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
     let mut deleted = HashMap::new();
     for promotion in known {
-        // A moved promotion belongs to the offer with its start, not to the one with its id.
+        // A moved promotion belongs to the offer with its start, not to the one with its id. But
+        // in a plan, an unchanged row stays with the sale that staff have moved.
         let own_start = own_starts.get(&promotion.id);
-        if own_start.is_some_and(|start| start.is_none() || *start == promotion.terms.starts_at) {
+        if own_start
+            .is_some_and(|start| is_plan || start.is_none() || *start == promotion.terms.starts_at)
+        {
             continue;
         }
         let sale = identity(&promotion.terms);

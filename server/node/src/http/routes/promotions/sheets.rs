@@ -11,6 +11,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use qiang_api::Problem;
 use qiang_api::limits::IMPORT_LINES_MAX;
+use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::channels::DeclaredChannels;
@@ -21,12 +22,14 @@ use qiang_sheets as sheets;
 use qiang_sheets::SheetError;
 use qiang_sheets::cell::{money, time};
 use qiang_sheets::file::FileBounds;
+use qiang_sheets::plan::Planned;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetOptions};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::import::{Batch, LineOutcome, Rules, numbered_lines, parse_offer};
+use super::plans;
 use crate::frontend::ServerContext;
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
@@ -54,18 +57,23 @@ pub(crate) async fn preview(
         return Err(Problem::overloaded("other files are being read; try again"));
     };
     let permit = Arc::new(permit);
+    if let Some(plan) = options.plan() {
+        options.planned = plans::read_all(context, plan).await?;
+    }
     let (mut sheet, mut batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     options.existing = existing(context, &sheet).await?;
     if !options.existing.is_empty() {
         drop((sheet, batch));
-        (sheet, batch) = read_on_thread(body, options, permit.clone()).await?;
+        (sheet, batch) = read_on_thread(body, options.clone(), permit.clone()).await?;
     }
-    let overlaps = batch.relate(context, true).await?;
-    let results = batch.run(context, true, None).await;
-    let offered = sheet.rows.iter_mut().filter(|row| row.problems.is_empty());
-    for ((row, result), (id, overlaps)) in offered.zip(results).zip(batch.ids().zip(overlaps)) {
+    let results = batch.run(context, true, None).await?;
+    let offered = sheet.rows.iter_mut().filter(|row| row.is_pending());
+    for ((row, (result, relations)), id) in offered.zip(results).zip(batch.ids()) {
         match result {
             Ok(LineOutcome::Exists) => row.outcome = Outcome::Exists,
+            Ok(LineOutcome::Past) => row.outcome = Outcome::Past,
+            Ok(LineOutcome::Removed) => row.outcome = Outcome::Removed,
+            Ok(LineOutcome::Ended) => row.outcome = Outcome::Ended,
             Ok(LineOutcome::Changed(changes)) => {
                 let changes = changes.iter().map(|change| json!(change));
                 row.record(Outcome::Changed, changes.collect(), now);
@@ -76,9 +84,11 @@ pub(crate) async fn preview(
             Err(problem) if problem.status() >= 429 => return Err(problem),
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
-        row.relate(id.as_str(), overlaps);
+        row.relate(id.as_str(), relations.overlaps);
+        row.plan = relations.plan;
     }
     drop(batch);
+    sheet.find_leftovers(&options);
     Ok(Reply::json(200, &sheet))
 }
 
@@ -96,19 +106,20 @@ async fn read_on_thread(
     Ok(read?)
 }
 
-/// Looks up the promotions whose rows have a date without a year, for [`SheetOptions::existing`].
+/// Looks up the promotions that the rows depend on, for [`SheetOptions::existing`].
 async fn existing(
     context: &ServerContext,
     sheet: &Sheet,
 ) -> Result<HashMap<String, Value>, Problem> {
-    let ids = sheet.rows.iter().filter_map(Row::id_if_year_is_assumed);
+    let ids = sheet.lookups.iter();
     let ids: Vec<PromotionId> = ids.filter_map(|id| id.parse().ok()).collect();
     let mut existing = HashMap::new();
     for found in context.service.find_by_id(&ids).await {
         if let Some(known) = found? {
-            let starts_at = known.terms.starts_at.map(Time);
-            let times = json!({"created_at": Time(known.created_at), "starts_at": starts_at});
-            existing.insert(known.id.to_string(), times);
+            let mut view = json!(TermsJson::from(&*known.terms));
+            view["created_at"] = json!(Time(known.created_at));
+            view["state"] = known.state(context.service.now()).as_str().into();
+            existing.insert(known.id.to_string(), view);
         }
     }
     Ok(existing)
@@ -139,6 +150,7 @@ fn parse_query(
             slots: take_parsed(&mut query, "slots")?,
             current_stock: query.take_flag("current_stock")?,
             date_order: take_parsed(&mut query, "date_order")?,
+            plan: plans::take_plan(&mut query)?,
             ..Mapping::default()
         },
         accept_suggestions: query.take_flag("accept_suggestions")?,
@@ -146,6 +158,7 @@ fn parse_query(
         update: query.take_flag("update")?,
         now,
         existing: HashMap::new(),
+        planned: Planned::new(),
         bounds: BOUNDS,
         channels: Some(channels),
     };
@@ -200,11 +213,12 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
         }
     };
     let mut batch = Batch::new(Rules {
-        update: options.update,
+        update: options.updates(),
+        plan: options.plan().cloned(),
         current_stock: sheet.current_stock,
         match_sku_and_start: sheet.is_identified_by_sku_and_start,
     });
-    for row in sheet.rows.iter_mut().filter(|row| row.problems.is_empty()) {
+    for row in sheet.rows.iter_mut().filter(|row| row.is_pending()) {
         let line = json!(row.promotion).to_string();
         if let Err(problem) = batch.push(line.as_bytes(), &declared) {
             row.refuse(problem.code(), problem.detail());

@@ -1,0 +1,31 @@
+//! Applies the changes of plans' statements.
+
+use crate::ids::PromotionId;
+use crate::plan::Statement;
+use crate::shard::read::digest::statement_term;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Replaces the statement `from` with `to`.
+    pub(crate) fn replace_statement(
+        &mut self,
+        id: &PromotionId,
+        from: Option<&Statement>,
+        to: Option<&Statement>,
+    ) -> Result<(), ApplyError> {
+        if self.plans.get(id) != from {
+            return Err(ApplyError::WrongStatement(id.clone()));
+        }
+        let term = |own: Option<&Statement>| own.map_or(0, |own| statement_term(id, own));
+        self.digest = self.digest.wrapping_sub(term(from)).wrapping_add(term(to));
+        let mut to = to.cloned();
+        // Equal terms share their memory.
+        if let Some((new, promotion)) = to.as_mut().zip(self.promotion(id))
+            && new.terms == promotion.terms
+        {
+            new.terms = promotion.terms.clone();
+        }
+        self.plans.set(id, to);
+        Ok(())
+    }
+}

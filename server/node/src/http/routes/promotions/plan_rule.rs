@@ -1,0 +1,158 @@
+//! Decides what one line of a plan does. It is a three-way merge of the line, the plan's last
+//! statement and the promotion: a field changes only if the line differs from the statement.
+//!
+//! Invariant: a promotion and its statement change in one command. So an import that was
+//! interrupted can be repeated, and never takes its own change for an edit by hand.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use qiang_api::Problem;
+use qiang_api::reply::plan_view::PlanNotes;
+use qiang_api::request::offer::Offer;
+use qiang_engine::UnixMs;
+use qiang_engine::command::{Code, PlanCommand};
+use qiang_engine::ids::PlanName;
+use qiang_engine::plan::{PlannedPromotion, Statement};
+use qiang_engine::promotion::{Promotion, PromotionState};
+use serde_json::{Map, Value};
+
+use super::corrections::{
+    Line, Step, changes_between, check_same_stock, corrected, has_original_price, offer_of, update,
+    view,
+};
+use super::import::LineOutcome;
+use crate::frontend::ServerContext;
+
+pub(super) fn decide(
+    context: &ServerContext,
+    plan: &PlanName,
+    line: Line<'_>,
+    found: &PlannedPromotion,
+    notes: &mut PlanNotes,
+) -> Result<Step, Problem> {
+    let now = context.service.now();
+    let own = found.statement.as_ref().filter(|own| own.plan == *plan);
+    let is_over = line.offer.terms.ends_at.is_some_and(|end| end <= now);
+    if is_over && !(own.is_some() && found.is_open(now)) {
+        return Ok((LineOutcome::Past, None));
+    }
+    if let Some(other) = found
+        .statement
+        .as_ref()
+        .filter(|it| own.is_none() && !it.is_kept)
+    {
+        notes.other_plan = Some(other.plan.to_string());
+        let reason = format!("{} belongs to the plan {}", found.id, other.plan);
+        return Err(Problem::invalid("plan", &reason));
+    }
+    let record = |stated: Offer, command| {
+        let statement = Statement {
+            plan: plan.clone(),
+            quantity: stated.quantity,
+            terms: Arc::from(stated.terms),
+            is_kept: false,
+            version: found.next_version(),
+        };
+        Some(PlanCommand::write(found, Some(statement), command))
+    };
+    // An adopted promotion counts as if the plan had stated it as it is.
+    let (terms, quantity) = match (own, &found.promotion) {
+        (Some(own), _) => (&own.terms, own.quantity),
+        (None, Some(known)) => (&known.terms, known.imported_quantity()),
+        (None, None) => {
+            let create = record(line.offer.clone(), Some(line.offer.create()));
+            return Ok((LineOutcome::Valid, create));
+        }
+    };
+    let before = view(terms, quantity);
+    let mut stated = offer_of(&corrected(before.clone(), line.body))?;
+    let after = view(&stated.terms, stated.quantity);
+    let (outcome, command) = match found.promotion.as_ref().map(|it| (it, it.state(now))) {
+        None | Some((_, PromotionState::Deleted)) => (LineOutcome::Removed, None),
+        Some((known, PromotionState::Ended)) if !reopens(known, own, &stated, now)? => {
+            (LineOutcome::Ended, None)
+        }
+        Some((known, _)) => {
+            if line.rules.match_sku_and_start {
+                check_same_stock(terms, line)?;
+            }
+            let live = view(&known.terms, known.imported_quantity());
+            let mut wanted = merge(&before, &after, &live);
+            wanted["promotion_id"] = known.id.as_str().into();
+            let step = update(context, known, offer_of(&wanted)?, line.rules)?;
+            if let LineOutcome::Changed(changes) = &step.0 {
+                let edited = changes_between(&before, &live)
+                    .into_iter()
+                    .map(|it| it.field);
+                let is_changed = |field: &String| changes.iter().any(|it| it.field == *field);
+                notes.overrides = edited.filter(is_changed).collect();
+            }
+            step
+        }
+    };
+    // The changed cells of an ended sale are not recorded, so they apply if staff reopen it.
+    let is_restated = before != after && outcome != LineOutcome::Ended;
+    notes.adopts = own.is_none();
+    notes.unrecorded = is_restated || own.is_none_or(|own| own.is_kept);
+    if !notes.unrecorded {
+        return Ok((outcome, None));
+    }
+    // A row without an end is never past, so its statement must outlive the promotion.
+    stated.terms.ends_at = line.offer.terms.ends_at;
+    Ok((outcome, record(stated, command)))
+}
+
+/// Whether the plan has extended a sale that ran out. A called-off sale is never reopened. Fails if
+/// the line has another start, because it then describes a new sale that needs its own id.
+fn reopens(
+    known: &Promotion,
+    own: Option<&Statement>,
+    stated: &Offer,
+    now: UnixMs,
+) -> Result<bool, Problem> {
+    let earlier = own.map_or(&known.created_terms, |own| &own.terms);
+    if ![earlier.starts_at, known.terms.starts_at].contains(&stated.terms.starts_at) {
+        return Err(stated.rejected(Code::Ended).into());
+    }
+    Ok(own.is_some() && earlier.ends_at != stated.terms.ends_at && known.has_run_out(now))
+}
+
+/// Applies to `live` what has changed from `before` to `after`.
+fn merge(before: &Value, after: &Value, live: &Value) -> Value {
+    // A promotion without an original price has its sale price in both fields.
+    let original = |view: &Value| view["price"]["original_cents"].clone();
+    let keeps_original = has_original_price(before) && original(before) == original(live);
+    let views = [(before, false), (after, false), (live, keeps_original)];
+    let [before, after, live] = views.map(|(view, keeps_original)| {
+        let mut view = view.clone();
+        if view["price"].is_object() && !has_original_price(&view) && !keeps_original {
+            view["price"]["original_cents"] = Value::Null;
+        }
+        view
+    });
+    let mut merged = merge_fields(&before, &after, &live);
+    // Amounts in different currencies cannot be mixed.
+    if before["price"] != after["price"] && after["price"]["currency"] != live["price"]["currency"]
+    {
+        merged["price"] = after["price"].clone();
+    }
+    merged
+}
+
+fn merge_fields(before: &Value, after: &Value, live: &Value) -> Value {
+    if before == after {
+        return live.clone();
+    }
+    let (Value::Object(stated), Value::Object(current)) = (after, live) else {
+        return after.clone();
+    };
+    let mut fields = Map::new();
+    for name in stated.keys().chain(current.keys()).collect::<BTreeSet<_>>() {
+        let value = merge_fields(&before[name], &after[name], &live[name]);
+        if !value.is_null() {
+            fields.insert(name.clone(), value);
+        }
+    }
+    Value::Object(fields)
+}

@@ -1,0 +1,135 @@
+//! Finds the promotions of a plan that its sheet no longer describes.
+//!
+//! Invariant: a promotion that may belong to a refused, skipped or filtered row is neither pruned
+//! nor forgotten. If it is not certain that the row describes it, it is still listed.
+
+use std::collections::{BTreeMap, HashSet};
+
+use jiff::Timestamp;
+use qiang_api::reply::plan_view::PlannedJson;
+use qiang_api::reply::time::Time;
+use serde::Serialize;
+
+use crate::row::{Mention, without_start};
+use crate::{Outcome, Row, Sheet, SheetOptions};
+
+/// A coming or running sale without a row.
+#[derive(Debug, Serialize)]
+pub struct Leftover {
+    pub promotion_id: String,
+    pub starts_at: Option<Time>,
+    /// `None` if it can be pruned.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a leftover cannot be pruned. Each message completes a sentence that starts with "it".
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    #[error("may belong to a row that is refused or cannot be read")]
+    UnreadRow,
+    #[error("has orders")]
+    HasOrders,
+    #[error("has started")]
+    Started,
+    #[error("is the pool of a sale that stays")]
+    PoolInUse,
+}
+
+/// The sales that the rows of a sheet describe, or may describe.
+#[derive(Default)]
+struct Described<'a> {
+    ids: HashSet<&'a str>,
+    /// The id cell and the starts of each row that is not imported.
+    starts: HashSet<(&'a str, Timestamp)>,
+    /// The id cells of the rows that may stand for any sale of their goods.
+    unclear: HashSet<&'a str>,
+    /// A refused row does not even name its goods.
+    is_all_unclear: bool,
+}
+
+impl<'a> Described<'a> {
+    fn by(rows: &'a [Row], mentions: &'a BTreeMap<u32, Mention>) -> Self {
+        let mut all = Described::default();
+        let (mut read, mut refused) = (HashSet::new(), HashSet::new());
+        for row in rows {
+            if row.promotion.is_some() {
+                all.ids.extend(row.texts("pools").chain([row.id()]));
+                read.insert(row.number);
+            }
+            if row.outcome == Outcome::Refused {
+                refused.insert(row.number);
+            }
+        }
+        for (number, mention) in mentions {
+            let (name, is_refused) = (mention.name.as_deref(), refused.contains(number));
+            if !read.contains(number) {
+                all.ids.extend(mention.ids.iter().map(String::as_str));
+                let starts = mention.starts.iter();
+                all.starts
+                    .extend(starts.filter_map(|at| Some((name?, *at))));
+            }
+            if is_refused || mention.ids.is_empty() {
+                all.unclear.extend(name);
+            }
+            all.is_all_unclear |= is_refused && name.is_none();
+        }
+        all
+    }
+
+    fn has(&self, sale: &PlannedJson) -> bool {
+        let stem = without_start(&sale.promotion_id);
+        let mut names = sale.planned_sku_ids.iter().chain(&stem);
+        let start = sale.planned_starts_at.map(Time::timestamp);
+        self.ids.contains(sale.promotion_id.as_str())
+            || start.is_some_and(|at| names.any(|name| self.starts.contains(&(name, at))))
+    }
+
+    fn may_have(&self, sale: &PlannedJson) -> bool {
+        let stem = without_start(&sale.promotion_id).unwrap_or_default();
+        let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
+        let skus = sale.planned_sku_ids.iter().map(String::as_str);
+        let mut names = skus.chain(first_parts).chain([stem.as_str()]);
+        self.is_all_unclear || names.any(|name| self.unclear.contains(name))
+    }
+}
+
+impl Sheet {
+    /// Lists the plan's promotions that have no row. Call it after the dry run, which gives each
+    /// row its final id and outcome.
+    pub fn find_leftovers(&mut self, options: &SheetOptions) {
+        let Some(plan) = &mut self.plan else { return };
+        let described = Described::by(&self.rows, &plan.mentions);
+        let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
+        let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
+        let wanted = wanted.iter().filter(|sale| sale.is_open());
+        let wanted_pools: HashSet<&String> = wanted.flat_map(|sale| &sale.pools).collect();
+        rest.retain(|sale| !wanted_pools.contains(&sale.promotion_id));
+        // A pool has no pools itself, so it follows its members.
+        rest.sort_by_key(|sale| sale.pools.is_empty());
+        let mut used_pools = HashSet::new();
+        for sale in rest {
+            let id = &sale.promotion_id;
+            let has_started = sale.starts_at.map(Time::timestamp) <= Some(options.now);
+            let obstacles = [
+                (Obstacle::UnreadRow, described.may_have(sale)),
+                (Obstacle::HasOrders, sale.has_orders),
+                (Obstacle::Started, has_started),
+                (Obstacle::PoolInUse, used_pools.contains(id)),
+            ];
+            let obstacle = obstacles
+                .into_iter()
+                .find_map(|(own, is)| is.then_some(own));
+            if sale.is_open() {
+                used_pools.extend(sale.pools.iter().filter(|_| obstacle.is_some()));
+                plan.leftovers.push(Leftover {
+                    promotion_id: id.clone(),
+                    starts_at: sale.starts_at,
+                    obstacle,
+                });
+            } else if obstacle != Some(Obstacle::UnreadRow) {
+                plan.obsolete.push(id.clone());
+            }
+        }
+    }
+}

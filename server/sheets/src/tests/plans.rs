@@ -1,0 +1,156 @@
+//! A sheet as a plan: its stricter cells, its past rows and its leftovers.
+
+use qiang_api::reply::plan_view::PlannedJson;
+
+use super::schedules::{each, slots};
+use super::*;
+
+const HEADINGS: &str = "SKU,qty,price,start date,end date,time,ok\n";
+
+fn plan(quantity: SlotQuantity) -> SheetOptions {
+    let mut options = slots(quantity);
+    options.mapping.plan = Some("weekly".parse().unwrap());
+    options
+}
+
+/// The options for the next import, after these rows were imported.
+fn imported(rows: &str, quantity: SlotQuantity) -> SheetOptions {
+    let mut options = plan(quantity);
+    options.mapping.filters = vec!["ok=y".to_owned()];
+    for row in read_rows(rows, &options).rows {
+        let time = |name| serde_json::from_str(&row.term(name).to_string()).unwrap();
+        let texts = |name| row.texts(name).map(str::to_owned).collect();
+        let sale = PlannedJson {
+            promotion_id: row.id().to_owned(),
+            state: "scheduled".to_owned(),
+            starts_at: time("starts_at"),
+            ends_at: time("ends_at"),
+            pools: texts("pools"),
+            planned_sku_ids: texts("sku_ids"),
+            planned_starts_at: time("starts_at"),
+            ..PlannedJson::default()
+        };
+        options.planned.insert(row.id().to_owned(), sale);
+    }
+    options
+}
+
+fn read_rows(rows: &str, options: &SheetOptions) -> Sheet {
+    let mut sheet = sheet_with(format!("{HEADINGS}{rows}\n"), options).unwrap();
+    sheet.find_leftovers(options);
+    sheet
+}
+
+fn leftovers(rows: &str, options: &SheetOptions) -> Value {
+    let all = read_rows(rows, options).plan.unwrap().leftovers.into_iter();
+    all.map(|own| (own.promotion_id, json!(own.obstacle)))
+        .collect()
+}
+
+#[test]
+fn a_row_that_is_not_imported_protects_its_sales() {
+    let tea = "T,5,9,2127/11/11,,10:00,y";
+    let options = imported(
+        &format!("{tea}\nM,5,9,2127/11/11,,10:00,y"),
+        SlotQuantity::Each,
+    );
+    let (prunable, unclear) = (
+        json!({"M-21271111-1000": null}),
+        json!({"M-21271111-1000": "unread_row"}),
+    );
+    for (row, expected) in [
+        ("", &prunable),
+        ("M,5,9,2127/11/11,,14:00,y", &prunable),
+        ("M,5,9,2127/11/18,,10:00,n", &prunable),
+        ("M,5,9,2127/11/11,,10:00,n", &json!({})),
+        ("M,lots,9,2127/11/11,,10:00,y", &json!({})),
+        ("M,lots,9,2127/11/11,,14:00,y", &unclear),
+        ("M,5,9,soon,,10:00,n", &unclear),
+        (",5,9,2127/11/11,,10:00,y", &unclear),
+        ("M", &unclear),
+    ] {
+        assert_eq!(
+            leftovers(&format!("{tea}\n{row}"), &options),
+            *expected,
+            "{row}"
+        );
+    }
+}
+
+#[test]
+fn shared_slots_keep_their_pool_and_a_pool_in_use_is_not_pruned() {
+    let mut options = imported("M,5,9,2127/11/11,2127/11/12,10:00,y", SlotQuantity::Shared);
+    let (first, second, pool) = ("M-21271111-1000", "M-21271112-1000", "M-21271111-1000-pool");
+    let shorter = "M,5,9,2127/11/12,,10:00,y";
+    let rows = read_rows(shorter, &options).rows;
+    assert_eq!(
+        (rows[0].id(), rows[1].term("pools")),
+        (pool, &json!([pool]))
+    );
+    assert_eq!(leftovers(shorter, &options), json!({first: null}));
+
+    options.planned.get_mut(second).unwrap().has_orders = true;
+    let expected = json!({first: null, second: "has_orders", pool: "pool_in_use"});
+    assert_eq!(leftovers("M,5,9,2127/11/18,,10:00,y", &options), expected);
+}
+
+#[test]
+fn a_past_row_is_ignored_whatever_its_cells_say() {
+    let rows = "M,lots,9,2127/5/1,2127/5/1,,y\nM,5,9,5月2日,5月2日,,y\nM,5,9,6月2日,,10:00,y\n\
+        M,lots,9,2127/5/3,2127/5/30,10:00,y";
+    let mut options = plan(SlotQuantity::Each);
+    options.bounds.rows = 9;
+    let Sheet {
+        rows, past_slots, ..
+    } = read_rows(rows, &options);
+    assert_eq!(past_slots, NonZero::new(28));
+    let outcomes: Vec<Outcome> = rows.iter().map(|row| row.outcome).collect();
+    assert_eq!(outcomes, [Outcome::Past, Outcome::Past, Outcome::Valid]);
+}
+
+#[test]
+fn an_end_date_includes_its_day() {
+    let file = "SKU,qty,start,end\nM,1,2127/11/10,2127/11/10\nT,1,2127/11/10,2127/11/11 0:00\n";
+    let ends = each(file, &plan(SlotQuantity::Each), "/ends_at");
+    assert_eq!(ends, json!([MIDNIGHT, MIDNIGHT]));
+}
+
+#[test]
+fn doubtful_cells_warn_and_refuse_only_a_plan() {
+    let start = "id,SKU,qty,price,start date,end date,time\na,A,1,9,2127/11/1,2127/11/7,20:00-2:00";
+    for (row, warning) in [
+        ("b,B,1,,2127/11/1,,10:00", Some(Warning::NoPrice)),
+        ("b,B,1,none,2127/11/1,,10:00", None),
+        ("b,,1,9,2127/11/1,,10:00", Some(Warning::NoSku)),
+        (
+            "b,1000120 1000121,1,9,2127/11/1,,10:00",
+            Some(Warning::SpaceInSku),
+        ),
+        ("b,2027 500,1,9,2127/11/1,,10:00", None),
+        (
+            "b,B,1,9,2127/11/1,2127/11/2,20:00-2:00",
+            Some(Warning::NightAfterEndDate),
+        ),
+        ("b,B,1,9,2127/11/1,,20:00-2:00", None),
+    ] {
+        let last = |options, strict| {
+            let options = SheetOptions { strict, ..options };
+            let mut rows = sheet_with(format!("{start}\n{row}\n"), &options)
+                .unwrap()
+                .rows;
+            assert_eq!(rows[0].cell_warnings, []);
+            rows.pop().unwrap()
+        };
+        let plain = last(slots(SlotQuantity::Each), true);
+        assert_eq!(plain.outcome, Outcome::Valid, "{row}");
+        assert_eq!(plain.cell_warnings, Vec::from_iter(warning), "{row}");
+        let is_refused =
+            |strict| last(plan(SlotQuantity::Each), strict).outcome == Outcome::Refused;
+        assert_eq!(is_refused(true), warning.is_some(), "{row}");
+        assert_eq!(
+            is_refused(false),
+            warning == Some(Warning::NoPrice),
+            "{row}"
+        );
+    }
+}

@@ -1,0 +1,156 @@
+//! The part of `qiang promo import --plan` that concerns the promotions without a row.
+//!
+//! Invariant: nothing is imported while there are leftovers and the user has not chosen what
+//! becomes of them. A moved slot would otherwise sell twice.
+
+use std::collections::HashSet;
+
+use clap::Args;
+use jiff::tz::TimeZone;
+use qiang_api::reply::plan_view::{PlanAction, PlanActionResult, PlanPage};
+use qiang_engine::ids::PlanName;
+use qiang_programs::client::Client;
+use qiang_programs::client::url::{url_encode, with_query};
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_sheets::Sheet;
+use qiang_sheets::cell::time::written;
+use qiang_sheets::plan::{Leftover, Obstacle, Planned, SheetPlan};
+use qiang_sheets::warnings::Warning;
+use serde_json::json;
+
+/// The promotions in one request. Grabs run between the requests.
+const IDS_AT_ONCE: usize = 200;
+
+/// What becomes of the coming and running sales that a plan's sheet no longer describes.
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct LeftoverArgs {
+    /// Discard the plan's coming sales without orders that the sheet no longer describes
+    #[arg(long)]
+    prune: bool,
+    /// Keep the plan's sales that the sheet no longer describes, and do not ask about them again
+    ///
+    /// With --prune, this keeps those that cannot be discarded.
+    #[arg(long)]
+    keep: bool,
+}
+
+fn path_of(plan: &PlanName) -> String {
+    format!("/v1/plans/{}", url_encode(plan.as_str()))
+}
+
+/// Reads all pages of a plan.
+pub(super) async fn read(plan: &PlanName, client: &Client) -> Result<Planned, Failure> {
+    let (mut planned, mut after) = (Planned::new(), None);
+    loop {
+        let path = with_query(&path_of(plan), &[("after", after)]);
+        let PlanPage { promotions, next } = client.get(&path).await?.read()?;
+        planned.extend(
+            promotions
+                .into_iter()
+                .map(|own| (own.promotion_id.clone(), own)),
+        );
+        if next.is_none() {
+            return Ok(planned);
+        }
+        after = next;
+    }
+}
+
+impl LeftoverArgs {
+    pub(super) fn is_chosen(self) -> bool {
+        self.prune || self.keep
+    }
+
+    fn action(self, leftover: &Leftover) -> Option<PlanAction> {
+        match leftover.obstacle {
+            None if self.prune => Some(PlanAction::Prune),
+            // Once its row is corrected, the next import can tell whether it is left over.
+            Some(Obstacle::UnreadRow) => None,
+            _ => self.keep.then_some(PlanAction::Keep),
+        }
+    }
+
+    /// The ids of the leftovers that get this action.
+    pub(super) fn ids(self, plan: Option<&SheetPlan>, action: PlanAction) -> Vec<&str> {
+        let all = plan.into_iter().flat_map(|plan| &plan.leftovers);
+        let chosen = all.filter(|own| self.action(own) == Some(action));
+        chosen.map(|own| own.promotion_id.as_str()).collect()
+    }
+
+    /// Takes back the warnings about overlaps with sales that are pruned.
+    pub(super) fn drop_pruned_overlaps(self, sheet: &mut Sheet) {
+        let pruned = self.ids(sheet.plan.as_ref(), PlanAction::Prune);
+        let pruned: HashSet<&str> = pruned.into_iter().collect();
+        for row in &mut sheet.rows {
+            row.overlaps.retain(|id| !pruned.contains(id.as_str()));
+            if row.overlaps.is_empty() {
+                row.warnings.retain(|own| *own != Warning::Overlaps);
+            }
+        }
+    }
+
+    /// Lists the leftovers on stderr. Fails if the user has yet to choose.
+    pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
+        for leftover in &plan.leftovers {
+            let start = leftover.starts_at.map(|at| written(at.timestamp(), zone));
+            let start = start.map(|at| format!(" ({at})")).unwrap_or_default();
+            let fate = match (self.action(leftover), leftover.obstacle) {
+                (Some(PlanAction::Prune), _) => ", to be discarded".to_owned(),
+                (Some(_), _) => ", to be kept".to_owned(),
+                (None, Some(obstacle)) => format!(", stays on sale because it {obstacle}"),
+                (None, None) => String::new(),
+            };
+            let id = printable(&leftover.promotion_id);
+            print_stderr(format_args!("no longer in the sheet: {id}{start}{fate}"));
+        }
+        if plan.leftovers.is_empty() || self.is_chosen() {
+            return Ok(());
+        }
+        Err(Failure::Refused(format!(
+            "nothing is imported, because the sheet no longer describes {} of the plan's sales: \
+             add --prune to discard the coming ones, or --keep to keep them",
+            plan.leftovers.len()
+        )))
+    }
+
+    /// Prunes and keeps the leftovers, and lets the plan forget what is obsolete.
+    pub(super) async fn apply(self, plan: &SheetPlan, client: &Client) -> Result<(), Failure> {
+        for (action, done) in [(PlanAction::Prune, "discarded"), (PlanAction::Keep, "kept")] {
+            let ids = self.ids(Some(plan), action);
+            let skipped = act(&plan.name, action, &ids, client).await?;
+            for id in &skipped {
+                let id = printable(id);
+                print_stderr(format_args!(
+                    "warning: {id} is not {done}: it is in use, or has just changed"
+                ));
+            }
+            if !ids.is_empty() {
+                print_stderr(format_args!(
+                    "{} {done}",
+                    ids.len().saturating_sub(skipped.len())
+                ));
+            }
+        }
+        let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
+        act(&plan.name, PlanAction::Forget, &obsolete, client)
+            .await
+            .map(drop)
+    }
+}
+
+/// Returns the ids that the node has skipped.
+async fn act(
+    plan: &PlanName,
+    action: PlanAction,
+    ids: &[&str],
+    client: &Client,
+) -> Result<Vec<String>, Failure> {
+    let mut skipped = Vec::new();
+    for ids in ids.chunks(IDS_AT_ONCE) {
+        let body = json!({"action": action, "promotion_ids": ids});
+        let result: PlanActionResult = client.post(&path_of(plan), Some(&body)).await?.read()?;
+        skipped.extend(result.skipped);
+    }
+    Ok(skipped)
+}

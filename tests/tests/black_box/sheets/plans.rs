@@ -1,0 +1,168 @@
+//! A sheet as a plan: adoption, other plans, moved sales, shared slots and backups. `plan_model.rs`
+//! tests the rule itself.
+
+use qiang_tests::Node;
+use serde_json::{Value, json};
+
+use super::weekly::{ids, import};
+use crate::node::backup::restored;
+
+const PLAN: &str = "--plan weekly --id-from sku,start";
+
+const SHEET: &str = "SKU,qty,price,start\nM,5,9,2127/11/11 10:00\nT,5,9,2127/11/11 10:00\n";
+
+const MILK: &str = "M-21271111-1000";
+const TEA: &str = "T-21271111-1000";
+
+fn price(node: &Node, id: &str) -> Value {
+    node.promotion_by_id(id).view()["price"]["promotion_cents"].clone()
+}
+
+fn raise_price(node: &Node, id: &str) {
+    let change = json!({"price": {"promotion_cents": 9900, "currency": "CNY"}});
+    node.promotion_by_id(id).patch(&change).expect(200);
+}
+
+#[test]
+fn the_first_import_asks_before_it_changes_what_it_adopts() {
+    let node = Node::start();
+    import(&node, SHEET, "").ok();
+    raise_price(&node, "M");
+    import(&node, SHEET, PLAN).fails_naming(2, &["1 that the plan adopts", "--yes"]);
+    assert_eq!(price(&node, "M"), 9900);
+    import(&node, SHEET, &format!("{PLAN} --yes")).fails_naming(0, &["0 created, 1 updated"]);
+    assert_eq!(price(&node, "M"), 900);
+
+    // The unchanged row was adopted too, under the id that it had.
+    node.cli(&["promo", "discard", "T", "--yes"]).ok();
+    import(&node, SHEET, PLAN).fails_naming(0, &["T was discarded or deleted"]);
+    assert_eq!(ids(&node), json!(["M"]));
+}
+
+#[test]
+fn a_plan_cannot_change_or_prune_the_sales_of_another() {
+    let node = Node::start();
+    import(&node, SHEET, PLAN).ok();
+    let (other, tea) = (
+        PLAN.replace("weekly", "tea"),
+        SHEET.replace("M,5,9,2127/11/11 10:00\n", ""),
+    );
+    import(&node, &tea, &other).fails_naming(1, &["belongs to the plan weekly", "--keep"]);
+    let prune = json!({"action": "prune", "promotion_ids": [TEA]});
+    assert_eq!(
+        node.post("/v1/plans/tea", &prune).expect(200)["skipped"],
+        json!([TEA])
+    );
+
+    let milk = SHEET.replace("T,5,9,2127/11/11 10:00\n", "");
+    import(&node, &milk, &format!("{PLAN} --keep")).ok();
+    import(&node, &tea, &other).fails_naming(0, &["the plan adopts: 1"]);
+    import(&node, &milk, &format!("{PLAN} --prune")).ok();
+    assert_eq!(ids(&node), json!([MILK, TEA]));
+    import(&node, &milk, "--prune").fails_naming(2, &["need --plan"]);
+}
+
+#[test]
+fn a_row_can_follow_a_moved_sale_and_another_can_take_its_slot() {
+    let node = Node::start();
+    import(&node, SHEET, PLAN).ok();
+    let later = json!({"starts_at": "2127-11-12T02:00:00.000Z"});
+    node.promotion_by_id(MILK).patch(&later).expect(200);
+    let followed = SHEET.replacen("11/11", "11/12", 1);
+    for sheet in [SHEET, &followed] {
+        import(&node, sheet, PLAN).fails_naming(0, &["2 there already"]);
+    }
+    let both = followed + "M,7,9,2127/11/11 10:00\n";
+    import(&node, &both, PLAN).fails_naming(0, &["1 created, 0 updated"]);
+    import(&node, &both, PLAN).fails_naming(0, &["3 there already"]);
+    assert_eq!(ids(&node), json!([MILK, format!("{MILK}-2"), TEA]));
+    assert_eq!(
+        node.promotion_by_id(MILK).view()["starts_at"],
+        later["starts_at"]
+    );
+}
+
+#[test]
+fn shared_slots_move_within_their_pool_and_are_pruned_with_it() {
+    let node = Node::start();
+    let sheet = "SKU,qty,start date,time\nM,3,2127/11/11,10:00-12:00;20:00-22:00\n";
+    let flags = "--plan weekly --slots shared --prune";
+    import(&node, sheet, flags).fails_naming(0, &["3 created"]);
+    let moved = sheet.replace("10:00-12:00", "14:00-16:00");
+    import(&node, &moved, flags).fails_naming(0, &["1 discarded", "1 created, 1 updated"]);
+    import(&node, &moved, flags).fails_naming(0, &["3 there already"]);
+    let pool = format!("{MILK}-pool");
+    assert_eq!(
+        node.promotion_by_id("M-21271111-1400").view()["pools"],
+        json!([pool])
+    );
+    let prune = json!({"action": "prune", "promotion_ids": [pool]});
+    assert_eq!(
+        node.post("/v1/plans/weekly", &prune).expect(200)["skipped"],
+        json!([pool])
+    );
+    import(&node, &moved.replace("11/11", "11/18"), flags)
+        .fails_naming(0, &["3 discarded", "3 created"]);
+}
+
+#[test]
+fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
+    let node = Node::start();
+    let [mapping, backup] = ["plan.json", "backup"].map(|name| node.scratch(name));
+    import(
+        &node,
+        SHEET,
+        &format!("{PLAN} --save-mapping {}", mapping.display()),
+    )
+    .ok();
+    raise_price(&node, MILK);
+    node.cli(&["promo", "discard", TEA, "--yes"]).ok();
+    node.cli(&["raft", "snapshot", "save", &backup.to_string_lossy()])
+        .ok();
+    let copy = restored(&backup, &node.scratch("copy"));
+    let flags = format!("--mapping {}", mapping.display());
+    import(&copy, SHEET, &flags).fails_naming(0, &["0 created, 0 updated"]);
+    let preview = import(&copy, &SHEET.replace(",9,", ",8,"), &flags);
+    assert!(
+        preview
+            .ok()
+            .contains("overrides an edit by hand of sale price")
+    );
+    assert_eq!(
+        (ids(&copy), price(&copy, MILK)),
+        (json!([MILK]), json!(800))
+    );
+}
+
+#[test]
+fn every_page_of_a_plan_is_read() {
+    let node = Node::start();
+    let line = |number| format!(r#"{{"promotion_id":"P{number}","quantity":1}}"#);
+    let lines: Vec<String> = (0..300).map(line).collect();
+    node.post_text("/v1/promotions/import?plan=weekly", &lines.join("\n"));
+    assert!(node.get("/v1/plans/weekly").json()["next"].is_string());
+    import(&node, SHEET, PLAN).fails_naming(1, &["no longer describes 300 "]);
+}
+
+#[test]
+fn promotions_are_listed_by_time_and_text() {
+    let node = Node::start();
+    let sheet = "id,SKU,title,qty,start,end\n\
+        a,X1,Äpfel,1,2127/11/1 8:00,2127/11/2 8:00\nb,X2,Tea,1,2127/11/2 8:00,\n";
+    import(&node, sheet, "").ok();
+    for (query, expected) in [
+        ("from=2127-11-02T00:00:00Z", "b"),
+        ("to=2127-11-02T00:00:00Z", "a"),
+        ("from=2127-11-01T12:00:00Z&to=2127-11-02T12:00:00Z", "ab"),
+        ("search=%C3%A4PF", "a"),
+        ("search=x2", "b"),
+        ("search=tea&sku_id=X1", ""),
+    ] {
+        let page = node.get(&format!("/v1/promotions?{query}")).expect(200);
+        let found = page["promotions"].as_array().expect("a list").iter();
+        let found: String = found
+            .filter_map(|own| own["promotion_id"].as_str())
+            .collect();
+        assert_eq!(found, expected, "{query}");
+    }
+}
