@@ -3,7 +3,8 @@
 // Invariant: the page never waits for the checks, because they take seconds without a quorum.
 
 import { api } from "../base/api.js";
-import { badge, small, subheading, table } from "../parts/parts.js";
+import { badge, paragraph, small, subheading, table } from "../parts/parts.js";
+import { findings } from "../texts/findings.js";
 import { t, textIfKnown } from "../texts/language.js";
 
 /** The checks read all coming promotions, so they run less often than the page is refreshed. */
@@ -22,10 +23,20 @@ export async function refreshChecks() {
   latest = (await api.checks().catch(() => null))?.checks ?? [];
 }
 
+/** @param {string} name */
+const labelOf = (name) => textIfKnown(`check.${name}`) ?? name;
+
+/** The banner of a cluster whose nodes are well. All is well only if no check has failed. */
+export function checkSummary() {
+  const names = latest.flatMap(({ name, status }) => (status === "failed" ? labelOf(name) : [])).join(", ");
+  if (names) return paragraph("notice warning", `${t("health.serves")} ${t("health.failed_checks", { names })}`);
+  return paragraph("notice well", `${latest.length > 0 ? t("health.well") : ""} ${t("health.serves")}`);
+}
+
 export function checkTable() {
   const rows = latest.map(({ name, status, detail, remedy }) => ({
     key: name,
-    cells: [textIfKnown(`check.${name}`) ?? name, badge(`check_${status}`), [detail, remedy && small(remedy)]],
+    cells: [labelOf(name), badge(`check_${status}`), [findings(detail, "; "), remedy && small(findings(remedy, ". "))]],
   }));
   const columns = [t("checks.check"), t("word.state"), t("checks.detail")];
   return rows.length > 0 && [subheading(t("checks.title")), table(t("checks.title"), columns, rows)];

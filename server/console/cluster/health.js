@@ -4,8 +4,9 @@
 // plans for a node that is dead.
 
 import { element } from "../base/dom.js";
-import { list, paragraph, stateName, subheading } from "../parts/parts.js";
+import { list, stateName, subheading } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { checkSummary } from "./checks.js";
 import { isWaiting, primaryProblems } from "./primary.js";
 
 /** The place of a node that votes and leads nothing. */
@@ -58,7 +59,7 @@ export function health(cluster, unready) {
     idle.length === 0 && hasNoneToSpare(cluster) && t("health.none_to_spare"),
     idle.length === 0 && unready && t("health.unready", { reason: unready }),
   ].filter(Boolean);
-  if (wrong.length === 0) return paragraph("notice well", t("health.well"));
+  if (wrong.length === 0) return checkSummary();
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
   const isRefusing = isFenced || full.length > 0 || disk_full || isWaiting(cluster);
   const sells = !isRefusing && idle.every(({ shard }) => shard === undefined);

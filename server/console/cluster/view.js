@@ -1,4 +1,4 @@
-// The cluster: its nodes by data centre, who leads the shards, and what can safely be changed from
+// The cluster: its nodes by data centre, which of them leads, and what can safely be changed from
 // a page.
 
 import { may } from "../base/access.js";
@@ -64,7 +64,7 @@ function dataCentre(cluster, dc) {
     t("node.node"),
     t("word.state"),
     t("node.duty"),
-    ...[t("node.leads"), t("node.replicas"), t("node.lag")].map(numbers),
+    numbers(t("node.lag")),
     numbers(t("node.disk_free")),
     t("word.version"),
     numbers(""),
@@ -74,8 +74,11 @@ function dataCentre(cluster, dc) {
     cells: [
       [t("node.numbered", node), small(`${node.name} · ${node.http_address}`)],
       badge(node.state),
-      node.duty ? t(`duty.${node.duty}`) : "–",
-      ...[lacksQuorum(cluster) ? 0 : node.leads, node.replicas, node.lag].map(count),
+      [
+        t(`raft.${roleOf(node, cluster)}`),
+        (node.duty === "drained" || node.duty === "leaving") && small(t(`duty.${node.duty}`)),
+      ],
+      count(node.lag),
       gibibytes(node.disk_free_bytes),
       node.version ?? "–",
       canChange && [
@@ -93,6 +96,16 @@ function dataCentre(cluster, dc) {
     ),
     table(name, columns, rows),
   );
+}
+
+/**
+ * All shards share one log, so a cluster has one leader.
+ * @param {ClusterNode} node
+ * @param {Cluster} cluster
+ */
+function roleOf({ id, voter }, cluster) {
+  if (!lacksQuorum(cluster) && cluster.shards[0]?.leader === id) return "leader";
+  return voter ? "follower" : "learner";
 }
 
 /** @param {Maybe<number>} bytes */

@@ -50,9 +50,10 @@ export async function load(place, signal) {
   const date = place.date && midnight(place.date) ? place.date : dateOf(now());
   const [from, to] = [midnight(date), midnight(date, 1)];
   const [monday] = weekOf(date);
+  const week = { from: midnight(monday), to: midnight(monday, 7) };
   const soFar = { from, to: new Date(Math.min(Date.parse(to), now())).toJSON() };
   const [found, timeline] = await Promise.all([
-    findPromotions({}, sellsBetween(midnight(monday), midnight(monday, 7)), signal),
+    findPromotions(week, sellsBetween(week.from, week.to), signal),
     may("read_timeline") && from < soFar.to && loadPicture(soFar, withRange(place), signal),
   ]);
   const { own = [], earlier = [] } = Object.groupBy(found.sort(byStart).filter(sellsBetween(from, to)), (one) =>

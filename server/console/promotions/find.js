@@ -1,4 +1,4 @@
-// Searching and sorting promotions, which the API leaves to its callers.
+// Finding promotions page by page, and sorting them, which the API leaves to its callers.
 
 import { api } from "../base/api.js";
 import { now } from "../base/time.js";
@@ -11,15 +11,15 @@ const AT_ONCE = 250;
 
 /**
  * Those that match, in the order of their ids, until there are `enough`.
- * @param {{ state?: string, after?: string | null, enough?: number }} asked
+ * @param {{ state?: string, search?: string, from?: string, to?: string, after?: string | null, enough?: number }} asked
  * @param {(promotion: Promotion) => boolean} matches
  * @param {AbortSignal} signal
  */
-export async function findPromotions({ state, after, enough = Infinity }, matches, signal) {
+export async function findPromotions({ state, search, from, to, after, enough = Infinity }, matches, signal) {
   const found = [];
   let limit = Math.min(enough, AT_ONCE);
   do {
-    const page = await api.promotions({ state, after, limit }, signal);
+    const page = await api.promotions({ state, search, from, to, after, limit }, signal);
     found.push(...page.promotions.filter(matches));
     after = page.next;
     limit = AT_ONCE;

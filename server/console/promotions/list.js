@@ -44,18 +44,13 @@ export async function load(place, signal) {
 }
 
 /** @type {(place: Place) => (promotion: Promotion) => boolean} */
-function matching({ search = "", state: wanted }) {
-  const text = search.toLowerCase();
-  return ({ promotion_id, title, sku_ids, state }) =>
-    (state !== "deleted" || wanted === "deleted") &&
-    [promotion_id, title, ...sku_ids].join("\n").toLowerCase().includes(text);
-}
+const matching = (place) => (promotion) => promotion.state !== "deleted" || place.state === "deleted";
 
 /** @typedef {{ rows: Promotion[], next: Maybe<string | number>, readings: ReturnType<typeof readPace> }} Found */
 
 /** @type {(place: Place, signal: AbortSignal) => Promise<Found>} */
 async function findSorted(place, signal) {
-  const found = await findPromotions({ state: place.state }, matching(place), signal);
+  const found = await findPromotions({ state: place.state, search: place.search }, matching(place), signal);
   const readings = readPace(found);
   found.sort(place.sort === "activity" ? byActivity : byStart);
   return { ...pageOf(place.sort === "latest" ? found.reverse() : found, place.after), readings };

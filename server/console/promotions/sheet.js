@@ -14,6 +14,7 @@ import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
+import { enteredPlan, Leftovers, otherPlans, planOf, rememberPlan } from "./sheet_plan.js";
 import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
 import { doubtsOfRow, lettersOf, missedTerms, rowTable, unreadColumns, unreadOf } from "./sheet_rows.js";
 
@@ -26,12 +27,12 @@ const BYTES_MAX = 1 << 20;
 const ROWS_AT_ONCE = 200;
 
 /** @type {Values} The options for reading the file. */
-let settings = { time_zone: ZONE, currency: "" };
+let settings = { time_zone: ZONE, currency: "", plan: "" };
 
 /** @type {{ file?: File, sheets?: string[] }} */
 let chosen = {};
 
-/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, problem?: Problem }} */
+/** @type {Partial<Omit<Preview, "rows">> & { rows?: Row[], repeats?: Repeats, leftovers?: Leftovers, problem?: Problem }} */
 let read = {};
 
 let mapping = new Mapping(readFile);
@@ -67,12 +68,20 @@ export const show = (_, place) => [
     ),
     formatChoice(),
     chosen.sheets && sheetChoice(chosen.sheets),
+    chosen.file &&
+      element(
+        "label",
+        { "data-key": `plan ${settings.plan}` },
+        t("sheet.plan"),
+        element("input", { name: "plan", value: settings.plan }),
+      ),
   ),
+  chosen.file && paragraph("note", t(settings.plan ? "sheet.about_plan" : "sheet.without_plan")),
   read.problem && element("div", { class: "notice trouble", role: "alert" }, whyUnread(read.problem)),
   missed().length > 0 && element("div", { class: "notice trouble", role: "alert" }, list(missed())),
   mapping.show(),
   read.repeats
-    ? !mapping.needsConfirmation && [read.repeats.show(), preview(read.repeats.rows, place)]
+    ? !mapping.needsConfirmation && [read.repeats.show(), preview(read.repeats, place)]
     : chosen.file && !read.problem && paragraph("empty", t("frame.loading")),
 ];
 
@@ -86,7 +95,11 @@ function whyUnread(problem) {
   if (field === "currency") return explain(mistake(field, t("mistake.currency")), t("field.currency"));
   if (field === "column") return explain(mistake(field, t("mapping.invalid")));
   if (problem.code !== "headings_missing") return explain(problem);
-  const fields = (problem.told.missing ?? []).map((name) => t(`field.${name}`)).join(", ");
+  // A SKU serves as the ID too, and without one, no product page finds the sale.
+  const names = (problem.told.missing ?? []).map((name) =>
+    t(name === "promotion_id" ? "mapping.sku_or_id" : `field.${name}`),
+  );
+  const fields = names.join(", ");
   return [explain(problem), paragraph("problem", t("mapping.missing", { fields }))];
 }
 
@@ -108,6 +121,7 @@ function sheetChoice(sheets) {
 function choose({ target }) {
   chosen = { file: target.files?.[0] };
   settings.sheet = "";
+  settings.plan = chosen.file ? planOf(chosen.file) : "";
   mapping = new Mapping(readFile);
   // Clearing the input lets the user choose the same file again after correcting it.
   target.value = "";
@@ -116,9 +130,17 @@ function choose({ target }) {
 
 /** @param {Event} event */
 function changeSettings(event) {
-  const { sheet = "" } = settings;
+  const { sheet = "", plan } = settings;
   settings = valuesOf(event.currentTarget);
+  if (chosen.file && plan !== settings.plan) rememberPlan(chosen.file, settings.plan);
   if (sheet !== (settings.sheet ?? "")) mapping = new Mapping(readFile);
+  readFile();
+}
+
+/** @param {string} name */
+function usePlan(name) {
+  settings.plan = name;
+  if (chosen.file) rememberPlan(chosen.file, name);
   readFile();
 }
 
@@ -136,11 +158,17 @@ async function readFile() {
     const bytes = await chosen.file.arrayBuffer().catch(() => Promise.reject(new Problem({ code: "file_changed" })));
     const query = { ...settings, ...mapping.query, accept_suggestions: true, update: true };
     const sheet = await api.previewSheet(query, new Blob([bytes]), signal);
+    // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
+    if (sheet.is_export && sheet.plan && !enteredPlan(chosen.file)) {
+      settings.plan = "";
+      return readFile();
+    }
     if (mapping.update(sheet, false)) return readFile();
     const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
     const other =
       mayRepeat && (await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal));
-    read = { ...sheet, repeats: new Repeats(sheet.rows, other ? other.rows : []) };
+    const leftovers = sheet.plan && new Leftovers(other ? [sheet, other] : [sheet]);
+    read = { ...sheet, leftovers, repeats: new Repeats(sheet.rows, other ? other.rows : []) };
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
@@ -152,8 +180,9 @@ async function readFile() {
   redraw();
 }
 
-/** @type {(rows: Row[], place: Place) => Child} */
-function preview(rows, place) {
+/** @type {(repeats: Repeats, place: Place) => Child} */
+function preview({ rows, ids }, place) {
+  const undecided = read.leftovers?.undecided(ids) ?? [];
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
   const [good, changed, bad] = /** @type {const} */ (["valid", "changed", "refused"]).map(
     (name) => outcomes.get(name) ?? [],
@@ -166,14 +195,26 @@ function preview(rows, place) {
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
   const [unread, filtered] = [unreadOf(rows, read.columns), read.filtered_rows?.length ?? 0];
   // Invalid rows come first, so that they are visible in a long file too.
-  const page = pageOf([...bad, ...rows.filter(({ outcome }) => outcome !== "refused")], place.after);
+  const page = pageOf(
+    [...bad, ...rows.filter(({ outcome }) => outcome !== "refused" && outcome !== "past")],
+    place.after,
+  );
+  const isOnlyPlanBehind =
+    good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.hasObsolete);
   return [
     mapping.offers(rows),
+    otherPlans(bad, usePlan),
+    undecided.length > 0 && read.leftovers?.show(undecided),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
-      changed.length > 0 && button(t("sheet.update", { count: changed.length }), () => ask(changed, bad.length, true)),
-      good.length > 0 && button(t("sheet.create", { count: good.length }), () => ask(good, bad.length, false), "main"),
+      undecided.length === 0 && [
+        isOnlyPlanBehind && button(t("sheet.save_plan"), askToSavePlan, "main"),
+        changed.length > 0 &&
+          button(t("sheet.update", { count: changed.length }), () => ask(changed, bad.length, true)),
+        good.length > 0 &&
+          button(t("sheet.create", { count: good.length }), () => ask(good, bad.length, false), "main"),
+      ],
     ),
     unread.length > 0 && element("div", { class: "notice warning" }, list(unread)),
     ignored && paragraph("notice", t("sheet.ignored", { columns: ignored })),
@@ -185,6 +226,28 @@ function preview(rows, place) {
     pages(place, page.next),
   ];
 }
+
+/** The rows that change no promotion, but that the plan has yet to record. */
+const unrecorded = () =>
+  read.repeats?.rows.filter((row) => row.unrecorded && ["exists", "removed", "ended"].includes(row.outcome)) ?? [];
+
+async function savePlan() {
+  const rows = unrecorded();
+  for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) await send(rows.slice(at, at + ROWS_AT_ONCE), true);
+  await read.leftovers?.forgetObsolete();
+}
+
+const askToSavePlan = () =>
+  openDialog({
+    title: t("sheet.save_plan"),
+    about: [t("sheet.about_saving")],
+    action: t("sheet.save_plan"),
+    send: savePlan,
+    done: () => t("sheet.plan_saved"),
+  });
+
+/** @param {Row} row */
+const poolCount = ({ promotion }) => promotion?.pools?.length ?? 0;
 
 /**
  * Asks once, and then creates or updates the promotions.
@@ -209,10 +272,13 @@ function ask(rows, bad, update) {
       ...unreadOf(rows, read.columns),
     ],
     send: async (_, tell) => {
+      // A pool must exist before its members, wherever its row is.
+      const inOrder = rows.toSorted((one, other) => poolCount(one) - poolCount(other));
       for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) {
         tell(t(`sheet.${done}`, { count: at }));
-        await send(rows.slice(at, at + ROWS_AT_ONCE), update);
+        await send(inOrder.slice(at, at + ROWS_AT_ONCE), update);
       }
+      await savePlan();
     },
     done: () => t(`sheet.${done}`, { count: rows.filter(({ outcome }) => outcome === done).length }),
   });
@@ -229,9 +295,10 @@ async function send(rows, update) {
     return;
   }
   for (const [at, result] of (
-    await api.importPromotions(lines, { update, current_stock: update && read.current_stock })
+    await api.importPromotions(lines, { update, current_stock: update && read.current_stock, plan: read.plan?.name })
   ).entries()) {
-    if ("outcome" in result) Object.assign(rows[at], { outcome: result.outcome, changes: result.changes });
+    if ("outcome" in result)
+      Object.assign(rows[at], { outcome: result.outcome, changes: result.changes, unrecorded: false });
     // The row stays valid, because it is safe to retry an import.
     else if (result.status >= 429) throw new Problem(result);
     else Object.assign(rows[at], { outcome: "refused", problems: [result] });

@@ -54,6 +54,12 @@ export class Repeats {
     });
   }
 
+  /** The IDs that the rows have, or may have once the user has answered. */
+  get ids() {
+    const unanswered = this.#asCorrections.filter(({ row }) => !this.#answers.get(row));
+    return new Set([...this.rows, ...unanswered].map(({ promotion_id }) => promotion_id));
+  }
+
   show() {
     const asked = this.#asCorrections.filter((row) => this.#isAsked(row));
     /** @param {string} answer */

@@ -15,11 +15,13 @@ import { doubtsOf } from "./doubts.js";
  * The node's warnings plus the page's own, because a start may have passed since the file was read.
  * @param {Row} row
  */
-export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool }) {
+export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool, adopts, overrides }) {
   const own = outcome === "valid" && !is_pool ? doubtsOf(promotion ?? {}) : [];
   // Unread content is shown with its text instead.
   const shown = ["unread_term", ...(unread ?? []).map(({ code }) => code)];
-  return [...new Set([...warnings, ...own])].filter((doubt) => !shown.includes(doubt));
+  /** @type {Doubt[]} */
+  const ofPlan = outcome !== "changed" ? [] : adopts ? ["adopts"] : overrides ? ["overrides"] : [];
+  return [...new Set([...warnings, ...own, ...ofPlan])].filter((doubt) => !shown.includes(doubt));
 }
 
 /** @param {Maybe<string>} cell */
@@ -87,8 +89,13 @@ export function rowTable(rows) {
 }
 
 /** @param {Row} row */
-const badRow = ({ row, promotion_id, outcome, problems }) => ({
-  cells: [element("strong", {}, promotion_id ?? "–"), String(row), badge(outcome), problems.map(problemText)],
+const badRow = ({ row, promotion_id, outcome, problems, other_plan: name }) => ({
+  cells: [
+    element("strong", {}, promotion_id ?? "–"),
+    String(row),
+    badge(outcome),
+    name ? t("sheet.other_plan", { name }) : problems.map(problemText),
+  ],
 });
 
 /** @param {Row["problems"][number]} problem */
@@ -118,7 +125,11 @@ function goodRow(row) {
   // An existing promotion keeps the terms that the file has no column for.
   const isKept = (/** @type {unknown} */ term) => term === undefined && !isNew && row.outcome !== "created";
   const cells = [
-    [isNew ? element("strong", {}, name) : link(name, "promotion", { id }), name !== id && small(id), small(skus)],
+    [
+      isNew || row.outcome === "removed" ? element("strong", {}, name) : link(name, "promotion", { id }),
+      name !== id && small(id),
+      small(skus),
+    ],
     String(row.row),
     [
       badge(row.outcome),

@@ -1,7 +1,8 @@
 // The reader's language, and texts in it.
 //
 // Invariant: whatever the console says in words of its own stands in en.js and zh.js. Only the
-// labels of promotion fields are in fields.js, which is generated.
+// labels of promotion fields are in fields.js, which is generated. The findings of the checks are in
+// findings.js.
 
 import { en } from "./en.js";
 import { FIELD_TEXTS } from "./fields.js";

@@ -60,3 +60,41 @@ fn selected_promotions_are_stopped_resumed_and_rescheduled() {
     page.sees("1 promotion updated");
     assert_eq!(all("ends_at")[1], "2099-11-12T07:00:00.000Z");
 }
+
+#[test]
+fn slots_keep_their_distance_and_are_discarded_with_their_pool() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let at = |day: u8, hour: u8| format!("2099-11-{day}T{hour:02}:00:00.000Z");
+    for (id, first, last, pools) in [
+        ("a", 11, 12, &[][..]),
+        ("b", 11, 11, &["a"]),
+        ("c", 12, 12, &["a"]),
+    ] {
+        let promotion = node.promotion(id).with("pools", json!(pools));
+        promotion
+            .with("starts_at", at(first, 4))
+            .with("ends_at", at(last, 5))
+            .create();
+    }
+    page.open(&node, "promotions")
+        .press("Select all")
+        .press("Reschedule");
+    page.fill("Starts", "2099-11-21T12:00")
+        .fill("Ends", "2099-11-21T14:00");
+    page.press("Reschedule").sees("3 promotions updated");
+    for (id, first, last) in [("a", 21, 22), ("b", 21, 21), ("c", 22, 22)] {
+        let view = node.promotion_by_id(id).view();
+        assert_eq!(
+            json!([view["starts_at"], view["ends_at"]]),
+            json!([at(first, 4), at(last, 6)])
+        );
+    }
+    page.press("Select all")
+        .press("Discard")
+        .sees("Discard 3 promotions?");
+    page.press("Discard").sees("3 promotions discarded");
+    assert_eq!(node.get("/v1/promotions").json()["promotions"], json!([]));
+}

@@ -43,7 +43,11 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
             "Order not found. order_not_found",
             "订单不存在。",
         ),
-        ("cluster", "All systems operational", "集群正常"),
+        (
+            "cluster",
+            "no archiver has reported a backup",
+            "没有归档程序上报过备份",
+        ),
         ("config", "per node 20,000", "流水保留 90 天"),
     ];
     for (view, english, _) in views {

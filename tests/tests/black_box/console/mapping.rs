@@ -12,8 +12,8 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
     let node = Node::start();
     page.open(&node, "sheet")
         .upload("tea.csv", FILE.as_bytes())
-        .sees("Missing: Promotion ID");
-    page.fill("Aktion", "promotion_id")
+        .sees("Missing: SKU");
+    page.fill("Aktion", "sku_ids")
         .sees("Review the column mapping below")
         .sees("Ignore A1: Amounts in cents")
         .does_not_see("to create");

@@ -26,8 +26,12 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
     let mut cluster = Cluster::of_four();
     cluster.node(1).promotion("phone").create();
     page.open(cluster.node(3), "cluster")
-        .sees("All systems operational")
-        .sees("no archiver has reported a backup");
+        .sees("all nodes are reachable")
+        .sees("no archiver has reported a backup")
+        .sees("But these checks have failed")
+        .does_not_see("All systems operational");
+    let roles = "return front.innerText.match(/Healthy\\s+\\w+/g).map((own) => own.split(/\\s+/)[1]).join()";
+    assert_eq!(page.until(roles), "Leader,Follower,Follower,Follower");
 
     cluster.node_mut(1).kill();
     page.sees("Sales are running, but the cluster needs attention.")
@@ -94,7 +98,7 @@ fn a_node_that_knows_no_voters_reports_the_lost_quorum_without_advice() {
         return;
     };
     let node = Node::start();
-    page.open(&node, "cluster").sees("All systems operational");
+    page.open(&node, "cluster").sees("all nodes are reachable");
     // A node reports this only for a moment during a recovery, so the page gets a changed copy.
     page.until(
         "const real = fetch;
@@ -143,7 +147,7 @@ fn the_console_sets_a_primary_and_shows_when_it_is_alone() {
         .press("Make a the primary")
         .sees("Clear primary");
     cluster.settle();
-    page.sees("All systems operational")
+    page.sees("all nodes are reachable")
         .does_not_see("is a learner");
 
     cluster.node_mut(3).kill();

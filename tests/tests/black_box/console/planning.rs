@@ -34,6 +34,9 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
         .does_not_see("Update 2");
     page.fill("Meaning of tea", "new")
         .fill("Meaning of rice", "correction");
+    page.sees("no longer describes 1 sale")
+        .press("Keep 1 sale")
+        .press("Keep");
     page.press("Create 1 promotion")
         .press("Create")
         .sees("1 created");
@@ -48,6 +51,50 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
     upload(18);
     page.sees("2 unchanged")
         .does_not_see("New sale or correction?");
+}
+
+#[test]
+fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    let upload = |name: &str, rows: &str| {
+        page.upload(
+            name,
+            format!("SKU,Qty,Limit,Price,Start\n{rows}").as_bytes(),
+        );
+    };
+    page.open(&node, "sheet");
+    upload(
+        "week.csv",
+        "tea,5,1,9,2099-11-11 10:00\nrice,5,1,9,2099-11-11 10:00\n",
+    );
+    page.press("Create 2 promotions")
+        .press("Create")
+        .sees("2 created");
+    let limit = json!({"limits": {"per_pin": 2}});
+    node.promotion_by_id("tea").patch(&limit).expect(200);
+
+    upload("new.csv", "tea,5,1,8,2099-11-11 10:00\n");
+    page.press("Use the plan “week”")
+        .sees("no longer describes 1 sale")
+        .does_not_see("Update 1 promotion");
+    page.press("Discard 1 sale")
+        .press("Discard")
+        .sees("1 sale discarded");
+    page.press("Update 1 promotion")
+        .press("Update")
+        .sees("1 updated");
+    let tea = node.promotion_by_id("tea").view();
+    assert_eq!(
+        [&tea["price"]["promotion_cents"], &tea["limits"]["per_pin"]],
+        [800, 2]
+    );
+    assert_eq!(node.promotion_by_id("rice").response().status, 404);
+
+    upload("new (2).csv", "tea,5,3,8,2099-11-11 10:00\n");
+    page.sees("Overrides an edit by hand");
 }
 
 #[test]

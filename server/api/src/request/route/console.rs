@@ -13,7 +13,7 @@ const PAGE: &str = "index.html";
 /// The name and content of each embedded file.
 pub static FILES: &[(&str, &str)] = embedded![
     "index.html" "style.css" "icon.svg" "main.js" "frame.js"
-    "texts/en.js" "texts/fields.js" "texts/language.js" "texts/zh.js"
+    "texts/en.js" "texts/fields.js" "texts/findings.js" "texts/language.js" "texts/zh.js"
     "base/access.js"
     "base/api.js" "base/dom.js" "base/format.js" "base/place.js" "base/time.js"
     "parts/dialog.js" "parts/download.js" "parts/fields.js" "parts/parts.js" "parts/rate.js"
@@ -23,7 +23,8 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/audit.js" "promotions/bulk.js" "promotions/fair.js" "promotions/limits.js"
     "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
     "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
-    "promotions/sheet_columns.js" "promotions/sheet_repeats.js" "promotions/sheet_rows.js"
+    "promotions/sheet_columns.js" "promotions/sheet_plan.js" "promotions/sheet_repeats.js"
+    "promotions/sheet_rows.js"
     "promotions/repeat.js" "promotions/week.js"
     "orders/actions.js" "orders/cells.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"

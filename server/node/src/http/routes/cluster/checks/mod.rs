@@ -45,3 +45,5 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod translation_tests;

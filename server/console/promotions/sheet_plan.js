@@ -1,0 +1,154 @@
+// A spreadsheet as a plan: its name, and the plan's sales that the sheet no longer describes.
+//
+// Invariant: no row is imported until the user has chosen what becomes of those sales. A moved slot
+// would otherwise sell twice.
+
+import { api } from "../base/api.js";
+import { element } from "../base/dom.js";
+import { openDialog } from "../parts/dialog.js";
+import { button, link, list, moment, paragraph, table } from "../parts/parts.js";
+import { t } from "../texts/language.js";
+
+/** @typedef {import("./sheet_rows.js").Row} Row */
+/** @typedef {Schemas["SheetPlan"]["leftovers"][number]} Leftover */
+
+/** The most promotions in one request, and in the table. */
+const IDS_AT_ONCE = 200;
+
+/** This many characters always fit into a plan's name. */
+const NAME_CHARS_MAX = 32;
+
+/**
+ * A file's name without its extension, and without the number that a browser gives to a copy.
+ * @param {File} file
+ */
+const stemOf = ({ name }) => [...name.replace(/(\s*\(\d+\))?\.\w+$/, "")].slice(0, NAME_CHARS_MAX).join("").trim();
+
+/** @param {File} file */
+const storageKey = (file) => `sheet_plan ${stemOf(file)}`;
+
+/**
+ * The plan that the user has entered for a file of this name, if any.
+ * @param {File} file
+ */
+export const enteredPlan = (file) => localStorage.getItem(storageKey(file));
+
+/** @type {(file: File, name: string) => void} */
+export const rememberPlan = (file, name) => localStorage.setItem(storageKey(file), name);
+
+/** @param {File} file */
+export const planOf = (file) => enteredPlan(file) ?? (/\.(nd)?jsonl?$/i.test(file.name) ? "" : stemOf(file));
+
+/**
+ * Offers the plans that already have promotions of these rows, as after a file was renamed.
+ * @type {(rows: Row[], use: (name: string) => void) => Child}
+ */
+export function otherPlans(rows, use) {
+  const names = [...new Set(rows.flatMap(({ other_plan }) => other_plan ?? []))];
+  const buttons = names.map((name) => button(t("sheet.use_plan", { name }), () => use(name)));
+  const actions = element(
+    "div",
+    { class: "actions" },
+    buttons,
+    button(t("sheet.no_plan"), () => use("")),
+  );
+  return (
+    names.length > 0 &&
+    element("section", { class: "notice warning" }, paragraph(null, t("sheet.other_plans")), actions)
+  );
+}
+
+/** The promotions of a plan that have no row. */
+export class Leftovers {
+  #name;
+  /** @type {Map<string, Leftover>} Those that the user has yet to decide about. */
+  #open;
+  #obsolete;
+  #rows;
+
+  /** @param {Preview[]} sheets One for each way of reading the file. */
+  constructor(sheets) {
+    const readings = sheets.flatMap(({ plan }) => plan ?? []);
+    this.#rows = sheets.flatMap(({ rows }) => rows);
+    this.#name = readings[0].name;
+    this.#open = new Map(readings.flatMap(({ leftovers }) => leftovers).map((one) => [one.promotion_id, one]));
+    const [first, second = first] = readings.map(({ obsolete }) => new Set(obsolete));
+    this.#obsolete = new Set([...first].filter((id) => second.has(id)));
+  }
+
+  /** @param {Set<Maybe<string>>} named The IDs of the rows, as the user reads them. */
+  undecided(named) {
+    return [...this.#open.values()].filter(({ promotion_id }) => !named.has(promotion_id));
+  }
+
+  /** @param {Leftover[]} open */
+  show(open) {
+    const prunable = open.filter(({ obstacle }) => !obstacle);
+    const rows = open.slice(0, IDS_AT_ONCE).map(({ promotion_id: id, starts_at, obstacle }) => ({
+      key: id,
+      cells: [link(id, "promotion", { id }), moment(starts_at), t(`obstacle.${obstacle ?? "none"}`)],
+    }));
+    const question = t("leftovers.question", { count: open.length });
+    return element(
+      "section",
+      { class: "notice warning" },
+      paragraph(null, element("strong", {}, question)),
+      element(
+        "div",
+        { class: "actions" },
+        prunable.length > 0 && button(t("prune.title", { count: prunable.length }), () => this.#ask("prune", prunable)),
+        button(t("keep.title", { count: open.length }), () => this.#ask("keep", open)),
+      ),
+      table(question, [t("word.promotion"), t("terms.starts"), t("word.state")], rows),
+    );
+  }
+
+  /** @type {(action: "prune" | "keep", chosen: Leftover[]) => Node} */
+  #ask(action, chosen) {
+    const ids = chosen.map(({ promotion_id }) => promotion_id);
+    // Once an unread row is corrected, the next import can tell whether its sale is left over.
+    const certain = ids.filter((id) => this.#open.get(id)?.obstacle !== "unread_row");
+    return openDialog({
+      title: t(`${action}.title`, { count: ids.length }),
+      about: [list(ids, "names"), t(`${action}.about`)],
+      action: t(`${action}.action`),
+      danger: action === "prune",
+      send: async () => {
+        const skipped = await this.#send(action, certain);
+        const done = ids.filter((id) => action === "keep" || !skipped.includes(id));
+        for (const id of done) this.#open.delete(id);
+        if (action === "prune") this.#dropOverlaps(new Set(done));
+        return done.length;
+      },
+      done: (count) => t(`${action}.done`, { count }),
+    });
+  }
+
+  /** @param {Set<string>} pruned */
+  #dropOverlaps(pruned) {
+    for (const row of this.#rows) {
+      row.overlaps = row.overlaps?.filter((id) => !pruned.has(id));
+      if (!row.overlaps?.length) row.warnings = row.warnings.filter((warning) => warning !== "overlaps");
+    }
+  }
+
+  get hasObsolete() {
+    return this.#obsolete.size > 0;
+  }
+
+  /** Lets the plan forget the ended and removed promotions that the sheet no longer names. */
+  async forgetObsolete() {
+    await this.#send("forget", [...this.#obsolete]);
+    this.#obsolete.clear();
+  }
+
+  /** @type {(action: Schemas["PlanAction"]["action"], ids: string[]) => Promise<string[]>} */
+  async #send(action, ids) {
+    const skipped = [];
+    for (let at = 0; at < ids.length; at += IDS_AT_ONCE) {
+      const result = await api.changePlan(this.#name, { action, promotion_ids: ids.slice(at, at + IDS_AT_ONCE) });
+      skipped.push(...result.skipped);
+    }
+    return skipped;
+  }
+}
