@@ -26,6 +26,7 @@ use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
 use crate::group::shard_group::ShardGroup;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
+use crate::group::sync_progress::SyncProgress;
 use crate::lease::liveness::{Lease, Liveness};
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::log::log_store::LogStore;
@@ -46,6 +47,7 @@ pub struct Groups {
     pub meta_state: watch::Sender<MetaState>,
     pub liveness: Liveness,
     pub backups: BackupSlot,
+    pub sync_progress: SyncProgress,
     pub(super) lags: ReplicationLags,
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
@@ -119,6 +121,7 @@ impl Groups {
             meta_state: watch::Sender::new(MetaState::default()),
             liveness: Liveness::new(lease),
             backups: BackupSlot::default(),
+            sync_progress: SyncProgress::default(),
             lags: ReplicationLags::default(),
             sales_divergence: DivergenceState::default(),
             meta_divergence: DivergenceState::default(),

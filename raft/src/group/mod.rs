@@ -22,3 +22,4 @@ pub mod state_machine;
 pub mod status;
 #[cfg(test)]
 pub mod storage_suite;
+pub mod sync_progress;

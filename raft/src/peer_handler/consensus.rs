@@ -19,12 +19,20 @@ pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse
     // Start the group first, because the check of the leader needs the group's membership.
     let raft = groups.get_or_start(id).await.map_err(error_text)?;
     groups.check_append(id, &request)?;
+    let is_heartbeat = request.entries.is_empty();
     let appended = AppendResponse::from(raft.append_entries(request).await.map_err(error_text)?);
     if !matches!(appended, AppendResponse::HigherVote(_)) {
         groups.record_leader_contact(id);
     }
     if is_first_contact {
         groups.mark_initialized().await.map_err(error_text)?;
+    }
+    // A follower whose disk hangs keeps following, but must not count towards the leader's quorum.
+    if is_heartbeat && matches!(appended, AppendResponse::Success) {
+        let log = groups.store.log(id).map_err(error_text)?;
+        if groups.sync_progress.stalled_for(&log) > groups.timing.lease() {
+            return Err("the disk has not synced the log within an election timeout".to_owned());
+        }
     }
     Ok(appended)
 }

@@ -176,6 +176,12 @@ impl GroupLog {
         self.group.state().last()
     }
 
+    /// The index of the first entry that is not durable yet, if there is one.
+    pub fn first_unsynced_index(&self) -> Option<u64> {
+        let state = self.group.state();
+        (state.last()? >= state.durable_end).then_some(state.durable_end)
+    }
+
     /// The contiguous ranges of stored entries. There is more than one if installing a snapshot
     /// left a gap.
     pub fn runs(&self) -> Vec<Range<u64>> {

@@ -1,6 +1,6 @@
 //! Sales stop, and payment deadlines pass meanwhile. The cause depends on the seed: a power cut, a
-//! cut between the data centres, the loss of the data centre without the leader, or a pause of all
-//! nodes. Soon after sales have resumed, the leader fails.
+//! cut between the data centres, the loss of the data centre without the leader, hanging disks
+//! there, or a pause of all nodes. Soon after sales have resumed, the leader fails.
 //!
 //! Invariant: no order expires during an outage or for as long again afterwards, whichever node
 //! leads. Then the unpaid orders expire. A leader transfer and an election hold nothing.
@@ -70,7 +70,7 @@ async fn interrupt(sim: &Arc<Sim>, seed: u64, leader: u64) {
     // Nodes 1 and 2 are in one data centre.
     let is_near = |id: &u64| (*id <= 2) == (leader <= 2);
     let (near, far): (Vec<u64>, Vec<u64>) = all.iter().copied().partition(is_near);
-    match seed % 4 {
+    match seed % 5 {
         0 => restart_after_outage(sim, &all).await,
         1 => restart_after_outage(sim, &far).await,
         2 => {
@@ -83,6 +83,7 @@ async fn interrupt(sim: &Arc<Sim>, seed: u64, leader: u64) {
             sleep(OUTAGE).await;
             sim.net.heal();
         }
+        3 => hang_disks(sim, &far, leader).await,
         _ => {
             let processes = sim.processes();
             for (_, process) in &processes {
@@ -94,6 +95,21 @@ async fn interrupt(sim: &Arc<Sim>, seed: u64, leader: u64) {
             }
         }
     }
+}
+
+/// The machines keep responding, but their next sync takes as long as the outage.
+async fn hang_disks(sim: &Arc<Sim>, machines: &[u64], leader: u64) {
+    for &id in machines {
+        sim.stall_disk(id, OUTAGE);
+    }
+    let process = sim.process(leader).expect("the leader runs");
+    let promotion = sim.offers[1].id.clone();
+    tokio::spawn(async move { grab(&process, &promotion, "stalled").await });
+    sleep(OUTAGE / 2).await;
+    for &id in machines {
+        sim.stall_disk(id, Duration::ZERO);
+    }
+    sleep(OUTAGE / 2).await;
 }
 
 async fn restart_after_outage(sim: &Arc<Sim>, machines: &[u64]) {

@@ -19,7 +19,7 @@ const SEEDS_FULL_DISK: u64 = 20;
 const SEEDS_REMOVED_LEADER: u64 = 10;
 const SEEDS_LARGE_DRAW: u64 = 4;
 const SEEDS_WRONG_CLOCK: u64 = 8;
-const SEEDS_OUTAGE: u64 = 8;
+const SEEDS_OUTAGE: u64 = 10;
 
 /// Runs a scenario and returns how many seeds reached the state that it tests.
 fn play(seeds: u64, schedule: impl Fn(u64) -> Result<bool, String>) -> usize {
