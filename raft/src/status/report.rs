@@ -136,7 +136,12 @@ impl Reporter {
             let group = name(behind);
             return Some(format!("it lacks committed entries of group {group}"));
         }
-        let should_vote = groups.meta_state.borrow().cluster.voters().contains(&own);
+        let cluster = groups.meta_state.borrow().cluster.clone();
+        // Founders have a quorum before they have a desired state, which a recovery needs.
+        if cluster.nodes.is_empty() {
+            return Some("it lacks the cluster's list of nodes".to_owned());
+        }
+        let should_vote = cluster.voters().contains(&own);
         // During a joint consensus, a new voter is not in the old set, so it cannot help the old
         // set reach a majority.
         let votes = |raft: GroupRaft| {
