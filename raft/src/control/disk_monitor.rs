@@ -29,13 +29,19 @@ pub async fn run_disk_monitor(groups: Arc<Groups>) {
             );
         }
         let budget = &groups.shards.disk;
-        let mut reports = groups.liveness.disk_reports();
-        reports.insert(groups.node_id, budget.is_full());
+        let reports = disk_reports(&groups);
         budget.decide(&reports, |nodes| {
             can_acknowledge(&groups, nodes) && covers_sites(&groups, nodes, &reports)
         });
         sleep_to_tick(READING_INTERVAL).await;
     }
+}
+
+/// Whether the disk is full, for this node and each one with a recent heartbeat.
+pub(super) fn disk_reports(groups: &Groups) -> BTreeMap<u64, bool> {
+    let mut reports = groups.liveness.disk_reports();
+    reports.insert(groups.node_id, groups.shards.disk.is_full());
+    reports
 }
 
 /// Takes a reading, and resizes the reserve. Blocks on the disk.
@@ -62,7 +68,7 @@ fn can_acknowledge(groups: &Groups, nodes: &BTreeSet<u64>) -> bool {
 }
 
 /// Whether each data centre that must store a grab has one of these nodes. A data centre without a
-/// report is down rather than full, and a primary continues without it.
+/// report is down rather than full. In both cases, a primary continues alone after its timeout.
 fn covers_sites(groups: &Groups, nodes: &BTreeSet<u64>, reports: &BTreeMap<u64, bool>) -> bool {
     let mode = groups.shards.sites.mode();
     let cluster = groups.meta_state.borrow().cluster.clone();

@@ -27,6 +27,7 @@ use crate::clock::agreed_time::AgreedTime;
 use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::Cluster;
 use crate::cluster::member::WITNESS_DC;
+use crate::control::disk_monitor::disk_reports;
 use crate::control::group_changes::GroupChanges;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
@@ -64,6 +65,8 @@ pub struct SiteSwitcher {
     leads: Streak,
     /// Since when the other site has kept up in every round.
     keeps_up: Streak,
+    /// Since when no running node of the other site has had disk space.
+    lacks_room: Streak,
 }
 
 /// The first and the last of the consecutive rounds in which a condition held.
@@ -138,6 +141,7 @@ impl SiteSwitcher {
             changes,
             leads: Streak::default(),
             keeps_up: Streak::default(),
+            lacks_room: Streak::default(),
         }
     }
 
@@ -213,7 +217,7 @@ impl SiteSwitcher {
             mode,
             primary: cluster.primary_dc().map(str::to_owned),
             layout: sites.layout.clone(),
-            other_site: self.other_site(&cluster, &sites.far),
+            other_site: self.other_site(&cluster, &sites),
             has_planned_voters: has_planned_voters && groups.has_caught_up(META_GROUP),
             is_switch_stored: raft.with_metrics(|metrics| gate.is_switch_stored(metrics)),
         };
@@ -222,15 +226,24 @@ impl SiteSwitcher {
 
     /// Silence counts too, not only a waiting entry. So an idle cluster switches before its next
     /// sale, and a new leader need not wait for another whole timeout.
-    fn other_site(&mut self, cluster: &Cluster, far: &[u64]) -> OtherSite {
-        let groups = &self.groups;
+    fn other_site(&mut self, cluster: &Cluster, sites: &Sites) -> OtherSite {
+        let (groups, far) = (&self.groups, &sites.far);
         let timeout = Duration::from_millis(cluster.primary_timeout_ms());
         let is_alive = |id: &u64| *id == groups.node_id || groups.liveness.is_alive(*id);
         let is_silent = |id: &u64| !is_alive(id) && groups.liveness.silent_for(*id) >= timeout;
-        let keeps_up = |id: &u64| is_alive(id) && groups.is_follower_current(SALES_GROUP, *id);
+        let disks = disk_reports(groups);
+        let is_full = |id: &u64| disks.get(id) == Some(&true);
+        // A primary that is full itself would sell nothing alone, and only lose its second copy.
+        let mut near_voters = sites.near.iter().filter(|id| cluster.voters().contains(id));
+        let is_primary_full = near_voters.any(is_full);
+        let can_store = |id: &u64| is_alive(id) && (is_primary_full || !is_full(id));
+        let lacks_room = far.iter().any(is_full) && !far.iter().any(can_store);
+        let lacked_room_for = self.lacks_room.observe(lacks_room);
+        let keeps_up = |id: &u64| can_store(id) && groups.is_follower_current(SALES_GROUP, *id);
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
         let held_since = groups.shards.sites.held_since();
-        if held_since.is_some_and(|since| since.elapsed() >= timeout) || far.iter().all(is_silent) {
+        let has_waited = held_since.is_some_and(|since| since.elapsed() >= timeout);
+        if has_waited || lacked_room_for >= timeout || far.iter().all(is_silent) {
             OtherSite::Overdue
         } else if kept_up_for >= STEADY_AFTER {
             OtherSite::Steady
@@ -290,7 +303,7 @@ fn log_switch(mode: &SiteMode) {
     match mode {
         SiteMode::Alone(lone) => tracing::warn!(
             dc = lone.dc,
-            "the other data centre stores nothing, so the primary continues alone: grabs are stored in one data centre until the other one is back"
+            "the other data centre stores nothing or has no disk space, so the primary continues alone: grabs are stored in one data centre until the other one is back"
         ),
         SiteMode::Rejoining(_) => tracing::info!("the other data centre has caught up"),
         SiteMode::Both => tracing::info!("grabs are stored in both data centres"),

@@ -46,7 +46,8 @@ pub(super) enum Layout {
 pub(super) enum OtherSite {
     /// It has kept up with the log for a while.
     Steady,
-    /// An entry has waited for it, or it has been silent, for the whole timeout.
+    /// An entry has waited for it, or it has been silent or without disk space, for the whole
+    /// timeout.
     Overdue,
     /// Neither.
     Unsteady,

@@ -1,5 +1,6 @@
 //! The disks of one or two of four nodes fill up.
 
+use super::primary::wait_for_state;
 use super::{FAILS_OVER_WITHIN, QUANTITY, groups, qiang};
 use qiang_tests::{Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until};
 use serde_json::{Value, json};
@@ -220,6 +221,38 @@ fn a_second_full_disk_stops_new_grabs_until_one_of_the_two_has_room() {
     fs::remove_file(filler).expect("space is made");
     wait_for_disks(json!([false, true, false, false]), false);
     forwarded.granted();
+}
+
+#[test]
+fn a_primary_sells_alone_while_the_other_data_centre_has_no_room() {
+    let Ok(disk) = SmallDisk::mount(160) else {
+        return skip("mounting a small file system needs root");
+    };
+    let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
+    cluster.add_with(Node::builder().node_id(2, "a").slow_to_elect());
+    let standby = Node::builder().node_id(3, "b").slow_to_elect();
+    cluster.add_with(standby.data_dir(&disk.path().join("data")));
+    cluster.settle();
+    qiang(
+        &cluster,
+        1,
+        &["raft", "primary", "--dc=a", "--timeout-ms=2000", "--yes"],
+    )
+    .ok();
+    let leader = cluster.node(1);
+    leader.promotion("A").create();
+
+    let filler = disk.fill();
+    wait_for_state(leader, "alone");
+    let grab = leader.grab("o-1", "alice").of("A", 1).body();
+    wait_until(FAILS_OVER_WITHIN, "the primary sells", || {
+        let response = leader.post("/v1/grabs", &grab);
+        (response.status == 200)
+            .then_some(())
+            .ok_or(response.to_string())
+    });
+    fs::remove_file(filler).expect("space is made");
+    wait_for_state(leader, "both");
 }
 
 /// Runs `qiang raft status` until every group has a quorum. A leader briefly reports no quorum when

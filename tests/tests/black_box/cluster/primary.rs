@@ -35,7 +35,7 @@ fn voters(node: &Node) -> Vec<&'static str> {
 }
 
 #[track_caller]
-fn wait_for_state(node: &Node, state: &str) -> Value {
+pub(super) fn wait_for_state(node: &Node, state: &str) -> Value {
     wait_until(FAILS_OVER_WITHIN, state, || {
         let primary = node.get("/v1/cluster").json()["primary"].take();
         let is_reached = primary["state"] == state;
