@@ -91,6 +91,9 @@ pub const STOCK_DETAILS: u16 = 16;
 /// The meta group records generations and verdicts.
 pub const GENERATIONS: u16 = 16;
 
+/// Change set ids count client changes, and a generation records the ones that it replaces.
+pub const REPLACEMENTS: u16 = 17;
+
 /// A promotion without orders can be discarded.
 pub const DISCARDS: u16 = 16;
 

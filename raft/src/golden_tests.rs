@@ -23,7 +23,7 @@ use crate::clock::uptime::UptimeRecord;
 use crate::cluster::audit::{AuditedMetaCommand, MetaChange, Requester};
 use crate::cluster::desired_state::{Cluster, ClusterChange};
 use crate::cluster::generation::tests::{child, verdict};
-use crate::cluster::generation::{Generation, LineageRecord};
+use crate::cluster::generation::{Generation, LineageRecord, Replaced, TablesEnd};
 use crate::cluster::history::HistoryChange;
 use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
@@ -376,6 +376,7 @@ fn generations_and_verdicts_keep_their_encoding() {
     let change = LineageRecord {
         generation: Some(new.clone()),
         verdicts: vec![verdict(1, &new, &old)],
+        replaced: codec::Since(None),
     };
     let command = MetaCommand::Lineage(change.clone());
     golden_value("lineage_command", &command);
@@ -394,6 +395,36 @@ fn generations_and_verdicts_keep_their_encoding() {
     knowledge.meet(&card);
     knowledge.learn(&card.verdicts);
     golden("lineage_file", &codec::encode(&knowledge));
+}
+
+#[test]
+fn a_replacement_keeps_its_encoding() {
+    let new = child("93f8", 1_000);
+    let history = "93f7".to_owned();
+    let replaced = Replaced {
+        nonces: vec![7],
+        rebuilt_from: Some(TablesEnd { history, index: 9 }),
+    };
+    let command = MetaCommand::Lineage(LineageRecord {
+        replaced: codec::Since(Some(replaced)),
+        ..new.clone().into()
+    });
+    golden_value("lineage_command_replacement", &command);
+    let mut state = MetaState::default();
+    state.execute(command);
+    golden("state_with_replacement", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+    let mut knowledge = Knowledge::default();
+    knowledge.adopt(&new);
+    knowledge.adopt_replaced(&state.lineage);
+    knowledge.set_changes_at(12, 30);
+    let card = Card {
+        stake: codec::Since(Some(knowledge.stake(40))),
+        ..card(&child("93f9", 2_000), &[(10, 900)])
+    };
+    golden_value("card_with_stake", &card);
+    knowledge.meet(&card);
+    golden("lineage_file_with_stake", &codec::encode(&knowledge));
 }
 
 #[test]

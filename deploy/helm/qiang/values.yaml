@@ -138,7 +138,7 @@ restore:
   path: archive
   # Its zone must be able to mount that volume. Default: the first data centre.
   dataCentre: ""
-  # More arguments for `qiang restore`, such as [--series=1].
+  # More arguments for `qiang restore`, such as [--series=1]. The Job adds --replace, unless they include --copy.
   args: []
   # The Job runs on the node's machine, and needs as much memory as a node with all orders.
   resources:

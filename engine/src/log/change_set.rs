@@ -26,8 +26,37 @@ use crate::record::FlowRecord;
 pub struct ChangeSetId {
     /// The id of the write session. It is 0 only before the first change set has been applied.
     pub write_session: u64,
-    /// The change set's sequence number within the session, starting at 1.
+    /// Increases within the session. Its low bits are the [position](Self::position), and its high
+    /// bits count the [client changes](Self::client_changes).
     pub seq: u64,
+}
+
+/// The bits of [`ChangeSetId::seq`] that hold the position. An overflow carries into the count of
+/// client changes. That keeps the ids unique, and miscounts one change in a million log entries.
+const POSITION_BITS: u32 = 20;
+
+impl ChangeSetId {
+    /// The id of the change set that follows this one, and has this many client changes.
+    #[must_use]
+    pub fn next(self, write_session: u64, client_changes: u64) -> Self {
+        let mut seq = self.seq;
+        if write_session != self.write_session {
+            seq -= self.position();
+        }
+        let seq = seq.wrapping_add((client_changes << POSITION_BITS) + 1);
+        ChangeSetId { write_session, seq }
+    }
+
+    /// The change set's number within its session, starting at 1.
+    pub fn position(self) -> u64 {
+        self.seq % (1 << POSITION_BITS)
+    }
+
+    /// How many changes from clients the log holds up to and including this change set. Cancels do
+    /// not count, because a shop's own servers send them even when no buyer reaches the site.
+    pub fn client_changes(self) -> u64 {
+        self.seq >> POSITION_BITS
+    }
 }
 
 /// The records of one batch.
@@ -410,4 +439,27 @@ pub(crate) fn decode_records(mut bytes: &[u8]) -> Result<Vec<FlowRecord>, Decode
 
 fn truncated(additional: usize) -> DecodeError {
     DecodeError::Malformed(bincode::error::DecodeError::UnexpectedEnd { additional })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_count_of_client_changes_continues_in_the_next_session() {
+        let id = ChangeSetId::default().next(7, 3).next(7, 0);
+        assert_eq!((id.position(), id.client_changes()), (2, 3));
+        let id = id.next(8, 2);
+        assert_eq!((id.position(), id.client_changes()), (1, 5));
+        assert_eq!(id.seq, 0x50_0001, "the stored layout");
+    }
+
+    #[test]
+    fn an_id_does_not_repeat_when_its_position_overflows() {
+        let last = ChangeSetId {
+            write_session: 7,
+            seq: (1 << POSITION_BITS) - 1,
+        };
+        assert!(last.next(7, 0).seq > last.seq);
+    }
 }

@@ -102,6 +102,13 @@ impl SequencerScript {
         .encode()
     }
 
+    /// The full id of a proposal, which also counts client changes.
+    fn proposed_id(&self, name: &str) -> ChangeSetId {
+        let named = change_set_id(name);
+        let proposal = self.proposed.get(&(named.write_session, named.seq));
+        proposal.map_or(named, |bytes| ChangeSet::peek(bytes).unwrap().0)
+    }
+
     fn take_proposal(&mut self, name: &str) -> Bytes {
         let change_set_id = change_set_id(name);
         self.proposed
@@ -129,8 +136,10 @@ impl SequencerScript {
                 bytes,
             } => {
                 let change_set = ChangeSet::decode(&bytes).unwrap();
-                self.proposed
-                    .insert((change_set_id.write_session, change_set_id.seq), bytes);
+                self.proposed.insert(
+                    (change_set_id.write_session, change_set_id.position()),
+                    bytes,
+                );
                 let records = change_set
                     .sections
                     .iter()
@@ -212,9 +221,11 @@ impl Script for SequencerScript {
             }
             "refused" => self
                 .sequencer
-                .handle_refused(change_set_id(words.word(0)))
+                .handle_refused(self.proposed_id(words.word(0)))
                 .unwrap(),
-            "unknown" => self.sequencer.handle_unknown(change_set_id(words.word(0))),
+            "unknown" => self
+                .sequencer
+                .handle_unknown(self.proposed_id(words.word(0))),
             "foreign" => {
                 let (name, command) = line["foreign".len()..]
                     .split_once(':')
@@ -279,5 +290,9 @@ fn change_set_id(name: &str) -> ChangeSetId {
 }
 
 fn format_tag(change_set_id: ChangeSetId) -> String {
-    format!("{}.{}", change_set_id.write_session, change_set_id.seq)
+    format!(
+        "{}.{}",
+        change_set_id.write_session,
+        change_set_id.position()
+    )
 }

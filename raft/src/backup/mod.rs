@@ -43,7 +43,9 @@ use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
 use crate::runtime::random_u64;
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
-pub use restore::{RestoreError, RestoreOptions, Restored, fill, new_cluster_id, restore};
+pub use restore::{
+    RestoreError, RestoreOptions, RestorePurpose, Restored, fill, new_cluster_id, restore,
+};
 pub use roll_forward::{
     BaseSummary, RestoreTarget, RestoredPoint, RollForward, oldest_promotion_at,
 };

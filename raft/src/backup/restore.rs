@@ -22,7 +22,7 @@ use super::format::{BackupError, Cut, Header, Reader};
 use super::staging::{StagingDir, check_empty};
 use super::{Contents, READ_BYTES, inspect};
 use crate::cluster::desired_state::Cluster;
-use crate::cluster::generation::{LineageRecord, id_in_lineage};
+use crate::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
 use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
 use crate::cluster::placement::{Placement, plan};
 use crate::cluster::state::MetaState;
@@ -43,8 +43,18 @@ pub struct RestoreOptions {
     pub info: NodeInfo,
     /// How its store is opened.
     pub storage: Options,
-    /// Whether the cluster starts a lineage of its own, and so may sell beside its source.
-    pub is_copy: bool,
+    pub purpose: RestorePurpose,
+}
+
+/// How a restored cluster relates to its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestorePurpose {
+    /// It takes the source's place, even if the source still runs without buyers.
+    Replacement,
+    /// It starts a lineage of its own, and so may sell beside its source.
+    Copy,
+    /// It gives way to a source that was running at its first change.
+    Unstated,
 }
 
 /// The result of a restore.
@@ -162,13 +172,17 @@ pub fn new_cluster_id(source_id: &str, meta: &MetaState, options: &RestoreOption
     // If an older binary has restored the source, the source's own id does not name the lineage.
     let ancestor = meta.cluster.restored_from.0.as_deref();
     let mut relatives = ancestor.into_iter().chain([source_id]);
-    match relatives.find(|id| !id.is_empty() && !options.is_copy) {
+    match relatives.find(|id| !id.is_empty() && !options.is_copy()) {
         Some(relative) => id_in_lineage(relative, random_u64()),
         None => format!("{:016x}", random_u64()),
     }
 }
 
 impl RestoreOptions {
+    fn is_copy(&self) -> bool {
+        self.purpose == RestorePurpose::Copy
+    }
+
     /// Checks the data centre, and that the data directory is absent or empty.
     ///
     /// # Errors
@@ -294,7 +308,7 @@ fn write_meta(
     cut: &Cut,
     options: &RestoreOptions,
 ) -> Result<(), RestoreError> {
-    let state = single_node_state(meta, source_id, options).encode();
+    let state = single_node_state(meta, source_id, cut, options).encode();
     let written = GroupStart::new(cut, options).write(store, |out| out.write_all(&state));
     written.map_err(|source| write_error(cut, source))
 }
@@ -312,7 +326,12 @@ fn changed() -> BackupError {
 }
 
 /// The meta state of the restored cluster, which has one node.
-fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOptions) -> MetaState {
+fn single_node_state(
+    state: &MetaState,
+    source_id: &str,
+    cut: &Cut,
+    options: &RestoreOptions,
+) -> MetaState {
     let (before, node_id, info) = (&state.cluster, options.node_id, &options.info);
     let mut removed: BTreeSet<u64> = before.removed.clone();
     removed.extend(before.nodes.keys());
@@ -324,7 +343,7 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
     let mut cluster = Cluster {
         revision: before.revision + 1,
         history: codec::Since(None),
-        restored_from: codec::Since((!options.is_copy).then(|| source_id.to_owned())),
+        restored_from: codec::Since((!options.is_copy()).then(|| source_id.to_owned())),
         primary: codec::Since(None),
         nodes: BTreeMap::from([(node_id, member)]),
         removed,
@@ -345,12 +364,28 @@ fn single_node_state(state: &MetaState, source_id: &str, options: &RestoreOption
         // restore would be recorded without its buyer.
         protocol: protocol::NEWEST,
         audit: state.audit.clone(),
-        lineage: if options.is_copy {
-            LineageRecord::default()
-        } else {
-            state.lineage.restored()
+        lineage: match options.purpose {
+            RestorePurpose::Replacement => state.lineage.restored(replaced(state, source_id, cut)),
+            RestorePurpose::Copy => LineageRecord::default(),
+            RestorePurpose::Unstated => state.lineage.restored(None),
         },
     }
+}
+
+/// The generations that a restore of `state` replaces.
+fn replaced(state: &MetaState, source_id: &str, cut: &Cut) -> Option<Replaced> {
+    if !source_id.is_empty() {
+        return state.lineage.replaced_by_child();
+    }
+    // The file was written from SQL tables, by `write_state`.
+    let end = TablesEnd {
+        history: state.cluster.restored_from.0.clone()?,
+        index: cut.index,
+    };
+    Some(Replaced {
+        nonces: Vec::new(),
+        rebuilt_from: Some(end),
+    })
 }
 
 /// The initial Raft state of a restored group.
@@ -457,7 +492,7 @@ mod tests {
                 wal_warm_bytes: 0,
                 ..Options::default()
             },
-            is_copy: false,
+            purpose: RestorePurpose::Unstated,
         };
         let reason = "IO error: No space left on device".into();
         let full = RestoreError::Write {

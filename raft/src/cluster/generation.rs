@@ -7,6 +7,7 @@
 use std::fmt;
 
 use qiang_engine::UnixMs;
+use qiang_engine::codec::Since;
 use serde::{Deserialize, Serialize};
 
 /// A cluster id or a history id starts with this many characters that name its lineage. So every
@@ -15,6 +16,9 @@ const LINEAGE_CHARS: usize = 8;
 
 /// How many verdicts a generation keeps. If it forgets one that it has won, the loser still has it.
 const VERDICTS_MAX: usize = 16;
+
+/// How many ancestors a replacement names. The oldest is forgotten first.
+const REPLACED_MAX: usize = 32;
 
 /// The lineage that a cluster id or a history id names.
 pub fn lineage_of(id: &str) -> &str {
@@ -122,6 +126,24 @@ impl Generation {
     }
 }
 
+/// The generations that a *replacement* replaces: its parent, and those that the parent replaces.
+/// A recovery is a replacement, and so is a restore or a rebuild with `--replace`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The nonces of their ids, oldest first.
+    pub nonces: Vec<u64>,
+    /// Where the SQL tables ended, if the oldest was replaced by a rebuild. Tables name no
+    /// generation.
+    pub rebuilt_from: Option<TablesEnd>,
+}
+
+/// The last log entry that SQL tables include.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TablesEnd {
+    pub history: String,
+    pub index: u64,
+}
+
 /// A generation, as one of its nodes described it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Side {
@@ -178,17 +200,37 @@ pub struct LineageRecord {
     pub generation: Option<Generation>,
     /// At most one for each other generation, oldest first.
     pub verdicts: Vec<Verdict>,
+    /// Set if the generation is a replacement. After a restore, it already describes the child.
+    pub replaced: Since<17, Replaced>,
 }
 
 impl LineageRecord {
     /// The record that a restore of this one starts with. Its generation has no id, so no cluster
     /// takes it for its own.
     #[must_use]
-    pub fn restored(&self) -> Self {
+    pub fn restored(&self, replaced: Option<Replaced>) -> Self {
         let parent = self.generation.clone();
         let parent = parent.unwrap_or_else(|| Generation::implicit("", 0));
         let id = GenerationId::default();
-        Generation { id, ..parent }.into()
+        LineageRecord {
+            replaced: Since(replaced),
+            ..Generation { id, ..parent }.into()
+        }
+    }
+
+    /// What the next generation replaces. A restore has already decided that, and any other
+    /// successor replaces this generation.
+    pub fn replaced_by_child(&self) -> Option<Replaced> {
+        let id = self.generation.as_ref().map(|own| &own.id);
+        if id == Some(&GenerationId::default()) {
+            return self.replaced.0.clone();
+        }
+        let mut replaced = self.replaced.0.clone().unwrap_or_default();
+        replaced.nonces.push(id.map_or(0, |id| id.nonce));
+        if replaced.nonces.len() > REPLACED_MAX {
+            replaced.nonces.remove(0);
+        }
+        Some(replaced)
     }
 
     /// Applies a committed change. Of two proposals for the same step, the first one counts.
@@ -197,7 +239,7 @@ impl LineageRecord {
             match &self.generation {
                 Some(known) if next.updates(known) => self.generation = Some(next),
                 Some(known) if known.id.incarnation >= next.id.incarnation => {}
-                _ => self.generation = Some(next),
+                _ => (self.generation, self.replaced) = (Some(next), change.replaced),
             }
         }
         for verdict in change.verdicts {
@@ -233,7 +275,7 @@ impl From<Generation> for LineageRecord {
     fn from(generation: Generation) -> Self {
         LineageRecord {
             generation: Some(generation),
-            verdicts: Vec::new(),
+            ..Self::default()
         }
     }
 }
@@ -241,8 +283,8 @@ impl From<Generation> for LineageRecord {
 impl From<Vec<Verdict>> for LineageRecord {
     fn from(verdicts: Vec<Verdict>) -> Self {
         LineageRecord {
-            generation: None,
             verdicts,
+            ..Self::default()
         }
     }
 }
@@ -286,7 +328,7 @@ pub(crate) mod tests {
     #[test]
     fn a_generation_is_created_once_and_begins_once() {
         let created = child("a", 100);
-        let mut record = LineageRecord::default().restored();
+        let mut record = LineageRecord::default().restored(None);
         record.apply(created.clone().into());
         record.apply(child("b", 101).into());
         assert_eq!(record.generation.as_ref(), Some(&created));
@@ -324,5 +366,21 @@ pub(crate) mod tests {
         }
         assert_eq!(record.verdicts.len(), VERDICTS_MAX);
         assert!(record.verdicts.contains(&defeat));
+    }
+
+    #[test]
+    fn a_recovery_replaces_its_ancestors_back_to_the_last_restore_without_replace() {
+        let first = LineageRecord::default();
+        for (replaced, expected) in [(first.replaced_by_child(), vec![0, 7]), (None, vec![7])] {
+            let mut record = first.restored(replaced);
+            let mut restored = child("restored", 100);
+            restored.id.nonce = 7;
+            record.apply(LineageRecord {
+                replaced: Since(record.replaced_by_child()),
+                ..restored.clone().into()
+            });
+            record.apply(restored.begun(UnixMs(200)).into());
+            assert_eq!(record.replaced_by_child().unwrap().nonces, expected);
+        }
     }
 }

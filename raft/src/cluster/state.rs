@@ -137,7 +137,11 @@ impl MetaState {
             codec::put(&self.audit, &mut bytes);
         }
         if has_lineage {
-            codec::put(&self.lineage, &mut bytes);
+            let lineage = &self.lineage;
+            codec::put(&(&lineage.generation, &lineage.verdicts), &mut bytes);
+        }
+        if let Some(replaced) = &self.lineage.replaced.0 {
+            codec::put(replaced, &mut bytes);
         }
         bytes
     }
@@ -155,11 +159,13 @@ impl MetaState {
         } else {
             codec::take(&mut rest)?
         };
-        let lineage = if rest.is_empty() {
-            LineageRecord::default()
-        } else {
-            codec::take(&mut rest)?
-        };
+        let mut lineage = LineageRecord::default();
+        if !rest.is_empty() {
+            (lineage.generation, lineage.verdicts) = codec::take(&mut rest)?;
+        }
+        if !rest.is_empty() {
+            lineage.replaced.0 = Some(codec::take(&mut rest)?);
+        }
         let state = MetaState {
             versions,
             cluster,

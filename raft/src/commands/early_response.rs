@@ -232,6 +232,7 @@ impl EarlyResponder {
             let terms = &view.promotion.terms;
             rejection.note_sell_out(grab, terms, view.available(), context.protocol_version);
         }
+        group.buyer_contact.record();
         Some(rejection)
     }
 

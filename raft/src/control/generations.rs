@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
-use qiang_engine::protocol;
+use qiang_engine::{ChangeSetId, protocol};
 use qiang_storage::FIRST_INCARNATION;
 use tokio::time::{Instant, timeout};
 
@@ -19,6 +20,7 @@ use crate::control::meta_leader::MetaLeader;
 use crate::control::meta_log::meta_redirect;
 use crate::control::recover::abandoned::abandoned_addresses;
 use crate::discovery::MemberDiscovery;
+use crate::flows::committed::CommittedLog;
 use crate::group::groups::Groups;
 use crate::group::status::members;
 use crate::lease::leadership::Leadership;
@@ -27,7 +29,7 @@ use crate::lineage::{Lineage, LineageState, Observation};
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 use crate::messages::MetaRequest;
 use crate::peer::PeerIdentity;
-use crate::runtime::{sleep_to_tick, spawn};
+use crate::runtime::{blocking, sleep_to_tick, spawn};
 use crate::status::Reporter;
 
 /// How often the cluster is observed, and how often while sales wait for that.
@@ -108,6 +110,8 @@ impl Generations {
             leads,
             leader_address: leader.map(|leader| leader.info.peer_address.clone()),
             orders: groups.shards.orders(),
+            has_caught_up: groups.has_applied_commits(SALES_GROUP),
+            client_changes: groups.shards.client_changes.load(Ordering::Acquire),
             is_excluded: groups.peers.credentials().exclusion().is_some(),
             meta,
         }
@@ -163,8 +167,12 @@ impl Generations {
         let lineage = &self.lineage;
         let own = lineage.read(LineageState::card)?.fit_for_request();
         let transport = &self.discovery.transport;
-        let (who, reply) = transport.meet(address, own).await?;
+        let (mut who, mut reply) = transport.meet(address, own.clone()).await?;
+        if matches!(reply, CardReply::NotUnderstood) && own.stake.0.is_some() {
+            (who, reply) = transport.meet(address, own.without_stake()).await?;
+        }
         if let CardReply::Card(card) = &reply {
+            let card = &self.prepare_for(card).await;
             lineage.update(|state| state.receive(card));
         } else if matches!(reply, CardReply::NotUnderstood)
             && lineage.read(|state| state.may_stem_from(&who.cluster_id))
@@ -174,6 +182,43 @@ impl Generations {
             lineage.update(|state| state.receive_older(&older));
         }
         Some(who)
+    }
+
+    /// Brings this node's counts up to date for a comparison with `card`. Returns the part of the
+    /// card that the cluster's protocol may store.
+    async fn prepare_for(&self, card: &Card) -> Card {
+        if self.groups.protocol_version() < protocol::REPLACEMENTS {
+            return card.clone().without_stake();
+        }
+        if let Some(index) = self.lineage.read(|state| state.uncounted_index(card))
+            && let Some(changes) = self.client_changes_at(index).await
+        {
+            self.lineage
+                .update(|state| state.knowledge.set_changes_at(index, changes));
+        }
+        self.observe();
+        card.clone()
+    }
+
+    /// The count of client changes at a log index. After a failure, the next card causes a retry.
+    async fn client_changes_at(&self, index: u64) -> Option<u64> {
+        let (groups, shards) = (&self.groups, &self.groups.shards);
+        let applied = *shards.applied.borrow();
+        if applied < index && !groups.has_applied_commits(SALES_GROUP) {
+            return None;
+        }
+        let latest = shards.client_changes.load(Ordering::Acquire);
+        let log = CommittedLog::new(shards.clone(), groups.store.log(SALES_GROUP).ok()?);
+        match blocking(move || log.change_set_before(index.saturating_add(1)))
+            .await
+            .ok()?
+        {
+            Ok(id) => Some(id.map_or(latest, ChangeSetId::client_changes)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the log to compare this cluster with a rebuilt one; it will be retried");
+                None
+            }
+        }
     }
 
     /// Updates the state, and with it the permit.
@@ -187,6 +232,7 @@ impl Generations {
     /// Responds to another node's card. A node of another lineage gets none.
     pub(crate) async fn respond_to_card(&self, card: &Card) -> Option<Card> {
         let lineage = &self.lineage;
+        let card = &self.prepare_for(card).await;
         let (own, has_news) = lineage.update(|state| {
             let own = state.receive(card).then(|| state.card()).flatten();
             (own, state.has_news)
@@ -195,7 +241,11 @@ impl Generations {
             // Do not delay the response for a slow disk. The next survey then writes the file.
             let _ = timeout(EXCHANGE_TIMEOUT / 2, self.save_lineage()).await;
         }
-        own
+        // A node that has sent no stake may be unable to decode one.
+        match card.stake.0 {
+            Some(_) => own,
+            None => own.map(Card::without_stake),
+        }
     }
 
     /// Writes the files in a task, so that a caller that gives up leaves no write unfinished.

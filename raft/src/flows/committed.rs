@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use qiang_engine::{ChangeSet, ChangeSetId};
 use qiang_storage::GroupLog;
 
 use super::error::FlowError;
@@ -64,6 +65,23 @@ impl CommittedLog {
         let stored = self.log.read(from, self.end, bytes_max);
         let stored = stored.map_err(|error| FlowError::Storage(error.to_string()))?;
         self.decode(from, stored)
+    }
+
+    /// The predecessor of the first change set that this node has at `from` or later. `None` if it
+    /// has none. Blocks on the disk.
+    pub fn change_set_before(&self, mut from: u64) -> Result<Option<ChangeSetId>, FlowError> {
+        while from < self.end {
+            let Some(entry) = self.read(from, 1)?.into_iter().next() else {
+                from = self.resumes_after(from);
+                continue;
+            };
+            if let Some(bytes) = &entry.change_set {
+                let ids = ChangeSet::peek(bytes).map_err(|error| FlowError::in_entry(from, error));
+                return ids.map(|(_, previous)| Some(previous));
+            }
+            from += 1;
+        }
+        Ok(None)
     }
 
     /// Decodes consecutive entries of this log, which may come from another node.

@@ -66,7 +66,12 @@ impl Groups {
     /// Whether this node leads the group, or has applied nearly all that its leader has committed.
     pub fn has_caught_up(&self, group: GroupId) -> bool {
         let leads = self.raft(group).is_some_and(|raft| raft.is_leader());
-        leads || self.with_lags(group, |lags, _| lags.own.has_caught_up()) == Some(true)
+        leads || self.has_applied_commits(group)
+    }
+
+    /// Whether this node has applied nearly all committed entries. A new leader may not have.
+    pub fn has_applied_commits(&self, group: GroupId) -> bool {
+        self.with_lags(group, |lags, _| lags.own.has_caught_up()) == Some(true)
     }
 
     /// The commit index at which this node's replica first caught up, if it ever did.

@@ -15,6 +15,7 @@ use qiang_engine::sequencer::Sequencer;
 use qiang_engine::{ShardIndex, protocol};
 use tokio::time::Instant;
 
+use crate::clock::lone_expiry::BuyerContact;
 use crate::disk::DiskBudget;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::flow_notifier::FlowNotifier;
@@ -91,6 +92,9 @@ pub struct ShardGroup {
     leader_term: AtomicU64,
     /// The time of the sequencer's last decision, in milliseconds of Unix time.
     pub decided_at: AtomicU64,
+    /// The count of client changes, at least up to the applied index.
+    pub client_changes: AtomicU64,
+    pub(crate) buyer_contact: BuyerContact,
     /// Bytes of entries applied since the process started.
     pub log_bytes: Arc<AtomicU64>,
     /// The value of `log_bytes` at the last snapshot.
@@ -150,6 +154,8 @@ impl ShardGroup {
             pending: AtomicUsize::new(0),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
+            client_changes: AtomicU64::new(0),
+            buyer_contact: BuyerContact::default(),
             log_bytes: Arc::default(),
             snapshot_bytes: AtomicU64::new(0),
         }
@@ -298,6 +304,8 @@ impl ShardGroup {
         }
         self.publish_erased_pins(sequencer.replica().shard(ERASED_PINS_SHARD).erased_pins());
         self.publish_audit_trail(&sequencer.replica().audit);
+        let client_changes = sequencer.replica().last_change_set.client_changes();
+        self.client_changes.store(client_changes, Ordering::Release);
         publish_applied();
         self.notifier.notify();
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {

@@ -16,14 +16,16 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
-use qiang_engine::Replica;
+use openraft::{Instant as _, RaftMetrics};
 use qiang_engine::sites::SiteMode;
+use qiang_engine::{Replica, UnixMs};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::clock::lone_expiry::Isolation;
 use crate::cluster::member::WITNESS_DC;
 use crate::log::types::{LogId, TypeConfig};
 use crate::mailbox::{LogEvent, Mailbox};
@@ -45,6 +47,8 @@ struct GateState {
     mode: SiteMode,
     /// The index of the entry or snapshot that set the mode.
     mode_index: u64,
+    /// The time of the last delivered switch that ended [`SiteMode::Alone`].
+    rejoined_at: Option<UnixMs>,
     /// The last entry that has passed.
     passed: Option<LogId>,
     /// This is short, because the sequencer proposes only a few entries ahead.
@@ -72,6 +76,9 @@ impl SiteGate {
     pub fn deliver(&self, log_id: LogId, event: LogEvent, is_own: bool) {
         let mut state = self.lock();
         if let LogEvent::Switch { index, switch } = &event {
+            if matches!(state.mode, SiteMode::Alone(_)) {
+                state.rejoined_at = Some(switch.at);
+            }
             state.mode = switch.mode.clone();
             state.mode_index = *index;
         }
@@ -104,6 +111,7 @@ impl SiteGate {
         *self.lock() = GateState {
             mode: replica.sites.clone(),
             mode_index: index,
+            rejoined_at: None,
             passed: last,
             held: VecDeque::new(),
         };
@@ -132,6 +140,34 @@ impl SiteGate {
     /// The mode that the last committed switch has set.
     pub fn mode(&self) -> SiteMode {
         self.lock().mode.clone()
+    }
+
+    pub fn isolation(&self) -> Isolation {
+        let state = self.lock();
+        Isolation {
+            is_alone: matches!(state.mode, SiteMode::Alone(_)),
+            rejoined_at: state.rejoined_at,
+        }
+    }
+
+    /// On the leader: for how long the other site has not responded, counted from `led_since` at
+    /// the earliest. `None` unless that site is required.
+    pub fn other_site_silence(&self, metrics: &Metrics, led_since: Instant) -> Option<Duration> {
+        if !self.lock().mode.requires_both() {
+            return None;
+        }
+        let members = || metrics.membership_config.nodes();
+        let (_, own) = members().find(|(id, _)| **id == metrics.id)?;
+        let silence =
+            |id| (*metrics.heartbeat.as_ref()?.get(id)?).map(|at| at.into_inner().elapsed());
+        members()
+            .filter(|(_, info)| info.dc != own.dc)
+            .map(|(id, _)| {
+                silence(id)
+                    .unwrap_or(Duration::MAX)
+                    .min(led_since.elapsed())
+            })
+            .min()
     }
 
     /// On the leader: whether the required sites have stored the last switch.

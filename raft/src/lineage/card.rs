@@ -2,10 +2,12 @@
 //!
 //! Invariant: a card fits into the 4 KiB that a non-member may send.
 
+use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, codec};
 use serde::{Deserialize, Serialize};
 
 use super::quorum_times::QuorumTimes;
+use super::stake::Stake;
 use crate::cluster::generation::{Generation, GenerationId, Side, Verdict, lineage_of};
 use crate::peer::PeerIdentity;
 
@@ -21,8 +23,8 @@ pub struct Card {
     pub side: Side,
     pub quorum_times: QuorumTimes,
     pub has_quorum: bool,
-    /// Whether the node leads the meta group, and has merged the quorum times of its members. Only
-    /// such a card is complete enough for a verdict.
+    /// Whether the node leads the meta group, has caught up with the sales log, and has merged the
+    /// quorum times of its members. Only such a card is complete enough for a verdict.
     pub leads: bool,
     /// The peer address of its meta leader.
     pub leader_address: Option<String>,
@@ -30,9 +32,18 @@ pub struct Card {
     pub superseded_by: Vec<GenerationId>,
     /// Its verdicts, oldest first.
     pub verdicts: Vec<Verdict>,
+    /// It counts only if both sides have one, so that both apply the same rule.
+    pub stake: Since<17, Stake>,
 }
 
 impl Card {
+    /// The card as it is exchanged with a cluster of protocol 16.
+    #[must_use]
+    pub fn without_stake(mut self) -> Self {
+        self.stake = Since(None);
+        self
+    }
+
     /// Leaves out the oldest verdicts until the card fits into a request. The receiver gets them
     /// when it calls back, because a response has no such limit.
     #[must_use]
@@ -89,6 +100,7 @@ impl OlderNode {
             leader_address: None,
             superseded_by: Vec::new(),
             verdicts: Vec::new(),
+            stake: Since(None),
         }
     }
 }

@@ -4,15 +4,17 @@
 //! Invariant: every verdict here was committed by one of its two sides. Nodes that know the same
 //! verdicts agree on the winner, in whichever order they have learned them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::card::Card;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
+use super::stake::Stake;
 use crate::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
 
 /// How long another generation's quorum or leader counts as present. It outlasts a missed survey.
@@ -24,11 +26,13 @@ const RUNNING_FOR: Duration = Duration::from_secs(10);
 /// The number of other generations that are tracked at once.
 const RIVALS_MAX: usize = 16;
 
-/// The part that is stored on disk consists of `record` and the rivals without their contact.
+/// All of it is stored on disk, except the rivals' contact.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Knowledge {
     record: LineageRecord,
     rivals: Vec<Rival>,
+    /// See [`Stake::changes_at`].
+    changes_at: Since<17, BTreeMap<u64, u64>>,
 }
 
 /// Another generation of the lineage that this node has met.
@@ -36,6 +40,7 @@ pub struct Knowledge {
 struct Rival {
     side: Side,
     superseded_by: Vec<GenerationId>,
+    stake: Since<17, Stake>,
     #[serde(skip)]
     contact: Contact,
 }
@@ -63,6 +68,8 @@ impl Rival {
             quorum_times: &self.contact.quorum_times,
             has_quorum: is_within(self.contact.quorum_seen_at, PRESENT_FOR),
             is_restored: false,
+            history: &self.side.history,
+            stake: self.stake.0.as_ref(),
         }
     }
 
@@ -129,6 +136,31 @@ impl Knowledge {
         }
     }
 
+    /// Takes what this generation replaces from the meta group's record, if that describes it.
+    pub fn adopt_replaced(&mut self, recorded: &LineageRecord) {
+        if recorded.generation == self.record.generation {
+            self.record.replaced.clone_from(&recorded.replaced);
+        }
+    }
+
+    /// This generation's stake, if its log counts this many client changes.
+    pub fn stake(&self, changes: u64) -> Stake {
+        Stake {
+            replaced: self.record.replaced.0.clone().unwrap_or_default(),
+            changes,
+            changes_at: self.changes_at.0.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Stores the count of client changes at the log index from which a rival was rebuilt.
+    pub fn set_changes_at(&mut self, index: u64, changes: u64) {
+        let counts = self.changes_at.0.get_or_insert_default();
+        if counts.len() >= RIVALS_MAX {
+            counts.pop_first();
+        }
+        counts.insert(index, changes);
+    }
+
     /// Stores the verdicts that concern this generation. Returns those that are new.
     pub fn learn<'a>(&mut self, verdicts: &'a [Verdict]) -> Vec<&'a Verdict> {
         let Some(own) = self.generation().map(|own| own.id.clone()) else {
@@ -153,6 +185,7 @@ impl Knowledge {
             None => Rival {
                 side: card.side.clone(),
                 superseded_by: Vec::new(),
+                stake: Since(None),
                 contact: Contact::default(),
             },
         };
@@ -164,6 +197,9 @@ impl Knowledge {
         }
         if card.leads || is_best && !card.superseded_by.is_empty() {
             rival.superseded_by.clone_from(&card.superseded_by);
+        }
+        if let Some(stake) = &card.stake.0 {
+            rival.stake.0.get_or_insert_default().merge(stake);
         }
         let contact = &mut rival.contact;
         let now = Some(Instant::now());
@@ -278,6 +314,7 @@ impl Knowledge {
         let with = |standing| {
             self.rivals.iter().find(|rival| {
                 rival.is_led()
+                    && !own.awaits_count_of(rival.contender())
                     && own.generation.is_newer_than(&rival.side.generation)
                     && self.standing_of(rival, own) == standing
             })

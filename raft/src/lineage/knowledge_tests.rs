@@ -5,6 +5,7 @@ use qiang_engine::{UnixMs, codec};
 use super::super::card::OlderNode;
 use super::super::quorum_times::tests::times;
 use super::*;
+use crate::cluster::generation::TablesEnd;
 use crate::cluster::generation::tests::{child, side, verdict};
 use crate::peer::PeerIdentity;
 
@@ -19,6 +20,7 @@ pub fn card(generation: &Generation, periods: &[(u64, u64)]) -> Card {
         leader_address: Some(side(generation).peer_address),
         superseded_by: Vec::new(),
         verdicts: Vec::new(),
+        stake: Since(None),
     }
 }
 
@@ -55,6 +57,8 @@ fn contender(card: &Card) -> Contender<'_> {
         quorum_times: &card.quorum_times,
         has_quorum: card.has_quorum,
         is_restored: card.side.id().cluster_id != "first",
+        history: &card.side.history,
+        stake: card.stake.0.as_ref(),
     }
 }
 
@@ -196,4 +200,36 @@ fn a_request_keeps_the_newest_verdicts_that_fit() {
     let fitted = Card { verdicts, ..old() }.fit_for_request();
     assert!(codec::encode(&fitted).len() < 4_000);
     assert_eq!(fitted.verdicts.last().map(|it| it.round), Some(15));
+}
+
+/// The first generation, which has always had a quorum, and has accepted 100 changes.
+fn running() -> Card {
+    let mut running = card(&Generation::implicit("first", 1), &[(0, 400)]);
+    running.stake.0.get_or_insert_default().changes = 100;
+    running
+}
+
+#[test]
+fn an_idle_generation_stays_stopped_after_a_restart_although_no_verdict_has_arrived() {
+    let mut recovered = new();
+    let stake = recovered.stake.0.get_or_insert_default();
+    (stake.replaced.nonces, stake.changes) = (vec![0], 101);
+    let mut older = Observer::of(running());
+    older.knowledge.meet(&recovered);
+    older.knowledge = codec::decode(&codec::encode(&older.knowledge)).unwrap();
+    assert_eq!(older.standings(), [Standing::Supersedes]);
+}
+
+#[test]
+fn a_rebuild_decides_only_once_its_source_has_reported_what_the_tables_include() {
+    let (mut rebuilt, mut source) = (new(), running());
+    let history = source.side.history.clone();
+    let stake = rebuilt.stake.0.get_or_insert_default();
+    stake.replaced.rebuilt_from = Some(TablesEnd { history, index: 9 });
+    let mut newer = Observer::of(rebuilt);
+    newer.knowledge.meet(&source);
+    assert_eq!(newer.due_winner(), None);
+    source.stake.0.as_mut().unwrap().changes_at.insert(9, 100);
+    newer.knowledge.meet(&source);
+    assert_eq!(newer.due_winner().as_deref(), Some("new"));
 }

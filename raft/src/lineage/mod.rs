@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `rule` | which of two generations wins; start reading here |
 //! | `quorum_times` | when a cluster had a quorum |
+//! | `stake` | how much a generation has to lose |
 //! | `card` | what two nodes exchange |
 //! | `knowledge` | the other generations and the verdicts |
 //! | `observation` | what a node sees of its own cluster |
@@ -25,6 +26,7 @@ pub(crate) mod knowledge;
 mod observation;
 mod quorum_times;
 mod rule;
+pub(crate) mod stake;
 mod state;
 mod status;
 

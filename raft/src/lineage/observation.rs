@@ -22,6 +22,9 @@ pub struct Observation {
     pub leads: bool,
     pub leader_address: Option<String>,
     pub orders: u64,
+    /// The count of client changes in the applied log. It is too low until `has_caught_up`.
+    pub client_changes: u64,
+    pub has_caught_up: bool,
     /// Whether the handshake of a peer has excluded this node.
     pub is_excluded: bool,
 }
@@ -38,6 +41,8 @@ impl Observation {
             leads: false,
             leader_address: None,
             orders: 0,
+            client_changes: 0,
+            has_caught_up: false,
             is_excluded: false,
         }
     }

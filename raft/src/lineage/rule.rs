@@ -6,6 +6,7 @@
 use qiang_engine::UnixMs;
 
 use super::quorum_times::QuorumTimes;
+use super::stake::Stake;
 use crate::cluster::generation::Generation;
 
 /// The facts about one generation that the rule uses.
@@ -16,6 +17,10 @@ pub struct Contender<'a> {
     pub has_quorum: bool,
     /// Whether it is known to come from a restore or a rebuild.
     pub is_restored: bool,
+    /// The id of its change feed.
+    pub history: &'a str,
+    /// `None` if its protocol counts no changes.
+    pub stake: Option<&'a Stake>,
 }
 
 impl Contender<'_> {
@@ -36,16 +41,52 @@ impl Contender<'_> {
         is_of_parent && self.quorum_times.contains(at)
     }
 
-    fn replaces(self, earlier: Contender<'_>) -> bool {
+    fn succeeds(self, earlier: Contender<'_>) -> bool {
         !earlier.was_running(self.generation.began_at) || self.inherits_victory_over(earlier)
     }
 
-    /// The generation that began later wins, unless the other one was running at that time. If
-    /// neither has accepted a change since they parted, the older one wins.
+    /// The log index at which this generation's data was rebuilt from the tables of `other`.
+    fn rebuilt_at(self, other: Contender<'_>) -> Option<u64> {
+        self.stake?.rebuilt_at(other.history)
+    }
+
+    /// Whether `other` has yet to report a count that a verdict needs.
+    pub fn awaits_count_of(self, other: Contender<'_>) -> bool {
+        let wanted = self.rebuilt_at(other).zip(other.stake);
+        wanted.is_some_and(|(index, stake)| !stake.changes_at.contains_key(&index))
+    }
+
+    /// Whether this generation wins as a replacement of `old`. `None` if it is none, or if it holds
+    /// no change that was accepted after they parted.
+    fn wins_as_replacement(self, old: Contender<'_>) -> Option<bool> {
+        let (own, own_stake, old_stake) = (self.generation, self.stake?, old.stake?);
+        let has_change = own.has_begun || own.began_at > old.generation.began_at;
+        if !has_change || !own.is_newer_than(old.generation) {
+            return None;
+        }
+        let uncounted = if own_stake.replaced.nonces.contains(&old.generation.id.nonce) {
+            0
+        } else {
+            let index = self.rebuilt_at(old)?;
+            old_stake.changes_at.get(&index).copied().unwrap_or(0)
+        };
+        let old_has_more = old_stake.changes.saturating_sub(uncounted) > own_stake.changes;
+        Some(!(old_has_more && old.was_running(own.began_at)))
+    }
+
+    /// The generation that began later wins, unless the other one was running at that time. To beat
+    /// its replacement, a generation must also have accepted more changes since they parted. If
+    /// neither has accepted any, the older one wins.
     pub fn beats(self, other: Contender<'_>) -> bool {
+        if let Some(wins) = self.wins_as_replacement(other) {
+            return wins;
+        }
+        if let Some(loses) = other.wins_as_replacement(self) {
+            return !loses;
+        }
         match self.generation.began_at.cmp(&other.generation.began_at) {
-            std::cmp::Ordering::Greater => self.replaces(other),
-            std::cmp::Ordering::Less => !other.replaces(self),
+            std::cmp::Ordering::Greater => self.succeeds(other),
+            std::cmp::Ordering::Less => !other.succeeds(self),
             std::cmp::Ordering::Equal => other.generation.is_newer_than(self.generation),
         }
     }
@@ -55,18 +96,25 @@ impl Contender<'_> {
 mod tests {
     use super::super::quorum_times::tests::times;
     use super::*;
+    use crate::cluster::generation::TablesEnd;
     use crate::cluster::generation::tests::child;
 
     type Facts<'a> = (&'a Generation, &'a [(u64, u64)]);
 
     /// Whether the first beats the second. Both have a quorum now.
     fn wins(one: Facts<'_>, other: Facts<'_>) -> bool {
+        wins_with(one, other, [None, None])
+    }
+
+    fn wins_with(one: Facts<'_>, other: Facts<'_>, stakes: [Option<&Stake>; 2]) -> bool {
         let all_times = [times(one.1), times(other.1)];
         let [one, other] = [(one.0, 0), (other.0, 1)].map(|(generation, at)| Contender {
             generation,
             quorum_times: &all_times[at],
             has_quorum: true,
             is_restored: false,
+            history: &generation.id.cluster_id,
+            stake: stakes[at],
         });
         assert_ne!(one.beats(other), other.beats(one), "exactly one wins");
         one.beats(other)
@@ -132,11 +180,85 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_recovery_loses_to_its_own_parent_if_that_was_running() {
+    fn without_counts_a_forced_recovery_loses_to_its_own_parent_if_that_was_running() {
         let parent = child("parent", 150).begun(UnixMs(200));
         let forced = parent.child(child("forced", 0).id, UnixMs(300));
         let forced = forced.begun(UnixMs(350));
         let own_times = [(150, 250), (300, 400)];
         assert!(wins((&parent, &[(150, 400)]), (&forced, &own_times)));
+    }
+
+    const ALWAYS: &[(u64, u64)] = &[(0, 400)];
+
+    fn stake(replaced: &[u64], changes: u64) -> Stake {
+        let mut stake = Stake {
+            changes,
+            ..Stake::default()
+        };
+        stake.replaced.nonces = replaced.to_vec();
+        stake
+    }
+
+    /// Whether `new` wins as a replacement of the first generation, with a count of 20.
+    fn replacement_wins(new: &Generation, old: Facts<'_>, old_stake: Option<&Stake>) -> bool {
+        wins_with(
+            (new, &[(150, 400)]),
+            old,
+            [Some(&stake(&[0], 20)), old_stake],
+        )
+    }
+
+    #[test]
+    fn a_replacement_loses_only_to_an_ancestor_that_was_running_and_has_more_changes() {
+        let new = child("new", 150).begun(UnixMs(200));
+        let was_down: &[_] = &[(0, 100), (300, 400)];
+        for (periods, changes, expected) in [
+            (ALWAYS, 3, true),
+            (ALWAYS, 20, true),
+            (ALWAYS, 21, false),
+            (was_down, 5_000, true),
+        ] {
+            let wins = replacement_wins(&new, (&first(), periods), Some(&stake(&[], changes)));
+            assert_eq!(wins, expected, "{periods:?}, {changes} changes");
+        }
+    }
+
+    #[test]
+    fn a_replacement_needs_a_change_of_its_own_or_of_its_parent() {
+        let (idle, unused) = (stake(&[], 0), child("unused", 150));
+        assert!(!replacement_wins(&unused, (&first(), ALWAYS), Some(&idle)));
+        let parent = unused.begun(UnixMs(200));
+        let again = parent.child(child("again", 0).id, UnixMs(250));
+        assert!(replacement_wins(&again, (&first(), ALWAYS), Some(&idle)));
+    }
+
+    #[test]
+    fn counts_do_not_help_against_another_replacement_or_an_older_protocol() {
+        let new = child("new", 150).begun(UnixMs(200));
+        assert!(!replacement_wins(&new, (&first(), ALWAYS), None));
+        let mut sibling = child("sibling", 140).begun(UnixMs(190));
+        sibling.id.nonce = 7;
+        assert!(!replacement_wins(
+            &new,
+            (&sibling, ALWAYS),
+            Some(&stake(&[0], 1))
+        ));
+    }
+
+    #[test]
+    fn against_a_rebuild_only_the_changes_after_the_end_of_the_tables_count() {
+        let new = child("new", 150).begun(UnixMs(200));
+        let mut rebuilt = stake(&[], 20);
+        let history = "first".to_owned();
+        rebuilt.replaced.rebuilt_from = Some(TablesEnd { history, index: 9 });
+        for (changes, expected) in [(1_020, true), (1_021, false)] {
+            let mut old = stake(&[], changes);
+            old.changes_at.insert(9, 1_000);
+            let stakes = [Some(&rebuilt), Some(&old)];
+            assert_eq!(
+                wins_with((&new, ALWAYS), (&first(), ALWAYS), stakes),
+                expected
+            );
+        }
     }
 }

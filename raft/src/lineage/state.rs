@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, protocol};
 use qiang_storage::{FIRST_INCARNATION, node_number};
 use tokio::time::Instant;
@@ -14,6 +15,7 @@ use super::knowledge::{Knowledge, OtherGeneration, Standing};
 use super::observation::Observation;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
+use super::stake::Stake;
 use crate::cluster::generation::{
     Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
 };
@@ -36,6 +38,8 @@ pub struct LineageState {
     timing: Timing,
     started_at: Instant,
     seen: Observation,
+    /// `None` while the cluster's protocol counts no changes.
+    stake: Option<Stake>,
     /// When the cluster last had a quorum, on both clocks.
     last_quorum: Option<(Instant, UnixMs)>,
     /// Incremented whenever the peers must be asked before the next sale.
@@ -63,6 +67,7 @@ impl LineageState {
             knowledge.adopt(&implicit);
         }
         LineageState {
+            stake: stake_of(&knowledge, &on_disk),
             knowledge,
             quorum_times,
             info,
@@ -92,6 +97,8 @@ impl LineageState {
             }
             self.has_news |= before.as_ref() != self.knowledge.generation();
         }
+        self.knowledge.adopt_replaced(&self.seen.meta.lineage);
+        self.stake = stake_of(&self.knowledge, &self.seen);
         self.learn(&verdicts);
         if let Some(generation) = self.generation().cloned() {
             let has_quorum = self.has_quorum() && !self.seen.is_excluded;
@@ -100,6 +107,8 @@ impl LineageState {
                 quorum_times: &self.quorum_times,
                 has_quorum,
                 is_restored: self.seen.is_restored(),
+                history: self.seen.identity.history(),
+                stake: self.stake.as_ref(),
             });
         }
     }
@@ -152,7 +161,7 @@ impl LineageState {
     }
 
     fn leads(&self) -> bool {
-        self.seen.leads && self.has_quorum() && self.has_asked()
+        self.seen.leads && self.seen.has_caught_up && self.has_quorum() && self.has_asked()
     }
 
     /// This node's generation. `None` on a node that has not joined yet, and between a restore or
@@ -168,6 +177,8 @@ impl LineageState {
             quorum_times: &self.quorum_times,
             has_quorum: self.has_quorum(),
             is_restored: self.seen.is_restored(),
+            history: self.seen.identity.history(),
+            stake: self.stake.as_ref(),
         })
     }
 
@@ -201,7 +212,15 @@ impl LineageState {
             leader_address: self.seen.leader_address.clone(),
             superseded_by: winners.iter().map(|it| it.side.id().clone()).collect(),
             verdicts: self.knowledge.verdicts().to_vec(),
+            stake: Since(self.stake.clone()),
         })
+    }
+
+    /// The log index whose count of client changes the rule needs for `card`, if that is unknown.
+    pub fn uncounted_index(&self, card: &Card) -> Option<u64> {
+        let (own, other) = (self.stake.as_ref()?, card.stake.0.as_ref()?);
+        let index = other.rebuilt_at(self.seen.identity.history())?;
+        (!own.changes_at.contains_key(&index)).then_some(index)
     }
 
     /// Takes in another node's card. Returns whether that node belongs to this lineage.
@@ -298,7 +317,7 @@ impl LineageState {
             return None;
         }
         let Some(own) = self.contender() else {
-            return (seen.meta.cluster.revision > 0).then(|| self.next_generation().into());
+            return (seen.meta.cluster.revision > 0).then(|| self.next_record());
         };
         let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
         // A record has a new id, to which a verdict against the implicit one would not apply.
@@ -310,6 +329,14 @@ impl LineageState {
         }
         let side = self.side().filter(|_| self.leads())?;
         Some(vec![self.knowledge.due_verdict(own, &side)?].into())
+    }
+
+    fn next_record(&self) -> LineageRecord {
+        let replaced = self.seen.meta.lineage.replaced_by_child();
+        LineageRecord {
+            replaced: Since(replaced.filter(|_| self.seen.protocol >= protocol::REPLACEMENTS)),
+            ..self.next_generation().into()
+        }
     }
 
     fn next_generation(&self) -> Generation {
@@ -345,4 +372,8 @@ impl LineageState {
         let ids = ids.filter(|id| id.cluster_id == self.seen.identity.cluster_id);
         ids.map(|id| id.incarnation).max().unwrap_or(0)
     }
+}
+
+fn stake_of(knowledge: &Knowledge, seen: &Observation) -> Option<Stake> {
+    (seen.protocol >= protocol::REPLACEMENTS).then(|| knowledge.stake(seen.client_changes))
 }

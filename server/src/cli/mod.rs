@@ -162,7 +162,7 @@ enum TopLevelCommand {
     Status(raft::StatusArgs),
     /// Save the state of the whole cluster to a file; the same as `qiang raft snapshot save`
     #[command(after_help = "Example:\n  qiang backup backup.qiang\n  \
-        qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new")]
+        qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace")]
     Backup(raft::SaveArgs),
     /// Access tokens: generate one, or show what one may do
     #[command(subcommand)]

@@ -21,11 +21,11 @@ use super::values::{Prompt, TimeArg};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new\n  \
-    qiang restore archive --data-dir new --until 2027-11-11T20:04:59+08:00\n  \
-    qiang restore archive --data-dir new --before-call-off phone\n\n\
+    after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new --replace\n  \
+    qiang restore archive --data-dir new --copy --until 2027-11-11T20:04:59+08:00\n  \
+    qiang restore archive --data-dir new --replace --before-call-off phone\n\n\
     Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
-    sell the same units. Held orders whose payment deadline has passed expire as soon as the node starts.\n\
+    sell the same units. Held orders whose payment deadline has passed expire after a hold, of two minutes by default.\n\
     A gap or a damaged file before the target gives exit code 6, and nothing is created."
 )]
 pub(crate) struct ArchiveRestoreArgs {
@@ -123,6 +123,7 @@ pub(crate) async fn run(
     let restored = archive::restore(&args.archive, target, series, &options, on_segment);
     progress.end();
     let restored = restored?;
+    args.node.purpose.warn_if_unstated();
     let point = &restored.point;
     if let Some(all) = &restored.all_series {
         let used = restored.series;

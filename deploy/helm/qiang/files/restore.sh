@@ -36,6 +36,10 @@ if [[ -d $backup ]]; then
 else
     restore=(qiang raft snapshot restore)
 fi
+# A drill passes --copy. After a rollback, the image may be too old to know --replace.
+if [[ ! " $* " =~ \ --(copy|replace)\  && $("${restore[@]}" --help) == *--replace* ]]; then
+    restore+=(--replace)
+fi
 # An interrupted run may have left this directory.
 rm -rf "$volume/restored"
 "${restore[@]}" "$backup" --data-dir "$volume/restored" "$@"

@@ -61,6 +61,8 @@ pub(crate) struct AcceptedChanges {
     /// How many changes were accepted. A change over several shards is counted only on the shard
     /// with the lowest index.
     pub(crate) changes: usize,
+    /// How many of them are cancels.
+    pub(crate) cancels: usize,
     /// The position of the first submitted chunk that had an accepted command.
     pub(crate) first_chunk: Option<usize>,
     pub(crate) size: ChangeSetSize,

@@ -3,7 +3,7 @@
 
 use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
 use crate::actor::{ShardActor, for_each};
-use crate::change_set::{ChangeSet, ChangeSetId};
+use crate::change_set::ChangeSet;
 use crate::command::{ChangeSetSize, Refusal};
 use crate::details::OrderDetails;
 use crate::limits::{
@@ -95,17 +95,16 @@ impl<R> Sequencer<R> {
             PROMOTIONS_PER_THREAD_MIN,
             move |actor: &mut ShardActor| actor.end_batch(at),
         );
-        self.seq += 1;
-        let change_set_id = ChangeSetId {
-            write_session,
-            seq: self.seq,
-        };
         let previous = self
             .pending
             .back()
             .map_or(self.replica.last_change_set, |pending| {
                 pending.change_set_id
             });
+        // An older leader would reset the count, so counting starts when there is none.
+        let counts = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
+        let client_changes = std::mem::take(&mut self.batch.client_changes);
+        let change_set_id = previous.next(write_session, if counts { client_changes } else { 0 });
         let actors = &mut self.replica.actors;
         let sections = actors.iter().map(|actor| (actor.index, &actor.records));
         let bytes = ChangeSet::join(change_set_id, previous, sections);

@@ -200,6 +200,7 @@ impl<R> Sequencer<R> {
             let accepted = std::mem::take(&mut actor.accepted);
             self.batch.size += accepted.size;
             self.batch.changes += accepted.changes;
+            self.batch.client_changes += (accepted.changes - accepted.cancels) as u64;
             first_awaiting_commit =
                 first_awaiting_commit.min(accepted.first_chunk.unwrap_or(usize::MAX));
         }

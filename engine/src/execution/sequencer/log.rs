@@ -77,7 +77,6 @@ impl<R> Sequencer<R> {
         self.free_removed_limits();
         self.write_session = write_session;
         self.legacy_orders_from = Some((ShardIndex(0), 0));
-        self.seq = 0;
         self.visit_all_lists();
         Ok(())
     }

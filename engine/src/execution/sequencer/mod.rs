@@ -102,6 +102,8 @@ struct CurrentBatch<R> {
     /// The number of accepted changes. A change over several shards counts once, although it has a
     /// record on each shard.
     changes: usize,
+    /// How many of them are [client changes](ChangeSetId::client_changes).
+    client_changes: u64,
     /// Replies that wait for the lease check, because they were decided before the batch had a
     /// record.
     awaiting_lease: Vec<DeferredReply<R>>,
@@ -127,8 +129,6 @@ pub struct Sequencer<R> {
     applied_index: u64,
     /// The random id of the current write session. `None` while this node may not decide.
     write_session: Option<u64>,
-    /// The sequence number of the last change set of this write session.
-    seq: u64,
     pending: VecDeque<Pending<R>>,
     batch: CurrentBatch<R>,
     submitted: dispatch::Submitted<R>,
@@ -171,12 +171,12 @@ impl<R> Sequencer<R> {
             extra_threads: 0,
             applied_index,
             write_session: None,
-            seq: 0,
             pending: VecDeque::new(),
             batch: CurrentBatch {
                 context: DecisionContext::at(UnixMs(0)),
                 size: ChangeSetSize::default(),
                 changes: 0,
+                client_changes: 0,
                 awaiting_lease: Vec::new(),
                 replies: Vec::new(),
                 changed_waiting: Vec::new(),

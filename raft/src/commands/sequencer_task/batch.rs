@@ -85,12 +85,13 @@ impl SequencerTask {
         });
         // This comes before the commands, whose new orders an earlier outage cannot have affected.
         let expiry_delay_ms = self.record_serving(sequencer, policy.expiry);
+        let site_delay_ms = self.site_delay_ms(sequencer, policy.expiry);
         let takes_commands = sequencer.resolve_legacy_orders()?;
         let own_changes = sequencer.batch_changes();
         let had_commands = takes_commands && self.decide_queued(sequencer)?;
         self.has_client_change = sequencer.batch_changes() > own_changes;
         if let Some(delay_ms) = expiry_delay_ms {
-            sequencer.expire_orders(delay_ms)?;
+            sequencer.expire_orders(delay_ms.max(site_delay_ms))?;
         }
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
@@ -132,6 +133,29 @@ impl SequencerTask {
         may_expire.then(|| without_quorum_ms.saturating_add(self.context.clock.uncertainty_ms()))
     }
 
+    /// How long past its deadline an order must be to expire, given that a primary data centre
+    /// keeps its quorum when it loses its uplink. In milliseconds, and 0 in other layouts.
+    fn site_delay_ms(
+        &mut self,
+        sequencer: &Sequencer<ReplySender>,
+        policy: Option<ExpiryPolicy>,
+    ) -> u64 {
+        let (group, led_since) = (&self.group, self.leadership_began_at);
+        // An expiry that is proposed during the primary's timeout takes effect when it goes alone.
+        let silence = group.with_metrics(|it| group.sites.other_site_silence(it, led_since));
+        let silence = silence.flatten().unwrap_or_default();
+        let overdue = silence.saturating_sub(self.context.lease.get());
+        let mut shards = sequencer.replica().shards();
+        let alone_ms = self.lone_expiry.delay_ms(
+            sequencer.context().now,
+            policy.map_or(0, |policy| policy.outage_hold_ms_max),
+            group.sites.isolation(),
+            &group.buyer_contact,
+            |at| shards.any(|shard| shard.first_due(at).is_some()),
+        );
+        alone_ms.max(u64::try_from(overdue.as_millis()).unwrap_or(u64::MAX))
+    }
+
     /// Decides commands from the mailbox until it is empty or the batch is full. Commands that
     /// arrive while the actors are running still join this batch.
     fn decide_queued(&self, sequencer: &mut Sequencer<ReplySender>) -> Result<bool, Fatal> {
@@ -143,6 +167,7 @@ impl SequencerTask {
                 && let Some((chunk, reply)) = self.group.mailbox.take_commands()
             {
                 commands += chunk.positions().len();
+                self.group.buyer_contact.observe(chunk.commands());
                 sequencer.submit(chunk, reply);
             }
             if commands == before {

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 use self::batch::SalesBlock;
 use crate::clock::agreed_time::AgreedTime;
+use crate::clock::lone_expiry::LoneExpiry;
 use crate::clock::steady_time::SteadyTime;
 use crate::clock::uptime::Uptime;
 use crate::commands::proposal::propose;
@@ -92,6 +93,7 @@ pub struct SequencerTask {
     actions: Vec<SequencerAction<ReplySender>>,
     /// Whether `actions` proposes a change that a client has requested.
     has_client_change: bool,
+    lone_expiry: LoneExpiry,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
     next_maintenance_at: Instant,
@@ -165,6 +167,7 @@ impl SequencerTask {
             leadership_began_at: now,
             actions: Vec::new(),
             has_client_change: false,
+            lone_expiry: LoneExpiry::default(),
             events_max: capacity(ITERATION_EVENTS_MAX),
             next_maintenance_at: now,
             no_quorum_since: None,

@@ -48,7 +48,7 @@ pub(crate) enum FlowsCommand {
     #[command(
         after_help = "Example:\n  qiang flows rebuild --data-dir qiang-data\n  \
         qiang flows rebuild --data-dir qiang-data --out states.ndjson\n  \
-        qiang flows rebuild --from-sql mysql://qiang@db.example/qiang --data-dir /var/lib/new\n\n\
+        qiang flows rebuild --from-sql mysql://qiang@db.example/qiang --data-dir /var/lib/new --replace\n\n\
         The directory is not modified, except with --from-sql. The rebuilt counters are compared with those derived\n\
         from the newest snapshot; exit code 6 if they differ. If data is damaged, the counters are those from just before\n\
         the damage or from the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5."
@@ -105,6 +105,7 @@ pub(crate) struct VerifyArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_group("purpose", |group| group.requires("from_sql")))]
 pub(crate) struct RebuildArgs {
     /// The data directory of a stopped node; with --from-sql, a new or empty directory
     #[arg(long, value_name = "DIRECTORY")]
@@ -120,9 +121,8 @@ pub(crate) struct RebuildArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
         value_parser = durations::seconds, requires = "from_sql")]
     database_timeout: u32,
-    /// Create an independent copy, for example for staging, which may sell beside the original
-    #[arg(long, requires = "from_sql")]
-    copy: bool,
+    #[command(flatten)]
+    purpose: super::raft::PurposeArgs,
     /// Do not read snapshots; the rebuilt counters are then not compared with anything
     #[arg(long)]
     ignore_snapshots: bool,
@@ -152,7 +152,7 @@ pub(crate) async fn run(command: FlowsCommand, session: &mut Session) -> Result<
                 super::raft::restore_default(
                     file.path(),
                     &args.data_dir,
-                    args.copy,
+                    args.purpose,
                     &mut session.out,
                 )
             }

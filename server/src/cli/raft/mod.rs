@@ -22,7 +22,9 @@ use clap::{Args, Subcommand};
 use qiang_api::reply::cluster_view::RevisionJson;
 use serde_json::json;
 
-pub(super) use self::snapshot::{NewNodeArgs, SaveArgs, SnapshotCommand, restore_default};
+pub(super) use self::snapshot::{
+    NewNodeArgs, PurposeArgs, SaveArgs, SnapshotCommand, restore_default,
+};
 pub(super) use self::status::StatusArgs;
 use qiang_programs::client::ClientResponse;
 use qiang_programs::program::Failure;

@@ -185,7 +185,7 @@ pub(super) fn recovery_note(view: &ClusterView, dc: &str) -> Option<String> {
     };
     Some(format!(
         "Data centre {other} is the primary, so this recovery needs --force. {contact} {risk} \
-         Make sure that its nodes are stopped. "
+         Stop its nodes if you can, and send no buyers to them. "
     ))
 }
 

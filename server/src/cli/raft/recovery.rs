@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_engine::protocol;
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
 use qiang_raft::Recovered;
@@ -70,17 +71,23 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let is_lost = |node: &&NodeView| node.dc != *dc || lost_nodes.contains(&node.id);
     let lost = view.nodes.iter().filter(is_lost);
     let lost: Vec<u64> = lost.map(|node| node.id).collect();
-    let risk = if *force {
-        " With --force acknowledged grabs may be lost."
+    // Only a forced recovery can abandon nodes that have a quorum of their own.
+    let risk = if !*force {
+        "If one of them returns, it is fenced."
+    } else if view.protocol.is_some_and(|it| it >= protocol::REPLACEMENTS) {
+        "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, both \
+         sides can sell until they meet. Then the side that has accepted more changes keeps selling, and the \
+         other side's new orders are lost. They also win if they return before this side's first change."
     } else {
-        ""
+        "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, they \
+         can win when they return, even if they were idle. This side's new orders are then lost."
     };
     let outside = outsider_warning(view);
     let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
     let primary = recovery_note(view, dc).unwrap_or_default();
     format!(
-        "{outside}{primary}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently. If one \
-         of them returns, it is fenced, and must be wiped before it can be added again.{risk}",
+        "{outside}{primary}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently, and \
+         must be wiped before they can be added again. {risk}",
         listed(&lost)
     )
 }

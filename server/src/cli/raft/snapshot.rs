@@ -18,8 +18,8 @@ use qiang_programs::program::terminal::{print_stderr, printable};
 use qiang_programs::program::{AtomicFile, Failure, means_stdout};
 use qiang_raft::NodeInfo;
 use qiang_raft::backup::{
-    BackupError, Contents, GroupContents, Header, Reader, RestoreError, RestoreOptions, Restored,
-    inspect, restore,
+    BackupError, Contents, GroupContents, Header, Reader, RestoreError, RestoreOptions,
+    RestorePurpose, Restored, inspect, restore,
 };
 use qiang_server::settings::node_config::NodeConfig;
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ use crate::cli::progress::{Progress, Stage};
 #[derive(Debug, Subcommand)]
 #[command(
     after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot status backup.qiang\n  \
-    qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new"
+    qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace"
 )]
 pub(crate) enum SnapshotCommand {
     /// Save the state of the whole cluster to a file
@@ -50,12 +50,12 @@ pub(crate) enum SnapshotCommand {
     Status(SnapshotStatusArgs),
     /// Create the data directory of a new one-node cluster from a backup file
     #[command(
-        after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new\n  \
+        after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace\n  \
         qiang serve --config /etc/qiang/node.toml --data-dir /var/lib/qiang-new --node-id 1\n\n\
         Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
         sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
         counters are as they were when the file was saved; GET /v1/flows begins after it. Orders whose payment time has\n\
-        passed meanwhile are returned at once."
+        passed meanwhile expire after a hold, of two minutes by default."
     )]
     Restore(RestoreArgs),
 }
@@ -95,9 +95,43 @@ pub(crate) struct NewNodeArgs {
     /// The new node's peer address
     #[arg(long, value_name = "ADDRESS", default_value_t = NodeConfig::default().peer_address())]
     peer: String,
-    /// Create an independent copy, for example for staging, which may sell beside the original
+    #[command(flatten)]
+    pub(crate) purpose: PurposeArgs,
+}
+
+/// The flags that say how a restored cluster relates to the original.
+#[derive(Debug, Clone, Copy, Args)]
+#[group(id = "purpose", multiple = false)]
+pub(crate) struct PurposeArgs {
+    /// Take the original's place after a disaster. If the original was only cut off, the side that
+    /// has accepted more changes keeps selling
+    #[arg(long)]
+    replace: bool,
+    /// Create an independent copy, for staging or a drill, which may sell beside the original
     #[arg(long)]
     copy: bool,
+}
+
+impl PurposeArgs {
+    fn get(self) -> RestorePurpose {
+        match (self.replace, self.copy) {
+            (true, _) => RestorePurpose::Replacement,
+            (_, true) => RestorePurpose::Copy,
+            _ => RestorePurpose::Unstated,
+        }
+    }
+
+    /// After a restore with neither flag: prints what that risks.
+    pub(crate) fn warn_if_unstated(self) {
+        if self.get() == RestorePurpose::Unstated {
+            print_stderr(format_args!(
+                "warning: neither --replace nor --copy was given. If the original cluster is only cut off, it \
+                 wins when it returns, and the orders of this one are lost. If it is down when this one first \
+                 sells, this one stops it. Before you start the node, restore again into an empty directory: \
+                 with --replace after a disaster, or with --copy for staging or a drill"
+            ));
+        }
+    }
 }
 
 pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Result<(), Failure> {
@@ -115,7 +149,7 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
 pub(crate) fn restore_default(
     file: &Path,
     data_dir: &Path,
-    copy: bool,
+    purpose: PurposeArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
     let defaults = NodeConfig::default();
@@ -124,7 +158,7 @@ pub(crate) fn restore_default(
         peer: defaults.peer_address(),
         node_id: defaults.node.id,
         dc: defaults.node.dc,
-        copy,
+        purpose,
     };
     make(
         &RestoreArgs {
@@ -287,7 +321,7 @@ impl NewNodeArgs {
                 wal_warm_bytes: 0,
                 ..defaults.storage_options()
             },
-            is_copy: self.copy,
+            purpose: self.purpose.get(),
         })
     }
 
@@ -310,6 +344,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         _ if error.is_usage_error() => Failure::Usage(error.to_string()),
         _ => Failure::Server(error.to_string()),
     })?;
+    args.node.purpose.warn_if_unstated();
     if out.is_json() {
         return out.json(&restored_json(&restored, &args.node).to_string());
     }

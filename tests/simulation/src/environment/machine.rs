@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use qiang_raft::backup::{RestoreError, RestoreOptions, fill};
+use qiang_raft::backup::{RestoreError, RestoreOptions, RestorePurpose, fill};
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
     DiscoveryOptions, Environment, Node, NodeInfo, NodeOptions, StartError, StartMode, Timing,
@@ -159,7 +159,7 @@ impl Machine {
             node_id: self.id,
             info: self.info(),
             storage: storage(),
-            is_copy: false,
+            purpose: RestorePurpose::Replacement,
         };
         restore_into(store, backup, &options)
             .map_err(|error| format!("machine {}: {error}", self.id))

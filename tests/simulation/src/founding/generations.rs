@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_engine::executor::SingleThread;
 use qiang_engine::{PromotionId, Replica};
-use qiang_raft::backup::{Reader, write_state};
+use qiang_raft::backup::{Reader, RestorePurpose, write_state};
 use qiang_raft::runtime::Random;
 use qiang_raft::{GroupStatus, Node};
 use qiang_storage::node_number;
@@ -50,6 +50,9 @@ const RETURN_LASTS_MS_MAX: u64 = 5_000;
 
 /// The interval of grabs and of faults.
 const STEP: Duration = Duration::from_millis(100);
+
+/// More orders than a new generation grants with its first sale.
+const MANY_ORDERS: usize = 12;
 
 /// How far a wrong clock is off.
 const SKEW_MS_MAX: i64 = 60_000;
@@ -128,6 +131,8 @@ impl Run {
     async fn play(&mut self) -> Result<(), String> {
         self.deployment.settle().await?;
         self.deployment.create(&self.promotion, 1 << 20).await?;
+        // Both sides have these orders, so they must count for neither.
+        self.sell(0, MANY_ORDERS).await?;
         let backup = self.back_up().await?;
         let rebuilt = self.rebuild_from(&backup)?;
         let birth = any(&[
@@ -140,7 +145,11 @@ impl Run {
         ]);
         let old = any(&[OldCluster::Down, OldCluster::Scattered, OldCluster::Running]);
         let is_used = !one_in(4);
-        self.note(format!("{birth:?}, {old:?}, used: {is_used}"));
+        let purpose = match birth {
+            Birth::Restore | Birth::Rebuild if one_in(3) => RestorePurpose::Unstated,
+            _ => RestorePurpose::Replacement,
+        };
+        self.note(format!("{birth:?}, {purpose:?}, {old:?}, used: {is_used}"));
         self.expected = Some(usize::from(is_used && old != OldCluster::Running));
         match birth {
             Birth::Restore | Birth::Rebuild => {
@@ -150,14 +159,18 @@ impl Run {
                 } else {
                     &rebuilt
                 };
-                self.restore(file, is_used).await?;
+                self.restore(file, purpose, is_used).await?;
             }
             Birth::ForcedRecovery => self.recover_one_node(old, is_used).await?,
             Birth::RecoveryOnBothSides => self.recover_both_sides(is_used).await?,
         }
+        if is_used && self.expected == Some(0) && purpose == RestorePurpose::Replacement {
+            self.send_buyers_to(any(&[0, 1])).await?;
+        }
         if one_in(4) {
             self.expected = None;
-            self.restore(any(&[&backup, &rebuilt]), one_in(2)).await?;
+            self.restore(any(&[&backup, &rebuilt]), purpose, one_in(2))
+                .await?;
         }
         sleep(QUORUM_TIMES_PRECISION).await;
         self.reunite().await?;
@@ -170,6 +183,15 @@ impl Run {
         } else {
             self.reverse(winner).await
         }
+    }
+
+    /// The old cluster runs beside its replacement. The side that has the buyers must win.
+    async fn send_buyers_to(&mut self, side: usize) -> Result<(), String> {
+        self.note(format!("only generation {side} has buyers"));
+        self.sides[1 - side].is_used = false;
+        self.expected = Some(side);
+        self.sell(side, if side == 0 { MANY_ORDERS } else { 1 })
+            .await
     }
 
     fn note(&self, what: String) {
@@ -234,7 +256,12 @@ impl Run {
     }
 
     /// Restores `file` on a new host. Sometimes its clock is wrong, or a second node joins it.
-    async fn restore(&mut self, file: &Path, is_used: bool) -> Result<(), String> {
+    async fn restore(
+        &mut self,
+        file: &Path,
+        purpose: RestorePurpose,
+        is_used: bool,
+    ) -> Result<(), String> {
         let site = self.deployment.site.clone();
         let first = self.deployment.hosts.len();
         let number = first as u64 + 1;
@@ -250,7 +277,7 @@ impl Run {
             ..HostSettings::of(number)
         };
         let mut hosts = vec![Host::with(number, &site, settings(number, None))];
-        hosts[0].restore(file)?;
+        hosts[0].restore(file, purpose)?;
         if one_in(3) {
             let peers = Some(vec![Net::name(number)]);
             hosts.push(Host::with(number + 1, &site, settings(number + 1, peers)));
@@ -308,8 +335,16 @@ impl Run {
         self.sides.push(Side { places, is_used });
         let side = self.sides.len() - 1;
         self.wait_for_leaders(side..side + 1).await?;
+        self.sell(side, usize::from(is_used)).await
+    }
+
+    /// Sends grabs to a generation until it has granted at least this many.
+    async fn sell(&mut self, side: usize, orders: usize) -> Result<(), String> {
         let until = Instant::now() + SETTLE_WITHIN;
-        while is_used && !join_all(self.send_grabs(side)).await.contains(&true) {
+        let mut granted = 0;
+        while granted < orders {
+            let results = join_all(self.send_grabs(side)).await;
+            granted += results.into_iter().filter(|is_granted| *is_granted).count();
             if Instant::now() >= until {
                 return Err(format!("generation {side} does not sell by itself"));
             }

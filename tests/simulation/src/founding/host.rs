@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use qiang_raft::backup::{RestoreOptions, inspect, new_cluster_id};
+use qiang_raft::backup::{RestoreOptions, RestorePurpose, inspect, new_cluster_id};
 use qiang_raft::peer::PROTOCOLS;
 use qiang_raft::runtime::{Clock, Random, SimProcess};
 use qiang_raft::{
@@ -117,13 +117,13 @@ impl Host {
     }
 
     /// Restores a backup onto its empty volume, as node 1 of a new cluster.
-    pub fn restore(&self, backup: &Path) -> Result<(), String> {
+    pub fn restore(&self, backup: &Path, purpose: RestorePurpose) -> Result<(), String> {
         let options = RestoreOptions {
             data_dir: self.dir(),
             node_id: 1,
             info: self.settings.info(&self.site.net, self.number),
             storage: storage(),
-            is_copy: false,
+            purpose,
         };
         let contents = inspect(backup).map_err(|error| error.to_string())?;
         let cluster_id = new_cluster_id(&contents.header.cluster_id, &contents.meta, &options);

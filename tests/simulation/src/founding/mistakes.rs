@@ -9,6 +9,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{Pin, PromotionId};
+use qiang_raft::backup::RestorePurpose;
 use qiang_raft::runtime::Random;
 use qiang_storage::node_number;
 use rand::RngExt;
@@ -113,7 +114,7 @@ impl Deployment {
             ..HostSettings::of(number)
         };
         let mut restored = Host::with(number, &self.site, settings);
-        restored.restore(&backup)?;
+        restored.restore(&backup, RestorePurpose::Replacement)?;
         let until_crash = Duration::from_millis(Random.random_range(0..RESTORED_CRASHES_WITHIN_MS));
         let mut has_sold = sells_within(&mut restored, promotion, until_crash).await;
         has_sold |= sells_within(&mut restored, promotion, RESTORED_RUNS_FOR).await;

@@ -6,6 +6,8 @@
 //! Invariant: two clusters are never founded (`host.rs` checks it). The faults stay within the
 //! assumptions in docs/internals/decisions.md#automatic-founding.
 
+#[cfg(test)]
+mod early_loss;
 pub mod generations;
 mod host;
 mod mistakes;

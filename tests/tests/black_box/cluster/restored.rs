@@ -179,6 +179,47 @@ fn a_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_resta
 }
 
 #[test]
+fn a_replacement_beats_a_running_source_that_has_accepted_fewer_changes() {
+    let source = Node::start();
+    let mut new = restored(&back_up(&source), &["--replace"]);
+    new.restart();
+    sell(&source, "stray");
+    sell(&new, "first");
+    sell(&new, "second");
+    new.kill();
+    list_as_peer(&mut new, &source);
+    new.restart();
+    sell(&new, "third");
+    loses_without_selling(&source);
+}
+
+#[test]
+fn a_restore_warns_unless_it_has_one_of_replace_and_copy() {
+    let source = Node::start();
+    let backup = back_up(&source);
+    let restore = |flags: &[&str]| {
+        let dir = source.scratch(&format!("new{}", flags.concat()));
+        let [backup, dir] = [&backup, &dir].map(|path| path.to_str().expect("UTF-8"));
+        source.cli(
+            &[
+                &["raft", "snapshot", "restore", backup, "--data-dir", dir],
+                flags,
+            ]
+            .concat(),
+        )
+    };
+    for flags in [&[][..], &["--replace"]] {
+        let run = restore(flags);
+        run.ok();
+        let warns = run.stderr.contains("neither --replace nor --copy");
+        assert_eq!(warns, flags.is_empty(), "{run}");
+    }
+    restore(&["--replace", "--copy"]).fails_naming(2, &["--replace", "--copy"]);
+    let offline = source.cli(&["flows", "rebuild", "--data-dir", "none", "--replace"]);
+    offline.fails_naming(2, &["--from-sql"]);
+}
+
+#[test]
 fn a_restored_node_at_the_address_of_a_member_loses_although_it_has_no_peers() {
     let mut cluster = Cluster::of_one(Node::builder());
     cluster.add(2, "a");
