@@ -310,6 +310,7 @@ check_seeds() {
         check "founding-$from+$count" simulate_seeds --from "$from" --seeds "$count" --founding
         check "generations-$from+$count" simulate_seeds --from "$from" --seeds "$count" --generations
         check "primary-$from+$count" simulate_seeds --from "$from" --seeds "$count" --primary
+        check "uplink-$from+$count" simulate_seeds --from "$from" --seeds "$count" --uplink
     done
 }
 

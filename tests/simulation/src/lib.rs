@@ -16,6 +16,7 @@
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
 //! | `primary` | a separate random run, in which a cluster with a primary data centre loses sites |
+//! | `uplink` | a separate random run, in which a running site is cut off, in every layout |
 //!
 //! Invariant: the same seed gives the same trace.
 
@@ -30,6 +31,7 @@ mod schedule;
 mod seeds_tests;
 mod sim;
 mod trace;
+mod uplink;
 mod workloads;
 
 use std::time::Duration;
@@ -88,6 +90,14 @@ pub fn run_generations(seed: u64) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_primary(seed: u64) -> Result<Trace, Trace> {
     verdict(simulated(seed, primary::play(seed)))
+}
+
+/// Runs one seed in which a running site loses its uplink.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_uplink(seed: u64) -> Result<Trace, Trace> {
+    verdict(simulated(seed, uplink::play(seed)))
 }
 
 fn verdict(trace: Trace) -> Result<Trace, Trace> {

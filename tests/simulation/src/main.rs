@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{RunConfig, run, run_founding, run_generations, run_primary};
+use qiang_simulation::{RunConfig, run, run_founding, run_generations, run_primary, run_uplink};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
@@ -21,6 +21,9 @@ struct Arguments {
     /// Simulate the outages of a cluster with a primary data centre
     #[arg(long, conflicts_with_all = ["founding", "generations"])]
     primary: bool,
+    /// Simulate a running site that loses its uplink; 12 consecutive seeds cover all cases
+    #[arg(long, conflicts_with_all = ["founding", "generations", "primary"])]
+    uplink: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -73,6 +76,8 @@ fn main() -> ExitCode {
             run_generations(seed)
         } else if arguments.primary {
             run_primary(seed)
+        } else if arguments.uplink {
+            run_uplink(seed)
         } else {
             run(seed, config)
         }
