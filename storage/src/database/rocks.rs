@@ -4,6 +4,7 @@
 //! written batches, across all column families.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
@@ -33,6 +34,8 @@ pub(crate) struct RocksDb {
     path: PathBuf,
     /// The names of the log column families, indexed by group.
     logs: Vec<String>,
+    /// The first damage that a read has found.
+    pub(crate) corruption: OnceLock<String>,
 }
 
 impl RocksDb {
@@ -47,6 +50,7 @@ impl RocksDb {
             db,
             path: path.to_path_buf(),
             logs: log_names().collect(),
+            corruption: OnceLock::new(),
         })
     }
 
@@ -82,6 +86,7 @@ impl RocksDb {
             db,
             path: path.to_path_buf(),
             logs: log_names().collect(),
+            corruption: OnceLock::new(),
         })
     }
 

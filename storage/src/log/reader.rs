@@ -83,13 +83,17 @@ pub(crate) fn read_one(
     Ok(stored.slice_ref(payload))
 }
 
-/// The error for an entry that is damaged or missing.
+/// The error for an entry that is damaged or missing. The database remembers the damage.
 pub(crate) fn corrupt(
     database: &KeyValueDb,
     group: GroupId,
     index: u64,
     detail: impl Into<String>,
 ) -> ReadError {
+    if let Some(rocks) = database.rocks() {
+        let found = || format!("entry {index} of group {group} is corrupt");
+        rocks.corruption.get_or_init(found);
+    }
     ReadError::Corrupt {
         group,
         index,

@@ -13,13 +13,19 @@ use crate::database::RocksDb;
 use crate::store::StoreCore;
 
 /// The space for RocksDB's small files, including a new manifest, which is allocated in advance.
-pub(crate) const SMALL_FILES_BYTES: u64 = 8 << 20;
+const SMALL_FILES_BYTES: u64 = 8 << 20;
 
 /// The memtables are measured after each of this many parts of their limit has been written.
 const MEASUREMENTS_PER_MEMTABLE: u64 = 32;
 
 /// What a batch may add to the memtables besides its entries.
 const BATCH_OVERHEAD_BYTES: u64 = 256;
+
+/// The space that even an empty database needs to open. RocksDB allocates a WAL file of 1.1
+/// memtables. If that fails on ext4, the file keeps all the free space, and the next write fails.
+pub(crate) fn open_bytes(memtable_bytes: u64) -> u64 {
+    memtable_bytes + memtable_bytes / 10 + SMALL_FILES_BYTES
+}
 
 /// The most space that a flush or an open of the database needs.
 pub(crate) fn flush_bytes(memtable_bytes: u64) -> u64 {

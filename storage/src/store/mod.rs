@@ -16,7 +16,7 @@ use std::sync::{Arc, PoisonError};
 use crate::log::reader;
 use crate::log::state::GroupState;
 use crate::recovery::salvage;
-use crate::reserve::flush::{SMALL_FILES_BYTES, flush_bytes};
+use crate::reserve::flush::{flush_bytes, open_bytes};
 use crate::{GROUPS_MAX, GroupId, GroupLog, ReadError, Reserve, SnapshotDir, Stats};
 
 pub(crate) use self::handle::StoreHandle;
@@ -77,6 +77,12 @@ impl Store {
         self.inner.core.fault.get().map(ToString::to_string)
     }
 
+    /// The first damaged log entry that a read has found since the store was opened. The store
+    /// keeps working, but it may fail to open again.
+    pub fn corruption(&self) -> Option<String> {
+        self.inner.core.database.rocks()?.corruption.get().cloned()
+    }
+
     /// Makes the store reject all writes until it is reopened, with `why` as the reason.
     pub fn stop_writing(&self, why: &str) {
         let fault = &self.inner.core.fault;
@@ -115,10 +121,10 @@ impl Store {
 
     /// The free space that the log needs to go on without new orders, and for the store to open
     /// again. `state_bytes` is the size of the state, which bounds what can still be written about
-    /// it. A small store is far from its next flush, and needs little.
+    /// it. A small store is far from its next flush, and needs less.
     pub fn log_needed_bytes(&self, state_bytes: u64) -> u64 {
         let buffered_bytes = self.inner.core.buffered_bytes.load(Ordering::Relaxed);
-        let by_size = SMALL_FILES_BYTES + 3 * (state_bytes + buffered_bytes);
+        let by_size = open_bytes(self.inner.memtable_bytes) + 3 * (state_bytes + buffered_bytes);
         by_size.min(flush_bytes(self.inner.memtable_bytes))
     }
 

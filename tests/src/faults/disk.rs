@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::disturbances::Disturbances;
 
-/// A mounted tmpfs.
+/// A mounted file system.
 #[derive(Debug)]
 pub struct SmallDisk {
     at: TempDir,
@@ -19,13 +19,30 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Mounts a tmpfs of `mib` MiB, or returns the reason why that is not possible.
     pub fn mount(mib: u32) -> Result<Self, String> {
+        Self::mount_with(&["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
+    }
+
+    /// Like [`SmallDisk::mount`], but with ext4 on a loop device.
+    pub fn mount_ext4(mib: u32) -> Result<Self, String> {
+        // The loop device keeps the file open after it is deleted.
+        let image = tempfile::NamedTempFile::new().expect("a temporary file");
+        let path = image.path().to_str().expect("a UTF-8 path");
+        if !crate::succeeds(
+            "mkfs.ext4",
+            &["-qF", "-m0", "-b4096", path, &format!("{mib}m")],
+        ) {
+            return Err("mkfs.ext4 is missing or has failed".to_owned());
+        }
+        Self::mount_with(&["-o", "loop", path])
+    }
+
+    fn mount_with(arguments: &[&str]) -> Result<Self, String> {
         if !rustix::process::getuid().is_root() {
             return Err("mounting a small file system needs root".to_owned());
         }
         let at = tempfile::tempdir().expect("a temporary directory");
-        let size = format!("size={mib}m");
         let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
+            .args(arguments)
             .arg(at.path())
             .output()
             .map_err(|error| format!("mount cannot be run: {error}"))?;

@@ -242,3 +242,24 @@ fn a_snapshot_that_runs_out_of_space_fails_without_stopping_the_node() {
     node.grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
     node.cli(&["raft", "snapshot", "save", backup]).ok();
 }
+
+#[test]
+fn the_reserve_of_a_small_node_covers_a_restart_after_a_crash_on_ext4() {
+    let disk = match SmallDisk::mount_ext4(256) {
+        Ok(disk) => disk,
+        Err(why) => return skip(&why),
+    };
+    let data_dir = disk.path().join("data");
+    let mut node = Node::builder().patient().data_dir(&data_dir).start();
+    node.promotion("A").quantity(10).create();
+    node.grab("paid", "alice").of("A", 1).granted();
+    wait_until(WITHIN, "the reserve is complete", || {
+        let bytes = node.metric("qiang_storage_reserve_bytes");
+        let is_complete = bytes >= node.metric("qiang_storage_needed_bytes");
+        is_complete.then_some(()).ok_or(bytes.to_string())
+    });
+    disk.fill();
+    node.kill();
+    node.restart();
+    node.order("paid").confirm().expect(200);
+}
