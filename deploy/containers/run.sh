@@ -10,7 +10,7 @@ root=$folder/root
 
 prepare_once() {
     local stamp
-    stamp=$(cksum <"$here/prepare.sh")
+    stamp=$(cat "$here"/{debian,prepare}.sh | cksum)
     [[ $(cat "$folder/prepared" 2>/dev/null) != "$stamp" ]] || return 0
     echo "building a Debian system with podman in $root, once: a few minutes" >&2
     rm -rf --one-file-system "$folder/prepared" "$root"
