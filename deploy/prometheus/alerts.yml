@@ -157,6 +157,28 @@ groups:
         annotations:
           summary: "the clock of node {{ $labels.node }} is off by more than half a second"
 
+      # A rotation may take five minutes to reach every node. Older versions have none of these three metrics.
+      - alert: QiangTokensDiffer
+        expr: max by (job) (qiang_tokens_fingerprint) != min by (job) (qiang_tokens_fingerprint)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the nodes of {{ $labels.job }} accept different tokens"
+
+      - alert: QiangReloadFailed
+        expr: qiang_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not reload its tokens or a certificate"
+
+      - alert: QiangStorageCorrupt
+        expr: qiang_storage_corrupt == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged log, and may not start again"
+
       # Every grab waits for an fsync.
       - alert: QiangDiskSlow
         expr: histogram_quantile(0.99, rate(qiang_storage_sync_duration_seconds_bucket[1m])) > 0.05
@@ -255,6 +277,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the archiver {{ $labels.instance }} is down or cannot be scraped"
+
+      - alert: QiangArchiveBaseMissing
+        expr: qiang_archive_base_timestamp_seconds == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the archive of {{ $labels.instance }} has no base backup, so it cannot be restored"
 
       - alert: QiangArchiveBaseOld
         expr: time() - qiang_archive_base_timestamp_seconds > 2 * qiang_archive_base_interval_seconds

@@ -445,6 +445,40 @@ tests:
           - exp_labels: {severity: warning, job: sink, instance: s1}
             exp_annotations: {summary: "the sink s1 has made no progress for five minutes"}
 
+  - name: a rotation takes four minutes, and later the faults stay
+    interval: 1m
+    input_series:
+      - {series: 'qiang_tokens_fingerprint{job="qiang", instance="n1"}', values: 7x20}
+      - {series: 'qiang_tokens_fingerprint{job="qiang", instance="n2"}', values: 3x3 7x3 9x12}
+      - {series: 'qiang_reload_failed{job="qiang", instance="n1"}', values: 1x3 0x3 1x12}
+      - {series: 'qiang_storage_corrupt{job="qiang", instance="n1"}', values: 0x7 1x12}
+      - {series: 'qiang_archive_base_timestamp_seconds{job="archiver", instance="a1"}', values: 0x3 240x3 0x12}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: QiangTokensDiffer}
+      - eval_time: 14m
+        alertname: QiangTokensDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "the nodes of qiang accept different tokens"}
+      - {eval_time: 3m, alertname: QiangReloadFailed}
+      - eval_time: 14m
+        alertname: QiangReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 could not reload its tokens or a certificate"}
+      - {eval_time: 3m, alertname: QiangStorageCorrupt}
+      - eval_time: 14m
+        alertname: QiangStorageCorrupt
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "n1 has a damaged log, and may not start again"}
+      - {eval_time: 3m, alertname: QiangArchiveBaseMissing}
+      - eval_time: 14m
+        alertname: QiangArchiveBaseMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: archiver, instance: a1}
+            exp_annotations: {summary: "the archive of a1 has no base backup, so it cannot be restored"}
+
   - name: a sink restarts once, and later keeps exiting
     interval: 1m
     input_series:

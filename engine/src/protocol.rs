@@ -74,6 +74,9 @@ pub const SCAN_LIMITS: u16 = 15;
 /// A node's report has the fields `archivers` and `memory`.
 pub const READINESS_CHECKS: u16 = 16;
 
+/// A node's report has the field `self_check`.
+pub const SELF_CHECKS: u16 = 17;
+
 /// Heartbeats say when the cluster last served, and every node obeys a hold of expiry.
 pub const EXPIRY_HOLD: u16 = 16;
 

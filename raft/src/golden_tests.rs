@@ -228,6 +228,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         disk: codec::Since(None),
         sites: codec::Since(None),
         sink_lags_ms: codec::Since(None),
+        self_check: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -252,6 +253,15 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     golden_value("report_with_disk", &with_disk);
     with_disk.sink_lags_ms.0 = Some([("kafka".to_owned(), 9)].into());
     golden_value("report_with_sink_lags", &with_disk);
+    with_disk.self_check.0 = Some(crate::SelfCheck {
+        files: crate::ReloadStatus {
+            tokens_fingerprint: 70_000,
+            failed: vec!["the tokens".to_owned()],
+        },
+        corruption: Some("entry 7".to_owned()),
+        archives_without_base: [("/archive".to_owned(), UnixMs(9))].into(),
+    });
+    golden_value("report_with_self_check", &with_disk);
     let readiness = crate::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),

@@ -75,7 +75,9 @@ pub use group::status::GroupStatus;
 pub use lineage::{LineageStatus, OtherGeneration, Standing};
 pub use mailbox::command_list::{CommandResult, PerCommand, only_result, own_shard};
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
-pub use messages::{CertificateExpiry, MetaResponse, NodeReport, SiteStatus, SkuLookup};
+pub use messages::{
+    CertificateExpiry, MetaResponse, NodeReport, ReloadStatus, SelfCheck, SiteStatus, SkuLookup,
+};
 pub use node::Node;
 pub use options::{
     DiscoveryOptions, Environment, ExpiryPolicy, NodeOptions, Policy, StartError, StartMode, Timing,

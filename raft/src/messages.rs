@@ -188,6 +188,26 @@ pub struct NodeReport {
     pub sites: Since<16, SiteStatus>,
     /// The lag that each of its `sinks` reported last.
     pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
+    pub self_check: Since<17, SelfCheck>,
+}
+
+/// Faults that leave a node ready, but would fail a sale, a restart or a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SelfCheck {
+    pub files: ReloadStatus,
+    /// The first damage that the node has found in its log.
+    pub corruption: Option<String>,
+    /// When each archiver last reported that its base backup is gone.
+    pub archives_without_base: BTreeMap<String, UnixMs>,
+}
+
+/// The state of the files that a node reloads.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReloadStatus {
+    /// Equal on the nodes that accept the same tokens with the same roles. 0 without tokens.
+    pub tokens_fingerprint: u32,
+    /// What the node has failed to reload, such as "the tokens".
+    pub failed: Vec<String>,
 }
 
 /// When one of a node's certificates expires.

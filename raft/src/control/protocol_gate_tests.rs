@@ -106,6 +106,15 @@ async fn a_report_names_archivers_memory_and_lags_only_from_protocol_16() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_report_has_a_self_check_only_from_protocol_17() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(&dir, 17).await;
+    let checks = [16, 17].map(|protocol| node.status().report_in(protocol).self_check.0);
+    node.stop().await;
+    assert_eq!(checks, [None, Some(crate::SelfCheck::default())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_has_an_uptime_record_only_from_protocol_16() {
     for (newest, is_sent) in [(15, false), (16, true)] {
         let dir = tempfile::tempdir().unwrap();

@@ -3,6 +3,7 @@
 pub mod readers;
 pub mod redundancy;
 mod report;
+mod self_check;
 pub mod sites;
 pub mod survey;
 
@@ -14,6 +15,7 @@ use qiang_storage::GroupLog;
 
 use self::readers::KnownReaders;
 use self::redundancy::CertificateSource;
+use self::self_check::ReloadSource;
 use self::sites::Confirmation;
 use crate::clock::agreed_time::AgreedTime;
 use crate::group::groups::Groups;
@@ -34,6 +36,8 @@ pub struct Reporter {
     certificates: OnceLock<CertificateSource>,
     sinks: KnownReaders,
     archivers: KnownReaders,
+    archives_without_base: KnownReaders,
+    reloads: OnceLock<ReloadSource>,
 }
 
 impl Reporter {
@@ -57,6 +61,8 @@ impl Reporter {
             certificates: OnceLock::new(),
             sinks: KnownReaders::default(),
             archivers: KnownReaders::default(),
+            archives_without_base: KnownReaders::default(),
+            reloads: OnceLock::new(),
         }
     }
 

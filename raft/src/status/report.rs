@@ -103,6 +103,7 @@ impl Reporter {
             disk: Since(self.groups.shards.disk.status()),
             sites: Since(self.site_status()),
             sink_lags_ms: Since(self.sinks.lags_ms()),
+            self_check: Since(Some(self.self_check())),
         }
     }
 
@@ -119,6 +120,9 @@ impl Reporter {
             report.archivers = Since(None);
             report.memory = Since(None);
             report.sink_lags_ms = Since(None);
+        }
+        if protocol < protocol::SELF_CHECKS {
+            report.self_check = Since(None);
         }
         if protocol < protocol::DISK_FULL {
             report.disk = Since(None);

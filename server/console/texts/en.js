@@ -669,6 +669,10 @@ export const en = {
   "check.backup": "Backup",
   "check.sinks": "Sinks",
   "check.switches": "Switches",
+  "check.retention": "Retention",
+  "check.tokens": "Tokens",
+  "check.reloads": "Reloads",
+  "check.storage": "Storage",
   "check.promotions": "Coming promotions",
 
   "cluster.title": "Cluster",

@@ -653,6 +653,10 @@ export const zh = {
   "check.backup": "备份",
   "check.sinks": "数据同步",
   "check.switches": "临时开关",
+  "check.retention": "订单保留",
+  "check.tokens": "令牌",
+  "check.reloads": "重新加载",
+  "check.storage": "存储",
   "check.promotions": "即将开始的活动",
 
   "cluster.title": "集群",

@@ -31,3 +31,4 @@ mod striped;
 mod timeline;
 
 pub use frontend::Workers;
+pub use process::stderr;

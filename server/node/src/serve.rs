@@ -10,13 +10,14 @@ mod panic_tests;
 #[cfg(test)]
 mod protocol_gate_tests;
 mod reload;
+mod systemd;
 #[cfg(test)]
 mod test_node;
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use qiang_raft::peer::{Tls, TlsError};
@@ -143,9 +144,9 @@ pub async fn run(
         auth: auth.clone(),
         peer_tls: start.peer_tls(),
         access_log: access_log.clone(),
+        failures: Mutex::default(),
     });
-    tokio::spawn(reloadable.clone().reload_on_signal(hang_up));
-    tokio::spawn(reloadable.clone().reload_on_change());
+    start_reloading(&reloadable, hang_up);
     tokio::select! {
         discovered = start.discover(&mut config, &auth) => discovered?,
         () = &mut stop_requested => return Ok(()),
@@ -160,8 +161,7 @@ pub async fn run(
         started = start.start(&mut config) => started?,
         () = &mut stop_requested, if waits_to_join => return Ok(()),
     };
-    node.status()
-        .report_certificates(move || reloadable.expiries());
+    report_files(&node, reloadable);
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
@@ -222,6 +222,7 @@ pub async fn run(
     for warning in warnings(&config, &auth) {
         tracing::warn!("{warning}");
     }
+    systemd::notify_started("serving");
     let mut halted = None;
     let shutdown = async { halted = wait_for_shutdown(&node, stop_requested).await };
     let handle = fast_path.handle();
@@ -246,6 +247,19 @@ pub async fn run(
         doing: "serve HTTP",
         source,
     })
+}
+
+fn start_reloading(reloadable: &Arc<Reloadable>, hang_up: Signal) {
+    tokio::spawn(reloadable.clone().reload_on_signal(hang_up));
+    tokio::spawn(reloadable.clone().reload_on_change());
+    systemd::serve_reloads(reloadable.clone());
+}
+
+/// Adds the certificates and the results of reloads to the node's report.
+fn report_files(node: &Node, reloadable: Arc<Reloadable>) {
+    let (status, certificates) = (node.status(), reloadable.clone());
+    status.report_certificates(move || certificates.expiries());
+    status.report_reloads(move || reloadable.status());
 }
 
 /// Waits for a stop signal and drains the node. Returns early, with the reason, if the node halts

@@ -15,9 +15,9 @@ use crate::init::{self, Host, Machine};
 #[command(
     group(ArgGroup::new("action").required(true)),
     after_help = "Example:\n  qiang init cluster --node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1 --node b=10.1.0.2\n  \
-    qiang init cluster --add-node b=10.1.0.3\n  qiang init cluster --renew\n\n\
-    Offline. The directory gets one folder for each machine, whose files belong into /etc/qiang there. No file is\n\
-    overwritten. Keep the directory secret: it holds the key of the certificate authority, and the admin token."
+    qiang init cluster --add-node b=10.1.0.3\n  qiang init cluster --remove-node 10.1.0.1\n  qiang init cluster --renew\n\n\
+    Offline. The directory gets one folder for each machine, whose files belong into /etc/qiang there. Keep\n\
+    the directory secret: it holds the key of the certificate authority, and the admin token."
 )]
 pub(crate) struct InitArgs {
     /// The directory for the cluster's files
@@ -28,14 +28,18 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "DC=HOST", group = "action")]
     node: Vec<Machine>,
     /// The machine that runs the archiver and the sink; defaults to that of the last node
-    #[arg(long, value_name = "HOST", conflicts_with_all = ["add_node", "renew"])]
+    #[arg(long, value_name = "HOST", conflicts_with_all = ["add_node", "remove_node", "renew"])]
     archiver: Option<Host>,
     /// Also write the settings of a sink that copies the orders to this database
-    #[arg(long, value_name = "DATABASE", value_parser = database, conflicts_with_all = ["add_node", "renew"])]
+    #[arg(long, value_name = "DATABASE", value_parser = database, conflicts_with_all = ["add_node", "remove_node", "renew"])]
     sink: Option<String>,
     /// Write the folder of one more node, which joins the running cluster
     #[arg(long, value_name = "DC=HOST", group = "action")]
     add_node: Option<Machine>,
+    /// Remove a machine from the directory's files; the old ones move to the folder `replaced`.
+    /// The running cluster is not changed
+    #[arg(long, value_name = "HOST", group = "action")]
+    remove_node: Option<Host>,
     /// Issue a new certificate for every node; the old ones move to the folder `replaced`
     #[arg(long, group = "action")]
     renew: bool,
@@ -65,6 +69,11 @@ pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {
             node.host
         );
         (init::add_node(&args.dir, node)?, next)
+    } else if let Some(host) = &args.remove_node {
+        let next = format!(
+            "Install the changed files on their machines, and delete Prometheus' file qiang-node-{host}.yml. If `qiang raft status` still lists the node, run `qiang raft remove-node`."
+        );
+        (init::remove_node(&args.dir, host)?, next)
     } else {
         let next =
             "Install each node.pem in its machine's /etc/qiang. The nodes reload it by themselves.";

@@ -17,6 +17,7 @@ mod flows;
 mod generate;
 mod grab;
 mod init;
+mod machine;
 mod node;
 mod order;
 mod output;
@@ -41,10 +42,12 @@ use qiang_programs::client::Client;
 use qiang_programs::client::address::ServerAddress;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_programs::program::{Failure, exit_on_signal_as_init, failure};
+use qiang_server::settings::node_config::NodeConfig;
+use qiang_server::stderr;
 use values::Prompt;
 
 use self::generate::{completions, man_pages};
-use self::node::{demo, health, serve};
+use self::node::{demo, health, reload, serve};
 use self::raft::{RaftCommand, SnapshotCommand};
 
 #[derive(Debug, Parser)]
@@ -67,15 +70,15 @@ struct Cli {
 #[command(next_help_heading = "Common options")]
 struct GlobalArgs {
     /// The node to connect to, host:port or https://host:port; any node of the cluster works. With
-    /// several nodes, separated by commas, the command fails over between them
+    /// several nodes, separated by commas, the command fails over between them. Defaults to the
+    /// node of /etc/qiang/node.toml, or else to 127.0.0.1:7400
     #[arg(
         long,
         global = true,
         env = "QIANG_SERVER",
         hide_env_values = true,
         value_name = "ADDRESS",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7400"
+        value_delimiter = ','
     )]
     server: Vec<ServerAddress>,
     /// Access token, if the node requires one; @FILE uses the first token in a file, which hides it
@@ -89,6 +92,7 @@ struct GlobalArgs {
     )]
     token: Option<TokenSource>,
     /// PEM file with the CA certificates to trust for https; defaults to the system's trust store
+    /// and the CA of /etc/qiang/node.toml
     #[arg(
         long,
         global = true,
@@ -169,6 +173,8 @@ enum TopLevelCommand {
     Token(token::TokenCommand),
     /// Check whether a node is ready for traffic
     Health(health::HealthArgs),
+    /// Reload the tokens and certificates of this machine's node, as `systemctl reload` does
+    Reload(reload::ReloadArgs),
     /// Print a completion script for a shell
     Completions(completions::CompletionsArgs),
     /// Write the manual pages of all commands
@@ -208,14 +214,16 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
             };
         }
     };
-    match dispatch(cli) {
+    let code = match dispatch(cli) {
         Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Err(failure) => {
             let message = flag_names::message(&failure, Cli::command(), &arguments);
-            print_stderr(format_args!("error: {message}"));
+            stderr::print(format_args!("error: {message}"));
             ExitCode::from(failure.exit_code())
         }
-    }
+    };
+    stderr::flush();
+    code
 }
 
 /// The client, the prompt and the output of a command that sends requests to a node.
@@ -247,7 +255,15 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     }
     let prompt = Prompt { yes };
     let mut out = Output::stdout(output);
-    let client = || Client::new(&server, token.as_ref(), ca.as_deref());
+    let is_copy = matches!(&cli.command, TopLevelCommand::Restore(args) if args.is_copy());
+    let client = || {
+        let local = if is_copy {
+            NodeConfig::default()
+        } else {
+            machine::settings()
+        };
+        machine::client(&local, &server, token.as_ref(), ca.as_deref())
+    };
     let session = || {
         let (client, out) = (client()?, Output::stdout(output));
         Ok::<_, Failure>(Session {
@@ -284,6 +300,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         TopLevelCommand::Token(token::TokenCommand::New(args)) => token::new(&args, &mut out),
         TopLevelCommand::Token(token::TokenCommand::Show) => block_on(token::show(&mut session()?)),
         TopLevelCommand::Health(args) => block_on(health::run(&args, &mut session()?)),
+        TopLevelCommand::Reload(args) => reload::run(&args, &mut out),
         TopLevelCommand::Completions(args) => {
             completions::run(&args, &mut Cli::command(), &mut out)
         }

@@ -50,6 +50,12 @@ pub(crate) struct ArchiveRestoreArgs {
     series: Option<u64>,
 }
 
+impl ArchiveRestoreArgs {
+    pub(crate) fn is_copy(&self) -> bool {
+        self.node.is_copy()
+    }
+}
+
 fn target(text: &str) -> Result<RestoreTarget, String> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(RestoreTarget::Time(text.parse::<TimeArg>()?.unix_ms()));
@@ -175,7 +181,7 @@ pub(crate) async fn run(
         point.promotions,
         point.held_orders,
         point.overdue_orders,
-        args.node.serve_command(),
+        args.node.serve_command(options.node_id),
     ))
 }
 

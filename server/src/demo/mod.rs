@@ -15,8 +15,8 @@ mod traffic;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use qiang_programs::client::Client;
 use qiang_programs::client::address::ServerAddress;
+use qiang_programs::client::{Client, Trust};
 use qiang_programs::program::terminal::print_stderr;
 use qiang_programs::program::{Failure, StopSignals};
 use serde::Serialize;
@@ -151,7 +151,7 @@ async fn show_and_watch(
     let addresses: Vec<ServerAddress> = nodes.iter().map(|node| node.spec.http.into()).collect();
     tokio::select! {
         outcome = watch(nodes) => outcome,
-        never = traffic::run(Client::new(&addresses, None, None)?) => match never {},
+        never = traffic::run(Client::new(&addresses, None, Trust::System)?) => match never {},
     }
 }
 

@@ -6,6 +6,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use qiang_api::hex::to_hex;
 use qiang_programs::program::Failure;
+use qiang_server::auth::SHARED_NAME;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -34,7 +35,7 @@ impl Authority {
 
     /// A node's certificate, in PEM form. It serves clients, and both sides of a peer connection.
     pub(super) fn issue(&self, host: &Host, key: &KeyPair) -> Result<String, Failure> {
-        let params = CertificateParams::new([host.to_string()]);
+        let params = CertificateParams::new([host.to_string(), SHARED_NAME.to_owned()]);
         let mut params = params.map_err(|error| failed(&error))?;
         describe(&mut params, host.to_string(), NODE_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;

@@ -1,6 +1,6 @@
 //! A set of new files below one directory.
 //!
-//! Invariant: no existing file is changed, and only the owner can read what is written.
+//! Invariant: only [`replace`] changes an existing file. Only the owner can read what is written.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use qiang_programs::program::Failure;
+use qiang_programs::program::{AtomicFile, Failure};
 
 /// Each file, by its relative path.
 #[derive(Debug, Default)]
@@ -75,6 +75,14 @@ fn create(path: &Path, new: &NewFile) -> io::Result<()> {
         .open(path)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()
+}
+
+/// Replaces the content of a file atomically.
+pub(super) fn replace(path: &Path, content: &str) -> Result<(), Failure> {
+    let next = AtomicFile::create(path)?;
+    let written = next.file().write_all(content.as_bytes());
+    written.map_err(|error| unwritable(path, &error))?;
+    next.replace(path)
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Failure> {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use qiang_engine::ids::check_name;
+use qiang_server::auth::SHARED_NAME;
 
 /// An IP address, or a DNS name in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +44,9 @@ impl FromStr for Host {
         let is_numeric = text.chars().all(|c| c.is_ascii_digit() || c == '.');
         match text.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(address) if !address.is_unspecified() => Ok(Host(address.to_string())),
+            Err(_) if text.eq_ignore_ascii_case(SHARED_NAME) => {
+                Err("all nodes share this name: give the machine's own".to_owned())
+            }
             Err(_) if !is_numeric && text.split('.').all(is_label) => {
                 Ok(Host(text.to_ascii_lowercase()))
             }

@@ -4,13 +4,14 @@
 //! `/etc/qiang`. Beside them are the folder `prometheus`, the CA and the operator's tokens.
 //!
 //! Invariants:
-//! - No file is overwritten. A renewal keeps each old certificate.
+//! - No content is lost. A renewal and a removal keep what they replace in the folder `replaced`.
 //! - The CA's key is in no machine's folder, and a token is only in the folder that needs it.
 //! - There is one list of tokens, to which each node's folder links. So no folder can bring back a
 //!   token that was revoked.
 
 mod authority;
 mod files;
+mod folders;
 mod machine;
 mod settings;
 
@@ -20,13 +21,14 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::WITNESS_DC;
 use qiang_server::auth::{Role, generate_token};
-use qiang_server::settings::node_config::EffectiveConfig;
 use rcgen::KeyPair;
 
 use self::authority::{Authority, generate_key};
-use self::files::{NewFiles, read, unwritable};
+use self::files::{NewFiles, read, replace, unwritable};
+use self::folders::{id_for, read_nodes, subfolders};
 pub(crate) use self::machine::{Host, Machine};
 use self::settings::Start;
 
@@ -35,7 +37,7 @@ const AUTHORITY_CERTIFICATE: &str = "authority.pem";
 const TOKENS: &str = "tokens";
 const PROMETHEUS: &str = "prometheus";
 
-/// The folder of the certificates that a renewal has replaced.
+/// The folder of the files that a renewal or a removal has replaced.
 const REPLACED: &str = "replaced";
 
 /// What every node of the cluster shares.
@@ -53,7 +55,7 @@ pub(crate) fn create(
 ) -> Result<Vec<PathBuf>, Failure> {
     if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::Usage(format!(
-            "{} is not empty, so nothing was written. To change its cluster, use --add-node or --renew",
+            "{} is not empty, so nothing was written. To change its cluster, use --add-node, --remove-node or --renew",
             dir.display()
         )));
     }
@@ -102,31 +104,98 @@ pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<Vec<PathBuf>, Failu
     let credentials = read_credentials(dir)?;
     // The new folder links to this file.
     read(&dir.join(TOKENS))?;
-    let mut nodes = read_nodes(dir)?;
+    let (current, mut removed) = (read_nodes(dir)?, Vec::new());
+    if dir.join(REPLACED).exists() {
+        for folder in subfolders(&dir.join(REPLACED))? {
+            removed.extend(read_nodes(&folder)?);
+        }
+    }
+    let id = id_for(node, &current, &removed)?;
+    let mut nodes: Vec<Machine> = current.into_iter().map(|it| it.machine).collect();
     nodes.push(node.clone());
     check_layout(&nodes)?;
     let mut files = NewFiles::default();
-    add_node_files(&mut files, &credentials, node, &nodes, Start::Join)?;
+    add_node_files(&mut files, &credentials, node, &nodes, Start::Join { id })?;
     files.write(dir)
+}
+
+/// Removes a node's files from `dir`, and its address from the other files. Returns the changed
+/// files. The settings go last, so an interrupted removal can be repeated.
+pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failure> {
+    let all = read_nodes(dir)?.into_iter().map(|it| it.machine);
+    let (own, nodes): (Vec<Machine>, Vec<Machine>) = all.partition(|it| it.host == *host);
+    if own.is_empty() {
+        return Err(Failure::Usage(format!(
+            "{} has no node on {host}",
+            dir.display()
+        )));
+    }
+    check_layout(&nodes)?;
+    let mut gone = vec![dir.join(format!("{PROMETHEUS}/qiang-node-{host}.yml"))];
+    let folder = dir.join(host.to_string());
+    if folder.join("archive.env").exists() {
+        print_stderr(format_args!(
+            "{} keeps the archiver's files",
+            folder.display()
+        ));
+    } else {
+        gone.push(folder.join(AUTHORITY_CERTIFICATE));
+    }
+    gone.extend([TOKENS, "node.key", "node.pem", "node.toml"].map(|name| folder.join(name)));
+    gone.retain(|path| path.exists());
+    let mut lists = vec![dir.join("admin.env")];
+    for folder in subfolders(dir)? {
+        lists.extend(["node.toml", "archive.env", "sink.env"].map(|name| folder.join(name)));
+    }
+    let names_node = |text: String| settings::names_node(&text, host);
+    lists.retain(|path| !gone.contains(path) && read(path).is_ok_and(names_node));
+
+    let (mut kept, kept_in) = (NewFiles::default(), replaced_now());
+    for path in gone.iter().chain(&lists).filter(|path| !path.is_symlink()) {
+        let name = path
+            .strip_prefix(dir)
+            .expect("it was joined to the directory");
+        kept.add(kept_in.join(name), read(path)?);
+    }
+    kept.write(dir)?;
+    for path in &lists {
+        let text = settings::without_node(&read(path)?, host, &nodes);
+        replace(path, &text)?;
+        if names_node(text) {
+            print_stderr(format_args!(
+                "warning: {} still names {host}",
+                path.display()
+            ));
+        }
+    }
+    for path in &gone {
+        fs::remove_file(path).map_err(|error| unwritable(path, &error))?;
+    }
+    // The folder stays if it has other files.
+    let _ = fs::remove_dir(folder);
+    Ok(lists)
+}
+
+/// A new folder for replaced files, relative to the cluster's directory.
+fn replaced_now() -> PathBuf {
+    let now = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    Path::new(REPLACED).join(now.to_string())
 }
 
 /// Issues a new certificate for every node in `dir`. The keys stay, so one file changes per node.
 pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let authority = read_credentials(dir)?.authority;
-    let now = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    let kept_in = replaced_now();
     let mut kept = NewFiles::default();
     let mut renewed = NewFiles::default();
     let mut paths = Vec::new();
-    for Machine { host, .. } in read_nodes(dir)? {
+    for host in read_nodes(dir)?.into_iter().map(|it| it.machine.host) {
         let key = read_key(&dir.join(format!("{host}/node.key")))?;
         let path = format!("{host}/node.pem");
         renewed.add(&path, authority.issue(&host, &key)?);
         // An interrupted renewal may have left a node without a certificate.
         if dir.join(&path).exists() {
-            kept.add(
-                format!("{REPLACED}/{now}/{host}.pem"),
-                read(&dir.join(&path))?,
-            );
+            kept.add(kept_in.join(format!("{host}.pem")), read(&dir.join(&path))?);
             paths.push(dir.join(path));
         }
     }
@@ -224,24 +293,4 @@ fn read_credentials(dir: &Path) -> Result<Credentials, Failure> {
 fn read_key(path: &Path) -> Result<KeyPair, Failure> {
     KeyPair::from_pem(&read(path)?)
         .map_err(|error| Failure::Usage(format!("{} is not a key: {error}", path.display())))
-}
-
-/// The machines whose folders hold a node's settings.
-fn read_nodes(dir: &Path) -> Result<Vec<Machine>, Failure> {
-    let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", dir.display()));
-    let mut nodes = Vec::new();
-    for entry in fs::read_dir(dir).map_err(unreadable)? {
-        let entry = entry.map_err(unreadable)?;
-        let file = entry.path().join("node.toml");
-        if let Ok(host) = entry.file_name().to_string_lossy().parse()
-            && file.exists()
-        {
-            let settings = EffectiveConfig::load(Some(&file), [], &[]);
-            let settings = settings.map_err(|error| Failure::Usage(error.to_string()))?;
-            let dc = settings.config.node.dc;
-            nodes.push(Machine { dc, host });
-        }
-    }
-    nodes.sort_by_key(|node| node.host.to_string());
-    Ok(nodes)
 }

@@ -8,7 +8,7 @@ use super::machine::{Host, Machine};
 const HTTP_PORT: u16 = 7400;
 const SINK_METRICS_PORT: u16 = 7410;
 const ARCHIVER_METRICS_PORT: u16 = 7420;
-const PEER_PORT: u16 = 7500;
+pub(super) const PEER_PORT: u16 = 7500;
 
 pub(super) const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 
@@ -16,18 +16,20 @@ pub(super) const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Start {
     /// It founds the cluster with all other nodes.
-    Found { id: usize },
-    /// It joins the existing cluster, which assigns its id. It never founds one.
-    Join,
+    Found { id: u64 },
+    /// It joins the existing cluster, and never founds one. Without an id, it gets that of the
+    /// unreachable member with its address.
+    Join { id: Option<u64> },
 }
 
 /// `node.toml` of `own`, which is one of `all`.
 pub(super) fn node(own: &Machine, all: &[Machine], start: Start) -> String {
     let Machine { dc, host } = own;
-    let peers: Vec<String> = all.iter().map(|it| it.host.with_port(PEER_PORT)).collect();
+    let peers = peers(all);
     let (id, expect) = match start {
         Start::Found { id } => (format!("id = {id}\n"), format!("expect = {}\n", all.len())),
-        Start::Join => (String::new(), String::new()),
+        Start::Join { id: Some(id) } => (format!("id = {id}\n"), String::new()),
+        Start::Join { id: None } => (String::new(), String::new()),
     };
     format!(
         r#"# The settings of the node on {host}. /usr/share/doc/qiang/node.toml describes all settings.
@@ -50,12 +52,39 @@ tls_key = "/etc/qiang/node.key"
 tls_authority = "/etc/qiang/authority.pem"
 
 [discovery]
-peers = {peers:?}
+peers = {peers}
 {expect}"#,
         http_listen = host.wildcard(HTTP_PORT),
         peer_listen = host.wildcard(PEER_PORT),
         advertise = host.with_port(PEER_PORT),
     )
+}
+
+fn peers(nodes: &[Machine]) -> String {
+    let peers: Vec<String> = nodes
+        .iter()
+        .map(|it| it.host.with_port(PEER_PORT))
+        .collect();
+    format!("{peers:?}")
+}
+
+/// Whether a settings file has an address of the node on `host`.
+pub(super) fn names_node(text: &str, host: &Host) -> bool {
+    text.contains(&format!("\"{}\"", host.with_port(PEER_PORT)))
+        || text.contains(&format!("//{}", host.with_port(HTTP_PORT)))
+}
+
+/// Replaces each list of nodes that names `removed` by a list of `nodes`. Other lines stay.
+pub(super) fn without_node(text: &str, removed: &Host, nodes: &[Machine]) -> String {
+    let update = |line: &str| match line.split_once('=').filter(|_| names_node(line, removed)) {
+        Some(("peers ", list)) if list.trim().ends_with(']') => {
+            format!("peers = {}\n", peers(nodes))
+        }
+        Some((name @ "QIANG_SERVER", _)) => format!("{name}={}\n", servers(nodes)),
+        Some((name @ "export QIANG_SERVER", _)) => format!("{name}={}\n", quoted(&servers(nodes))),
+        _ => line.to_owned(),
+    };
+    text.split_inclusive('\n').map(update).collect()
 }
 
 /// `archive.env`, for an archiver on `host`.

@@ -407,13 +407,20 @@ impl Node {
     /// Starts the process without waiting for readiness.
     #[track_caller]
     pub fn launch(&mut self, bootstrap: bool) {
+        self.launch_with_stderr(bootstrap, self.open_log());
+    }
+
+    fn open_log(&self) -> std::fs::File {
+        let mut options = OpenOptions::new();
+        let log = options.create(true).append(true).open(self.log_path());
+        log.expect("a log file in the test's directory")
+    }
+
+    /// Like [`Node::launch`], but the node logs to `errors`.
+    #[track_caller]
+    pub fn launch_with_stderr(&mut self, bootstrap: bool, errors: impl Into<Stdio>) {
         assert!(self.child.is_none(), "the node runs already");
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(self.log_path())
-            .expect("a log file in the test's directory");
-        let errors = log.try_clone().expect("a second handle");
+        let log = self.open_log();
         let mut command = self.serve_command(bootstrap);
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         let child = command

@@ -24,6 +24,10 @@ pub struct Disclosure {
     pub preview_ms: Option<u64>,
     /// Higher counts are shown as this number.
     pub count_max: u64,
+    /// Whether a sale that is not revealed is not even found by its id.
+    pub hides_unrevealed: bool,
+    /// Whether the reader gets an error instead of a stale list.
+    pub refuses_stale: bool,
 }
 
 impl Disclosure {
@@ -31,6 +35,8 @@ impl Disclosure {
     pub const FULL: Disclosure = Disclosure {
         preview_ms: Some(u64::MAX),
         count_max: u64::MAX,
+        hides_unrevealed: false,
+        refuses_stale: false,
     };
 
     /// The latest start of a sale whose price is shown at `now`.

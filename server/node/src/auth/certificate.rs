@@ -12,6 +12,10 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 
+/// The name in every certificate of `qiang init`, with which a proxy can verify any node. No name
+/// under `.invalid` resolves, so it is nobody's address, and it never counts as a node's host.
+pub const SHARED_NAME: &str = "nodes.qiang.invalid";
+
 /// Tolerated clock skew of the issuer of a new certificate.
 const ISSUED_AHEAD: SignedDuration = SignedDuration::from_mins(1);
 
@@ -160,7 +164,8 @@ fn hosts_in(names: &[u8]) -> Vec<String> {
         }
         _ => None,
     };
-    values(names).filter_map(host).collect()
+    let hosts = values(names).filter_map(host);
+    hosts.filter(|host| host != SHARED_NAME).collect()
 }
 
 fn time((tag, text): (u8, &[u8])) -> Option<Timestamp> {

@@ -82,6 +82,8 @@ impl Auth {
             availability_public: section.availability_public.then(|| Disclosure {
                 preview_ms: section.availability_preview_ms.0,
                 count_max: section.availability_count_max.0.unwrap_or(u64::MAX),
+                hides_unrevealed: section.availability_hide_unrevealed,
+                refuses_stale: section.availability_refuse_stale,
             }),
             availability_origins: section.availability_origins.clone(),
         })
@@ -117,6 +119,11 @@ impl Auth {
     /// A number that changes with every reload of the tokens.
     pub(crate) fn token_generation(&self) -> u64 {
         self.tokens.as_ref().map_or(0, Tokens::generation)
+    }
+
+    /// A checksum of the accepted tokens and their roles, or 0 if no token is required.
+    pub(crate) fn tokens_fingerprint(&self) -> u32 {
+        self.tokens.as_ref().map_or(0, Tokens::fingerprint)
     }
 
     /// A warning for each token setting whose files are empty.

@@ -18,6 +18,7 @@ mod tokens;
 
 pub(crate) use caller::{Caller, SEC_FETCH_SITE};
 pub(crate) use certificate::Certificate;
+pub use certificate::SHARED_NAME;
 pub use check::{Auth, AuthError};
 pub(crate) use identity::ClientIdentity;
 pub(crate) use roles::Permission;

@@ -94,6 +94,20 @@ impl TokenTable {
         known.map_or(ClientIdentity::UnknownToken, ClientIdentity::Token)
     }
 
+    /// A checksum of all tokens and their roles. It is 32 bits of one hash over the whole set, so
+    /// it reveals no token's hash.
+    pub(super) fn fingerprint(&self) -> u32 {
+        let mut tokens: Vec<_> = self.tokens.values().collect();
+        tokens.sort_unstable_by_key(|token| token.hash);
+        let mut all = Vec::new();
+        for token in tokens {
+            all.extend(token.hash);
+            all.extend(token.roles.names().join(",").bytes());
+        }
+        let hash = hash_token(&all);
+        u32::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+    }
+
     /// A warning for each setting that is configured but grants access to nobody.
     pub(super) fn warnings(&self) -> Vec<String> {
         let warning = |key| format!("the files of {key} contain no token, so they admit nobody");

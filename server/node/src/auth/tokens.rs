@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use qiang_api::tokens::{TOKEN_BYTES_MAX, TOKEN_BYTES_MIN};
 use subtle::ConstantTimeEq;
@@ -44,23 +44,31 @@ pub(super) struct Tokens {
     table: watch::Sender<TokenTable>,
     /// Incremented after each change of `table`.
     generation: AtomicU64,
+    fingerprint: AtomicU32,
 }
 
 impl Tokens {
     pub(super) fn new(table: TokenTable) -> Self {
         Tokens {
+            fingerprint: AtomicU32::new(table.fingerprint()),
             table: watch::Sender::new(table),
             generation: AtomicU64::new(1),
         }
     }
 
     pub(super) fn replace(&self, table: TokenTable) {
+        self.fingerprint
+            .store(table.fingerprint(), Ordering::Relaxed);
         self.table.send_replace(table);
         self.generation.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn fingerprint(&self) -> u32 {
+        self.fingerprint.load(Ordering::Relaxed)
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {

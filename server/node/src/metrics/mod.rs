@@ -11,6 +11,7 @@ mod process;
 mod promotions;
 mod redundancy;
 mod sale;
+mod self_check;
 
 use std::fmt;
 use std::sync::Arc;

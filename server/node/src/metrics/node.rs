@@ -38,6 +38,7 @@ impl Collector for NodeCollector {
         let mut page = Page(encoder);
         super::promotions::encode(&self.service, self.timeline, &mut page)?;
         super::redundancy::encode(self.service.node(), &mut page)?;
+        super::self_check::encode(self.service.node(), &mut page)?;
         self.encode_interface(&mut page)?;
         self.encode_shards(&mut page)?;
         self.encode_shard_loads(&mut page)?;

@@ -3,6 +3,7 @@
 //! Invariant: a missing or malformed file gives `None`. So does a system other than Linux.
 
 mod memory_limit;
+pub mod stderr;
 
 use std::fs;
 

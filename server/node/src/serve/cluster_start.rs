@@ -11,7 +11,7 @@ use qiang_raft::{
 };
 use qiang_storage::Identity;
 
-use super::{ServeError, bind, listen};
+use super::{ServeError, bind, listen, systemd};
 use crate::auth::Auth;
 use crate::http;
 use crate::service::initial_policy;
@@ -74,6 +74,7 @@ impl NodeStart {
         options.info.name.clone_from(&config.node.name);
         let number = self.is_numbered.then_some(config.node.id);
         let node = WaitingNode::open(&options, number, &self.environment).await?;
+        systemd::notify_started("waiting for its cluster");
         let serve = async {
             let health = http::serve_waiting(callers, auth.clone(), node.clone());
             tokio::join!(node.serve_peers(peers), health);
@@ -95,6 +96,9 @@ impl NodeStart {
 
     /// Starts the node, and sets its number in `config`.
     pub async fn start(self, config: &mut NodeConfig) -> Result<Node, StartError> {
+        if self.waits_to_join(config)? {
+            systemd::notify_started("waiting to join its cluster");
+        }
         if !self.is_numbered {
             config.node.id = Node::find_number(&self.options(config), &self.environment).await?;
         }

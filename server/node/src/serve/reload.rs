@@ -5,14 +5,15 @@
 //! Invariant: the tokens and each certificate are reloaded independently. If one is unusable, its
 //! previous version stays in use.
 
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use qiang_engine::UnixMs;
-use qiang_raft::CertificateExpiry;
 use qiang_raft::peer::{Tls, TlsError};
+use qiang_raft::{CertificateExpiry, ReloadStatus};
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 
@@ -29,18 +30,53 @@ pub(super) struct Reloadable {
     pub auth: Arc<Auth>,
     pub peer_tls: Option<Tls>,
     pub access_log: Option<AccessLog>,
+    /// The error of each part whose last reload has failed.
+    pub failures: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl Reloadable {
-    /// Reloads on every SIGHUP, until the task is dropped. It also reopens the access log.
+    /// Reloads on every SIGHUP, until the task is dropped.
     pub async fn reload_on_signal(self: Arc<Self>, mut hang_up: Signal) {
         while hang_up.recv().await.is_some() {
-            self.access_log.iter().for_each(AccessLog::reopen);
-            if self.peer_tls.is_some() {
-                log_reload("peers", &self.reload_peer_certificate());
-            }
-            self.reload_for_clients();
+            self.reload();
         }
+    }
+
+    /// Reloads everything, and reopens the access log. Returns a message for each failure.
+    pub fn reload(&self) -> Vec<String> {
+        self.access_log.iter().for_each(AccessLog::reopen);
+        if self.peer_tls.is_some() {
+            log_reload("peers", &self.reload_peer_certificate());
+        }
+        self.reload_for_clients();
+        let describe = |(part, error): (&&str, &String)| format!("cannot reload {part}: {error}");
+        self.failures().iter().map(describe).collect()
+    }
+
+    /// The state for the node's report. It omits the errors, which may quote a file.
+    pub fn status(&self) -> ReloadStatus {
+        ReloadStatus {
+            tokens_fingerprint: self.auth.tokens_fingerprint(),
+            failed: self
+                .failures()
+                .keys()
+                .map(|&part| part.to_owned())
+                .collect(),
+        }
+    }
+
+    /// Records the result of reloading `part`, and returns it.
+    fn record(&self, part: &'static str, result: Result<(), impl ToString>) -> Result<(), String> {
+        let result = result.map_err(|error| error.to_string());
+        match &result {
+            Ok(()) => self.failures().remove(part),
+            Err(error) => self.failures().insert(part, error.clone()),
+        };
+        result
+    }
+
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<&'static str, String>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reloads each certificate when its files have changed, until the task is dropped.
@@ -57,7 +93,7 @@ impl Reloadable {
     /// Reloads the tokens and the certificate for clients. Only clients with a revoked token lose
     /// access.
     fn reload_for_clients(&self) {
-        let tokens = self.auth.reload_tokens(&self.config.http);
+        let tokens = self.record("the tokens", self.auth.reload_tokens(&self.config.http));
         match &tokens {
             Ok(()) => {
                 for warning in self.auth.token_warnings() {
@@ -84,11 +120,15 @@ impl Reloadable {
     fn reload_client_certificate(&self) -> Result<(), String> {
         let address = self.config.http_address();
         let reloaded = (self.auth).reload_certificate(&self.config.http, host_of(&address));
-        reloaded.map_err(|error| error.to_string())
+        self.record("the certificate for clients", reloaded)
+    }
+
+    fn reload_peer_certificate(&self) -> Result<(), String> {
+        self.record("the certificate for peers", self.replace_peer_certificate())
     }
 
     /// Open connections keep running, and new ones use the new files.
-    fn reload_peer_certificate(&self) -> Result<(), String> {
+    fn replace_peer_certificate(&self) -> Result<(), String> {
         let (Some(tls), Some(files)) = (&self.peer_tls, self.config.peer_tls()) else {
             return Ok(());
         };
@@ -141,11 +181,12 @@ async fn watch_files(purpose: &str, paths: &[&Path], reload: impl Fn() -> Result
             move || -> Vec<_> { paths.iter().map(|path| std::fs::read(path).ok()).collect() };
         async { spawn_blocking(read).await.unwrap_or_default() }
     };
-    let (mut loaded, mut last_result) = (read().await, Ok(()));
+    let (mut loaded, mut last_result) = (read().await, Ok::<(), String>(()));
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let found = read().await;
-        if found == loaded {
+        // Putting the previous files back must clear the failure.
+        if found == loaded && last_result.is_ok() {
             continue;
         }
         let result = reload();

@@ -168,6 +168,9 @@ impl Storefront<'_> {
         }
         let read = self.ask_leader(self.list_on_leader(query), UNCERTAIN_LEADER_TIMEOUT);
         read.await.or_else(|refusal| {
+            if self.disclosure.refuses_stale {
+                return Err(refusal);
+            }
             let list = node
                 .replica()
                 .read_complete(|replica| self.list_in(replica, query));
@@ -180,12 +183,18 @@ impl Storefront<'_> {
         let view = replica.view_without_pools(id)?;
         let pools = view.promotion.terms.pools.iter();
         let pools: Vec<_> = pools.map(|pool| replica.view_without_pools(pool)).collect();
-        Some(AvailabilityView::new(
-            view,
-            &pools,
-            self.now,
-            self.disclosure,
-        ))
+        self.disclose(view, &pools)
+    }
+
+    /// The reader's view of a promotion. A hidden one is `None`, so that every caller treats it
+    /// like an unknown id.
+    fn disclose(
+        self,
+        view: PromotionView,
+        pools: &[Option<PromotionView>],
+    ) -> Option<AvailabilityView> {
+        let view = AvailabilityView::new(view, pools, self.now, self.disclosure);
+        (view.is_revealed() || !self.disclosure.hides_unrevealed).then_some(view)
     }
 
     fn list_in(self, replica: &ReadView, query: &AvailabilityQuery<'_>) -> AvailabilityList {
@@ -271,12 +280,7 @@ impl Storefront<'_> {
         };
         let pools = view.promotion.terms.pools.iter();
         let pools = try_join_all(pools.map(|pool| self.promotion_on_leader(pool))).await?;
-        Ok(Some(AvailabilityView::new(
-            view,
-            &pools,
-            self.now,
-            self.disclosure,
-        )))
+        Ok(self.disclose(view, &pools))
     }
 
     async fn promotion_on_leader(self, id: &PromotionId) -> Result<Option<PromotionView>, Refusal> {

@@ -119,7 +119,7 @@ struct SeriesEnd(String);
 
 impl Archiver {
     /// Periodically reports the archive's lag to a node, so that the cluster can show a stalled
-    /// backup. An archive without a base backup is not reported, because it protects nothing.
+    /// backup. An archive without a base backup reports no progress, because it protects nothing.
     async fn report_progress(&self) -> Infallible {
         let dir = std::path::absolute(self.dir.path()).unwrap_or_default();
         let name: String = dir
@@ -128,8 +128,13 @@ impl Archiver {
             .take(SINK_NAME_CHARS_MAX)
             .collect();
         loop {
-            if let Some(lag_ms) = self.metrics.lag_ms() {
-                let report = json!({"name": name, "stalled_ms": lag_ms});
+            let report = if self.metrics.is_base_missing() {
+                Some(json!({"name": name, "base_missing": true}))
+            } else {
+                let lag_ms = self.metrics.lag_ms();
+                lag_ms.map(|lag_ms| json!({"name": name, "stalled_ms": lag_ms}))
+            };
+            if let Some(report) = report {
                 // An older node lacks this route, and the archiver logs all other failures.
                 drop(
                     self.client
@@ -148,6 +153,9 @@ impl Archiver {
             && let Some(first) = newest.bases.first()
         {
             self.metrics.on_gap(first.at);
+        }
+        if all.last().is_some_and(|series| series.bases.is_empty()) {
+            self.metrics.on_base_missing();
         }
         let mut number = all.last().map_or(0, |series| series.dir.number);
         if let Some(series) = all.into_iter().next_back() {
@@ -197,6 +205,7 @@ impl Archiver {
         let end = tokio::select! {
             end = self.copy_log(tail, &archived) => end?,
             end = self.renew_bases(&series, base_age, position) => end?,
+            end = self.watch_base(&series) => end?,
         };
         report_end(series.number, &end);
         // A faulty node could end every new series at once. Start at most one series per second.
@@ -288,6 +297,27 @@ impl Archiver {
         }
     }
 
+    /// Completes when the series has lost its base backups, even if nothing is written to it.
+    async fn watch_base(&self, series: &SeriesDir) -> Result<SeriesEnd, Failure> {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            if let Some(end) = self.check_base(series).await? {
+                return Ok(end);
+            }
+        }
+    }
+
+    async fn check_base(&self, series: &SeriesDir) -> Result<Option<SeriesEnd>, Failure> {
+        let series = series.clone();
+        if !blocking(move || Ok(series.lacks_base())).await? {
+            return Ok(None);
+        }
+        self.metrics.on_base_missing();
+        Ok(Some(SeriesEnd(
+            "its base backup has been deleted".to_owned(),
+        )))
+    }
+
     /// Writes a file, with retries. Returns a `SeriesEnd` if the series' files were deleted.
     async fn store(
         &self,
@@ -296,17 +326,12 @@ impl Archiver {
         bytes: Bytes,
     ) -> Result<Option<SeriesEnd>, Failure> {
         loop {
-            let (dir, series, bytes) = (self.dir.clone(), series.clone(), bytes.clone());
-            let path = path.clone();
-            let write = move || {
-                if series.is_deleted() {
-                    return Ok(Some(SeriesEnd("its directory has been deleted".to_owned())));
-                }
-                dir.write(&path, &bytes)?;
-                Ok(None)
-            };
-            match blocking(write).await {
-                Ok(end) => return Ok(end),
+            if let Some(end) = self.check_base(series).await? {
+                return Ok(Some(end));
+            }
+            let (dir, path, bytes) = (self.dir.clone(), path.clone(), bytes.clone());
+            match blocking(move || dir.write(&path, &bytes)).await {
+                Ok(()) => return Ok(None),
                 Err(failure) => self.tolerate(failure, RETRY_AFTER).await?,
             }
         }

@@ -117,9 +117,9 @@ impl SeriesDir {
         Ok(covered.map(|mark| mark.at).max())
     }
 
-    /// Whether the directory of the base backups is known to be gone.
-    pub(super) fn is_deleted(&self) -> bool {
-        matches!(self.path.join(BASES).try_exists(), Ok(false))
+    /// Whether all base backups are known to be gone.
+    pub(super) fn lacks_base(&self) -> bool {
+        list(&self.path.join(BASES), BaseFile::parse).is_ok_and(|bases| bases.is_empty())
     }
 
     /// Removes the series' directories if they are empty.

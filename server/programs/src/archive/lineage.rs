@@ -20,7 +20,8 @@ pub(super) fn abandoned_before<'a>(
     series: &ArchiveSeries,
 ) -> Result<Option<&'a ArchiveSeries>, Failure> {
     let is_same_cluster = |other: &ArchiveSeries| other.dir.history == series.dir.history;
-    let Some(first) = all.iter().position(is_same_cluster) else {
+    let is_usable = |other: &ArchiveSeries| is_same_cluster(other) && !other.bases.is_empty();
+    let Some(first) = all.iter().position(is_usable) else {
         return Ok(None);
     };
     for earlier in all[..first].iter().rev() {

@@ -4,7 +4,7 @@
 //! stalled, whether the cause is the cluster, the network or the disk.
 
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use qiang_engine::UnixMs;
@@ -18,6 +18,7 @@ pub(super) struct ArchiveMetrics {
     complete_until: AtomicU64,
     log_index: AtomicU64,
     base_at: AtomicU64,
+    is_base_missing: AtomicBool,
     gap_at: AtomicU64,
     failures: AtomicU64,
     base_interval: Duration,
@@ -30,6 +31,7 @@ impl ArchiveMetrics {
             complete_until: AtomicU64::new(0),
             log_index: AtomicU64::new(0),
             base_at: AtomicU64::new(0),
+            is_base_missing: AtomicBool::new(false),
             gap_at: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             base_interval,
@@ -54,6 +56,17 @@ impl ArchiveMetrics {
 
     pub(super) fn on_base(&self, at: UnixMs) {
         self.base_at.store(at.0, Ordering::Relaxed);
+        self.is_base_missing.store(false, Ordering::Relaxed);
+    }
+
+    /// The newest series has lost its base backups.
+    pub(super) fn on_base_missing(&self) {
+        self.base_at.store(0, Ordering::Relaxed);
+        self.is_base_missing.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_base_missing(&self) -> bool {
+        self.is_base_missing.load(Ordering::Relaxed)
     }
 
     /// Records that a new series started at `at`, so the archive has a gap before that time.

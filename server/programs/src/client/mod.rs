@@ -16,19 +16,18 @@ mod failover;
 pub mod flow_reader;
 mod nodes;
 mod retry;
+mod token;
 mod transport;
 pub(crate) mod trust;
 pub mod url;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use hyper::header::HeaderValue;
 use qiang_api::tokens::TokenSource;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -37,10 +36,12 @@ use serde_json::Value;
 use self::address::ServerAddress;
 use self::download::Download;
 use self::nodes::NodeList;
+use self::token::Token;
 use self::transport::{ClientRequest, Transport};
 use crate::program::Failure;
 
 pub(crate) use self::retry::until_responds;
+pub use self::trust::Trust;
 
 /// A client of one or more nodes of a cluster. Clones share the connections and the choice of node.
 #[derive(Debug, Clone)]
@@ -98,22 +99,21 @@ pub(crate) fn unreadable(server: &str, what: &str, why: impl Display) -> Failure
 }
 
 impl Client {
-    /// Creates a client of `servers` without connecting. Its requests carry `token`. For TLS, it
-    /// trusts the CA certificates in the file `ca`, or the system's trust store if `ca` is `None`.
+    /// Creates a client of `servers` without connecting. Its requests carry `token`.
     ///
     /// # Errors
     /// There is no server, or the token file or the CA file is unreadable or invalid.
     pub fn new(
         servers: &[ServerAddress],
         token: Option<&TokenSource>,
-        ca: Option<&Path>,
+        trust: Trust<'_>,
     ) -> Result<Self, Failure> {
         let tls = if servers.iter().any(ServerAddress::uses_tls) {
-            trust::with_roots(ca)?
+            trust.config()?
         } else {
             trust::no_roots()
         };
-        let transport = Transport::new(tls, token.map(authorization).transpose()?);
+        let transport = Transport::new(tls, token.map(Token::read).transpose()?);
         let nodes = NodeList::new(transport, servers).map(Arc::new);
         let nodes = nodes.ok_or_else(|| Failure::Usage("--server names no node".to_owned()))?;
         Ok(Self { nodes })
@@ -121,7 +121,7 @@ impl Client {
 
     /// Creates a plain HTTP client of `address`, without a token.
     pub fn to(address: SocketAddr) -> Self {
-        Self::new(&[address.into()], None, None).expect("one address needs no files")
+        Self::new(&[address.into()], None, Trust::System).expect("one address needs no files")
     }
 
     /// The address of the node in use, for messages.
@@ -138,6 +138,12 @@ impl Client {
                  choose one with --server"
             ))),
         }
+    }
+
+    /// One client for each node.
+    pub fn each_node(&self) -> Vec<Self> {
+        let lists = (0..self.nodes.count()).filter_map(|node| self.nodes.only(node));
+        lists.map(Arc::new).map(|nodes| Self { nodes }).collect()
     }
 
     /// A client of all nodes except the one in use. `None` if there is no other node.
@@ -281,35 +287,5 @@ impl Client {
             next: reply.next,
             server: reply.server,
         })
-    }
-}
-
-/// Builds the `Authorization` header from a token, or from the first token in a file.
-fn authorization(token: &TokenSource) -> Result<HeaderValue, Failure> {
-    let tokens = token.read();
-    let tokens = tokens.map_err(|error| Failure::Usage(error.to_string()))?;
-    let token = tokens.first().map_or("", |token| token.trim());
-    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| {
-        let why = "the token of --token or QIANG_TOKEN contains invalid characters";
-        Failure::Usage(why.to_owned())
-    })?;
-    value.set_sensitive(true);
-    Ok(value)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_is_sent_but_never_printed() {
-        let given = |text: &str| authorization(&text.into());
-        let value = given("abc").unwrap();
-        assert_eq!(value.as_bytes(), b"Bearer abc");
-        assert!(!format!("{value:?}").contains("abc"));
-        let failure = given("a\nb").unwrap_err();
-        assert_eq!(failure.exit_code(), 2);
-        assert!(!failure.to_string().contains("a\nb"));
-        assert_eq!(given("@/no/such/file").unwrap_err().exit_code(), 2);
     }
 }

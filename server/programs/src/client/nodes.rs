@@ -82,6 +82,12 @@ impl NodeList {
         Self::new(self.transport.clone(), &others.collect::<Vec<_>>())
     }
 
+    /// One node alone. `None` if there is no such node.
+    pub(super) fn only(&self, node: usize) -> Option<Self> {
+        let address = &self.list.get(node)?.address;
+        Self::new(self.transport.clone(), std::slice::from_ref(address))
+    }
+
     pub(super) fn count(&self) -> usize {
         self.list.len()
     }

@@ -1,7 +1,8 @@
-//! Sends one request to one node, without any retry.
+//! Sends one request to one node. It is repeated only if the token was rejected and has changed.
 //!
 //! Invariant: [`Failure::Connect`] means that no byte of the request was sent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::address::ServerAddress;
+use super::token::Token;
 use super::trust;
 use crate::program::{Failure, code_from_node};
 
@@ -81,11 +83,11 @@ impl NodeReply {
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    authorization: Option<HeaderValue>,
+    token: Option<Arc<Token>>,
 }
 
 impl Transport {
-    pub(super) fn new(tls: ClientConfig, authorization: Option<HeaderValue>) -> Self {
+    pub(super) fn new(tls: ClientConfig, token: Option<Token>) -> Self {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -97,7 +99,7 @@ impl Transport {
             .wrap_connector(connector);
         Self {
             http: legacy::Client::builder(TokioExecutor::new()).build(connector),
-            authorization,
+            token: token.map(Arc::new),
         }
     }
 
@@ -122,7 +124,22 @@ impl Transport {
         server: &ServerAddress,
         call: &ClientRequest<'_>,
     ) -> Result<NodeReply, Failure> {
-        let response = self.http.request(self.request(server, call)?).await;
+        let sent = self.token.as_deref().map(Token::header);
+        let mut response = self
+            .http
+            .request(Self::request(server, call, sent.as_ref())?)
+            .await;
+        if response
+            .as_ref()
+            .is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
+            && let Some((token, sent)) = self.token.as_ref().zip(sent)
+            && let Some(next) = token.replace(&sent)
+        {
+            response = self
+                .http
+                .request(Self::request(server, call, Some(&next))?)
+                .await;
+        }
         let response = response.map_err(|error| send_failure(server, &error))?;
         let header = |name: &str| response.headers().get(name)?.to_str().ok();
         let mut reply = NodeReply {
@@ -144,15 +161,15 @@ impl Transport {
     }
 
     fn request(
-        &self,
         server: &ServerAddress,
         call: &ClientRequest<'_>,
+        authorization: Option<&HeaderValue>,
     ) -> Result<Request<Full<Bytes>>, Failure> {
         let path = call.path;
         let mut request = Request::builder()
             .method(call.method.clone())
             .uri(format!("{}{path}", server.url()));
-        if let Some(value) = &self.authorization {
+        if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);
         }
         let mut content = Bytes::new();

@@ -20,6 +20,33 @@ use crate::program::Failure;
 /// The message for a server that responds in plain HTTP or closes the connection.
 const NOT_TLS: &str = "the server does not use TLS; try http:// instead of https://";
 
+/// The certificate authorities that a client trusts.
+#[derive(Debug, Clone, Copy)]
+pub enum Trust<'a> {
+    /// Those of the system's trust store.
+    System,
+    /// Only those in this PEM file.
+    Only(&'a Path),
+    /// Those of the system, and those in this PEM file if it is readable.
+    SystemAnd(&'a Path),
+}
+
+impl Trust<'_> {
+    pub(super) fn config(self) -> Result<ClientConfig, Failure> {
+        match self {
+            Trust::System => with_roots(None),
+            Trust::Only(file) => with_roots(Some(file)),
+            Trust::SystemAnd(file) => {
+                let mut roots = peer::authorities(file).unwrap_or_else(|_| RootCertStore::empty());
+                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+                Ok(builder()
+                    .with_root_certificates(roots)
+                    .with_no_client_auth())
+            }
+        }
+    }
+}
+
 /// The configuration for a client that never uses TLS.
 pub(crate) fn no_roots() -> ClientConfig {
     let trusted = builder().with_root_certificates(RootCertStore::empty());

@@ -2,4 +2,5 @@
 
 pub(super) mod demo;
 pub(super) mod health;
+pub(super) mod reload;
 pub(super) mod serve;

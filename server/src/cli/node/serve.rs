@@ -8,13 +8,14 @@ use clap::Args;
 use qiang_programs::program::Failure;
 use qiang_raft::StartMode;
 use qiang_server::Workers;
-use qiang_server::serve;
 use qiang_server::settings::node_config::{EffectiveConfig, FlagSetting, LogFormat, NodeConfig};
 use qiang_server::settings::peer_list::PeerList;
+use qiang_server::{serve, stderr};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
 use crate::cli::config::unusable;
+use crate::cli::machine::variables;
 use crate::cli::output::Output;
 
 #[derive(Debug, Args)]
@@ -78,14 +79,7 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }
-    // Skip variables whose names are not UTF-8; they cannot be settings.
-    let environment = std::env::vars_os().filter_map(|(name, value)| {
-        Some((
-            name.into_string().ok()?,
-            value.to_string_lossy().into_owned(),
-        ))
-    });
-    let effective = EffectiveConfig::load(args.config.as_deref(), environment, &args.flags()?)
+    let effective = EffectiveConfig::load(args.config.as_deref(), variables(), &args.flags()?)
         .map_err(|error| unusable(&error))?;
     if args.print_config {
         return print(&effective, out);
@@ -94,6 +88,8 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     let overrides = effective.override_warnings();
     let mut config = effective.config;
     let start_mode = args.start_mode(&config)?;
+    stderr::start()
+        .map_err(|error| Failure::Server(format!("cannot start the threads: {error}")))?;
     init_logging(&config);
     for warning in overrides {
         tracing::warn!("{warning}");
@@ -209,7 +205,7 @@ fn init_logging(config: &NodeConfig) {
         .expect("the level was checked with the settings");
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(stderr::LineWriter::default);
     match config.log.format {
         LogFormat::Json => log.json().flatten_event(true).init(),
         LogFormat::Text => log

@@ -9,6 +9,7 @@ mod generations;
 mod leaders;
 mod nodes;
 mod primary;
+mod readiness;
 mod recovery;
 mod redundancy;
 mod snapshot;
@@ -48,6 +49,12 @@ pub(crate) enum RaftCommand {
         Warnings about lost redundancy go to stderr, with a line on whether a rollback is possible."
     )]
     Status(StatusArgs),
+    /// Wait until every node is ready and has caught up, so that one of them can be restarted
+    #[command(
+        after_help = "Example:\n  qiang raft wait\n  qiang raft wait --nodes 5 --timeout 30m\n\n\
+        Exit code 6 after the timeout. The message names what is still missing."
+    )]
+    Wait(readiness::ReadinessArgs),
     /// Add a node that was started with `qiang serve --join`
     #[command(
         after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
@@ -85,7 +92,7 @@ pub(crate) enum RaftCommand {
     /// Disaster recovery: continue in one data centre after the other is permanently lost
     #[command(
         after_help = "Example:\n  qiang raft recover --dc b --server 127.0.0.1:7402\n\n\
-        Send it to any node of the surviving data centre. Recovery is refused if:\n\
+        --server must include a node of the surviving data centre. Recovery is refused if:\n\
         - a group still has a quorum;\n\
         - a node of the lost data centre responds or still sends messages;\n\
         - a node of the surviving data centre does not respond, unless --lost-node names it;\n\
@@ -124,6 +131,7 @@ struct WaitArgs {
 pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(), Failure> {
     let result = match command {
         RaftCommand::Status(args) => status::run(args, session).await,
+        RaftCommand::Wait(args) => readiness::run(&args, session).await,
         RaftCommand::AddNode(args) => nodes::add(&args, session).await,
         RaftCommand::RemoveNode(args) => nodes::remove(&args, session).await,
         RaftCommand::Drain(args) => nodes::drain(&args, session).await,

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use qiang_api::reply::cluster_view::{ClusterView, NodeView};
 use qiang_engine::protocol;
+use qiang_programs::client::Client;
 use qiang_programs::client::cluster_view::outsider_warning;
 use qiang_programs::program::Failure;
 use qiang_raft::Recovered;
@@ -39,7 +42,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
         prompt,
         out,
     } = session;
-    client.require_one_node("qiang raft recover")?;
+    let client = &find_survivor(client, args).await?;
     let before = client.cluster(true).await?;
     prompt.confirm(&confirmation_text(&before, args))?;
     let response = client
@@ -90,6 +93,36 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
          must be wiped before they can be added again. {risk}",
         listed(&lost)
     )
+}
+
+/// The only given node, or the first to respond as a member in the surviving data centre. A node
+/// that is out of the cluster is never chosen from a list.
+async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failure> {
+    let nodes = all.each_node();
+    if nodes.len() == 1 {
+        return Ok(all.clone());
+    }
+    let ask = |node: Client| async { (node.cluster(true).await, node) };
+    let mut responses: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
+    let survives = |own: &NodeView| own.dc == args.dc && !args.lost_nodes.contains(&own.id);
+    let mut reasons = Vec::new();
+    while let Some((view, node)) = responses.next().await {
+        reasons.push(match view {
+            Ok(view) if view.node(view.told_by).is_some_and(survives) => {
+                match outsider_warning(&view) {
+                    Some(warning) => warning,
+                    None => return Ok(node),
+                }
+            }
+            Ok(_) => format!("{} is among the lost nodes, but responds", node.server()),
+            Err(failure) => failure.to_string(),
+        });
+    }
+    Err(Failure::Usage(format!(
+        "a recovery needs one node of data centre {}, and none was found. Name it with --server:\n  {}",
+        args.dc,
+        reasons.join("\n  ")
+    )))
 }
 
 /// Counts the groups that have a quorum again.

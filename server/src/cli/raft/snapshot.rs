@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 
 use crate::cli::Session;
 use crate::cli::cells::local_time;
+use crate::cli::machine;
 use crate::cli::output::Output;
 use crate::cli::progress::{Progress, Stage};
 
@@ -51,7 +52,7 @@ pub(crate) enum SnapshotCommand {
     /// Create the data directory of a new one-node cluster from a backup file
     #[command(
         after_help = "Example:\n  qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace\n  \
-        qiang serve --config /etc/qiang/node.toml --data-dir /var/lib/qiang-new --node-id 1\n\n\
+        qiang serve --config /etc/qiang/node.toml --data-dir /var/lib/qiang-new\n\n\
         Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
         sell the same units. Start the new node without --bootstrap, and add nodes with add-node. Orders and\n\
         counters are as they were when the file was saved; GET /v1/flows begins after it. Orders whose payment time has\n\
@@ -86,15 +87,16 @@ pub(crate) struct NewNodeArgs {
     /// The new node's data directory, absent or empty
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
-    /// The new node's id; must match its settings
-    #[arg(long, value_name = "NUMBER", default_value_t = NodeConfig::default().node.id, value_parser = clap::value_parser!(u64).range(1..))]
-    node_id: u64,
-    /// The new node's data centre
-    #[arg(long, value_name = "NAME", default_value_t = NodeConfig::default().node.dc)]
-    dc: String,
-    /// The new node's peer address
-    #[arg(long, value_name = "ADDRESS", default_value_t = NodeConfig::default().peer_address())]
-    peer: String,
+    /// The new node's id; defaults to that in /etc/qiang/node.toml, or else to 1
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: Option<u64>,
+    /// The new node's data centre; defaults to that in /etc/qiang/node.toml, or else to a
+    #[arg(long, value_name = "NAME")]
+    dc: Option<String>,
+    /// The new node's peer address; defaults to that in /etc/qiang/node.toml, or else to
+    /// 127.0.0.1:7500
+    #[arg(long, value_name = "ADDRESS")]
+    peer: Option<String>,
     #[command(flatten)]
     pub(crate) purpose: PurposeArgs,
 }
@@ -145,19 +147,18 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
     }
 }
 
-/// Restores into the data directory of a node with the default settings.
+/// Restores into the data directory of this machine's node.
 pub(crate) fn restore_default(
     file: &Path,
     data_dir: &Path,
     purpose: PurposeArgs,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let defaults = NodeConfig::default();
     let node = NewNodeArgs {
         data_dir: data_dir.to_owned(),
-        peer: defaults.peer_address(),
-        node_id: defaults.node.id,
-        dc: defaults.node.dc,
+        peer: None,
+        node_id: None,
+        dc: None,
         purpose,
     };
     make(
@@ -296,13 +297,24 @@ fn unusable(file: &Path, error: &BackupError) -> Failure {
 }
 
 impl NewNodeArgs {
+    pub(crate) fn is_copy(&self) -> bool {
+        self.purpose.copy
+    }
+
     pub(crate) fn options(&self) -> Result<RestoreOptions, Failure> {
         let names_port = |peer: &str| {
             let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
-        if !names_port(&self.peer) {
-            let peer = &self.peer;
+        // A copy must not take the place of this machine's node.
+        let mut own = if self.is_copy() {
+            NodeConfig::default()
+        } else {
+            machine::identity()
+        };
+        own.node.id = self.node_id.unwrap_or(own.node.id);
+        let peer = self.peer.clone().unwrap_or_else(|| own.peer_address());
+        if !names_port(&peer) {
             return Err(Failure::Usage(format!(
                 "--peer {peer:?} is not an address: give host:port"
             )));
@@ -310,12 +322,12 @@ impl NewNodeArgs {
         let defaults = NodeConfig::default();
         Ok(RestoreOptions {
             data_dir: self.data_dir.clone(),
-            node_id: self.node_id,
+            node_id: own.node.id,
             info: NodeInfo {
-                peer_address: self.peer.clone(),
-                http_address: defaults.http.listen.to_string(),
-                dc: self.dc.clone(),
-                name: format!("node-{}", self.node_id),
+                peer_address: peer,
+                http_address: own.http_address(),
+                name: own.node_name(),
+                dc: self.dc.clone().unwrap_or(own.node.dc),
             },
             storage: qiang_storage::Options {
                 wal_warm_bytes: 0,
@@ -328,11 +340,10 @@ impl NewNodeArgs {
     /// The command that starts the restored node. Without its settings file, the node would have no
     /// tokens, and no peers at which to look for the old cluster. Flags override that file, so the
     /// command has none for the addresses and the data centre.
-    pub(crate) fn serve_command(&self) -> String {
+    pub(crate) fn serve_command(&self, node_id: u64) -> String {
         format!(
-            "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id {}",
+            "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id {node_id}",
             self.data_dir.display(),
-            self.node_id,
         )
     }
 }
@@ -346,7 +357,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
     })?;
     args.node.purpose.warn_if_unstated();
     if out.is_json() {
-        return out.json(&restored_json(&restored, &args.node).to_string());
+        return out.json(&restored_json(&restored, &options).to_string());
     }
     out.text(&format!(
         "{} is node {} of the new cluster {}, as it was in the {}\nStart it: {}",
@@ -354,7 +365,7 @@ fn make(args: &RestoreArgs, out: &mut Output) -> Result<(), Failure> {
         options.node_id,
         restored.cluster_id,
         describe_backup(restored.header()),
-        args.node.serve_command(),
+        args.node.serve_command(options.node_id),
     ))
 }
 
@@ -403,11 +414,11 @@ fn contents_json(contents: &Contents) -> Value {
     summary
 }
 
-fn restored_json(restored: &Restored, args: &NewNodeArgs) -> Value {
+fn restored_json(restored: &Restored, options: &RestoreOptions) -> Value {
     json!({
         "cluster_id": restored.cluster_id,
-        "node_id": args.node_id,
-        "data_dir": args.data_dir.to_string_lossy(),
+        "node_id": options.node_id,
+        "data_dir": options.data_dir.to_string_lossy(),
         "revision": restored.contents.meta.cluster.revision + 1,
         "backup": header_json(restored.header()),
     })

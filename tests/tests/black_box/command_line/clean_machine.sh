@@ -37,7 +37,7 @@ stop() { [ -z "$node" ] || { kill $node; wait $node; node=; }; }
 unit() { sed -n "s/^$1=//p" /etc/systemd/system/qiang.service; }
 systemctl() {
     [ "$1" != stop ] || { stop; return; }
-    serve "$(unit User)" $(unit ExecStart)
+    eval "serve $(unit User) $(unit ExecStart)"
     # A person takes longer to type the next command than a node to elect itself.
     until curl -sf --noproxy '*' http://localhost:7400/readyz ||
         curl -sf --noproxy '*' --cacert authority.pem https://node-1.example:7400/readyz; do sleep 0.1; done

@@ -2,10 +2,12 @@
 
 mod build_script;
 mod call_off;
+mod check;
 mod commands;
 mod demo;
 mod failover;
 mod import;
+mod init;
 mod links;
 mod manual;
 mod order_list;

@@ -1,6 +1,8 @@
 //! Logging: no setting hides errors by accident, and an unprotected peer port causes a warning.
 
 use qiang_tests::{Node, Run, TestCa, binary, run, wait_until};
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::time::Duration;
 
@@ -81,4 +83,38 @@ fn a_check_warns_of_a_peer_port_on_a_network_without_tls() {
     for safe in [String::new(), open.to_owned() + &tls.concat()] {
         assert_eq!(check(&safe).stderr, "");
     }
+}
+
+/// A socket like the journal's, whose buffer is full, and its unread other end.
+fn full_socket() -> (UnixStream, UnixStream) {
+    let (mut full, unread) = UnixStream::pair().expect("a pair of sockets");
+    full.set_nonblocking(true).expect("a socket");
+    while full.write(&[b'\n'; 4096]).is_ok() {}
+    full.set_nonblocking(false).expect("a socket");
+    (full, unread)
+}
+
+#[test]
+fn a_node_serves_and_exits_while_nobody_reads_its_log() {
+    let (full, _unread) = full_socket();
+    let stderr = || std::os::fd::OwnedFd::from(full.try_clone().expect("a second handle"));
+    let mut node = Node::builder().env("QIANG_LOG__LEVEL", "info").prepare();
+    // Without --bootstrap, the start fails with a message.
+    node.launch_with_stderr(false, stderr());
+    assert_eq!(node.wait_exit().code(), Some(2));
+
+    node.launch_with_stderr(true, stderr());
+    node.wait_ready();
+    wait_until(Duration::from_mins(1), "lines are dropped", || {
+        // Each reload logs a line. Signals that arrive together count once.
+        for _ in 0..500 {
+            node.send_sighup();
+            std::thread::sleep(Duration::from_micros(100));
+        }
+        let dropped = node.metric("qiang_log_lines_dropped_total");
+        (dropped > 0.0).then_some(()).ok_or(dropped.to_string())
+    });
+    node.promotion("A").quantity(1).create();
+    node.grab("o-1", "alice").of("A", 1).granted();
+    assert!(node.stop_gracefully().success());
 }

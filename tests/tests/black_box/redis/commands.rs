@@ -220,3 +220,22 @@ fn command_info_has_all_ten_fields_in_resp3() {
         "[[ping, -1, [fast], 0, 0, 0, [], [], [], []]]"
     );
 }
+
+#[test]
+fn an_idle_connection_has_a_keepalive_timer() {
+    let (_node, address) = serving(Node::builder());
+    let _idle = RedisClient::connect(&address);
+    let port = address
+        .parse::<std::net::SocketAddr>()
+        .expect("an address")
+        .port();
+    let port = format!(":{port:04X}");
+    qiang_tests::wait_until(std::time::Duration::from_secs(10), "the timer runs", || {
+        let sockets = fs::read_to_string("/proc/net/tcp").expect("the kernel's list");
+        let mut rows = sockets
+            .lines()
+            .map(|it| Vec::from_iter(it.split_whitespace()));
+        let has_timer = rows.any(|row| row[1].ends_with(&port) && row[5].starts_with("02:"));
+        has_timer.then_some(()).ok_or(sockets.clone())
+    });
+}

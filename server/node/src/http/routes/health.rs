@@ -206,6 +206,7 @@ mod tests {
             memory: qiang_engine::codec::Since(None),
             sites: qiang_engine::codec::Since(None),
             sink_lags_ms: qiang_engine::codec::Since(None),
+            self_check: qiang_engine::codec::Since(None),
         }
     }
 

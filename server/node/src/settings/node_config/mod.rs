@@ -119,6 +119,12 @@ section! {
         /// If availability is public, a caller without a token sees higher counts as this number.
         /// If empty, it sees the exact counts.
         availability_count_max: MaybeNumber = MaybeNumber(None),
+        /// Whether a caller without a token gets the same response for a sale that is not revealed
+        /// yet as for an unknown id. Otherwise it can read that sale by its id, without the price.
+        availability_hide_unrevealed: bool = false,
+        /// Whether a caller without a token gets 503 instead of a stale list from a node without a
+        /// leader, so that a proxy tries the next node.
+        availability_refuse_stale: bool = false,
         /// The origins whose pages may read GET /v1/availability (CORS), such as
         /// `https://shop.example`. Give one origin or a list, or "*" for all. If empty, none may.
         availability_origins: Origins = Origins::default(),

@@ -57,6 +57,7 @@ pub(super) struct SinkBody {
     pub(super) name: String,
     pub(super) stalled_ms: Option<BoundedUint<0, { u64::MAX }>>,
     pub(super) lag_ms: Option<BoundedUint<0, { u64::MAX }>>,
+    pub(super) base_missing: Option<bool>,
 }
 
 /// Checks that an address is `host:port`.

@@ -21,7 +21,7 @@ mod view_tests;
 
 use qiang_api::Problem;
 use qiang_api::reply::cluster_view::{
-    ClusterView, LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
+    LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
 };
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
@@ -71,9 +71,18 @@ pub(crate) async fn dispatch(
         ClusterRoute::Recover => recover(admin, query, body).await,
         ClusterRoute::TakeOver => take_over(node, admin, query, body).await,
         ClusterRoute::FinalizeUpgrade => finalize_upgrade(admin, query, body).await,
-        ClusterRoute::Sinks => record_progress(node.status().sinks(), node.now(), query, body),
+        ClusterRoute::Sinks => {
+            record_progress(node.status().sinks(), None, node.now(), query, body)
+        }
         ClusterRoute::Archivers => {
-            record_progress(node.status().archivers(), node.now(), query, body)
+            let without_base = Some(node.status().archives_without_base());
+            record_progress(
+                node.status().archivers(),
+                without_base,
+                node.now(),
+                query,
+                body,
+            )
         }
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
@@ -85,10 +94,10 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
-    Ok(Reply::json(200, &status(context, local).await))
+    Ok(Reply::json(200, &status(context, local).await.to_json()))
 }
 
-async fn status(context: &ServerContext, local: bool) -> ClusterView {
+async fn status(context: &ServerContext, local: bool) -> ClusterReport {
     let node = context.service.node();
     let mut known = if local {
         ClusterReport::from_local_node(&node.cluster(), node.status().report())
@@ -115,11 +124,12 @@ async fn status(context: &ServerContext, local: bool) -> ClusterView {
         held: node.options().holds_upgrade,
     };
     known.protocol = node.protocol_version();
-    known.to_json()
+    known
 }
 
 fn record_progress(
     readers: &KnownReaders,
+    without_base: Option<&KnownReaders>,
     now: UnixMs,
     query: Option<&str>,
     body: &[u8],
@@ -131,7 +141,10 @@ fn record_progress(
         return Err(Problem::invalid("name", &what));
     }
     let stalled_ms = body.stalled_ms.map(|ms| ms.0);
-    readers.record(body.name, stalled_ms, body.lag_ms.map(|ms| ms.0), now);
+    match without_base.filter(|_| body.base_missing == Some(true)) {
+        Some(without_base) => without_base.record(body.name, Some(0), None, now),
+        None => readers.record(body.name, stalled_ms, body.lag_ms.map(|ms| ms.0), now),
+    }
     Ok(Reply::new(204, Media::Text, Vec::new()))
 }
 

@@ -15,7 +15,7 @@ use qiang_api::reply::cluster_view::{
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport};
+use qiang_raft::{Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport, SelfCheck};
 use qiang_storage::node_number;
 
 use super::generation_view::{generation_view, other_view, second_life};
@@ -152,6 +152,14 @@ impl ClusterReport {
             generation: generations.map(|it| generation_view(&it.own)),
             other_generations: others.map(other_view).collect(),
         }
+    }
+
+    /// The self-check of each node that has responded. An older protocol has none.
+    pub(super) fn self_checks(&self) -> Vec<(u64, Option<&SelfCheck>)> {
+        let nodes = self.nodes.iter();
+        nodes
+            .filter_map(|(id, (_, response))| Some((*id, response.report()?.self_check.0.as_ref())))
+            .collect()
     }
 
     fn own_report(&self) -> Option<&NodeReport> {

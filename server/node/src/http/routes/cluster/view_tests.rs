@@ -87,6 +87,7 @@ fn report(id: u64) -> NodeReport {
         memory: qiang_engine::codec::Since(None),
         sites: qiang_engine::codec::Since(None),
         sink_lags_ms: qiang_engine::codec::Since(None),
+        self_check: qiang_engine::codec::Since(None),
     }
 }
 

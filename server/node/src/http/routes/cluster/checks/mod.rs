@@ -7,6 +7,8 @@ mod findings;
 mod nodes;
 mod promotions;
 mod readers;
+mod retention;
+mod self_checks;
 
 use qiang_api::reply::checks_view::ChecksView;
 use qiang_api::reply::response::{ApiResult, Reply};
@@ -24,7 +26,10 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     query.finish()?;
     dc.as_deref().map(check_dc).transpose()?;
     let service = &context.service;
-    let (view, promotions) = tokio::join!(status(context, false), promotions::check(service));
+    let (promotions, retention) = (promotions::check(service), retention::check(service));
+    let (cluster, promotions, retention) =
+        tokio::join!(status(context, false), promotions, retention);
+    let (view, reports) = (cluster.to_json(), cluster.self_checks());
     let now = Time(service.now()).timestamp();
     let checks = vec![
         nodes::health(&view),
@@ -35,10 +40,14 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::memory(&view),
         nodes::disk(&view),
         nodes::certificates(&view, now),
-        readers::backup(&view, &archives, now),
+        readers::backup(&view, &reports, &archives, now),
         readers::sinks(&view, &sinks, now),
         nodes::switches(&view, &service.config().document),
         promotions,
+        retention,
+        self_checks::tokens(&reports),
+        self_checks::reloads(&reports),
+        self_checks::storage(&reports),
     ];
     Ok(Reply::json(200, &ChecksView { checks }))
 }

@@ -13,13 +13,13 @@ use serde_json::json;
 
 use super::findings::Findings;
 use crate::http::routes::promotions::same_sku::overlaps;
-use crate::service::{PromotionFilter, Service};
+use crate::service::Service;
 
 /// A promotion is coming if it starts within this time: today, or at any time tomorrow.
 const COMING_WITHIN_MS: u64 = 48 * 3_600_000;
 
-/// The most scheduled promotions, and the most stopped ones, that one check reads.
-const READ_MAX: usize = 10_000;
+/// How many promotions are read at a time. Each page has its own deadline.
+const PAGE_SIZE: usize = 1_000;
 
 const CORRECT: &str = "Correct it with `qiang promo update`";
 
@@ -36,7 +36,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
 
 /// Adds the findings about the coming promotions. Returns their number.
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
-    let coming = read_coming(service, found).await?;
+    let coming = read_coming(service).await?;
     let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
     let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
@@ -88,24 +88,36 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
     Ok(coming.len())
 }
 
-async fn read_coming(
+async fn read_coming(service: &Service) -> Result<Vec<PromotionView>, Refusal> {
+    let now = service.now().0;
+    let is_coming = |promotion: &Promotion| {
+        let starts_at = promotion.terms.starts_at;
+        starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0))
+    };
+    let states = [PromotionState::Scheduled, PromotionState::Stopped];
+    read_all(service, states, is_coming).await
+}
+
+/// Reads all promotions in these states, and returns the wanted ones.
+pub(super) async fn read_all(
     service: &Service,
-    found: &mut Findings,
+    states: [PromotionState; 2],
+    is_wanted: impl Fn(&Promotion) -> bool,
 ) -> Result<Vec<PromotionView>, Refusal> {
     let mut views = Vec::new();
-    for state in [PromotionState::Scheduled, PromotionState::Stopped] {
-        let listed = service.list_promotions(Some(state), None, READ_MAX).await?;
-        if listed.len() == READ_MAX {
-            let detail = format!("only {READ_MAX} {} promotions were read", state.as_str());
-            found.warn(detail, "Check the others on the console's Calendar page");
+    for state in states {
+        let mut after = None;
+        loop {
+            let page = service
+                .list_promotions(Some(state), after, PAGE_SIZE)
+                .await?;
+            after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
+            views.extend(page.into_iter().filter(|it| is_wanted(&it.promotion)));
+            if after.is_none() {
+                break;
+            }
         }
-        views.extend(listed);
     }
-    let now = service.now().0;
-    views.retain(|view| {
-        let starts_at = view.promotion.terms.starts_at;
-        starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0))
-    });
     Ok(views)
 }
 
@@ -113,18 +125,11 @@ async fn read_by_ids(
     service: &Service,
     ids: BTreeSet<PromotionId>,
 ) -> Result<BTreeMap<PromotionId, Promotion>, Refusal> {
-    // An empty filter would match every promotion.
-    if ids.is_empty() {
-        return Ok(BTreeMap::new());
+    let mut promotions = BTreeMap::new();
+    for found in service.find_by_id(&Vec::from_iter(ids)).await {
+        promotions.extend(found?.map(|it| (it.id.clone(), it)));
     }
-    let count = ids.len();
-    let filter = PromotionFilter {
-        ids,
-        ..PromotionFilter::default()
-    };
-    let read = service.find_promotions(&filter, None, count).await?;
-    let promotions = read.views.into_iter().map(|view| view.promotion);
-    Ok(promotions.map(|it| (it.id.clone(), it)).collect())
+    Ok(promotions)
 }
 
 /// For each of the `coming` promotions, others that sell one of its SKUs at the same time.

@@ -12,6 +12,7 @@ use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::cluster_view::{ClusterView, ReaderView};
 
 use super::findings::Findings;
+use super::self_checks::Reports;
 
 /// A reader that works makes progress more often than this, even without changes. So a reader that
 /// has just died shows before it counts as stalled.
@@ -43,8 +44,20 @@ fn named<'a>(
     readers
 }
 
+/// Whether the archive's base backup was reported missing after its last progress.
+fn lacks_base(archive: &ReaderView, reports: &Reports<'_>) -> bool {
+    let checks = reports.iter().filter_map(|(_, check)| *check);
+    let mut times = checks.filter_map(|check| check.archives_without_base.get(&archive.name));
+    times.any(|at| *at >= archive.progress_at.0)
+}
+
 /// Each archive in `names` must be up to date. Without names, one such archive is enough.
-pub(super) fn backup(view: &ClusterView, names: &[String], now: Timestamp) -> CheckView {
+pub(super) fn backup(
+    view: &ClusterView,
+    reports: &Reports<'_>,
+    names: &[String],
+    now: Timestamp,
+) -> CheckView {
     let mut found = Findings::default();
     let mut archives = named(&view.archivers, names, &mut found);
     if names.is_empty() {
@@ -60,7 +73,12 @@ pub(super) fn backup(view: &ClusterView, names: &[String], now: Timestamp) -> Ch
     };
     for archive in archives {
         let remedy = "Start its archiver, or read its log";
-        if archive.is_stalled(now) {
+        if lacks_base(archive, reports) {
+            found.fail(
+                format!("the archive {} has lost its base backup", archive.name),
+                "Its archiver takes a new one. If this persists, read its log",
+            );
+        } else if archive.is_stalled(now) {
             found.fail(describe(archive), remedy);
         } else if seconds_since_progress(archive, now) > QUIET_SECONDS_MAX {
             found.warn(describe(archive), remedy);

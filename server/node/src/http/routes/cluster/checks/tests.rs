@@ -4,10 +4,11 @@ use jiff::Timestamp;
 use qiang_api::cluster_config::ClusterConfig;
 use qiang_api::reply::checks_view::{CheckStatus, CheckView};
 use qiang_api::reply::cluster_view::ClusterView;
+use qiang_raft::SelfCheck;
 use serde_json::{Value, json};
 
 use super::findings::Findings;
-use super::{nodes, readers};
+use super::{nodes, readers, self_checks};
 
 const NOW: &str = "2030-01-01T00:00:00Z";
 
@@ -47,7 +48,7 @@ fn problems(cluster: Value) -> Vec<CheckView> {
         nodes::memory(&view),
         nodes::disk(&view),
         nodes::certificates(&view, now),
-        readers::backup(&view, &[], now),
+        readers::backup(&view, &[], &[], now),
         readers::sinks(&view, &["reader".to_owned()], now),
         nodes::switches(&view, &ClusterConfig::default()),
     ];
@@ -138,8 +139,11 @@ fn a_reader_that_is_quiet_for_one_to_five_minutes_is_a_warning() {
 fn a_healthy_reader_does_not_hide_a_named_one_that_the_nodes_have_forgotten() {
     let view: ClusterView = serde_json::from_value(healthy()).unwrap();
     let names = ["reader", "dead"].map(str::to_owned);
-    for check in [readers::backup, readers::sinks] {
-        let check = check(&view, &names, NOW.parse().unwrap());
+    let now = NOW.parse().unwrap();
+    for check in [
+        readers::backup(&view, &[], &names, now),
+        readers::sinks(&view, &names, now),
+    ] {
         assert_eq!(check.status, CheckStatus::Failed);
         assert_eq!(check.detail, "dead has not reported");
     }
@@ -178,4 +182,29 @@ fn a_long_list_shows_the_failures_first() {
     assert_eq!(check.status, CheckStatus::Failed);
     assert_eq!(check.detail, "f; w; w; w; w; and 2 more");
     assert_eq!(check.remedy.unwrap(), "Fix. Look");
+}
+
+#[test]
+fn an_older_node_is_unknown_and_hides_no_other_node_s_fault() {
+    let (well, mut ill) = (SelfCheck::default(), SelfCheck::default());
+    ill.files.tokens_fingerprint = 7;
+    ill.files.failed.push("the tokens".to_owned());
+    ill.corruption = Some("entry 7".to_owned());
+    for check in [
+        self_checks::tokens,
+        self_checks::reloads,
+        self_checks::storage,
+    ] {
+        let reports = [
+            (1, Some(&well)),
+            (2, Some(&well)),
+            (3, None),
+            (4, Some(&ill)),
+        ];
+        let statuses = [2, 3, 4].map(|count| check(&reports[..count]).status);
+        assert_eq!(
+            statuses,
+            [CheckStatus::Ok, CheckStatus::Warning, CheckStatus::Failed]
+        );
+    }
 }

@@ -1,0 +1,95 @@
+//! `qiang raft wait`: waits until it is safe to restart the next node.
+//!
+//! Invariant: it looks at all members of the cluster, whichever nodes `--server` names.
+
+use std::time::Duration;
+
+use clap::Args;
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, PrimaryState};
+use qiang_programs::client::Client;
+use qiang_programs::program::terminal::printable;
+use qiang_programs::program::{Failure, durations};
+use tokio::time::{sleep, timeout};
+
+use crate::cli::Session;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+#[derive(Debug, Args)]
+pub(crate) struct ReadinessArgs {
+    /// Fail after this time: seconds, or a duration such as 30m
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = durations::seconds)]
+    timeout: u32,
+    /// Also wait until the cluster has at least this many nodes, while new ones join
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    nodes: usize,
+}
+
+pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(), Failure> {
+    let Session { client, out, .. } = session;
+    let seconds = args.timeout;
+    let mut missing = "no node has responded".to_owned();
+    let within = Duration::from_secs(seconds.into());
+    let Ok(nodes) = timeout(within, poll(client, args.nodes, &mut missing)).await else {
+        return Err(Failure::Check(format!(
+            "after {seconds} s, it is not safe to restart a node: {}",
+            printable(&missing)
+        )));
+    };
+    let nodes = nodes?;
+    if out.is_json() {
+        return out.json(&serde_json::json!({ "ready": nodes }).to_string());
+    }
+    out.text(&format!("{nodes} of {nodes} ready"))
+}
+
+/// Returns the number of nodes once all are ready. Until then, `missing` says why they are not.
+async fn poll(client: &Client, nodes_min: usize, missing: &mut String) -> Result<usize, Failure> {
+    let mut earlier = None;
+    loop {
+        match client.cluster(false).await {
+            Ok(view) if view.nodes.len() < nodes_min => {
+                *missing = format!("the cluster has {} of {nodes_min} nodes", view.nodes.len());
+            }
+            Ok(view) => {
+                match obstacle(&view, earlier.as_ref().unwrap_or(&view)) {
+                    Some(obstacle) => *missing = obstacle,
+                    None => return Ok(view.nodes.len()),
+                }
+                earlier = Some(view);
+            }
+            Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
+                *missing = failure.to_string();
+                earlier = None;
+            }
+            Err(failure) => return Err(failure),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Why no node should be stopped now. `earlier` is the view of the previous poll.
+fn obstacle(view: &ClusterView, earlier: &ClusterView) -> Option<String> {
+    for node in &view.nodes {
+        // The state of a drained node does not show whether it has caught up.
+        let has_caught_up = |(now, before): (&GroupView, &GroupView)| {
+            let own = now.replicas.iter().find(|it| it.node == node.id);
+            own.is_some_and(|own| own.applied_index >= before.committed_index)
+        };
+        let is_drained = node.state == "draining" && node.duty.as_deref() == Some("drained");
+        let is_ready = node.state == "ready"
+            || is_drained && view.groups().zip(earlier.groups()).all(has_caught_up);
+        if !is_ready {
+            return Some(format!(
+                "node {} ({}) is {}",
+                node.id, node.http_address, node.state
+            ));
+        }
+    }
+    if !view.groups().all(GroupView::votes_as_planned) {
+        return Some("the voters are not the planned ones".to_owned());
+    }
+    let state = view.primary.as_ref()?.state;
+    matches!(state, PrimaryState::Alone | PrimaryState::Waiting)
+        .then(|| "grabs are not stored in both data centres".to_owned())
+}

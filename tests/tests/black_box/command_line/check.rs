@@ -1,0 +1,137 @@
+//! `qiang check` finds what would fail a sale.
+
+use qiang_tests::{Node, Run, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+fn line(checked: &Run, name: &str) -> String {
+    let mut lines = checked.stdout.lines();
+    let found = lines.find(|line| line.split_whitespace().nth(1) == Some(name));
+    let words = found.expect("every check has a line").split_whitespace();
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn check_names_each_problem_with_its_remedy() {
+    let node = Node::start();
+    let coming = |id| node.promotion(id).starts_in_ms(3_600_000);
+    coming("fine").per_pin(1).create();
+    coming("unlimited").create();
+    node.promotion("pool").per_pin(1).create();
+    coming("member").pools(&["pool"]).create();
+    node.promotion("far").starts_in_ms(50 * 3_600_000).create();
+    let checked = node.cli(&["check"]);
+    checked.exits(6);
+    assert!(line(&checked, "backup").starts_with("FAILED backup no archiver"));
+    assert!(line(&checked, "switches").starts_with("ok"));
+    assert_eq!(
+        line(&checked, "promotions"),
+        "warning promotions unlimited has no limit per person. Correct it with `qiang promo update`"
+    );
+
+    let phone = |id| coming(id).per_pin(1).with("sku_ids", vec!["phone"]);
+    phone("dear").price(100, 900).create();
+    phone("twin").create();
+    node.cli(&["promo", "stop", "fine"]).ok();
+    node.cli(&["promo", "stop", "pool"]).ok();
+    node.cli(&["config", "set", "degraded=true"]).ok();
+    let checked = node.cli(&["check", "--dc", "b"]);
+    for (name, part) in [
+        ("promotions", "dear costs more"),
+        ("promotions", "dear overlaps"),
+        ("promotions", "its pool pool is stopped"),
+        ("promotions", "fine is stopped"),
+        ("switches", "degraded=false"),
+        ("leader", "no node is in data centre b"),
+    ] {
+        let line = line(&checked, name);
+        assert!(line.starts_with("FAILED") && line.contains(part), "{line}");
+    }
+    node.get("/v1/cluster/checks").expect(200);
+    node.get("/v1/cluster/checks?dc=a/b").invalid_field("dc");
+}
+
+#[test]
+fn check_finds_tomorrow_s_mistake_behind_a_large_plan() {
+    let node = Node::builder().patient().start();
+    let later = |number| {
+        let promotion = node.promotion(&format!("later-{number}")).per_pin(1);
+        promotion.starts_in_ms(100 * 3_600_000).body().to_string() + "\n"
+    };
+    let plan = node.scratch("plan.ndjson");
+    fs::write(&plan, (0..10_001).map(later).collect::<String>()).expect("a file");
+    node.cli(&["promo", "import", plan.to_str().expect("UTF-8"), "--yes"])
+        .ok();
+    let last = node.promotion("tomorrow").starts_in_ms(3_600_000);
+    last.per_pin(1).price(100, 900).create();
+    let found = line(&node.cli(&["check"]), "promotions");
+    assert!(
+        found.starts_with("FAILED promotions tomorrow costs more"),
+        "{found}"
+    );
+}
+
+#[test]
+fn check_warns_of_old_sold_out_promotions_until_they_have_an_end() {
+    let node = Node::start();
+    let sell_out = |id: &str, days_ago: i64| {
+        let promotion = node.promotion(id).quantity(500);
+        promotion.starts_in_ms(-days_ago * 86_400_000).create();
+        node.grab(id, "alice").of(id, 500).granted();
+        node.order(id).confirm().expect(200);
+        line(&node.cli(&["check"]), "retention")
+    };
+    assert!(sell_out("old", 31).starts_with("ok"));
+    assert!(sell_out("recent", 29).starts_with("ok"));
+    let found = sell_out("older", 40);
+    assert!(
+        found.starts_with("warning retention old has no end"),
+        "{found}"
+    );
+    node.cli(&["promo", "update", "old", "--ends-at", "+1m"])
+        .ok();
+    assert!(line(&node.cli(&["check"]), "retention").starts_with("ok"));
+}
+
+#[test]
+fn check_fails_for_a_node_that_has_read_a_damaged_entry_and_is_still_ready() {
+    let node = Node::builder()
+        .patient()
+        .env("QIANG_STORAGE__MEMTABLE_BYTES", "1048576")
+        .env("QIANG_STORAGE__TAIL_BYTES_PER_GROUP", "65536")
+        .env("QIANG_STORAGE__BLOCK_CACHE_BYTES", "1048576")
+        .start();
+    node.promotion("A").quantity(1_000_000).create();
+    let mut ids = (0..).map(|number| format!("{number:0128}"));
+    let table = wait_until(Duration::from_mins(1), "four tables are written", || {
+        let grab = |id: String| node.grab(&id, &id).of("A", 1).body();
+        let grabs: Vec<Value> = ids.by_ref().take(500).map(grab).collect();
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+            .expect(200);
+        let files = fs::read_dir(node.data_dir().join("db")).expect("the database");
+        let is_large = |file: &fs::DirEntry| file.metadata().is_ok_and(|it| it.len() > 300_000);
+        let mut tables: Vec<_> = files
+            .flatten()
+            .filter(is_large)
+            .map(|it| it.path())
+            .collect();
+        tables.retain(|path| path.extension().is_some_and(|it| it == "sst"));
+        tables.sort();
+        (tables.len() >= 4)
+            .then(|| tables[0].clone())
+            .ok_or(format!("{tables:?}"))
+    });
+    assert!(line(&node.cli(&["check"]), "storage").starts_with("ok"));
+    let file = fs::File::options()
+        .write(true)
+        .open(table)
+        .expect("the table");
+    file.write_all_at(b"damage", 200_000).expect("a write");
+    node.cli(&["changes", "-o", "json"]).exits(5);
+    let found = line(&node.cli(&["check"]), "storage");
+    assert!(found.starts_with("FAILED storage node 1"), "{found}");
+    assert!(node.metric("qiang_storage_corrupt") > 0.5);
+    assert_eq!(node.get("/readyz").status, 200);
+}
