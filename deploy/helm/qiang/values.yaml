@@ -128,7 +128,7 @@ archive:
   nodeSelector: {}
   tolerations: []
 
-# Restore to the first node of a data centre, with a Job. It refuses unless all nodes are waiting with
+# Restore to one node, with a Job. It refuses unless all nodes are waiting with
 # empty volumes. The archiver is stopped meanwhile, so enable this for one upgrade only.
 restore:
   enabled: false
@@ -136,7 +136,9 @@ restore:
   claim: ""
   # An archive's directory or a backup file on that volume.
   path: archive
-  # Its zone must be able to mount that volume. Default: the first data centre.
+  # The node to restore to. Its machine must be able to mount that volume. Default: the first pod of dataCentre.
+  pod: ""
+  # Default: the first data centre.
   dataCentre: ""
   # More arguments for `qiang restore`, such as [--series=1]. The Job adds --replace, unless they include --copy.
   args: []

@@ -2,9 +2,14 @@
 {{- $name := include "qiang.name" . }}
 {{- $restore := .Values.restore }}
 {{- $dc := $restore.dataCentre | default (keys .Values.dataCentres | sortAlpha | first) }}
+{{- with $restore.pod }}
+{{- if not (has . (include "qiang.podNames" $ | fromJsonArray)) }}{{ fail (printf "restore.pod is %s, which is not a node's pod" .) }}{{ end }}
+{{- $dc = regexReplaceAll "-[0-9]+$" (trimPrefix (printf "%s-" $name) .) "" }}
+{{- if eq $dc "witness" }}{{ fail "restore.pod must not be the witness" }}{{ end }}
+{{- end }}
 {{- $site := get .Values.dataCentres $dc }}
 {{- if not $site }}{{ fail (printf "restore.dataCentre is %s, which is not in dataCentres" $dc) }}{{ end }}
-{{- $pod := printf "%s-%s-0" $name $dc }}
+{{- $pod := $restore.pod | default (printf "%s-%s-0" $name $dc) }}
 {{- $urls := list }}
 {{- range include "qiang.podNames" . | fromJsonArray }}
 {{- $urls = append $urls (printf "%s://%s.%s:7400" (include "qiang.scheme" $) . (include "qiang.domain" $)) }}
