@@ -234,12 +234,12 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade | site | containers) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | site | containers | systemd) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade site containers)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade site containers systemd)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -257,6 +257,7 @@ run_nightly() {
             upgrade) check upgrade test_upgrade ;;
             site) check site test_site ;;
             containers) check containers test_containers ;;
+            systemd) check systemd test_systemd ;;
         esac
     done
     close_results
@@ -293,6 +294,16 @@ test_site() {
 test_containers() {
     build_binary
     deploy/check containers "$CARGO_TARGET_DIR/debug/qiang"
+}
+
+# Runs the manual's runbooks on machines with a real systemd, starting from the previous release.
+test_systemd() {
+    local commit old
+    build_binary
+    commit=$(git rev-parse --verify "$(previous_release)^{commit}")
+    old=$CARGO_TARGET_DIR/commits/$commit/qiang
+    [[ -f $old ]] || build_commit "$commit" "$old"
+    tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit"
 }
 
 # Runs the directed schedules and the test of determinism with more seeds than the gate.

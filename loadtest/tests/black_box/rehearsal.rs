@@ -13,11 +13,8 @@ fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
     let (_, section) = page.split_once("## Rehearse\n").expect("the section");
     let block = section.split("```").nth(1).expect("a block");
     let node = TestNode::start();
-    let mut script = block.trim_start_matches("sh").to_owned();
-    for port in 7400..7404 {
-        script = script.replace(&format!("127.0.0.1:{port}"), &node.address);
-    }
-    script = script.replace("--duration-s 30", "--duration-s 1");
+    let script = block.trim_start_matches("sh");
+    let script = script.replace("--duration-s 30", "--duration-s 1");
     let programs = r#"qiang() { "$SERVER" "$@"; }; qiang-load() { "$LOAD" "$@"; }"#;
     let output = Command::new("bash")
         .args(["-ec", &format!("{programs}\n{script}")])

@@ -198,7 +198,6 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
         "operations/security.md#Open a node to the network",
         "operations/security.md#Connect the command line",
         "operations/backup.md#Single backup",
-        "operations/restore.md#Restore the first node",
     ];
     let commands: String = sections
         .into_iter()

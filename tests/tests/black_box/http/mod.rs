@@ -11,7 +11,6 @@ mod connections;
 mod disconnects;
 mod fast_path;
 mod health;
-mod nginx;
 mod openapi;
 pub(crate) mod proxies;
 mod revocation;

@@ -1,10 +1,11 @@
 # shellcheck shell=bash
+# shellcheck disable=SC2029,SC2032 # ssh is a function here.
 # Runs commands on an operator's machine that can reach the given empty machines. It must be the
 # first process of new mount, network and process namespaces, so that nothing is kept or reached
 # outside. Each machine has its own network, /etc, /usr/bin and /var/lib. ssh, scp, apt and systemctl
 # are small stand-ins; the package's scripts, units and binary are the real ones.
 commands=$1 binary=$2 repository=$3 home=$4 addresses=$5
-export PATH=/usr/sbin:/usr/bin:/sbin:/bin home package=$repository/server/package
+export PATH=/usr/sbin:/usr/bin:/sbin:/bin home repository package=$repository/server/package
 mount -t tmpfs -o mode=755 none "$home"
 mkdir "$home/probe"
 mount -t overlay none -o lowerdir=/etc:/usr/bin "$home/probe"
@@ -26,6 +27,7 @@ make_empty() {
     # Only what is written takes memory.
     mount -t tmpfs -o mode=755,size=20g none /var/lib
     mount -t tmpfs -o mode=755 none /var/log
+    mount -t tmpfs -o mode=755 none /var/cache
     mount -t tmpfs -o mode=755 none /run
     sed -i '/^qiang:/d' /etc/{passwd,group,shadow,gshadow}
     rm -rf /etc/qiang
@@ -33,8 +35,11 @@ make_empty() {
 }
 
 ssh() {
+    [ "$1" != -t ] || shift
     local machine=${1#root@}
-    nsenter --mount --net --target "$(<"$home/$machine/pid")" bash -ec "cd $home/$machine/root; $2"
+    # The operator's variables do not reach another machine.
+    env -u QIANG_SERVER -u QIANG_TOKEN -u QIANG_CA \
+        nsenter --mount --net --target "$(<"$home/$machine/pid")" bash -ec "cd $home/$machine/root; ${*:2}"
 }
 
 scp() {
@@ -44,41 +49,53 @@ scp() {
 }
 
 apt() {
+    [ "$3" != nginx ] || { mkdir /var/{lib,log}/nginx && rm -f /etc/nginx/sites-enabled/* && return; }
     test -e "$3"
     ln -sf "$home/qiang" /usr/bin/qiang
     install -D -m 644 -t /etc/qiang "$package"/{node.toml,archive.env}
     sh "$package/postinst" configure
 }
 
-systemctl() {
-    local name=${*: -1} line variables=()
-    unit() { sed -n "s/^$1=//p" "$package/$name.service"; }
-    if [ "$name" = prometheus ]; then
-        setpriv --reuid prometheus --regid prometheus --clear-groups test -r /etc/prometheus/qiang.token
-        prometheus --config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/var/lib/prometheus \
-            --scrape.discovery-reload-interval=100ms &>>"$home/prometheus.log" &
-        return
-    fi
-    install -d -o "$(unit User)" -m 700 "/var/lib/$(unit StateDirectory)"
-    [ -z "$(unit EnvironmentFile)" ] || mapfile -t variables < <(grep '^[A-Z]' "$(unit EnvironmentFile)")
-    line="exec setpriv --reuid $(unit User) --regid $(unit Group) --init-groups $(unit ExecStart)"
-    # The default preallocates 64 MiB, and the default timeout suits machines that are not shared.
-    env "${variables[@]}" QIANG_STORAGE__WAL_WARM_BYTES=1048576 QIANG_PEER__ELECTION_TIMEOUT_MS=1000 \
-        bash -c "$line" &>>"$home/units.log" &
-}
-export -f make_empty ssh scp apt systemctl
+# Usage: unit NAME KEY
+unit() { sed -n "s/^$2=//p" "$package/$1.service"; }
 
-# Repeats a command until it succeeds, as a person would, and prints its last output.
-eventually() {
-    local deadline=$((SECONDS + 180)) status=0
-    until "$@" >"$home/output" 2>"$home/command.log"; do
-        ((SECONDS < deadline)) || { status=1; break; }
-        # Each attempt starts a process with a TLS handshake, which takes CPU from the nodes.
-        sleep 1
-    done
-    cat "$home/output"
-    return $status
+start_unit() {
+    local user variables=()
+    [ ! -e "/run/$1.pid" ] || return 0
+    user=$(unit "$1" User)
+    install -d -o "$user" -m 700 "/var/lib/$(unit "$1" StateDirectory)" "/run/$1"
+    [ -z "$(unit "$1" EnvironmentFile)" ] || mapfile -t variables < <(grep '^[A-Z]' "$(unit "$1" EnvironmentFile)")
+    # The default preallocates 64 MiB, and the default timeout suits machines that are not shared.
+    env "${variables[@]}" "RUNTIME_DIRECTORY=/run/$1" QIANG_STORAGE__WAL_WARM_BYTES=1048576 QIANG_PEER__ELECTION_TIMEOUT_MS=1000 \
+        bash -c "exec setpriv --reuid $user --regid $user --init-groups $(unit "$1" ExecStart)" &>>"$home/units.log" &
+    echo $! >"/run/$1.pid"
+    until [ "$1" != qiang ] || ss -Hltn 'sport = 7400' | grep -q .; do kill -0 $! && sleep 0.1 || return; done
 }
+
+stop_unit() {
+    [ -e "/run/$1.pid" ] || return 0
+    kill "$(<"/run/$1.pid")"
+    tail --pid "$(<"/run/$1.pid")" --sleep-interval 0.1 --follow /dev/null
+    rm -r "/run/$1"{,.pid}
+}
+
+systemctl() {
+    local name=${*: -1}
+    case "$1 $name" in
+        *prometheus)
+            setpriv --reuid prometheus --regid prometheus --clear-groups test -r /etc/prometheus/qiang.token
+            prometheus --config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/var/lib/prometheus \
+                --scrape.discovery-reload-interval=100ms &>>"$home/prometheus.log" &
+            ;;
+        *nginx) nginx &>>"$home/nginx.log" ;;
+        reload*) eval "$(unit "$name" ExecReload)" ;;
+        stop* | disable*) stop_unit "$name" ;;
+        restart*) stop_unit "$name" && start_unit "$name" ;;
+        start* | enable*) start_unit "$name" ;;
+        *) return 1 ;;
+    esac
+}
+export -f make_empty ssh scp apt unit start_unit stop_unit systemctl
 
 for machine in $addresses; do
     mkdir "$home/$machine"
@@ -93,5 +110,7 @@ cd "$home/operator/root" || exit
 touch qiang_1_all.deb
 umask 022
 
+# shellcheck source=tests/machines/runbooks.sh
+source "$repository/tests/machines/runbooks.sh"
 trap 'tail -n 40 "$home"/*.log >&2' EXIT
 eval "$commands"

@@ -1,0 +1,293 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2029,SC2329 # Remote commands are expanded here, and `eventually` calls functions.
+# Each function runs pages of the manual on the operator's machine, and checks their result. They continue with the
+# cluster that `production` makes. stand-ins.sh and systemd.sh provide the machines.
+
+: "${repository:?}"
+machines= # "Go to production" sets it.
+orders=()
+
+die() { echo "FAILED: $*" >&2 && exit 1; }
+
+# Usage: blocks LANGUAGE PAGE[#HEADING] [NUMBER]. Prints the code blocks of a page or a section, or one of them.
+blocks() {
+    local file heading
+    IFS='#' read -r file heading <<<"$2"
+    awk -v fence="\`\`\`$1" -v heading="$heading" -v number="${3:-}" '
+        /^ *```/ { inside = !inside; wanted = $1 == fence && (!heading || section == heading) && (++n == number || !number); next }
+        !inside && sub(/^#+ /, "") { section = $0 }
+        wanted { print; found = 1 }
+        END { exit !found }' "$repository/docs/$file.md" || die "$2 has no such block"
+}
+
+# Usage: page PAGE[#HEADING] [SED_SCRIPT] [NUMBER]. The script stands in for what a person types, such as a confirmation.
+page() {
+    local text
+    text=$(blocks sh "operations/$1" "${3:-}") || exit
+    echo "== $1, after $SECONDS s" >&2
+    eval "$(sed "${2:-}" <<<"$text")"
+}
+
+# Repeats a command until it succeeds, as a person would, and prints its last output.
+eventually() {
+    local deadline=$((SECONDS + 120))
+    until "$@" >output 2>errors; do
+        ((SECONDS < deadline)) || die "$*: $(cat output errors)"
+        sleep 1
+    done
+    cat output
+}
+
+fails() { if "$@"; then die "this has succeeded: $*"; fi; }
+
+# Usage: prints PATTERN COMMAND...
+prints() {
+    local text
+    text=$("${@:2}" 2>&1) || true
+    grep -qE -e "$1" <<<"$text" || { echo "expected '$1' of ${*:2}: $text" >&2 && return 1; }
+}
+
+# A check that succeeds may still ask to be repeated, until the nodes have compared their clocks.
+is_healthy() { if ! qiang check >checked || grep -q 'Check again' checked; then cat checked && return 1; fi; }
+
+# Sells a unit with the shop's token, and checks that every earlier order is still paid.
+sell() {
+    local order=o-${#orders[@]}
+    eventually qiang grab --token @cluster/shop.token --order "$order" --pin alice --ip 203.0.113.9 phone:1
+    eventually qiang order confirm "$order"
+    orders+=("$order")
+    eventually prints "\"confirmed\":${#orders[@]}," qiang promo get phone -o json
+}
+
+# Waits until the archive has everything up to now.
+await_archive() {
+    local started=$SECONDS
+    is_archived() {
+        curl -s http://10.1.0.2:7420/metrics |
+            awk -v most=$((SECONDS - started - 1)) '/^qiang_archive_lag_seconds/ { ok = $2 < most } END { exit !ok }'
+    }
+    eventually is_archived
+}
+
+# Usage: production [INIT_FLAGS]
+production() {
+    page production "s|^qiang init .*|& ${1:-}|; s/^qiang check/eventually is_healthy/"
+    printf 'CHECK\n%s\nCHECK\n' "$(<checked)"
+    fails ssh root@10.0.0.1 grep expect /etc/qiang/node.toml
+    qiang promo create phone --quantity 4321 --sku phone --yes
+    sell
+}
+
+# Usage: rotate NAME FILE. Gives a reader a new token, and revokes its old one.
+rotate() {
+    qiang token new "$1-2" --role feed --append-to cluster/tokens >next.token
+    ssh root@10.1.0.2 "cat >$2" <next.token
+    page 'tokens#Install the token file'
+    sed -i "/^$1 /d" cluster/tokens
+    page 'tokens#Install the token file'
+}
+
+tokens() {
+    echo typo >>cluster/tokens
+    fails page 'tokens#Install the token file'
+    prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
+    fails page restart
+    ssh root@10.0.0.1 qiang health
+    sed -i /^typo/d cluster/tokens
+
+    page 'tokens#Issue a token' >li.token
+    machines=10.0.0.1 page 'tokens#Install the token file'
+    prints 'FAILED +tokens +the nodes .1. and .2, 3, 4.' qiang check
+    rotate archiver /etc/qiang/archive.token
+    qiang token show --token @li.token --server https://10.1.0.2:7400
+    await_archive
+    eventually is_healthy
+}
+
+certificates() {
+    is_served() {
+        openssl s_client -connect "$1:7400" -CAfile cluster/authority.pem -x509_strict -verify_return_error </dev/null |
+            openssl x509 | cmp - "cluster/$1/node.pem"
+    }
+    cp cluster/10.0.0.1/node.pem before.pem
+    page certificates
+    fails cmp -s before.pem cluster/10.0.0.1/node.pem
+    is_served 10.0.0.1
+    # Another node's certificate has the shared name too.
+    install_certificate_of() {
+        scp "cluster/$1"/node.{pem,key} root@10.0.0.1:
+        ssh root@10.0.0.1 "install -g qiang -m 640 node.pem node.key /etc/qiang && systemctl reload qiang"
+    }
+    fails install_certificate_of 10.0.0.2
+    is_served 10.0.0.1
+    install_certificate_of 10.0.0.1
+}
+
+# A visitor's request. It has a token, which nginx must not pass on.
+visit() { curl -si -H 'Host: shop.example' -H "Authorization: Bearer $(<cluster/shop.token)" "http://127.0.0.1/v1/availability$1"; }
+
+visit_twice() { visit "$1" >/dev/null && visit "$1"; }
+
+cdn() {
+    local m n
+    for m in $machines; do
+        blocks toml guides/cdn | sed 1d | ssh "root@$m" "sed -i '/^\[http]/r /dev/stdin' /etc/qiang/node.toml"
+    done
+    page restart
+    apt install --yes nginx
+    blocks nginx guides/cdn >/etc/nginx/conf.d/qiang.conf
+    cp cluster/authority.pem .
+    page ../guides/cdn
+    eventually prints '"remaining":100,' visit '/list?sku_id=phone'
+    eventually prints 'X-Cache: HIT' visit_twice "/list?$(printf 'sku_id=%0128d&' {1..99})sku_id=phone"
+    eventually prints 'X-Cache: HIT' visit_twice '?promotion_id=unknown'
+
+    direct() { curl -si --cacert authority.pem "https://10.0.0.2:7400/v1/availability$1" "${@:2}"; }
+    guess() { { direct '?promotion_id=secret' && direct '/list?promotion_id=secret'; } | sed -E '/^(date|.*request-id):/d; s/[-0-9]+T[0-9:.]+Z//'; }
+    guess >unknown
+    grep -q promotion_not_found unknown
+    qiang promo create secret --quantity 5 --starts-at +9d --yes
+    eventually prints scheduled direct '/list?promotion_id=secret' -H "Authorization: Bearer $(<cluster/shop.token)"
+    guess | diff unknown -
+
+    route() { ssh root@10.0.0.2 "for m in 10.0.0.1 10.1.0.1 10.1.0.2; do ip route $1 blackhole \$m; done"; }
+    route add
+    eventually prints '"stale":true' direct '/list?sku_id=phone' -H "Authorization: Bearer $(<cluster/shop.token)"
+    prints '^HTTP/1.1 503' direct '/list?sku_id=phone'
+    sell
+    for n in {1..6}; do prints '"buyable":true' visit "/list?sku_id=phone&sku_id=$n"; done
+    prints 'not safe to restart a node: node 2' qiang raft wait --timeout 3
+    route del
+    qiang raft wait
+}
+
+recovery() {
+    ssh root@10.0.0.1 systemctl stop qiang
+    ssh root@10.0.0.2 systemctl stop qiang
+    eventually prints 'X-Cache: STALE' visit '/list?sku_id=phone'
+    eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
+    sell
+    page verify
+    page 'membership#Replace a disk'
+    page 'membership#Replace a disk' s/10.0.0.1/10.0.0.2/
+    qiang raft wait --nodes 4
+}
+
+# The restored cluster must be the usual one, and its first node must survive a restart.
+start_restored() {
+    page 'restore#Start the nodes'
+    eventually prints 'ok +redundancy +voters: 2 in a, 2 in b' qiang check
+    machines=10.1.0.2 page restart
+    sell
+}
+
+undo_call_off() {
+    qiang promo call-off phone --refund --yes
+    await_archive
+    page undo-call-off '' 1 2>undone || die "$(<undone)"
+    page undo-call-off "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
+    test -e later.ndjson
+    page 'restore#Stop the old cluster'
+    page undo-call-off '' 3
+    start_restored
+}
+
+membership() {
+    page 'membership#Add a node'
+    eventually prints '"6"]' curl -s 'localhost:9090/api/v1/query?query=sum(up)'
+    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/'
+    machines=${machines/10.1.0.1/10.1.0.3}
+    eventually is_healthy
+    sell
+}
+
+# ---- These need a real systemd ------------------------------------------------------------------------------
+
+# The cluster runs the previous release, and the folder `new` has the package under test.
+upgrade() {
+    local m process
+    for m in $machines; do blocks toml operations/upgrade | ssh "root@$m" 'cat >>/etc/qiang/node.toml'; done
+    mkdir old
+    mv qiang_*.deb old
+    cp new/* .
+    process=$(ssh root@10.0.0.1 systemctl show --property MainPID qiang)
+    page 'upgrade#Rolling upgrade'
+    prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
+    page restart
+    prints 'warning +tokens +unknown for node' qiang check
+    sell
+
+    # Without a package, a rollback replaces only the binary.
+    dpkg --extract old/* unpacked
+    scp unpacked/usr/bin/qiang root@10.0.0.1:
+    ssh root@10.0.0.1 'install qiang /usr/bin && timeout 60 systemctl restart qiang'
+    qiang raft wait
+    ssh root@10.0.0.1 systemctl reload qiang
+    page 'upgrade#Roll back'
+    page restart
+    sell
+
+    rm before-upgrade.qiang
+    page 'upgrade#Rolling upgrade'
+    page restart
+    qiang raft finalize-upgrade --yes
+    eventually is_healthy
+}
+
+failed_starts() {
+    fails ssh root@10.0.0.1 'echo typo >>/etc/qiang/tokens; systemctl restart qiang'
+    fails ssh root@10.0.0.1 'sed -i /^typo/d /etc/qiang/tokens; mv /var/lib/qiang/db/CURRENT .; systemctl start qiang'
+    ssh root@10.0.0.1 'systemctl stop qiang; mv CURRENT /var/lib/qiang/db'
+    local m
+    for m in $machines; do ssh "root@$m" systemctl stop qiang; done
+    page start-stop
+    ssh root@10.0.0.1 qiang health --live
+    fails ssh root@10.0.0.1 qiang health
+    for m in $machines; do ssh "root@$m" systemctl start qiang; done
+    qiang raft wait
+}
+
+restore() {
+    await_archive
+    page 'backup#Verify an archive'
+    page 'restore#Stop the old cluster'
+    page 'restore#Restore the first node'
+    start_restored
+}
+
+sql() {
+    has_order() { prints "^$1$" mariadb -Ne 'SELECT order_id FROM qiang.orders'; }
+    apt install --yes mariadb-server
+    sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf
+    systemctl restart mariadb
+    mariadb -e "CREATE DATABASE qiang; GRANT ALL ON qiang.* TO qiang@'%' IDENTIFIED BY 'secret'"
+    ssh root@10.1.0.2 "echo 10.0.0.9 db.example >>/etc/hosts; sed -i 's/^#\(.*PASSWORD=\)/\1secret/' /etc/qiang/sink.env
+        systemctl enable --now qiang-sink"
+    eventually has_order "${orders[-1]}"
+    rotate sink /etc/qiang/sink.token
+    page 'backup#Single backup'
+    qiang grab --order lost --pin bob --ip 203.0.113.9 phone:1
+    eventually has_order lost
+
+    page 'restore#Stop the old cluster'
+    page 'restore#From a single backup'
+    start_restored
+    page reconcile-sql '' 1
+    eventually prints 'flows were put into lost.ndjson' ssh root@10.1.0.2 journalctl -u qiang-sink
+    page reconcile-sql '' 2
+    grep -q '"lost"' lost.ndjson
+    eventually has_order "${orders[-1]}"
+
+    page 'restore#Stop the old cluster'
+    page rebuild-from-sql
+    start_restored
+    page reconcile-sql '' 1
+    eventually has_order "${orders[-1]}"
+}
+
+all_runbooks() {
+    production '--sink mysql://qiang@db.example/qiang'
+    local step
+    for step in upgrade failed_starts tokens certificates cdn sql recovery restore undo_call_off membership; do "$step"; done
+    echo "the runbooks work, and all ${#orders[@]} paid orders have survived"
+}
