@@ -78,6 +78,7 @@ const ROWS: [Row; 7] = [
         Command::Confirm {
             order_id,
             promotion_hint: None,
+            payment: Since(None),
         }
     }),
 ];

@@ -134,6 +134,10 @@ pub const REVENUE_SCAN_BUDGET: u32 = 4096;
 /// that retry would reserve units again.
 pub const GRAB_RETRY_WINDOW_MS: u64 = 24 * 3_600_000;
 
+/// How long after its expiry an order accepts a late payment, in milliseconds. The order is stored
+/// for at least this long.
+pub const LATE_PAYMENT_WINDOW_MS: u64 = GRAB_RETRY_WINDOW_MS;
+
 /// Records between two checkpoints of the digest.
 pub const CHECKPOINT_RECORDS: u64 = 10_000;
 
@@ -176,8 +180,9 @@ pub const COMMAND_ITEMS_MAX: usize = 18 * ORDER_LINES_MAX;
 /// The most items that the commands of one chunk can add to a log entry.
 pub const CHUNK_ITEMS_MAX: usize = 8_192;
 
-/// The most items in the records that add one item to a cart. It allows a cart of [`ITEMS_MAX`]
-/// items on all shards, and a chunk of such commands stays within [`CHUNK_ITEMS_MAX`].
+/// The most items in the records of a grab that changes an existing order. It allows a cart of
+/// [`ITEMS_MAX`] items on all shards, and a chunk of such commands stays within
+/// [`CHUNK_ITEMS_MAX`].
 pub const CART_ITEM_ITEMS_MAX: usize = CHUNK_ITEMS_MAX / CHUNK_COMMANDS_MAX - 2 * (1 + POOLS_MAX);
 
 /// The most records that commands may add to one log entry. It bounds the duration of a batch.

@@ -121,6 +121,9 @@ pub const PRIMARY_DC: u16 = 16;
 /// An order stores which later owner added a key.
 pub const KEY_OWNERS: u16 = 16;
 
+/// Grabs with `replace`, confirms with items, and call-offs that stop late payments.
+pub const CHECKOUT: u16 = 17;
+
 /// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
 pub const FORWARDED_BATCHES: u16 = 16;
 

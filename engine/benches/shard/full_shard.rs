@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
+use qiang_engine::codec::Since;
 use qiang_engine::promotion::Limits;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Command, FlowRecord, OrderId, Pin, Replica, Shard, ShardIndex};
@@ -208,6 +209,7 @@ impl Full {
             Command::Grab(grab) => Command::Confirm {
                 order_id: grab.order_id.clone(),
                 promotion_hint: None,
+                payment: Since(None),
             },
             other => panic!("not a grab: {other:?}"),
         };

@@ -68,7 +68,13 @@ impl Placement {
         let command = |number| {
             let mut grab = grab(number, &promotion_id("A"), 8);
             let (wait, keys) = (self != Placement::Grab, Vec::new());
-            grab.options = Since(wait.then(|| Box::new(GrabOptions { wait, keys })));
+            grab.options = Since(wait.then(|| {
+                Box::new(GrabOptions {
+                    wait,
+                    keys,
+                    replace: Since(None),
+                })
+            }));
             Command::Grab(grab)
         };
         (0..count).map(command).collect()

@@ -16,6 +16,9 @@ const GRANTED: u64 = 3;
 /// name is stored after it.
 const DECLARED_CHANNEL: u64 = 4;
 
+/// The marker in the last field of a grant that says that a revision comes before the link.
+const REVISION: u64 = 2;
+
 /// A record, possibly only partly decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScannedRecord<'a> {
@@ -82,8 +85,11 @@ impl<'a> ByteReader<'a> {
         let promotion_id = str::from_utf8(self.take_text()?).ok()?;
         let quantity = self.take_number()?.try_into().ok()?;
         let (at, _pay_within_ms) = (self.take_number()?, self.take_number()?);
-        self.take_number().filter(|has_cart| *has_cart == 0)?;
-        Some(ScannedRecord::Grant {
+        let has_cart = match self.take_number()? {
+            REVISION => self.take_number().and_then(|_| self.take_number())?,
+            has_cart => has_cart,
+        };
+        (has_cart == 0).then_some(ScannedRecord::Grant {
             promotion_id,
             quantity,
             at: UnixMs(at),
@@ -154,6 +160,7 @@ mod tests {
                     at: UnixMs(at),
                     pay_within_ms,
                     cart: is_cart.then_some(cart),
+                    revision: std::num::NonZeroU64::new(at % 2 * (at >> (pay_within_ms % 64))),
                 };
                 (ShardIndex((at % 3) as u8), FlowRecord::Granted(granted))
             })

@@ -32,6 +32,8 @@ enum MoreDetails {
     Nothing,
     Release(Release),
     WithExtras(Option<Release>, Box<OrderExtras>),
+    /// A payment whose request has replaced the order just before. Since protocol 17.
+    SecondStep(Option<Box<OrderExtras>>),
 }
 
 /// Why a change of an order released units, and whether they are on sale again.
@@ -46,7 +48,7 @@ impl OrderDetails {
     /// How a change of the order releases units.
     pub(crate) fn release(&self) -> Option<Release> {
         match self.more {
-            MoreDetails::Nothing => None,
+            MoreDetails::Nothing | MoreDetails::SecondStep(_) => None,
             MoreDetails::Release(release) => Some(release),
             MoreDetails::WithExtras(release, _) => release,
         }
@@ -66,8 +68,20 @@ impl OrderDetails {
     pub(crate) fn extras(&self) -> Option<&OrderExtras> {
         match &self.more {
             MoreDetails::WithExtras(_, extras) => Some(extras),
+            MoreDetails::SecondStep(extras) => extras.as_deref(),
             _ => None,
         }
+    }
+
+    /// Whether the decision belongs to the same request as the order's previous decision.
+    pub(crate) fn is_second_step(&self) -> bool {
+        matches!(self.more, MoreDetails::SecondStep(_))
+    }
+
+    /// Given the details of a confirm that first replaces its order, those of the payment itself.
+    pub(crate) fn into_second_step(self) -> Self {
+        let more = MoreDetails::SecondStep(self.extras().cloned().map(Box::new));
+        OrderDetails { more, ..self }
     }
 
     /// The details of a decision, from its first record, its response and its command. `None` if
@@ -109,7 +123,10 @@ impl OrderDetails {
 
 fn release_of(command: &Command) -> Option<Release> {
     let Command::ChangeOrder(change) = command else {
-        return None;
+        return command.states_items().then_some(Release {
+            reason: ReturnReason::User,
+            restocked: true,
+        });
     };
     Some(Release {
         reason: change.reason,

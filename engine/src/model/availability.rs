@@ -43,6 +43,17 @@ impl Promotion {
         counters.original.saturating_add_signed(counters.added)
     }
 
+    /// Checks that a late payment may take units. It passes the promotion's end time, but no
+    /// decision of an operator.
+    pub(crate) fn check_late_payment(&self, now: UnixMs) -> Result<(), Code> {
+        match self.state(now) {
+            PromotionState::Deleted => Err(Code::Deleted),
+            PromotionState::Ended if !self.has_only_run_out(now) => Err(Code::Ended),
+            _ if self.stopped => Err(Code::Stopped),
+            _ => Ok(()),
+        }
+    }
+
     /// The first check of a grab: the promotion must be on sale on this channel at `now`. Before
     /// its draw, the promotion accepts only grabs with `wait`.
     #[inline]

@@ -88,6 +88,7 @@ fn buy(shard: &mut Shard, id: &str, order: &str, pin: &str) {
     let confirm = Command::Confirm {
         order_id: order.parse().unwrap(),
         promotion_hint: None,
+        payment: Since(None),
     };
     execute(shard, &confirm).unwrap();
 }
@@ -140,6 +141,7 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
     let options = GrabOptions {
         wait: true,
         keys: Vec::new(),
+        replace: Since(None),
     };
     for order in ["o-1", "o-2"] {
         let mut order = grab("member", order, "alice");

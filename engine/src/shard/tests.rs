@@ -151,6 +151,7 @@ fn purged_orders_leak_no_memory() {
             Command::Confirm {
                 order_id,
                 promotion_hint: None,
+                payment: Since(None),
             }
         } else {
             let (reason, refund, promotion_ids) = (ReturnReason::User, false, Vec::new());

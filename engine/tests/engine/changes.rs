@@ -114,6 +114,7 @@ pub fn confirm(order: &str) -> Command {
     Command::Confirm {
         order_id: order_id(order),
         promotion_hint: None,
+        payment: Since(None),
     }
 }
 

@@ -153,6 +153,7 @@ fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
     let options = GrabOptions {
         wait: false,
         keys: [key].into_iter().collect(),
+        replace: Since(None),
     };
     let order = format!("{promotion}-{buyer}-{card}");
     let ip = format!("203.0.113.{buyer}");

@@ -64,7 +64,7 @@ fn every_tag_is_encoded_as_it_was_written() {
     assert_eq!(codec::encode(&terms), stored);
 }
 
-fn check_entry(name: &str, batch: &str, protocol_version: u16) {
+pub fn check_entry(name: &str, batch: &str, protocol_version: u16) {
     let mut sale = SaleScript::new();
     sale.protocol_version = protocol_version;
     let commands = batch.split(';').map(|line| ScriptLine::of(line).command());

@@ -143,6 +143,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
             at: AT,
             pay_within_ms: 60_000,
             cart: Some(Box::new(cart)),
+            revision: None,
         }),
         FlowRecord::Sealed {
             order_id: order_id.clone(),
@@ -240,6 +241,7 @@ fn later_leaders_do_not_settle_an_order_again() {
             let confirm = Command::Confirm {
                 order_id,
                 promotion_hint,
+                payment: Since(None),
             };
             sequencer
                 .handle_command(ShardIndex(0), &confirm, ())

@@ -10,6 +10,7 @@ mod against_model;
 mod audit;
 mod changes;
 mod channels;
+mod checkout;
 mod discards;
 mod draws;
 mod early_refusal;

@@ -275,6 +275,7 @@ impl Shop {
                 let command = Command::Confirm {
                     order_id: order_id(&id(*order)),
                     promotion_hint: None,
+                    payment: Since(None),
                 };
                 let expected = match self.orders.get(order).map(|known| known.state) {
                     None => Err(Code::OrderNotFound),
@@ -678,6 +679,7 @@ fn an_order_is_not_found_by_a_promotion_that_it_does_not_have() {
         let confirm = Command::Confirm {
             order_id: order_id.clone(),
             promotion_hint: Some(promotion_id(other)),
+            payment: Since(None),
         };
         for (command, code) in [
             (read(other), Code::OrderNotFound),
@@ -866,6 +868,7 @@ fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_can_be_reopened
         &Command::Confirm {
             order_id,
             promotion_hint,
+            payment: Since(None),
         },
     )
     .unwrap();

@@ -153,6 +153,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         version: 1,
         created_at: AT,
         revenue: Revenue::default(),
+        called_off_at: None,
     };
     let changed = PromotionChanged {
         promotion_id: promotion_id("A"),
@@ -173,6 +174,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
             at: AT,
             pay_within_ms: 1_200_000,
             cart,
+            revision: None,
         })
     };
     let other_shard = SubOrderLink {
@@ -391,6 +393,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
                     version: 2,
                     created_at: UnixMs(AT.0 - 90_000),
                     revenue: Revenue::default(),
+                    called_off_at: None,
                 }),
                 at: AT,
             },
@@ -402,6 +405,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
                 refund: true,
                 ends: false,
                 at: AT,
+                after_end: None,
             }),
         ),
         (
@@ -792,6 +796,7 @@ fn flow_consumers_can_group_sub_orders_by_attempt_id() {
             at: AT,
             pay_within_ms: 60_000,
             cart: Some(Box::new(cart)),
+            revision: None,
         };
         match FlowRecord::GrantedTogether(granted)
             .into_flows()

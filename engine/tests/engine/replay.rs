@@ -3,6 +3,7 @@
 //! seed.
 
 use proptest::prelude::*;
+use qiang_engine::codec::Since;
 
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
 use qiang_engine::executor::SingleThread;
@@ -275,6 +276,7 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
             &qiang_engine::Command::Confirm {
                 order_id,
                 promotion_hint: None,
+                payment: Since(None),
             },
         )
         .unwrap();

@@ -119,6 +119,7 @@ fn commands() -> impl Strategy<Value = Command> {
             2 => Command::Confirm {
                 order_id,
                 promotion_hint,
+                payment: Since(None),
             },
             3 => Command::GetOrder {
                 order_id,

@@ -277,6 +277,7 @@ fn purging_a_cancelled_order_during_a_sale_keeps_counters_and_limits() {
     let pay = Command::Confirm {
         order_id: order_id("paid"),
         promotion_hint: None,
+        payment: Since(None),
     };
     let mut driven = DrivenShard::new(1);
     let (paid, cancelled) = (by_alice("paid", 2), by_alice("cancelled", 1));

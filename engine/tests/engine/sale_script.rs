@@ -55,6 +55,7 @@ impl SaleScript {
             let shard = match &command {
                 Command::CreatePromotion { promotion_id, .. }
                 | Command::ChangePromotion { promotion_id, .. }
+                | Command::CallOff { promotion_id, .. }
                 | Command::StopPromotion { promotion_id, .. }
                 | Command::DeletePromotion { promotion_id }
                 | Command::DiscardPromotion { promotion_id }

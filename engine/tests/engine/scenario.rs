@@ -310,6 +310,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             Step::Confirm { order } => Command::Confirm {
                 order_id: order_at(order),
                 promotion_hint: None,
+                payment: Since(None),
             },
             Step::Cancel {
                 order,

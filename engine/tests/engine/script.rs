@@ -6,9 +6,10 @@ use std::str::FromStr;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange,
-    PromotionChange, Rejection, sum_items,
+    Payment, PromotionChange, Rejection, Replace, StatedTotals, sum_items,
 };
 use qiang_engine::keys::RequestKey;
+use qiang_engine::money::{Currency, LineTotal};
 use qiang_engine::order::{GrantedItem, Items, Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::promotion::{
     CallerRate, Channel, Channels, KeyLimit, Limits, Price, PromotionView, Rate, Terms,
@@ -136,6 +137,20 @@ impl<'l> ScriptLine<'l> {
         Some(items(self.text(key)?.split(',')))
     }
 
+    fn totals(&self) -> StatedTotals {
+        let totals = self
+            .text("totals")
+            .unwrap_or_default()
+            .split_terminator(',');
+        let total = |cents: &str| {
+            Some(LineTotal {
+                cents: cents.parse().ok()?,
+                currency: Currency::new("CNY")?,
+            })
+        };
+        totals.map(total).collect()
+    }
+
     fn order_change(&self) -> OrderChange {
         let exchange = self.items("take").map(|take| Exchange {
             take,
@@ -229,6 +244,10 @@ impl<'l> ScriptLine<'l> {
             "delete" => Command::DeletePromotion {
                 promotion_id: named(),
             },
+            "call-off" if self.says("recorded") => Command::CallOff {
+                promotion_id: named(),
+                refund: false,
+            },
             "call-off" => Command::EndPromotion {
                 promotion_id: named(),
             },
@@ -246,6 +265,12 @@ impl<'l> ScriptLine<'l> {
             "confirm" => Command::Confirm {
                 order_id: order(),
                 promotion_hint: self.text("lead").map(promotion_id),
+                payment: Since(self.items("paid").map(|items| {
+                    Box::new(Payment {
+                        items,
+                        totals: self.totals(),
+                    })
+                })),
             },
             "cancel" => Command::Cancel {
                 order_id: order(),
@@ -269,6 +294,10 @@ impl<'l> ScriptLine<'l> {
     fn grab(&self) -> qiang_engine::command::Grab {
         let options = GrabOptions {
             wait: self.says("wait"),
+            replace: Since(self.number("revision").map(|revision| Replace {
+                revision,
+                totals: self.totals(),
+            })),
             keys: Vec::from_iter(self.text("card").map(|value| RequestKey {
                 name: "card".to_owned(),
                 value: value.to_owned(),

@@ -1,5 +1,6 @@
 //! Tests of ids, times, channels and item sums, and of the bounds on expiry and purging.
 
+use qiang_engine::codec::Since;
 use qiang_engine::command::sum_items;
 use qiang_engine::ids::{IdError, NameError, check_id, check_name};
 use qiang_engine::limits::{DEADLINE_BUCKET_MS_LOG2, PURGE_BUDGET, QUANTITY_MAX};
@@ -199,6 +200,7 @@ fn closed_with_orders(orders: usize) -> DrivenShard {
                 &Command::Confirm {
                     order_id,
                     promotion_hint: None,
+                    payment: Since(None),
                 },
             )
             .unwrap();

@@ -82,6 +82,7 @@ async fn sell(node: &Node, number: u64) {
     let confirm = Command::Confirm {
         order_id: order_id.clone(),
         promotion_hint: None,
+        payment: Since(None),
     };
     let refund = Command::Cancel {
         order_id,

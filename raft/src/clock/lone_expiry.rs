@@ -115,6 +115,7 @@ impl LoneExpiry {
 #[cfg(test)]
 mod tests {
     use qiang_engine::OrderId;
+    use qiang_engine::codec::Since;
 
     use super::*;
 
@@ -158,6 +159,7 @@ mod tests {
         [Command::Confirm {
             order_id: OrderId::new("other").unwrap(),
             promotion_hint: None,
+            payment: Since(None),
         }]
     }
 

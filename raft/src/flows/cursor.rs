@@ -9,6 +9,7 @@
 use std::ops::RangeInclusive;
 
 use qiang_engine::codec::Since;
+use qiang_engine::limits::{BATCH_RECORDS_MAX, CHUNK_COMMANDS_MAX, ENTRY_RECORDS_MAX};
 use qiang_engine::money::Booking;
 use qiang_engine::record::with_bookings;
 use qiang_engine::{Flow, FlowRecord, ShardId};
@@ -19,8 +20,9 @@ pub(super) const POSITION_BITS: u32 = 16;
 /// The position of the last record of an entry.
 pub(super) const LAST: u64 = (1 << POSITION_BITS) - 1;
 
-// One stored record may be published as two flows.
-const _: () = assert!(2 * qiang_engine::limits::ENTRY_RECORDS_MAX as u64 <= LAST);
+// One stored record may be published as two flows, or as three if a command wrote it.
+const _: () =
+    assert!((2 * ENTRY_RECORDS_MAX + BATCH_RECORDS_MAX + CHUNK_COMMANDS_MAX) as u64 <= LAST);
 
 /// The last cursor before entry `index`, which must not be 0.
 pub(crate) fn before(index: u64) -> u64 {

@@ -199,6 +199,7 @@ fn confirm(id: &str) -> Command {
     Command::Confirm {
         order_id: OrderId::new(id).expect("an id"),
         promotion_hint: None,
+        payment: Since(None),
     }
 }
 
@@ -283,7 +284,11 @@ fn a_refusal_does_not_overtake_a_grab_that_may_join_a_waiting_list() {
         unreachable!("a grab")
     };
     let (wait, keys) = (true, Vec::new());
-    joins.options = Since(Some(Box::new(GrabOptions { wait, keys })));
+    joins.options = Since(Some(Box::new(GrabOptions {
+        wait,
+        keys,
+        replace: Since(None),
+    })));
     assert_eq!(overtaken(&[Command::Grab(joins)]), None);
 }
 

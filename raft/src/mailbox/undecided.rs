@@ -8,6 +8,9 @@
 //! Invariant: a refusal never overtakes a command that may free stock, change a promotion or join a
 //! waiting list. It also never overtakes an earlier attempt of the same grab, because that attempt
 //! may still be granted.
+//!
+//! The exceptions are another order's grab with `replace` and its confirm with items. They may free
+//! stock, but hardly ever do. They have no response yet, so the refusal is still linearizable.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -46,6 +49,8 @@ fn holds_back(command: &Command) -> HoldsBack<'_> {
         // This grab may join a waiting list. Its units would then count towards the limits of the
         // sold-out promotion and of that promotion's pools.
         Command::Grab(grab) if grab.waits() => HoldsBack::All,
+        // This grab empties its order.
+        Command::Grab(grab) if grab.items.is_empty() => HoldsBack::All,
         Command::Grab(grab) => HoldsBack::Order(&grab.order_id),
         Command::Confirm { .. } => HoldsBack::Nothing,
         command if command.is_read() => HoldsBack::Nothing,

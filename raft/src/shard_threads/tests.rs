@@ -251,6 +251,7 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
         6 | 7 => Command::Confirm {
             order_id,
             promotion_hint,
+            payment: Since(None),
         },
         8 => Command::GetOrder {
             order_id,

@@ -97,6 +97,7 @@ fn entry(index: u64) -> Bytes {
         version: 1,
         created_at: UnixMs(index),
         revenue: Revenue::default(),
+        called_off_at: None,
     };
     let record = FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, OrderId, Pin};
 use qiang_raft::{FlowQuery, Node, StartMode};
@@ -53,6 +54,7 @@ async fn an_erasure_arrives_with_a_snapshot() {
     let confirm = Command::Confirm {
         order_id: OrderId::new("old").expect("an id"),
         promotion_hint: None,
+        payment: Since(None),
     };
     let step = Command::ErasePin {
         pin: Pin::new("alice").expect("an id"),

@@ -36,6 +36,7 @@ async fn a_follower_forwards_no_newer_command() {
     waiting.options = Since(Some(Box::new(GrabOptions {
         wait: true,
         keys: Vec::new(),
+        replace: Since(None),
     })));
     let (shard, soon) = (shard_of(&promotion("A")), Instant::now() + REFUSED_AFTER);
     let refused = cluster.nodes[&2].execute_one(shard, Command::Grab(waiting), soon);

@@ -16,7 +16,10 @@ const UNITS_MAX = 2 ** 31;
 
 /** @type {(order: Order, among: Query) => Child} */
 export function actions(order, among) {
-  if (order.state === "returned") return null;
+  if (order.state === "returned") {
+    const mayCancel = order.reusable && may("cancel_orders");
+    return mayCancel && button(t("cancel.button"), () => makeFinal(order, among), "danger");
+  }
   const deed = order.state === "confirmed" ? "refund" : "cancel";
   return [
     may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
@@ -64,6 +67,17 @@ const shrink = ({ order_id: id, items: [{ promotion_id, quantity }] }, among) =>
     action: t("word.save"),
     send: ({ items }) => api.changeOrder(id, among, { items: [{ promotion_id, quantity: Number(items) }] }),
     done: () => t("change.done", { id }),
+  });
+
+/** @type {(order: Order, among: Query) => Node} */
+const makeFinal = ({ order_id: id }, among) =>
+  openDialog({
+    title: t("cancel.title", { id }),
+    about: [t("cancel.final")],
+    action: t("cancel.action"),
+    danger: true,
+    send: () => api.cancelOrder(id, among, { reason: "user" }),
+    done: () => t("cancel.done", { id }),
   });
 
 /** @type {(order: Order, among: Query) => Node} */

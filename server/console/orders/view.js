@@ -276,6 +276,7 @@ function found(order, titles, place) {
       [t("order.refunded"), order.refunds && refunded(order)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
+      [t("order.reusable"), order.reusable ? t("order.reusable_about") : null],
       [t("order.taken_off_sale"), order.missing?.map((id) => titles.get(id) || id).join(", ")],
     ]),
     rows.length > 0 && table(t("order.items"), [t("word.promotion"), ...figures], rows),

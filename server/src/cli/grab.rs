@@ -7,11 +7,12 @@ use qiang_api::reply::order_view::{GrantedJson, WaitingJson};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{OrderId, Pin};
 use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::print_stderr;
 use serde_json::json;
 
 use super::Session;
 use super::cells::{local_time, shown, unit_price};
-use super::values::{ItemArg, KeyArg};
+use super::values::{ItemArg, KeyArg, TotalArg};
 
 #[derive(Debug, Args)]
 #[command(
@@ -37,8 +38,21 @@ pub(crate) struct GrabArgs {
     /// A key of the buyer that a promotion may limit, such as device=d-17; can be repeated
     #[arg(long = "key", value_name = "NAME=VALUE")]
     keys: Vec<KeyArg>,
+    /// Make the order hold exactly these items, whatever it held before; no items empty it
+    #[arg(long, conflicts_with = "wait")]
+    replace: bool,
+    /// A number that increases with each --replace of the order [default: the time in microseconds]
+    #[arg(long, value_name = "NUMBER", requires = "replace")]
+    revision: Option<u64>,
+    /// What the buyer was shown for all units of an item, such as A:39800:CNY; can be repeated
+    #[arg(
+        long = "total",
+        value_name = "PROMOTION:CENTS:CURRENCY",
+        requires = "replace"
+    )]
+    totals: Vec<TotalArg>,
     /// The items to reserve: PROMOTION:QUANTITY, such as A:2; PROMOTION alone is one unit
-    #[arg(required = true, value_name = "ITEM")]
+    #[arg(required_unless_present = "replace", value_name = "ITEM")]
     items: Vec<ItemArg>,
 }
 
@@ -49,8 +63,13 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
         "pin": args.pin.as_str(),
         "ip": args.ip.to_string(),
         "channel": args.channel.as_str(),
-        "items": args.items.iter().map(ItemArg::to_json).collect::<Vec<_>>(),
+        "items": TotalArg::with_items(&args.totals, &args.items)?,
     });
+    if args.replace {
+        let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
+        body["replace"] = json!(true);
+        body["revision"] = json!(args.revision.unwrap_or(now));
+    }
     if args.wait {
         body["wait"] = json!(true);
     }
@@ -74,7 +93,18 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
         start.push(shown(head.position));
         return out.table(&columns, &[start]);
     }
-    let GrantedJson { pay_by, items, .. } = response.read()?;
+    let GrantedJson {
+        pay_by,
+        items,
+        changed,
+        ..
+    } = response.read()?;
+    if changed {
+        print_stderr("warning: the order has changed since this grant: see `qiang order get`");
+    }
+    if items.is_empty() {
+        return out.table(&columns, &[start]);
+    }
     let has_prices = items.iter().any(|item| item.price_cents.is_some());
     columns.extend(["PROMOTION", ">QUANTITY", ">REMAINING", "PAY BY"]);
     columns.extend(has_prices.then_some(">PRICE"));

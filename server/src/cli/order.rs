@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::Session;
 use super::cells::{money_cell, shown, time_cell, unit_price};
 use super::output::Output;
-use super::values::{KeptArg, KeyArg, TimeArg};
+use super::values::{ItemArg, KeptArg, KeyArg, TimeArg, TotalArg};
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  qiang order get o-1\n  qiang order confirm o-1")]
@@ -32,8 +32,8 @@ pub(crate) enum OrderCommand {
         orders of one promotion are listed by position.")]
     List(ListOrdersArgs),
     /// Confirm that an order was paid
-    #[command(after_help = "Example:\n  qiang order confirm o-1")]
-    Confirm(OrderArgs),
+    #[command(after_help = "Example:\n  qiang order confirm o-1\n  qiang order confirm o-1 A:2")]
+    Confirm(ConfirmArgs),
     /// Change an order: release, exchange or add units, extend the reservation, or transfer it to
     /// another buyer
     #[command(
@@ -125,6 +125,22 @@ pub(crate) struct UpdateOrderArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct ConfirmArgs {
+    #[command(flatten)]
+    order: OrderArgs,
+    /// What the buyer paid for all units of an item, such as A:39800:CNY; can be repeated
+    #[arg(
+        long = "total",
+        value_name = "PROMOTION:CENTS:CURRENCY",
+        requires = "items"
+    )]
+    totals: Vec<TotalArg>,
+    /// The items that were paid for, such as A:2; the rest is released. A late payment needs them
+    #[arg(value_name = "ITEM")]
+    items: Vec<ItemArg>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct RefundArgs {
     #[command(flatten)]
     order: OrderArgs,
@@ -174,7 +190,11 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
         OrderCommand::Get(order) => client.get(&order.path("")).await?,
         OrderCommand::List(args) => return list(&args, client, out).await,
         OrderCommand::Update(args) => client.patch(&args.order.path(""), &args.body()?).await?,
-        OrderCommand::Confirm(order) => client.post(&order.path("/confirm"), None).await?,
+        OrderCommand::Confirm(args) => {
+            let body = json!({"items": TotalArg::with_items(&args.totals, &args.items)?});
+            let body = (!args.items.is_empty()).then_some(&body);
+            client.post(&args.order.path("/confirm"), body).await?
+        }
         OrderCommand::Cancel(args) => {
             // The reason `user` may count against the buyer, who is not at fault for missing stock.
             let default_reason = if args.no_restock || !args.missing.is_empty() {
@@ -211,6 +231,9 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
                 .await?;
             let order: Received<OrderJson<'_>> = response.read()?;
             match &*before.view.state {
+                "returned" if before.view.reusable == Some(true) => {
+                    print_stderr("the order was not paid, and now cannot be held again")
+                }
                 "returned" => print_stderr("the order was already returned, so nothing changed"),
                 "confirmed" => {}
                 _ if order.view.confirmed_at.is_some() => {}

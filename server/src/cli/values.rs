@@ -56,6 +56,48 @@ impl FromStr for ItemArg {
     }
 }
 
+/// What the buyer was shown for an item, written `A:39800:CNY`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TotalArg {
+    promotion_id: PromotionId,
+    cents: u64,
+    currency: String,
+}
+
+impl TotalArg {
+    /// The items in the API's JSON format, with their totals.
+    pub(crate) fn with_items(totals: &[Self], items: &[ItemArg]) -> Result<Value, Failure> {
+        let mut items: Vec<Value> = items.iter().map(ItemArg::to_json).collect();
+        for total in totals {
+            let id = total.promotion_id.as_str();
+            let is_open =
+                |item: &&mut Value| item["promotion_id"] == id && item["currency"].is_null();
+            let item = items.iter_mut().find(is_open).ok_or_else(|| {
+                Failure::Usage(format!("--total {id}: there is no item for this total"))
+            })?;
+            item["total_cents"] = json!(total.cents);
+            item["currency"] = json!(total.currency);
+        }
+        Ok(items.into())
+    }
+}
+
+impl FromStr for TotalArg {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut parts = text.rsplitn(3, ':');
+        let mut read = || {
+            Some(TotalArg {
+                currency: parts.next()?.to_owned(),
+                cents: parts.next()?.parse().ok()?,
+                promotion_id: parts.next()?.parse().ok()?,
+            })
+        };
+        read().ok_or("write PROMOTION:CENTS:CURRENCY, such as A:39800:CNY")
+    }
+}
+
 /// Units that an order keeps of a promotion, written `A:1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KeptArg(pub(crate) PromotionId, pub(crate) u32);

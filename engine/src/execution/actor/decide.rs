@@ -16,12 +16,13 @@ use smallvec::SmallVec;
 
 use super::audit::mark_records;
 use super::{Actors, RunQueue, ShardActor};
-use crate::command::{Command, CommandChunk, CommandResult, Refusal};
+use crate::command::{Answer, Command, CommandChunk, CommandResult, Granted, Refusal};
 use crate::details::OrderDetails;
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
 use crate::protocol;
+use crate::record::FlowRecord;
 use crate::shard::{
     ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, ShardMask, ShardSet,
     ShardStock,
@@ -189,13 +190,21 @@ impl DecideJob {
         {
             owner.describe(records, &details);
             owner.accepted.size.items += details.item_count();
+            if matches!(first, FlowRecord::OrderReplaced(_)) {
+                describe_second_step(owner, records, details);
+            }
         }
         if let Command::Audited(audited) = self.submitted(task)
             && context.protocol_version >= protocol::AUDIT
         {
             mark_records(actors, audited, records, &answer);
         }
-        Ok(Ok(answer))
+        Ok(Ok(match (answer, command) {
+            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
+                Answer::Granted(Granted::of_replaced(*order, false))
+            }
+            (answer, _) => answer,
+        }))
     }
 
     fn command(&self, task: Task) -> &Command {
@@ -210,5 +219,19 @@ impl DecideJob {
     fn shard_set<'a>(&self, actors: &'a [Box<ShardActor>], task: Task) -> ShardSet<'a> {
         let shards = actors.iter().map(|actor| (actor.index, &actor.shard));
         ShardSet::subset(shards, self.shard_count, task.order_shards)
+    }
+}
+
+/// If the records replace an order and then confirm it, adds the details of that second decision.
+#[cold]
+fn describe_second_step(
+    owner: &mut ShardActor,
+    records: &[(ShardIndex, FlowRecord)],
+    first_step: OrderDetails,
+) {
+    let pays = |(_, record): &(_, FlowRecord)| matches!(record, FlowRecord::Confirmed { .. });
+    if let Some(start) = records.iter().position(pays) {
+        owner.accepted.size.items += first_step.item_count();
+        owner.describe(&records[start..], &first_step.into_second_step());
     }
 }

@@ -74,18 +74,18 @@ impl<R> Sequencer<R> {
     /// submitting when the [batch is full](Sequencer::batch_full).
     pub fn submit(&mut self, chunk: CommandChunk, reply_to: R) {
         self.submitted.size_max += chunk.size_max();
-        self.reserve_for_cart_items(&chunk);
+        self.reserve_for_rewrites(&chunk);
         let commands = chunk.positions().len();
         self.submitted.callers.push((reply_to, commands));
         self.submitted.chunks.push(chunk);
     }
 
-    /// A cart item that joins an order rewrites the whole order. Nearly all of them start a new
-    /// order instead, so the larger size is reserved only if the order id may be known.
-    fn reserve_for_cart_items(&mut self, chunk: &CommandChunk) {
+    /// A cart item or a grab with `replace` rewrites an existing order. Nearly all of them start a
+    /// new order instead, so the larger size is reserved only if the order id may be known.
+    fn reserve_for_rewrites(&mut self, chunk: &CommandChunk) {
         for command in chunk.commands() {
             if let Command::Grab(grab) = command
-                && grab.flags().is_cart_item
+                && (grab.flags().is_cart_item || grab.replace().is_some())
             {
                 let filters = self.known_keys.filters();
                 let key = filters.orders().order(&grab.order_id);

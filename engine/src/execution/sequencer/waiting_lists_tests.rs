@@ -65,6 +65,7 @@ fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, 
     let options = GrabOptions {
         wait,
         keys: Vec::new(),
+        replace: Since(None),
     };
     reads_of(sequencer, id.parse().unwrap(), |id| {
         Command::Grab(Grab {

@@ -124,8 +124,10 @@ impl<'a> OrderEffect<'a> {
     }
 
     fn add_state(&mut self, state: OrderState) {
-        if matches!(state, OrderState::Confirmed { .. }) {
-            self.stage = OrderStage::Confirmed;
+        match state {
+            OrderState::Confirmed { .. } => self.stage = OrderStage::Confirmed,
+            OrderState::Returned { .. } => self.stage = OrderStage::Returned,
+            _ => {}
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Most requests have one event. A request that releases units without restocking them has more:
 //! one *withdrawal* for each promotion, which takes those units off sale. Events of other requests
-//! may come between them.
+//! may come between them. A confirm with items may have two: it changes its order, or holds it
+//! again, and then pays it.
 //!
 //! Invariant: a cut change set has all the records of a request, or none.
 
@@ -87,6 +88,8 @@ struct Requests {
     /// The latest request on each shard: the position of the request's first event, and the
     /// withdrawals that may still follow.
     latest: BTreeMap<ShardIndex, (usize, Vec<Withdrawal>)>,
+    /// The event of the latest decision on each shard, if that decision has one.
+    latest_events: BTreeMap<ShardIndex, Option<usize>>,
 }
 
 struct Withdrawal {
@@ -113,6 +116,12 @@ impl Requests {
         let release = details.and_then(OrderDetails::release);
         for stored in decision {
             self.latest.remove(&stored.shard);
+        }
+        // Both steps of a confirm write to the same shards.
+        let event = (self.events > position).then_some(position);
+        let previous = self.latest_events.insert(decision[0].shard, event);
+        if details.is_some_and(OrderDetails::is_second_step) {
+            return previous.flatten().unwrap_or(position);
         }
         let has_missing = details.is_some_and(|details| !details.missing().is_empty());
         if release.is_none_or(|release| !release.restocked) {
@@ -160,7 +169,9 @@ fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> 
                 .collect()
         }
         FlowRecord::OrderReplaced(replaced)
-            if !replaced.is_grant() && !replaced.changes_waiting_order() =>
+            if !replaced.is_grant()
+                && !replaced.changes_waiting_order()
+                && (replaced.before.as_ref()).is_none_or(|before| before.state.live()) =>
         {
             replaced.units().map(|(id, ..)| of(id, None)).collect()
         }

@@ -61,6 +61,8 @@ pub enum OrderEventKind {
         ip: Option<IpAddr>,
         channel: Option<Channel>,
         pay_by: UnixMs,
+        /// Whether the order had expired or was emptied.
+        is_again: bool,
     },
     /// The order joined a waiting list. Its items hold no units.
     Waiting {
@@ -144,7 +146,9 @@ impl<'a> DecisionRecords<'a> {
     fn granted(self, main: &Grant<'_>) -> Option<OrderEvent> {
         let kind = match main.kind {
             GrantKind::Tentative => return None,
-            GrantKind::Served(_) => return whole_order_event::replaced(self.all, self.details),
+            GrantKind::Served(_) | GrantKind::Again => {
+                return whole_order_event::replaced(self.all, self.details);
+            }
             GrantKind::Waiting(ticket) => OrderEventKind::Waiting {
                 ip: main.ip,
                 channel: *main.channel,
@@ -154,6 +158,7 @@ impl<'a> DecisionRecords<'a> {
                 ip: Some(main.ip),
                 channel: Some(*main.channel),
                 pay_by: main.pay_by(),
+                is_again: false,
             },
         };
         let grants = || self.all.iter().filter_map(|stored| stored.record.grant());
@@ -195,6 +200,7 @@ impl<'a> DecisionRecords<'a> {
             ip: None,
             channel: None,
             pay_by,
+            is_again: false,
         };
         let items = items.iter().map(|item| (&item.promotion_id, item.quantity));
         self.event(order_id, self.priced(items), kind)

@@ -1,15 +1,16 @@
 //! Describes the decisions whose records hold the whole order: serving or changing a waiting order,
-//! and an exchange.
+//! an exchange, and stating the items of an existing order.
 
 use smallvec::SmallVec;
 
 use super::decisions::StoredRecord;
 use super::order_event::{EventItem, OrderEvent, OrderEventKind, pools_of};
 use crate::details::OrderDetails;
-use crate::order::{Order, OrderExtras, OrderLine, OrderState, SubOrder, line_of};
+use crate::order::{Order, OrderExtras, OrderLine, OrderState, SubOrder};
 use crate::record::{FlowRecord, OrderReplaced};
 
-/// The event of a decision whose records are [`FlowRecord::OrderReplaced`].
+/// The event of a decision whose records are [`FlowRecord::OrderReplaced`]. `None` if it only sets
+/// the order's revision, makes a returned order final, or clears its unpaid holds.
 pub(super) fn replaced(
     all: &[&StoredRecord],
     details: Option<&OrderDetails>,
@@ -23,10 +24,23 @@ pub(super) fn replaced(
     let before = Order::join(first.before.clone()?, []);
     let after = Order::join(first.after.clone(), others.map(|other| other.after.clone()));
     let is_returned = !after.state.live();
+    let has_same_items = (after.lines().iter().map(|line| &line.promotion_id))
+        .all(|id| before.quantity_of(id) == after.quantity_of(id));
+    if after.extras().checkout.is_some() && before.state == after.state && has_same_items {
+        return None;
+    }
     let item = |line: &OrderLine| {
         let id = &line.promotion_id;
-        let units = |order: &Order| line_of(&order.items, id).map_or(0, |item| item.quantity);
-        let (had, has) = (units(&before), units(&after));
+        let has = if is_returned {
+            0
+        } else {
+            after.quantity_of(id)
+        };
+        let had = if first.holds_again() {
+            has
+        } else {
+            before.quantity_of(id)
+        };
         (had > 0 || has > 0).then(|| EventItem {
             released: if first.changes_waiting_order() {
                 0
@@ -41,6 +55,7 @@ pub(super) fn replaced(
     let extras = OrderExtras {
         keys: records.flat_map(OrderReplaced::new_keys).cloned().collect(),
         abandoned: Vec::new(),
+        earlier_unpaid: Vec::new(),
         ..after.extras().clone()
     };
     Some(OrderEvent {
@@ -70,13 +85,14 @@ fn kind_of(
             ip: after.buyer.as_ref().map(|buyer| buyer.ip),
             channel: after.buyer.as_ref().map(|buyer| buyer.channel),
             pay_by: after.pay_by,
+            is_again: replaced.holds_again(),
         }
     } else if replaced.changes_waiting_order() {
         let is_moved = replaced.moves_to_front();
         OrderEventKind::WaitingChanged { is_moved }
     } else if let OrderState::Returned { reason, .. } = after.state {
-        // If the units had been restocked, the record would be `Returned`, not `OrderReplaced`.
-        let restocked = false;
+        // A returned order lists only the units that were restocked.
+        let restocked = after.all_items().iter().any(|item| item.quantity > 0);
         OrderEventKind::Returned {
             release: super::Release { reason, restocked },
             paid,

@@ -1,19 +1,30 @@
-//! The stored forms that cannot be derived: those of a grant and of a return.
+//! The stored forms that cannot be derived: those of a grant, a call-off and a return.
 //!
 //! A [`GrantRecord`] is stored as its fields in order, with the link as an [`EncodedLink`]. The
 //! link's encoding needs the time of the grant, which a derived implementation cannot pass to it.
 //! Converting the whole record to another type instead would copy every grab once more.
 
 use std::fmt;
+use std::num::NonZeroU64;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::GrantRecord;
+use super::{AfterEnd, CallOff, GrantRecord};
+use crate::ids::{PromotionId, UnixMs};
 use crate::order::legacy::EncodedLink;
 
 const FIELD_COUNT: usize = 8;
+
+/// The last field of a grant. The first two variants are encoded like an optional link.
+#[derive(Serialize, Deserialize)]
+enum MoreGrant<L> {
+    Nothing,
+    Cart(L),
+    /// Since protocol 17.
+    Revision(NonZeroU64, Option<L>),
+}
 
 impl Serialize for GrantRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -25,7 +36,11 @@ impl Serialize for GrantRecord {
         fields.serialize_element(&self.items)?;
         fields.serialize_element(&self.at)?;
         fields.serialize_element(&self.pay_within_ms)?;
-        fields.serialize_element(&self.cart.as_ref().map(|link| link.encoded(self.at)))?;
+        let cart = self.cart.as_ref().map(|link| link.encoded(self.at));
+        fields.serialize_element(&match self.revision {
+            Some(revision) => MoreGrant::Revision(revision, cart),
+            None => cart.map_or(MoreGrant::Nothing, MoreGrant::Cart),
+        })?;
         fields.end()
     }
 }
@@ -57,7 +72,12 @@ impl<'de> Visitor<'de> for GrantVisitor {
         let pay_within_ms = fields
             .next_element()?
             .ok_or_else(|| missing("pay_within_ms"))?;
-        let cart: Option<EncodedLink> = fields.next_element()?.ok_or_else(|| missing("cart"))?;
+        let more: MoreGrant<EncodedLink> = fields.next_element()?.ok_or_else(|| missing("cart"))?;
+        let (revision, cart) = match more {
+            MoreGrant::Nothing => (None, None),
+            MoreGrant::Cart(cart) => (None, Some(cart)),
+            MoreGrant::Revision(revision, cart) => (Some(revision), cart),
+        };
         Ok(GrantRecord {
             order_id,
             pin,
@@ -67,7 +87,57 @@ impl<'de> Visitor<'de> for GrantVisitor {
             at,
             pay_within_ms,
             cart: cart.map(|link| Box::new(link.decoded(at))),
+            revision,
         })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct EncodedCallOff {
+    promotion_id: PromotionId,
+    refund: bool,
+    effect: CallOffEffect,
+    at: UnixMs,
+}
+
+/// The first two variants are encoded like the flag `ends`.
+#[derive(Serialize, Deserialize)]
+enum CallOffEffect {
+    Nothing,
+    Ends,
+    /// Since protocol 17.
+    AfterEnd(bool, AfterEnd),
+}
+
+impl From<CallOff> for EncodedCallOff {
+    fn from(call_off: CallOff) -> Self {
+        EncodedCallOff {
+            promotion_id: call_off.promotion_id,
+            refund: call_off.refund,
+            effect: match (call_off.ends, call_off.after_end) {
+                (false, None) => CallOffEffect::Nothing,
+                (true, None) => CallOffEffect::Ends,
+                (ends, Some(after_end)) => CallOffEffect::AfterEnd(ends, after_end),
+            },
+            at: call_off.at,
+        }
+    }
+}
+
+impl From<EncodedCallOff> for CallOff {
+    fn from(stored: EncodedCallOff) -> Self {
+        let (ends, after_end) = match stored.effect {
+            CallOffEffect::Nothing => (false, None),
+            CallOffEffect::Ends => (true, None),
+            CallOffEffect::AfterEnd(ends, after_end) => (ends, Some(after_end)),
+        };
+        CallOff {
+            promotion_id: stored.promotion_id,
+            refund: stored.refund,
+            ends,
+            after_end,
+            at: stored.at,
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use super::{FlowRecord, Grant, GrantKind};
+use super::{FlowRecord, Grant, GrantKind, OrderReplaced};
 use crate::ids::TryId;
 use crate::money::Booking;
 use crate::order::legacy::TwoPhaseCommit;
@@ -29,6 +29,7 @@ pub fn with_bookings(
 impl FlowRecord {
     /// The flows that consumers see for this record. In most cases that is the record itself.
     pub fn into_flows(mut self) -> SmallVec<[FlowRecord; 1]> {
+        let lines = shown_lines(&self);
         let commit = self.grant().and_then(|grant| shown_commit(&grant));
         let (fields, sealed) = commit.unzip();
         if let Some(fields) = fields
@@ -42,8 +43,25 @@ impl FlowRecord {
         };
         let mut flows: SmallVec<_> = smallvec![first];
         flows.extend(sealed);
+        flows.extend(lines);
         flows
     }
+}
+
+/// Consumers take the prices of a `granted` flow from its promotions, but a late payment has older
+/// prices. So an order that is held again gets one more flow: an exchange that moves no units, and
+/// lists the lines. A consumer that knows nothing of `replace` then has the right prices too.
+fn shown_lines(record: &FlowRecord) -> Option<FlowRecord> {
+    let FlowRecord::OrderReplaced(replaced) = record else {
+        return None;
+    };
+    replaced.holds_again().then(|| {
+        FlowRecord::OrderReplaced(Box::new(OrderReplaced {
+            before: Some(replaced.after.clone()),
+            after: replaced.after.clone(),
+            ..**replaced
+        }))
+    })
 }
 
 /// Flows show the grant of a multi-shard order as a two-phase commit. Returns its fields and its
@@ -51,7 +69,7 @@ impl FlowRecord {
 /// order, and equal on all its shards.
 fn shown_commit(grant: &Grant<'_>) -> Option<(TwoPhaseCommit, FlowRecord)> {
     let cart = match grant.kind {
-        GrantKind::Immediate | GrantKind::Served(_) => grant.cart?,
+        GrantKind::Immediate | GrantKind::Served(_) | GrantKind::Again => grant.cart?,
         GrantKind::Tentative | GrantKind::Waiting(_) => return None,
     };
     let fields = TwoPhaseCommit {

@@ -7,7 +7,7 @@
 //! | `Granted` | on one shard; with a link, a tentative part of a legacy two-phase commit |
 //! | `GrantedTogether` | on several shards |
 //! | `Placed` | with pools or keys, or joining a waiting list |
-//! | `OrderReplaced` | served from a waiting list; other records of this form are no grants |
+//! | `OrderReplaced` | served from a waiting list, or held again; others are no grants |
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use super::{FlowRecord, GrantRecord, OrderReplaced, PlacedOrder};
 use crate::ids::{OrderId, Pin, UnixMs};
 use crate::keys::OrderKey;
 use crate::order::pool::PoolLink;
-use crate::order::{CartRole, GrantedItems, Item, SubOrderLink, items_of};
+use crate::order::{CartRole, Checkout, GrantedItems, Item, SubOrderLink, items_of};
 use crate::promotion::Channel;
 use crate::waiting_list::{Listing, Ticket};
 
@@ -39,6 +39,8 @@ pub struct Grant<'a> {
     pub pools: &'a [PoolLink],
     /// The keys of the lines on this shard.
     pub keys: &'a [OrderKey],
+    /// Set if the order was created with `replace`.
+    pub checkout: Option<Checkout>,
 }
 
 /// When the order gets its units.
@@ -53,6 +55,8 @@ pub enum GrantKind<'a> {
     Waiting(Ticket),
     /// Now, after it has waited on a list.
     Served(&'a OrderReplaced),
+    /// Now, after it had expired or was emptied. The lines that it no longer holds have no units.
+    Again,
 }
 
 impl FlowRecord {
@@ -66,7 +70,7 @@ impl FlowRecord {
                 Some(Grant::stored(granted, GrantKind::Immediate))
             }
             FlowRecord::Placed(placed) => Some(Grant::placed(placed)),
-            FlowRecord::OrderReplaced(replaced) => Grant::served(replaced),
+            FlowRecord::OrderReplaced(replaced) => Grant::replaced(replaced),
             FlowRecord::PromotionCreated { .. }
             | FlowRecord::PromotionChanged(_)
             | FlowRecord::PromotionClosed { .. }
@@ -128,6 +132,7 @@ impl<'a> Grant<'a> {
             cart: granted.cart.as_deref(),
             pools: &[],
             keys: &[],
+            checkout: granted.checkout(),
         }
     }
 
@@ -141,11 +146,15 @@ impl<'a> Grant<'a> {
         }
     }
 
-    fn served(replaced: &'a OrderReplaced) -> Option<Self> {
+    fn replaced(replaced: &'a OrderReplaced) -> Option<Self> {
         let order = &replaced.after;
         let buyer = order.buyer.as_ref().filter(|_| replaced.is_grant())?;
         Some(Grant {
-            kind: GrantKind::Served(replaced),
+            kind: if replaced.holds_again() {
+                GrantKind::Again
+            } else {
+                GrantKind::Served(replaced)
+            },
             order_id: &order.order_id,
             pin: &buyer.pin,
             ip: buyer.ip,
@@ -156,6 +165,7 @@ impl<'a> Grant<'a> {
             cart: order.cart.as_deref(),
             pools: &order.extras().pools,
             keys: &order.extras().keys,
+            checkout: order.extras().checkout,
         })
     }
 
@@ -180,7 +190,7 @@ impl<'a> Grant<'a> {
     /// The order's part in a waiting list, if it joins one or was served from one.
     pub fn listing(&self) -> Option<Listing> {
         match self.kind {
-            GrantKind::Immediate | GrantKind::Tentative => None,
+            GrantKind::Immediate | GrantKind::Tentative | GrantKind::Again => None,
             GrantKind::Waiting(ticket) => Some(Listing::joined_with(ticket)),
             GrantKind::Served(replaced) => replaced.after.extras().listing,
         }

@@ -7,6 +7,7 @@ mod grant;
 mod properties;
 
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ use crate::money::{Booking, RevenueCounted};
 use crate::order::legacy::Told;
 use crate::order::pool::PoolLink;
 use crate::order::{
-    GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink,
+    Checkout, GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink,
 };
 use crate::plan::StatementChanged;
 use crate::promotion::{Channel, CloseReason, Promotion, Terms};
@@ -133,8 +134,8 @@ pub enum FlowRecord {
     /// An order with pools or keys was granted, or an order joined a waiting list. Each of its
     /// shards has such a record in the same log entry.
     Placed(Box<PlacedOrder>),
-    /// A waiting order was served or changed, or an order was exchanged. Each of its shards has
-    /// such a record in the same log entry.
+    /// A waiting order was served or changed, or an order was exchanged, restated or held again.
+    /// Each of its shards has such a record in the same log entry.
     OrderReplaced(Box<OrderReplaced>),
     /// A buyer's account was removed from some orders.
     OrdersErased(Box<OrdersErased>),
@@ -152,13 +153,23 @@ pub enum FlowRecord {
 
 /// The start of a call-off, or its continuation by a repeated request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "encoding::EncodedCallOff", into = "encoding::EncodedCallOff")]
 pub struct CallOff {
     pub promotion_id: PromotionId,
     /// Whether paid orders are released too.
     pub refund: bool,
     /// Whether this record ends the promotion. If false, the promotion was already closed.
     pub ends: bool,
+    /// Set if the record sets [`Promotion::called_off_at`].
+    pub after_end: Option<AfterEnd>,
     pub at: UnixMs,
+}
+
+/// Marks the call-off of a promotion that has run out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AfterEnd {
+    /// The earlier value of [`Promotion::called_off_at`].
+    pub previous: Option<UnixMs>,
 }
 
 /// A new sub-order that a [`GrantRecord`] alone cannot describe.
@@ -205,10 +216,23 @@ pub struct OrderReplaced {
 }
 
 impl OrderReplaced {
-    /// Whether a waiting order was served.
+    /// Whether a waiting order was served, or a returned order is held again.
     pub fn is_grant(&self) -> bool {
         let before = self.before.as_ref();
         before.is_some_and(|before| before.state.is_waiting()) && !self.changes_waiting_order()
+            || self.holds_again()
+    }
+
+    /// Whether an order that had expired or was emptied is held again.
+    pub fn holds_again(&self) -> bool {
+        let (after, extras) = (&self.after, self.after.extras());
+        after.state == OrderState::Held
+            && extras.checkout.is_some()
+            && match &self.before {
+                Some(before) => !before.state.live(),
+                // If an exchange adds the sub-order instead, all its units are additions.
+                None => extras.additions.is_empty() && after.items.iter().any(|it| it.quantity > 0),
+            }
     }
 
     /// Whether a waiting order shrank or was moved, and still waits.
@@ -297,6 +321,14 @@ pub struct GrantRecord {
     /// The link to the other sub-orders of a multi-shard order. If it is set in a
     /// [`FlowRecord::Granted`], the grant is tentative (legacy two-phase commit).
     pub cart: Option<Box<SubOrderLink>>,
+    /// The revision of a grab with `replace`.
+    pub revision: Option<NonZeroU64>,
+}
+
+impl GrantRecord {
+    pub(crate) fn checkout(&self) -> Option<Checkout> {
+        self.revision.map(Checkout::granted)
+    }
 }
 
 /// The state of an order before it was returned.

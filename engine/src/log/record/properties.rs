@@ -12,6 +12,18 @@ impl FlowRecord {
     /// The protocol version that a cluster must use before this record may be written.
     pub fn min_protocol_version(&self) -> u16 {
         match self {
+            FlowRecord::Granted(granted) | FlowRecord::GrantedTogether(granted)
+                if granted.revision.is_some() =>
+            {
+                protocol::CHECKOUT
+            }
+            FlowRecord::Placed(placed) if placed.grant.revision.is_some() => protocol::CHECKOUT,
+            FlowRecord::OrderReplaced(replaced) if replaced.after.extras().checkout.is_some() => {
+                protocol::CHECKOUT
+            }
+            FlowRecord::PromotionCalledOff(call_off) if call_off.after_end.is_some() => {
+                protocol::CHECKOUT
+            }
             FlowRecord::OrdersErased(_) | FlowRecord::PinErased(_) => protocol::ERASURE,
             FlowRecord::PromotionCalledOff(_) => protocol::CALL_OFFS,
             FlowRecord::PromotionPlanned(_) => protocol::PLANS,

@@ -4,8 +4,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::search::Position;
+use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{GrantedItems, Order, Prices};
+use crate::money::LineTotal;
+use crate::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
 use crate::plan::PlannedPromotion;
 use crate::promotion::{Channel, PromotionView};
 
@@ -19,6 +21,38 @@ pub struct Granted {
     /// The granted items, each with the stock that remained right after the grant.
     pub items: GrantedItems,
     pub prices: Prices,
+    /// Set if a grab with `replace` found an order, or if a replayed order has changed.
+    pub current: Since<17, Box<CurrentOrder>>,
+}
+
+/// The order of a grab as it is now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CurrentOrder {
+    pub order: Order,
+    /// Whether it has other items or another pin than the grant.
+    pub is_changed: bool,
+}
+
+impl Granted {
+    /// The response to a grab with `replace` whose order existed, and now is `order`.
+    pub(crate) fn of_replaced(order: Order, replayed: bool) -> Self {
+        let items = order.held_items().map(|item| GrantedItem {
+            promotion_id: item.promotion_id.clone(),
+            quantity: item.quantity,
+            remaining: item.remaining,
+        });
+        Granted {
+            order_id: order.order_id.clone(),
+            replayed,
+            pay_by: order.pay_by,
+            items: items.collect(),
+            prices: listed_prices(order.held_items().map(|item| item.price)),
+            current: Since(Some(Box::new(CurrentOrder {
+                order,
+                is_changed: false,
+            }))),
+        }
+    }
 }
 
 /// The response to a grab whose order is on a waiting list.
@@ -129,6 +163,10 @@ pub enum Basis {
     SoldOut,
     /// The channel that is not declared. Since protocol 16.
     UnknownChannel(Channel),
+    /// What the item costs. Since protocol 17.
+    Total(LineTotal),
+    /// Another cause, and the order that a command has stated items for. Since protocol 17.
+    WithOrder(Box<Basis>, Box<Order>),
 }
 
 /// The business rule that refused a command.
@@ -225,6 +263,12 @@ pub enum Code {
     PromotionInUse,
     /// Too few nodes have disk space for more orders. Since protocol 16.
     DiskFull,
+    /// An item does not cost its stated total. Since protocol 17.
+    PriceChanged,
+    /// The order has this revision or a higher one, and does not hold the items. Since protocol 17.
+    StaleRevision,
+    /// A confirm names more units than the order holds, or last held. Since protocol 17.
+    NotHeld,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -122,14 +122,14 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
                 size.terms_bytes,
             )
         }
-        // The sequencer adds the size of a cart item that may join an order.
+        // The sequencer adds the size of a grab that may change an existing order.
         // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
-            let items_per_line = if grab.options.0.is_some() {
-                2 + KEYS_MAX / 2
-            } else {
+            let items_per_line = if grab.keys().is_empty() {
                 2
+            } else {
+                2 + KEYS_MAX / 2
             };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
@@ -137,12 +137,18 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             scope: Since(Some(_)),
             ..
         }
+        | Command::Confirm {
+            payment: Since(Some(_)),
+            ..
+        }
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
-        // The order's pools, additions and amounts count as further items.
+        // The order's pools, additions and amounts count as further items. A confirm or a cancel
+        // may also replace the sub-orders. Those records list each item once, while an entry has
+        // room for three copies.
         Command::Confirm { .. } | Command::Cancel { .. } => {
             let items = 2 * ORDER_LINES_MAX + 3 * ITEMS_MAX + 1;
-            (2 * usize::from(SHARDS) + 1, items, 0)
+            (3 * usize::from(SHARDS) + 1, items, 0)
         }
         Command::ErasePin { .. } => {
             let items = ERASURE_ITEMS_MAX + COMMAND_ITEMS_MAX;

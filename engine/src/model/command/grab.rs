@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::Replace;
 use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId};
 use crate::keys::RequestKey;
@@ -20,7 +21,7 @@ pub struct Grab {
     pub pin: Pin,
     pub ip: IpAddr,
     pub channel: Channel,
-    /// 1 to 32 items, each promotion once (see [`sum_items`]).
+    /// 1 to 32 items, each promotion once (see [`sum_items`]). With `replace`, 0 to 32.
     pub items: Items,
     /// Stricter limits that the caller sets for this grab.
     pub caller_limits: CallerLimits,
@@ -45,6 +46,8 @@ pub struct GrabOptions {
     pub wait: bool,
     /// The buyer's keys, each name once.
     pub keys: Vec<RequestKey>,
+    /// Set if the grab states the whole order. It then does not wait, and may have no items.
+    pub replace: Since<17, Replace>,
 }
 
 impl Grab {
@@ -57,6 +60,11 @@ impl Grab {
     pub fn waits(&self) -> bool {
         let options = self.options.0.as_deref();
         options.is_some_and(|options| options.wait && self.items.len() == 1)
+    }
+
+    #[inline]
+    pub fn replace(&self) -> Option<&Replace> {
+        self.options.0.as_deref()?.replace.0.as_ref()
     }
 
     pub fn keys(&self) -> &[RequestKey] {

@@ -1,8 +1,9 @@
 //! The commands of the engine. Their responses are in `answer`. The parameters of the larger
-//! commands are in `grab`, `order_change`, `promotion_change` and `search`.
+//! commands are in `grab`, `checkout`, `order_change`, `promotion_change` and `search`.
 
 mod answer;
 mod audited;
+mod checkout;
 mod chunk;
 mod grab;
 mod order_change;
@@ -19,8 +20,11 @@ use crate::order::ReturnReason;
 use crate::promotion::{PromotionState, Terms};
 use crate::protocol;
 
-pub use answer::{Answer, Basis, Code, ErasureStep, Granted, Refusal, Rejection, Waiting};
+pub use answer::{
+    Answer, Basis, Code, CurrentOrder, ErasureStep, Granted, Refusal, Rejection, Waiting,
+};
 pub use audited::AuditedCommand;
+pub use checkout::{Payment, Replace, StatedTotals};
 pub use chunk::{CommandChunk, CommandResult, CommandResults, SharedCommands};
 pub(crate) use grab::lower_of;
 pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
@@ -40,6 +44,8 @@ pub enum Command {
         order_id: OrderId,
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
+        /// Set if the confirm names what was paid for.
+        payment: Since<17, Box<Payment>>,
     },
     Cancel {
         order_id: OrderId,
@@ -154,6 +160,7 @@ impl Command {
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
         let has_extras = match self.inner() {
+            command if command.states_items() => return protocol::CHECKOUT,
             Command::Grab(Grab {
                 flags: Since(Some(_)),
                 ..
@@ -186,6 +193,16 @@ impl Command {
             protocol::FAIR_SALES
         } else {
             protocol::OLDEST
+        }
+    }
+
+    /// Whether this is a grab with `replace`, or a confirm with items.
+    #[inline]
+    pub fn states_items(&self) -> bool {
+        match self {
+            Command::Grab(grab) => grab.replace().is_some(),
+            Command::Confirm { payment, .. } => payment.0.is_some(),
+            _ => false,
         }
     }
 

@@ -56,6 +56,22 @@ impl From<u64> for Cents {
     }
 }
 
+/// What all units of an item cost together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineTotal {
+    /// It saturates far above any total that a request can state.
+    pub cents: u64,
+    pub currency: Currency,
+}
+
+impl LineTotal {
+    /// The sum, or `None` if the currencies differ.
+    pub fn plus(self, other: LineTotal) -> Option<LineTotal> {
+        let cents = self.cents.saturating_add(other.cents);
+        (self.currency == other.currency).then_some(LineTotal { cents, ..self })
+    }
+}
+
 /// An ISO 4217 code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Currency(pub(crate) [u8; 3]);

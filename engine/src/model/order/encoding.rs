@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::legacy::EncodedLink;
 use super::pool::PoolLink;
 use super::{
-    Addition, AsGranted, Buyer, GrantedItems, Order, OrderExtras, OrderState, Prices, SubOrder,
+    Addition, AsGranted, Buyer, Checkout, EarlierUnpaid, GrantedItems, Order, OrderExtras,
+    OrderState, Prices, SubOrder,
 };
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::keys::OrderKey;
@@ -157,11 +158,26 @@ enum MoreExtras {
         /// The field `added_by` of each key.
         key_owners: Vec<Option<Box<Pin>>>,
     },
+    /// Since protocol 17. Such an order never waits, so it has no position.
+    WithCheckout {
+        missing: Vec<PromotionId>,
+        key_owners: Vec<Option<Box<Pin>>>,
+        checkout: Checkout,
+        earlier_unpaid: Vec<EarlierUnpaid>,
+    },
 }
 
 impl From<OrderExtras> for EncodedExtras {
     fn from(mut extras: OrderExtras) -> Self {
-        let more = if extras.missing.is_empty() && extras.key_owners().next().is_none() {
+        let more = if let Some(checkout) = extras.checkout {
+            let key_owners = extras.keys.iter_mut().map(|key| key.added_by.take());
+            MoreExtras::WithCheckout {
+                missing: extras.missing,
+                key_owners: key_owners.collect(),
+                checkout,
+                earlier_unpaid: extras.earlier_unpaid,
+            }
+        } else if extras.missing.is_empty() && extras.key_owners().next().is_none() {
             (extras.position).map_or(MoreExtras::Nothing, MoreExtras::Position)
         } else {
             let key_owners = extras.keys.iter_mut().map(|key| key.added_by.take());
@@ -183,30 +199,38 @@ impl From<OrderExtras> for EncodedExtras {
 }
 
 impl From<EncodedExtras> for OrderExtras {
-    fn from(mut stored: EncodedExtras) -> Self {
-        let (position, missing) = match stored.more {
-            MoreExtras::Nothing => (None, Vec::new()),
-            MoreExtras::Position(position) => (Some(position), Vec::new()),
-            MoreExtras::All {
-                position,
-                missing,
-                key_owners,
-            } => {
-                for (key, owner) in stored.keys.iter_mut().zip(key_owners) {
-                    key.added_by = owner;
-                }
-                (position, missing)
-            }
-        };
-        OrderExtras {
+    fn from(stored: EncodedExtras) -> Self {
+        let mut extras = OrderExtras {
             listing: stored.listing,
-            position,
             pools: stored.pools,
             keys: stored.keys,
             additions: stored.additions,
             abandoned: stored.abandoned,
-            missing,
+            ..OrderExtras::default()
+        };
+        let mut owners = Vec::new();
+        match stored.more {
+            MoreExtras::Nothing => {}
+            MoreExtras::Position(position) => extras.position = Some(position),
+            MoreExtras::All {
+                position,
+                missing,
+                key_owners,
+            } => (extras.position, extras.missing, owners) = (position, missing, key_owners),
+            MoreExtras::WithCheckout {
+                missing,
+                key_owners,
+                checkout,
+                earlier_unpaid,
+            } => {
+                (extras.missing, owners) = (missing, key_owners);
+                (extras.checkout, extras.earlier_unpaid) = (Some(checkout), earlier_unpaid);
+            }
         }
+        for (key, owner) in extras.keys.iter_mut().zip(owners) {
+            key.added_by = owner;
+        }
+        extras
     }
 }
 

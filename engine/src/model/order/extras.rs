@@ -1,11 +1,11 @@
-//! What an order keeps for waiting lists, pools, keys, exchanges and missing stock. Most orders use
-//! none of them.
+//! What an order keeps for waiting lists, pools, keys, exchanges, missing stock and `replace`. Most
+//! orders use none of them.
 
 use serde::{Deserialize, Serialize};
 
 use super::encoding::EncodedExtras;
 use super::pool::PoolLink;
-use super::{SubOrder, UnitPrice};
+use super::{Checkout, EarlierUnpaid, SubOrder, UnitPrice};
 use crate::ids::{Pin, PromotionId, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
@@ -31,6 +31,10 @@ pub struct OrderExtras {
     pub abandoned: Vec<PromotionId>,
     /// The items on this shard whose units the order's cancel took off sale.
     pub missing: Vec<PromotionId>,
+    /// Set once a grab with `replace` was granted.
+    pub checkout: Option<Checkout>,
+    /// For the lines on this shard, until the order is paid. Empty in responses.
+    pub earlier_unpaid: Vec<EarlierUnpaid>,
 }
 
 /// Units that an exchange added to an item. The item's quantity includes them.
@@ -52,6 +56,8 @@ pub(super) static NO_EXTRAS: OrderExtras = OrderExtras {
     additions: Vec::new(),
     abandoned: Vec::new(),
     missing: Vec::new(),
+    checkout: None,
+    earlier_unpaid: Vec::new(),
 };
 
 impl OrderExtras {
@@ -87,6 +93,7 @@ impl OrderExtras {
             + self.additions.len()
             + self.abandoned.len()
             + self.missing.len()
+            + self.earlier_unpaid.len()
             + self.key_owners().count().div_ceil(3)
             + usize::from(self.served_units().is_some())
     }

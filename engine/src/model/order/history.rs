@@ -22,6 +22,8 @@ impl Order {
                 let shards = lines.iter().map(|other| shard_of(&other.promotion_id));
                 (line.quantity, line.granted_quantity) == (0, 0)
                     && !extras.is_pool(id)
+                    && *id != lines[0].promotion_id
+                    && extras.earlier_unpaid_of(id).is_none()
                     && may_drop(id)
                     && shards.filter(|shard| *shard == shard_of(id)).count() > 1
             };

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::{Order, UnitPrice};
 use crate::ids::PromotionId;
-use crate::money::{Amount, Cents, Currency, Total};
+use crate::money::{Amount, Cents, Currency, LineTotal, Total};
 
 /// Units of one item that have the same price.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +34,23 @@ impl Order {
             additions.chain([lot(item.price, item.quantity.saturating_sub(added))])
         });
         lots.filter(|lot| lot.quantity > 0)
+    }
+
+    /// What all units of an item cost. `None` unless they all have a price in the same currency.
+    pub(crate) fn total_of(&self, id: &PromotionId) -> Option<LineTotal> {
+        let lots = self.lots().filter(|lot| lot.promotion_id == id);
+        let mut totals = lots.map(|lot| Some(lot.price?.times(lot.quantity)));
+        let first = totals.next()??;
+        totals.try_fold(first, |sum, total| sum.plus(total?))
+    }
+}
+
+impl UnitPrice {
+    pub(crate) fn times(self, units: u32) -> LineTotal {
+        LineTotal {
+            cents: self.cents.saturating_mul(units.into()),
+            currency: self.currency_code(),
+        }
     }
 }
 

@@ -1,9 +1,10 @@
-//! Orders: the buyer, the granted items and the state. An order id is granted at most once.
+//! Orders: the buyer, the granted items and the state. An order id names at most one order.
 //!
 //! Readers see an [`Order`]. In shards and records, an order is split into one [`SubOrder`] for
 //! each shard that it touches. `split` converts between the two.
 
 mod additions;
+mod checkout;
 mod encoding;
 mod extras;
 mod history;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 pub(crate) use self::additions::{LineUnits, PricedUnits};
+pub use self::checkout::{Checkout, EarlierUnpaid, Reuse};
 use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
 pub use self::link::{CartRole, SubOrderLink};

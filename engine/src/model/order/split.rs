@@ -3,7 +3,7 @@
 //! | the first sub-order has | every sub-order has, for the lines on its shard |
 //! |---|---|
 //! | all lines, the original grant, the links to pools, all additions | prices, keys, additions |
-//! | the time of payment of a refunded order | refunded amounts, missing items |
+//! | the time of payment of a refunded order | refunded amounts, missing items, unpaid holds |
 //!
 //! Invariant: joining the result of a split gives the same order.
 
@@ -57,10 +57,12 @@ impl Order {
                 extras.keys.extend(own.keys);
                 extras.abandoned.extend(own.abandoned);
                 extras.missing.extend(own.missing);
+                extras.earlier_unpaid.extend(own.earlier_unpaid);
                 let position =
                     |id: &PromotionId| lines.iter().position(|line| line.promotion_id == *id);
                 extras.keys.sort_by_key(|key| position(&key.promotion_id));
                 extras.missing.sort_by_key(position);
+                (extras.earlier_unpaid).sort_by_key(|count| position(&count.promotion_id));
             }
         }
         let mut order = Order::new(first.order_id, first.state, first.granted_at, lines, extras);
@@ -120,6 +122,7 @@ impl Order {
             extras.keys.retain(|key| is_here(&key.promotion_id));
             extras.abandoned.retain(is_here);
             extras.missing.retain(is_here);
+            (extras.earlier_unpaid).retain(|count| is_here(&count.promotion_id));
             if !is_first {
                 sub_order.as_granted = None;
                 extras.pools.clear();

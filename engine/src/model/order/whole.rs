@@ -167,6 +167,23 @@ impl Order {
         pools
     }
 
+    /// The units of an item. A returned order has those that it last held.
+    pub(crate) fn quantity_of(&self, id: &PromotionId) -> u32 {
+        line_of(&self.items, id).map_or(0, |item| item.quantity)
+    }
+
+    /// The items of which the order holds units.
+    pub(crate) fn held_items(&self) -> impl Iterator<Item = &OrderLine> {
+        let items = self.items.iter();
+        items.filter(|item| item.quantity > 0 && self.state.holds_units())
+    }
+
+    /// Whether the order holds these units and no others. `items` names each promotion once.
+    pub(crate) fn holds_exactly(&self, items: &[Item]) -> bool {
+        let has = |item: &Item| self.quantity_of(&item.promotion_id) == item.quantity;
+        self.held_items().count() == items.len() && items.iter().all(has)
+    }
+
     /// Whether the order has units of a promotion, as an item or as the pool of an item.
     pub fn has_units_of(&self, id: &PromotionId) -> bool {
         let mut items = self.items.iter().filter(|item| item.quantity > 0);
@@ -198,6 +215,7 @@ impl Order {
             additions,
             keys: Vec::new(),
             abandoned: Vec::new(),
+            earlier_unpaid: Vec::new(),
             ..*extras
         };
         (self.extras, self.lines_with_pools) = (extras.boxed(), Vec::new());

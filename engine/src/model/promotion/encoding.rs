@@ -358,6 +358,8 @@ enum MoreState {
     Open,
     Closed((CloseReason, UnixMs)),
     WithRevenue(Option<(CloseReason, UnixMs)>, Revenue),
+    /// Since protocol 17.
+    CalledOff(Option<(CloseReason, UnixMs)>, Revenue, UnixMs),
 }
 
 impl From<Promotion> for EncodedPromotion {
@@ -368,7 +370,9 @@ impl From<Promotion> for EncodedPromotion {
             created_terms: promotion.created_terms,
             counters: promotion.counters,
             stopped: promotion.stopped,
-            more: if promotion.revenue == Revenue::default() {
+            more: if let Some(at) = promotion.called_off_at {
+                MoreState::CalledOff(promotion.closed, promotion.revenue, at)
+            } else if promotion.revenue == Revenue::default() {
                 promotion.closed.map_or(MoreState::Open, MoreState::Closed)
             } else {
                 MoreState::WithRevenue(promotion.closed, promotion.revenue)
@@ -381,10 +385,11 @@ impl From<Promotion> for EncodedPromotion {
 
 impl From<EncodedPromotion> for Promotion {
     fn from(stored: EncodedPromotion) -> Self {
-        let (closed, revenue) = match stored.more {
-            MoreState::Open => (None, Revenue::default()),
-            MoreState::Closed(closed) => (Some(closed), Revenue::default()),
-            MoreState::WithRevenue(closed, revenue) => (closed, revenue),
+        let (closed, revenue, called_off_at) = match stored.more {
+            MoreState::Open => (None, Revenue::default(), None),
+            MoreState::Closed(closed) => (Some(closed), Revenue::default(), None),
+            MoreState::WithRevenue(closed, revenue) => (closed, revenue, None),
+            MoreState::CalledOff(closed, revenue, at) => (closed, revenue, Some(at)),
         };
         Promotion {
             id: stored.id,
@@ -396,6 +401,7 @@ impl From<EncodedPromotion> for Promotion {
             version: stored.version,
             created_at: stored.created_at,
             revenue,
+            called_off_at,
         }
     }
 }

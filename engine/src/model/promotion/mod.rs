@@ -291,6 +291,8 @@ pub struct Promotion {
     pub created_at: UnixMs,
     /// The payments and refunds of its buyers.
     pub revenue: Revenue,
+    /// When it was last called off after it had run out. `closed` cannot show such a call-off.
+    pub called_off_at: Option<UnixMs>,
 }
 
 impl Promotion {
@@ -318,6 +320,12 @@ impl Promotion {
         let ended_at = self.closed.map_or(now, |(_, at)| at);
         self.state(now) == PromotionState::Ended
             && self.terms.ends_at.is_some_and(|end| end <= ended_at)
+    }
+
+    /// Whether the promotion has run out, and was not called off since.
+    pub(crate) fn has_only_run_out(&self, now: UnixMs) -> bool {
+        let is_called_off = (self.closed).is_some_and(|(_, at)| self.called_off_at >= Some(at));
+        self.has_run_out(now) && !is_called_off
     }
 
     /// The state at `now`, given the lowest remaining stock among its pools.

@@ -70,6 +70,7 @@ impl Shard {
             state: order.state,
             cart: order.cart.as_deref(),
             extras: order.extras.as_deref(),
+            checkout: order.extras().checkout,
         };
         let slot = self.put_order(new, &mut lines);
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));

@@ -265,10 +265,13 @@ impl Shard {
     }
 
     fn call_off(&mut self, call_off: &CallOff, is_applied: bool) -> Result<(), ApplyError> {
-        if !call_off.ends {
-            return Ok(());
-        }
         self.change_promotion(&call_off.promotion_id, |promotion| {
+            if let Some(after_end) = call_off.after_end {
+                promotion.called_off_at = is_applied.then_some(call_off.at).or(after_end.previous);
+            }
+            if !call_off.ends {
+                return true;
+            }
             promotion.closed = is_applied.then_some((CloseReason::Ended, call_off.at));
             if is_applied {
                 promotion.version += 1;
@@ -404,6 +407,7 @@ impl Shard {
             state,
             cart: granted.cart.as_deref(),
             extras,
+            checkout: granted.checkout(),
         };
         self.put_order(order, &mut lines);
         Ok(())
@@ -461,6 +465,7 @@ impl Shard {
                     state: returned,
                     cart: None,
                     extras: None,
+                    checkout: None,
                 };
                 self.put_order(tombstone, &mut [line]);
                 return Ok(());

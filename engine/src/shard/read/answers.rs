@@ -1,6 +1,7 @@
 //! The responses that one shard can build: those to a grab, and to a command about a promotion.
 
 use super::order::OrderView;
+use crate::codec::Since;
 use crate::command::{Answer, ErasureStep, Granted, Waiting};
 use crate::ids::PromotionId;
 use crate::order::{
@@ -89,6 +90,7 @@ impl Shard {
             pay_by: granted.at.plus_ms(u64::from(granted.pay_within_ms)),
             items,
             prices,
+            current: Since(None),
         }
     }
 
@@ -144,6 +146,7 @@ impl OrderView<'_> {
             pay_by: order.pay_by(),
             items,
             prices: Prices::new(),
+            current: Since(None),
         })
     }
 }

@@ -182,13 +182,16 @@ impl<'a> OrderView<'a> {
             ip: self.ip(),
             channel: self.shard.orders.channel(self.slot),
         });
-        let extras = (order.has_extras() || order.listing().is_some()).then(|| {
-            let stored = self.extras().cloned().unwrap_or_default();
-            Box::new(OrderExtras {
-                listing: stored.listing.or(order.listing()),
-                ..stored
-            })
-        });
+        let checkout = self.shard.orders.checkout(self.slot);
+        let extras =
+            (order.has_extras() || checkout.is_some() || order.listing().is_some()).then(|| {
+                let stored = self.extras().cloned().unwrap_or_default();
+                Box::new(OrderExtras {
+                    listing: stored.listing.or(order.listing()),
+                    checkout,
+                    ..stored
+                })
+            });
         let mut order = SubOrder {
             order_id: self.id(),
             buyer,

@@ -27,7 +27,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Decision {
         if self.may_move_money(first, &records[0].1) {
-            self.book(first, &mut records, context);
+            self.book(first, &self.whole_order(first), &mut records, context);
         }
         Decision::Records(records)
     }
@@ -44,14 +44,20 @@ impl ShardSet<'_> {
         }
     }
 
-    fn book(&self, first: SubOrderRef, records: &mut Records, context: &DecisionContext) {
-        let order = self.whole_order(first);
+    /// Adds the bookings. `order` is the order right before it is paid, returned or changed.
+    pub(super) fn book(
+        &self,
+        first: SubOrderRef,
+        order: &Order,
+        records: &mut Records,
+        context: &DecisionContext,
+    ) {
         let paid_at = order.confirmed_at();
         let is_returned = records.iter().any(|(_, record)| returns_order(record));
         let mut amounts = match paid_at {
-            None => amounts_between(None, Some(&order)),
-            Some(_) if is_returned => amounts_between(Some(&order), None),
-            Some(_) => amounts_between(Some(&order), Some(&changed(&order, records))),
+            None => amounts_between(None, Some(order)),
+            Some(_) if is_returned => amounts_between(Some(order), None),
+            Some(_) => amounts_between(Some(order), Some(&changed(order, records))),
         };
         // If any revenue is marked as counted, the cluster already uses `EXACT_MONEY`, even if this
         // node has not switched yet. In that case, add the booking anyway. The command is then

@@ -13,7 +13,7 @@ use super::close_order::Cancel;
 use super::exchange::TargetLines;
 use super::grab::purchase_of;
 use super::purchase_limits::LimitRules;
-use super::shard_set::{Decision, ShardSet};
+use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
@@ -62,6 +62,7 @@ impl ShardSet<'_> {
                 remaining: line.remaining,
             }],
             prices: Prices::new(),
+            current: Since(None),
         };
         Ok(Decision::Answer(self.complete(Answer::Granted(granted))))
     }
@@ -91,12 +92,7 @@ impl ShardSet<'_> {
         };
         let decision = self.decide_change_of(first, &change, context)?;
         if let Decision::Records(records) = &decision {
-            let items = records.iter().map(|(_, record)| record.item_count());
-            // The details of the log entry repeat the order's optional parts.
-            let details = self.whole_order(first).extras().item_count();
-            if items.sum::<usize>() + details > CART_ITEM_ITEMS_MAX {
-                return reject(Code::TooManyItems, None);
-            }
+            check_size(records, &self.whole_order(first))?;
         }
         Ok(decision)
     }
@@ -154,6 +150,16 @@ impl ShardSet<'_> {
         let records = self.exchange_records(first, change, &target, context)?;
         Ok(Decision::Records(records))
     }
+}
+
+/// Checks that a grab's `records`, which rewrite `order`, fit into the room that it has reserved.
+pub(super) fn check_size(records: &Records, order: &Order) -> Result<(), Rejection> {
+    let items = records.iter().map(|(_, record)| record.item_count());
+    // The details of the log entry repeat the order's optional parts.
+    if items.sum::<usize>() + order.extras().item_count() > CART_ITEM_ITEMS_MAX {
+        return reject(Code::TooManyItems, None);
+    }
+    Ok(())
 }
 
 /// Whether a grab repeats the one that created this line. An added item that was rolled back no

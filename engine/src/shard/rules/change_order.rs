@@ -129,7 +129,7 @@ impl ShardSet<'_> {
 
     /// Sets the target quantities of an exchange in `kept`. Adds released units to `back`, and the
     /// pools of new items to `pools`. Returns the items that grow.
-    fn take_items(
+    pub(super) fn take_items(
         &self,
         change: &OrderChange,
         kept: &mut Items,

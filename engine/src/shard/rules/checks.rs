@@ -1,7 +1,8 @@
 //! The checks that several rules share: there is room, and a promotion exists and is on sale.
 
-use crate::command::{Code, Grab, Rejection};
+use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::{PromotionId, UnixMs};
+use crate::money::LineTotal;
 use crate::order::{Item, Items, SubOrderLink};
 use crate::promotion::Channel;
 use crate::protocol;
@@ -31,7 +32,7 @@ pub(crate) fn check_room(context: &DecisionContext) -> Result<(), Rejection> {
 
 /// How many items of a grab count as attempts. An item counts if it passed the rate limit check,
 /// even if a later check failed. `granted` is `Ok(true)` for a new grant and `Ok(false)` for a
-/// replay. A grab with a known order id never reaches the rate limit check.
+/// replay.
 pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
     let rejection = match granted {
         Ok(true) => return grab.items.len(),
@@ -47,22 +48,60 @@ pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usi
     }
     let failing = failing.unwrap_or(0);
     match rejection.code {
-        Code::OrderMismatch
-        | Code::OrderReturned
-        | Code::PromotionNotFound
-        | Code::NotStarted
-        | Code::Ended
-        | Code::Stopped
-        | Code::Deleted
-        | Code::ChannelClosed
-        | Code::DrawPending
-        | Code::RateLimited { .. } => failing,
+        code if precedes_attempt(code) => failing,
         // All items had passed all checks.
-        Code::ShardFull | Code::MemoryFull | Code::DiskFull | Code::TooManyItems => {
-            grab.items.len()
-        }
+        Code::ShardFull
+        | Code::MemoryFull
+        | Code::DiskFull
+        | Code::TooManyItems
+        | Code::PriceChanged => grab.items.len(),
         _ => failing + 1,
     }
+}
+
+/// Whether a grab gets this code before it has passed the rate limit check.
+pub(crate) fn precedes_attempt(code: Code) -> bool {
+    matches!(
+        code,
+        Code::OrderConfirmed
+            | Code::OrderWaiting
+            | Code::AmbiguousOrder
+            | Code::StaleRevision
+            | Code::OrderMismatch
+            | Code::OrderReturned
+            | Code::PromotionNotFound
+            | Code::NotStarted
+            | Code::Ended
+            | Code::Stopped
+            | Code::Deleted
+            | Code::ChannelClosed
+            | Code::DrawPending
+            | Code::RateLimited { .. }
+    )
+}
+
+/// Checks that each item with a stated total costs exactly that.
+#[inline]
+pub(crate) fn check_totals(
+    items: &[Item],
+    stated: &[Option<LineTotal>],
+    total_of: impl Fn(&Item) -> Option<LineTotal>,
+) -> Result<(), Rejection> {
+    for (item, stated) in items
+        .iter()
+        .zip(stated)
+        .filter(|(_, stated)| stated.is_some())
+    {
+        let total = total_of(item);
+        if total != *stated {
+            return Err(Rejection {
+                code: Code::PriceChanged,
+                promotion_id: Some(item.promotion_id.clone()),
+                basis: total.map_or(Basis::NoOrder, Basis::Total),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// The record that grants these items of `grab`. All checks must have passed.
@@ -87,6 +126,7 @@ pub(crate) fn grant_record(
         at: context.now,
         pay_within_ms: u32::try_from(pay_within_ms).expect("the longest timeout fits 32 bits"),
         cart,
+        revision: grab.replace().map(|replace| replace.revision),
     }
 }
 

@@ -7,7 +7,7 @@ use smallvec::smallvec;
 use super::checks::{check_capacity, known_promotion, reject};
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, Rejection};
+use crate::command::{Code, Payment, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
 use crate::order::pool::{units_in, with_pools};
 use crate::order::{Item, Items, OrderState, ReturnReason};
@@ -57,18 +57,19 @@ impl ShardSet<'_> {
         &self,
         order_id: &OrderId,
         promotion_hint: Option<&PromotionId>,
+        payment: Option<&Payment>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let sub_order = self.find(order_id, promotion_hint)?;
+        if let Some(payment) = payment {
+            let decided = self.decide_payment(sub_order, payment, context);
+            return decided.map_err(|rejection| self.showing_order(rejection, sub_order));
+        }
         match self.order_at(sub_order).state() {
             OrderState::Confirmed { .. } => Ok(self.answer(sub_order)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
             OrderState::Waiting { .. } => reject(Code::OrderWaiting, None),
-            OrderState::Held | OrderState::Tentative => {
-                let sub_orders = self.sub_orders_of(sub_order);
-                let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
-                Ok(self.with_bookings(sub_order, confirmed, context))
-            }
+            OrderState::Held | OrderState::Tentative => self.pay_held(sub_order, context),
         }
     }
 
@@ -100,7 +101,10 @@ impl ShardSet<'_> {
             {
                 reject(Code::OrderReturned, None)
             }
-            (OrderState::Returned { .. }, _) => Ok(self.answer(first)),
+            (OrderState::Returned { .. }, _) => match self.finalizing_records(first, context.now) {
+                Some(records) => records.map(Decision::Records),
+                None => Ok(self.answer(first)),
+            },
             (state, _) => {
                 let returned = Closing::Returned(cancel.reason);
                 let mut records =

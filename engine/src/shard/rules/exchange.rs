@@ -37,7 +37,7 @@ pub(crate) struct TargetLines<'a> {
 
 impl ShardSet<'_> {
     /// Checks the added units, and returns the records that replace the order. The set must contain
-    /// the shards of all lines. If any line gains units, it must contain every shard.
+    /// the shards of all lines, and those that pools tie to a line that gains units.
     pub(crate) fn exchange_records(
         &self,
         first: SubOrderRef,
@@ -45,6 +45,20 @@ impl ShardSet<'_> {
         target: &TargetLines<'_>,
         context: &DecisionContext,
     ) -> Result<Records, Rejection> {
+        let order =
+            self.exchanged_order(first, &self.whole_order(first), change, target, context)?;
+        self.replacement_records(first, &order, context.now)
+    }
+
+    /// Checks the added units, and returns `original` as the exchange leaves it.
+    pub(super) fn exchanged_order(
+        &self,
+        first: SubOrderRef,
+        original: &Order,
+        change: &OrderChange,
+        target: &TargetLines<'_>,
+        context: &DecisionContext,
+    ) -> Result<Order, Rejection> {
         let before = self.stored_sub_orders(first);
         // After a forced recovery of legacy data, a sub-order may be missing or in another state.
         let state = before[0].1.state.as_str();
@@ -56,14 +70,13 @@ impl ShardSet<'_> {
         {
             return Err(self.mismatch(first));
         }
-        let original = self.whole_order(first);
-        let order = self.exchange(&original, change, target, context)?;
+        let order = self.exchange(original, change, target, context)?;
         for line in order.lines() {
             if line_of(original.lines(), &line.promotion_id).is_none() {
                 check_capacity(self.shard_of(&line.promotion_id))?;
             }
         }
-        self.replacement_records(first, &order, context.now)
+        Ok(order)
     }
 
     fn stored_sub_orders(&self, first: SubOrderRef) -> Vec<(ShardIndex, SubOrder)> {
@@ -125,7 +138,7 @@ impl ShardSet<'_> {
         };
         extras.pools.clone_from(&target.pools);
         if let Some(listing) = &mut extras.listing {
-            listing.is_offer = false;
+            listing.is_offer &= target.grown.is_empty();
         }
         let is_swap = change.options().keep_price;
         let mut paid = if is_swap {

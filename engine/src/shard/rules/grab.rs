@@ -6,14 +6,16 @@
 //! of the items are checked last. A grab with `wait` joins the waiting list if it fails only the
 //! stock check.
 
-use super::checks::{attempts_of, check_on_sale, check_open, check_room, grant_record, reject};
+use super::checks::{
+    attempts_of, check_on_sale, check_open, check_room, grant_record, precedes_attempt, reject,
+};
 use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::{PoolRules, links_of};
 use super::stock::view::ShardStock;
 use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
-use crate::command::{CallerLimits, Code, Grab, Rejection};
+use crate::command::{Answer, CallerLimits, Code, CurrentOrder, Grab, Rejection};
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
@@ -21,6 +23,7 @@ use crate::order::pool::{PoolLink, units_in, with_pools};
 use crate::order::{
     CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of, items_of,
 };
+use crate::protocol;
 use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
 use crate::shard::read::order::OrderView;
 use crate::shard::state::numbers::PromotionNumber;
@@ -63,6 +66,22 @@ impl ShardSet<'_> {
     ) {
         let granted = decided.as_ref();
         let granted = granted.map(|decided| matches!(decided, Decision::Records(_)));
+        if let Some(held) = self.replaced_items(grab) {
+            // Only the items that would grow are attempts.
+            let counts = granted.unwrap_or_else(|rejection| !precedes_attempt(rejection.code));
+            for Item {
+                promotion_id: id,
+                quantity,
+            } in &grab.items
+            {
+                if counts && *quantity > units_in(&held, id) {
+                    self.shard_of(id)
+                        .promotions
+                        .count_attempt(id, grab, context);
+                }
+            }
+            return;
+        }
         for (shard_index, item) in self
             .items_with_shards(first_shard, grab)
             .take(attempts_of(grab, granted))
@@ -97,22 +116,51 @@ impl ShardSet<'_> {
         })
     }
 
-    /// Runs all checks of a grab in their fixed sequence. Items are checked in request order.
+    #[inline]
     pub(crate) fn decide_grab(
         &self,
         first_shard: ShardIndex,
         grab: &Grab,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
+        if let Some(replace) = grab.replace() {
+            return self.decide_replace(first_shard, grab, replace, context);
+        }
         if grab.flags().is_cart_item
             && let Some(first) = self.granted_order(&grab.order_id)
         {
             return self.decide_cart_item(first, grab, context);
         }
-        if let Some(SubOrderRef { shard_index, slot }) = self.check_order_id(grab)? {
-            let answer = self.shard(shard_index).order_at(slot).granted_answer(true);
-            return Ok(Decision::Answer(self.complete(answer)));
+        if let Some(first) = self.check_order_id(grab)? {
+            return Ok(Decision::Answer(self.replay_grab(first, context)));
         }
+        self.decide_new_order(first_shard, grab, context)
+    }
+
+    /// The original response. If the order has changed since, the response also has the order.
+    #[inline(never)]
+    fn replay_grab(&self, first: SubOrderRef, context: &DecisionContext) -> Answer {
+        let view = self.order_at(first);
+        let mut answer = self.complete(view.granted_answer(true));
+        if let Answer::Granted(granted) = &mut answer
+            && view.original_grant().is_some()
+            && context.protocol_version >= protocol::CHECKOUT
+        {
+            let order = self.order_response(first);
+            let is_changed =
+                order.granted_pin.is_some() || !order.holds_exactly(&items_of(&granted.items));
+            granted.current.0 = is_changed.then(|| Box::new(CurrentOrder { order, is_changed }));
+        }
+        answer
+    }
+
+    /// Runs all checks of a grab in their fixed sequence. Items are checked in request order.
+    pub(super) fn decide_new_order(
+        &self,
+        first_shard: ShardIndex,
+        grab: &Grab,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
         grab.check_channel()?;
         let mut placement = Placement::default();
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
@@ -154,7 +202,7 @@ impl ShardSet<'_> {
     }
 
     /// If the rejection is for a rate limit, adds whether the promotion is also sold out.
-    fn noting_sell_out(
+    pub(super) fn noting_sell_out(
         &self,
         mut rejection: Rejection,
         grab: &Grab,

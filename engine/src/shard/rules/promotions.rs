@@ -16,7 +16,7 @@ use crate::money::Revenue;
 use crate::order::OrderState;
 use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::protocol;
-use crate::record::{CallOff, FlowRecord, PromotionChanged};
+use crate::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
 use crate::shard::state::buyers::Buyers;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::orders::Orders;
@@ -167,6 +167,7 @@ impl<'a> PromotionRules<'a> {
                 version: 1,
                 created_at: context.now,
                 revenue: Revenue::of_new_promotion(context.protocol_version),
+                called_off_at: None,
             };
             return Ok(PromotionDecision::Record(FlowRecord::PromotionCreated {
                 promotion: Box::new(promotion),
@@ -275,7 +276,7 @@ impl<'a> PromotionRules<'a> {
     }
 
     /// Records a call-off, and ends the promotion if it is open. Nothing is recorded if the
-    /// promotion is already closed and has no units to release.
+    /// promotion is already closed, has no units to release, and accepts no late payments.
     fn decide_call_off(
         &self,
         promotion_id: &PromotionId,
@@ -286,11 +287,16 @@ impl<'a> PromotionRules<'a> {
         let promotion = &self.promotions[number];
         let (ends, counters) = (promotion.closed.is_none(), &promotion.counters);
         let has_units = counters.held > 0 || refund && counters.confirmed > 0;
-        Ok(if ends || has_units {
+        let stops_late_payments = counters.granted > 0
+            && promotion.has_only_run_out(context.now)
+            && context.protocol_version >= protocol::CHECKOUT;
+        let previous = promotion.called_off_at;
+        Ok(if ends || has_units || stops_late_payments {
             PromotionDecision::Record(FlowRecord::PromotionCalledOff(CallOff {
                 promotion_id: promotion_id.clone(),
                 refund,
                 ends,
+                after_end: stops_late_payments.then_some(AfterEnd { previous }),
                 at: context.now,
             }))
         } else {

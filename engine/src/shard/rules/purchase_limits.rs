@@ -66,7 +66,18 @@ impl<'a> LimitRules<'a> {
         if !self.promotions[number].terms.limits.per_key.is_empty() {
             self.add_keys(number, purchase.keys, keys)?;
         }
-        self.check_usage(number, purchase, keys, known_keys)
+        self.check_usage::<true>(number, purchase, keys, known_keys)
+    }
+
+    /// Checks the limits for units that are paid at once, so unpaid orders do not matter. `keys`
+    /// are the keys that the order has.
+    pub(crate) fn check_paid(
+        &self,
+        number: PromotionNumber,
+        purchase: &Purchase<'_>,
+        keys: &[OrderKey],
+    ) -> Result<(), Rejection> {
+        self.check_usage::<false>(number, purchase, keys, 0)
     }
 
     /// Whether serving a waiting sub-order would exceed a limit. Only limits that ignore waiting
@@ -88,7 +99,7 @@ impl<'a> LimitRules<'a> {
                 new_units: line.quantity,
                 now,
             };
-            let checked = self.check_usage(line.promotion, &purchase, keys, keys.len());
+            let checked = self.check_usage::<true>(line.promotion, &purchase, keys, keys.len());
             checked.is_err()
         })
     }
@@ -99,7 +110,7 @@ impl<'a> LimitRules<'a> {
         reason = "the calls cost a plain grab 2 % of its instructions"
     )]
     #[inline(always)]
-    fn check_usage(
+    fn check_usage<const LIMITS_UNPAID: bool>(
         &self,
         number: PromotionNumber,
         purchase: &Purchase<'_>,
@@ -121,13 +132,16 @@ impl<'a> LimitRules<'a> {
             purchase.new_units
         };
         let caller_limits = purchase.caller_limits;
-        self.check_pin(
+        if let Err(rejection) = self.check_pin(
             number,
             units,
             purchase.pin,
             caller_limits.per_pin,
             purchase.now,
-        )?;
+        ) && (LIMITS_UNPAID || rejection.code != Code::UnpaidLimit)
+        {
+            return Err(rejection);
+        }
         if let Some(limit) = lower_of(limits.per_ip, caller_limits.per_ip)
             && let Some(basis) = self.ip_over_limit(number, limits, purchase, limit)
         {
@@ -299,7 +313,8 @@ impl<'a> LimitRules<'a> {
             let expired = usage.map_or(0, |usage| self.buyers.expired_orders(usage));
             let counted = usage.filter(|_| limits.unpaid_counts_cancels);
             let abandoned = counted.map_or(0, |usage| self.buyers.abandoned_orders(usage));
-            if expired + abandoned >= limit {
+            let earlier = usage.map_or(0, |usage| self.buyers.earlier_unpaid(usage));
+            if u64::from(expired + abandoned) + earlier >= u64::from(limit) {
                 return reject(Code::UnpaidLimit, Some(id));
             }
         }

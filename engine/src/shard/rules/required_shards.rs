@@ -61,6 +61,16 @@ impl<'a> ShardSet<'a> {
                 promotion_hint,
                 ..
             } => self.shards_of(promotion_ids.iter().chain(promotion_hint)),
+            // A late payment takes units like a grab.
+            Command::Confirm {
+                payment: Since(Some(payment)),
+                ..
+            } => {
+                let ids = payment.items.iter().map(|item| &item.promotion_id);
+                let named = self.shards_of(ids.clone().chain(command.promotion_hint()));
+                let related = |id| PoolRules::of(self).related_shards(self.shard_index_of(id), id);
+                ids.map(related).fold(named, |all, related| all | related)
+            }
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }

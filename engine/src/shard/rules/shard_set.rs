@@ -92,7 +92,13 @@ impl<'a> ShardSet<'a> {
             Command::Confirm {
                 order_id,
                 promotion_hint,
-            } => self.decide_confirm(order_id, promotion_hint.as_ref(), context),
+                payment,
+            } => self.decide_confirm(
+                order_id,
+                promotion_hint.as_ref(),
+                payment.0.as_deref(),
+                context,
+            ),
             Command::Cancel {
                 order_id,
                 reason,

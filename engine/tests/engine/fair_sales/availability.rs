@@ -83,7 +83,11 @@ fn new_buyers_grab(id: &PromotionId, wait: bool) -> Grab {
     };
     let keys = KEY_NAMES.map(key).into();
     Grab {
-        options: Since(Some(Box::new(GrabOptions { wait, keys }))),
+        options: Since(Some(Box::new(GrabOptions {
+            wait,
+            keys,
+            replace: Since(None),
+        }))),
         ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)])
     }
 }

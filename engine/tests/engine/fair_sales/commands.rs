@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch};
+use qiang_engine::command::{
+    CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch, Payment, Replace,
+};
 use qiang_engine::keys::RequestKey;
-use qiang_engine::order::{GrantedItem, Item, ReturnReason};
+use qiang_engine::order::{GrantedItem, Item, Items, ReturnReason};
 use qiang_engine::{Command, OrderId, PromotionId, UnixMs};
 
-use super::steps::{Amendment, Pick, Step};
+use super::steps::{Amendment, Cart, Pick, Step};
 use crate::limits::sale;
 use crate::model::Model;
 use crate::scenario::{change_from_now, from_now};
@@ -30,6 +32,20 @@ impl Clients {
                 self.grabs.insert(grab.order_id.clone(), grab.clone());
                 Command::Grab(grab)
             }
+            Step::Replace(pick, cart) => {
+                let new = order_id(&format!("o-{}", self.grabs.len()));
+                let picked = pick
+                    .map(|pick| self.pick(pick, model))
+                    .filter(|id| model.orders.contains_key(id));
+                let grab = replace(picked.unwrap_or(new), cart, model);
+                self.grabs
+                    .entry(grab.order_id.clone())
+                    .or_insert_with(|| grab.clone());
+                Command::Grab(grab)
+            }
+            Step::Pay(pick, more, has_totals) => {
+                pay(self.pick(*pick, model), *more, *has_totals, model)
+            }
             Step::Retry(pick) => {
                 let order_id = self.pick(*pick, model);
                 let read = read(&order_id);
@@ -41,6 +57,7 @@ impl Clients {
             Step::Confirm(pick) => Command::Confirm {
                 order_id: self.pick(*pick, model),
                 promotion_hint: None,
+                payment: Since(None),
             },
             Step::Cancel(pick, reason, refund) => {
                 cancel(self.pick(*pick, model), *reason, *refund, model)
@@ -79,6 +96,10 @@ impl Clients {
             Pick::Same => self.previous.clone(),
             Pick::Holding(n) => nth(model.order_ids(|order| order.state.holds_units()), n),
             Pick::Waiting(n) => nth(model.order_ids(|order| order.state.is_waiting()), n),
+            Pick::Returned(n) => nth(
+                model.order_ids(|it| !it.state.live() && it.extras().checkout.is_some()),
+                n,
+            ),
             Pick::Any(n) => nth(model.order_ids(|_| true), n),
         };
         picked.unwrap_or_else(|| order_id("unknown"))
@@ -89,6 +110,68 @@ pub fn read(order_id: &OrderId) -> Command {
     Command::GetOrder {
         order_id: order_id.clone(),
         promotion_hint: None,
+    }
+}
+
+fn listed_items(order_id: &OrderId, model: &Model) -> Items {
+    let item = |item: &GrantedItem| Item {
+        promotion_id: item.promotion_id.clone(),
+        quantity: item.quantity,
+    };
+    items_of(order_id, model).map(item).collect()
+}
+
+fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
+    let (order, mut kept) = (model.orders.get(&order_id), listed_items(&order_id, model));
+    let mut grab = Grab {
+        order_id,
+        ..cart.grab.clone()
+    };
+    if let Some(buyer) = order.and_then(|order| order.buyer.as_ref())
+        && cart.is_of_owner
+        && !buyer.pin.is_erased()
+    {
+        grab.pin = buyer.pin.clone();
+    }
+    kept.retain(|old| {
+        cart.keeps_items
+            && grab
+                .items
+                .iter()
+                .all(|new| new.promotion_id != old.promotion_id)
+    });
+    grab.items.extend(kept);
+    let known = order
+        .and_then(|order| order.extras().checkout)
+        .map_or(5, |checkout| checkout.revision.get());
+    let totals = grab.items.iter().filter(|_| cart.has_totals);
+    let options = grab.options.0.get_or_insert_default();
+    options.wait = false;
+    options.replace.0 = Some(Replace {
+        revision: known.saturating_add_signed(cart.ahead).try_into().unwrap(),
+        totals: totals.map(|item| model.shown_total(item)).collect(),
+    });
+    grab
+}
+
+fn pay(order_id: OrderId, more: i32, has_totals: bool, model: &Model) -> Command {
+    let mut items = listed_items(&order_id, model);
+    if let Some(first) = items.first_mut() {
+        first.quantity = first.quantity.saturating_add_signed(more);
+    }
+    items.retain(|item| item.quantity > 0);
+    if items.is_empty() {
+        items = sale::items("B", 1);
+    }
+    let totals = items
+        .iter()
+        .filter(|_| has_totals)
+        .map(|item| model.shown_total(item))
+        .collect();
+    Command::Confirm {
+        order_id,
+        promotion_hint: None,
+        payment: Since(Some(Box::new(Payment { items, totals }))),
     }
 }
 

@@ -74,6 +74,11 @@ impl Coverage {
                     let is_new = created.contains(&placed.grant.items[0].promotion_id);
                     self.note_if(is_new, "created_with_pools_and_grabbed");
                 }
+                FlowRecord::OrderReplaced(replaced) if replaced.holds_again() => {
+                    let is_paid = replaced.after.pay_by == replaced.at;
+                    self.note_if(true, if is_paid { "paid_late" } else { "held_again" });
+                    self.note_if(replaced.before.is_none(), "held_again_on_a_new_shard");
+                }
                 FlowRecord::OrderReplaced(replaced) if replaced.is_grant() => {
                     served.push(&model.orders[&replaced.after.order_id]);
                     self.note_if(

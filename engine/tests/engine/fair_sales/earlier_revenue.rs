@@ -135,6 +135,7 @@ fn confirm(order: &str) -> Command {
     Command::Confirm {
         order_id: order_id(order),
         promotion_hint: None,
+        payment: Since(None),
     }
 }
 

@@ -40,7 +40,11 @@ fn with_full_list() -> Leader {
     let join = |number: u32| {
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("D", 1)]);
         let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions { wait, keys })));
+        grab.options = Since(Some(Box::new(GrabOptions {
+            wait,
+            keys,
+            replace: Since(None),
+        })));
         Command::Grab(grab)
     };
     for joins in (0..ENTRIES).map(join).collect::<Vec<_>>().chunks(500) {

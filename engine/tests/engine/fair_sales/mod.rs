@@ -1,5 +1,5 @@
-//! Waiting lists, draws, pools, limit keys, periods and exchanges, in random scenarios over sixteen
-//! shards. Every batch of a scenario is checked in these ways:
+//! Waiting lists, draws, pools, limit keys, periods, exchanges and checkouts, in random scenarios
+//! over sixteen shards. Every batch of a scenario is checked in these ways:
 //!
 //! - Responses, promotions, orders, the read view and early refusals match the reference model.
 //! - Deciding the commands in parallel gives the same log entry as deciding them one by one.
@@ -87,7 +87,8 @@ impl Scenario<'_> {
             let must_wait = self.model.interrupts_dismissal(&command, &self.context);
             expected.push((!must_wait).then(|| self.expect(&command)));
             commands.push(command);
-            is_after_a_change.push(!self.model.updates.is_empty());
+            is_after_a_change
+                .push(!self.model.updates.is_empty() || self.model.revisions > committed.revisions);
         }
         self.model.pass_time(now, 1 << DEADLINE_BUCKET_MS_LOG2);
         self.model.end_batch(now);
@@ -153,10 +154,19 @@ impl Scenario<'_> {
             let mut states = model.orders.values().map(|order| order.state);
             states.any(|state| state.live() && !state.holds_units())
         };
-        let competes = matches!(command, Command::Grab(_)) && has_entries(&self.model);
+        let order = command.order_id().and_then(|id| self.model.orders.get(id));
+        let may_release = command.states_items() && order.is_some_and(|order| order.state.live());
+        let takes = matches!(command, Command::Grab(_)) || command.states_items();
+        let competes = takes && !may_release && has_entries(&self.model);
         let without_grab = competes.then(|| served(&self.model));
+        // A payment clears unpaid holds, so a waiting order may then be within its limits.
+        let was_over_limit = competes
+            && matches!(command, Command::Confirm { .. })
+            && self.model.would_return_a_waiting_order(self.context.now);
         let outcome = self.model.execute(command, &self.context);
-        if let (Some(without_grab), Ok(Answer::Granted(_))) = (without_grab, &outcome)
+        if let (Some(without_grab), Ok(Answer::Granted(_) | Answer::Order(_))) =
+            (without_grab, &outcome)
+            && !was_over_limit
             && !self.model.would_return_a_waiting_order(self.context.now)
         {
             assert_eq!(served(&self.model), without_grab, "after {command:?}");
@@ -169,7 +179,9 @@ impl Scenario<'_> {
     /// An early refusal must be the model's response in the committed state.
     fn check_early_refusal(&mut self, command: &Command, committed: &Model) {
         let Command::Grab(grab) = command else { return };
-        let id = &grab.items[0].promotion_id;
+        let Some(id) = grab.items.first().map(|item| &item.promotion_id) else {
+            return;
+        };
         let keys = (&self.parallel.known_keys, shard_of(id).shard_index());
         let published = self.parallel.published.get(id);
         let refuse = |published| early_refusal::refuse(published, grab, keys, &self.context);
@@ -270,7 +282,8 @@ fn scenarios_cover_every_rule() {
         pool_Stopped exchange_SoldOut exchange_PinLimit exchange_KeyLimit \
         exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending \
         erased_with_extras unavailable_because_of_a_pool units_kept served_after_shrinking offered \
-        moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap";
+        moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap \
+        held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
     for seed in 0..300 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();

@@ -29,11 +29,12 @@ pub fn assert_among(found: Outcome, acceptable: impl IntoIterator<Item = Outcome
 }
 
 fn holders(outcome: &mut Outcome) -> Option<&mut Vec<qiang_engine::OrderId>> {
-    match outcome {
-        Err(Rejection {
-            basis: Basis::Holders(order_ids),
-            ..
-        }) => Some(order_ids),
+    let basis = match &mut outcome.as_mut().err()?.basis {
+        Basis::WithOrder(basis, _) => basis,
+        basis => basis,
+    };
+    match basis {
+        Basis::Holders(order_ids) => Some(order_ids),
         _ => None,
     }
 }
@@ -42,7 +43,7 @@ fn comparable(mut outcome: Outcome) -> Outcome {
     match &mut outcome {
         Ok(Answer::Order(order))
         | Err(Rejection {
-            basis: Basis::Order(order),
+            basis: Basis::Order(order) | Basis::WithOrder(_, order),
             ..
         }) => without_layout(order),
         // `availability` compares the kept units with the decisions on grabs.
@@ -54,11 +55,21 @@ fn comparable(mut outcome: Outcome) -> Outcome {
             orders.iter_mut().for_each(without_layout);
             orders.sort_by(|a, b| a.order_id.cmp(&b.order_id));
         }
-        Err(Rejection {
-            basis: Basis::Holders(order_ids),
-            ..
-        }) => order_ids.sort(),
+        Ok(Answer::Granted(granted)) => {
+            if let Some(current) = &mut granted.current.0 {
+                without_layout(&mut current.order);
+                // The items of a replaced order follow its lines. The order has their prices.
+                if !current.is_changed {
+                    granted.items.sort_by_key(|item| item.promotion_id.clone());
+                    granted.items.iter_mut().for_each(|item| item.remaining = 0);
+                    granted.prices.clear();
+                }
+            }
+        }
         _ => {}
+    }
+    if let Some(order_ids) = holders(&mut outcome) {
+        order_ids.sort();
     }
     outcome
 }

@@ -55,6 +55,8 @@ pub enum Pick {
     Holding(usize),
     /// One of the waiting orders.
     Waiting(usize),
+    /// One of the returned orders that have a revision.
+    Returned(usize),
     /// Any order, or an unknown id.
     Any(usize),
 }
@@ -66,6 +68,10 @@ pub enum Step {
     /// The same grab as the one that placed the order.
     Retry(Pick),
     Confirm(Pick),
+    /// A grab with `replace`, of a picked order or a new one.
+    Replace(Option<Pick>, Cart),
+    /// A confirm of the order's items. The first has this many more units. The flag adds totals.
+    Pay(Pick, i32, bool),
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
     /// Shrinks an entry to this quantity, or moves it to the front, or both.
@@ -75,6 +81,18 @@ pub enum Step {
     Find(Option<PromotionId>, Option<OrderStage>),
     Erase(&'static str),
     Promotion(Command),
+}
+
+/// A cart whose order is not known yet.
+#[derive(Debug, Clone)]
+pub struct Cart {
+    pub grab: Grab,
+    /// How much higher than the order's revision the grab's is.
+    pub ahead: i64,
+    pub is_of_owner: bool,
+    /// Whether the order's other items stay in the cart.
+    pub keeps_items: bool,
+    pub has_totals: bool,
 }
 
 /// A change of an order whose items are not known yet.
@@ -252,7 +270,7 @@ prop_compose! {
         wait in prop::bool::weighted(0.7),
         keys in keys(),
     ) -> Step {
-        let options = Since(Some(Box::new(GrabOptions { wait, keys })));
+        let options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
         Step::Grab(Grab { channel, options, ..grab("new", pin, ip, &items) })
     }
 }
@@ -284,6 +302,36 @@ fn waiting_change() -> impl Strategy<Value = Step> {
     (pick, keep, any::<bool>())
         .prop_map(|(pick, keep, front)| Step::ChangeWaiting(pick, keep, front))
         .boxed()
+}
+
+prop_compose! {
+    fn cart()(
+        step in grab_step().boxed(),
+        ahead in select(&[1, 1, 1, 1, 2, 2, 0, -1][..]),
+        [is_empty, is_of_owner, keeps_items, has_totals] in [0.2, 0.95, 0.35, 0.4].map(prop::bool::weighted),
+    ) -> Cart {
+        let Step::Grab(mut grab) = step else { unreachable!("a grab") };
+        grab.items.retain(|_| !is_empty);
+        Cart { grab, ahead, is_of_owner, keeps_items, has_totals }
+    }
+}
+
+/// Buyers check out, come back to their carts, and pay in time or late.
+fn checkouts() -> impl Strategy<Value = Vec<Step>> {
+    let pick = || {
+        prop_oneof![
+            Just(Pick::Same),
+            (0..60usize).prop_map(Pick::Returned),
+            pick()
+        ]
+    };
+    let step = prop_oneof![
+        8 => (option::weighted(0.6, pick()), cart()).prop_map(|(pick, cart)| Step::Replace(pick, cart)),
+        3 => (pick(), select(&[0, 0, 0, -1, -1, 1][..]), any::<bool>())
+            .prop_map(|(pick, more, has_totals)| Step::Pay(pick, more, has_totals)),
+        2 => step(),
+    ];
+    collection::vec(step.boxed(), 2..12).boxed()
 }
 
 /// An order is paid, and then swapped a few times.
@@ -367,7 +415,7 @@ fn amendments() -> impl Strategy<Value = Vec<Step>> {
 prop_compose! {
     fn batch()(
         after_ms in select(&[0, 0, 1, 100, 100, 100, 300][..]),
-        steps in prop_oneof![5 => collection::vec(step(), 0..12), 1 => rush(), 2 => release(), 2 => amendments(), 1 => swaps()],
+        steps in prop_oneof![5 => collection::vec(step(), 0..12), 1 => rush(), 2 => release(), 2 => amendments(), 1 => swaps(), 4 => checkouts()],
         ending in prop_oneof![
             9 => Just(Ending::Commit),
             1 => Just(Ending::Refuse),
@@ -382,7 +430,8 @@ prop_compose! {
 /// A scenario whose first batch creates the promotions and grabs them.
 pub fn batches() -> impl Strategy<Value = Vec<Batch>> {
     let creates: Vec<_> = POOLS.into_iter().chain(MEMBERS).map(create).collect();
-    (creates, rush(), collection::vec(batch(), 1..16)).prop_map(|(creates, rush, mut batches)| {
+    let rush = prop_oneof![3 => rush(), 1 => checkouts()];
+    (creates, rush, collection::vec(batch(), 1..16)).prop_map(|(creates, rush, mut batches)| {
         batches[0]
             .steps
             .splice(..0, creates.into_iter().chain(rush));

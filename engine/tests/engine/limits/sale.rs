@@ -53,7 +53,11 @@ pub fn card(value: &str) -> Vec<RequestKey> {
 }
 
 pub fn with_options(grab: Grab, wait: bool, keys: Vec<RequestKey>) -> Grab {
-    let options = Since(Some(Box::new(GrabOptions { wait, keys })));
+    let options = Since(Some(Box::new(GrabOptions {
+        wait,
+        keys,
+        replace: Since(None),
+    })));
     Grab { options, ..grab }
 }
 
@@ -69,6 +73,7 @@ pub fn confirm(order: &str) -> Command {
     Command::Confirm {
         order_id: order_id(order),
         promotion_hint: None,
+        payment: Since(None),
     }
 }
 

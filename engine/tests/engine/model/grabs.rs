@@ -1,19 +1,27 @@
 //! The model of a grab: the order id, each requested item, and then each pool.
 
-use qiang_engine::command::{CallerLimits, Code, Grab, Granted, Waiting};
+use qiang_engine::codec::Since;
+use qiang_engine::command::{CallerLimits, Code, CurrentOrder, Grab, Granted, Waiting};
 use qiang_engine::order::{Buyer, GrantedItem, Item, OrderState, Prices, SubOrder, UnitPrice};
 use qiang_engine::promotion::{Channel, PromotionState};
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, PromotionId, Rejection, UnixMs};
+use qiang_engine::{Answer, PromotionId, Rejection, UnixMs, protocol};
 
 use super::limits::Demand;
 use super::{Model, Outcome, refuse, requested, waits};
 
 impl Model {
     pub(super) fn grab(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
-        if let Some(order) = self.orders.get(&grab.order_id) {
-            return self.retry(order, grab);
+        match (grab.replace(), self.orders.get(&grab.order_id)) {
+            (Some(replace), _) => self.state_items(&grab.order_id, |model| {
+                model.replace(grab, replace, context)
+            }),
+            (None, Some(order)) => self.retry(order, grab),
+            (None, None) => self.new_grab(grab, context),
         }
+    }
+
+    pub(super) fn new_grab(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
         let windows = |item: &Item| Some(self.sales.get(&item.promotion_id)?.windows.clone());
         let windows: Vec<_> = grab.items.iter().map(windows).collect();
         let outcome = self.place(grab, context);
@@ -183,10 +191,19 @@ impl Model {
         if let Some(units) = order.extras().served_units() {
             first.items[0].quantity = units;
         }
-        match order.state {
-            OrderState::Returned { .. } => refuse(Code::OrderReturned, None),
-            _ => Ok(self.grab_answer(&first, true)),
+        if !order.state.live() {
+            return refuse(Code::OrderReturned, None);
         }
+        let mut answer = self.grab_answer(&first, true);
+        let is_changed = *pin != buyer.pin || requested(&first) != requested(order);
+        if let Answer::Granted(granted) = &mut answer
+            && is_changed
+            && self.protocol >= protocol::CHECKOUT
+        {
+            let order = self.shown(order);
+            granted.current.0 = Some(Box::new(CurrentOrder { order, is_changed }));
+        }
+        Ok(answer)
     }
 
     fn grab_answer(&self, order: &SubOrder, replayed: bool) -> Answer {
@@ -210,6 +227,7 @@ impl Model {
             pay_by: order.pay_by,
             items: order.items.clone(),
             prices,
+            current: Since(None),
         })
     }
 }

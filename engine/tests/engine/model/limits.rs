@@ -203,7 +203,10 @@ impl Model {
             .orders
             .values()
             .filter(|order| has_pin(order, pin) && !pin.is_erased() && !is_offer(order));
-        orders.filter(is_unpaid).count() as u64
+        let earlier = orders
+            .clone()
+            .flat_map(|order| &self.notes[&order.order_id].earlier_unpaid);
+        (orders.filter(is_unpaid).count() + earlier.filter(|of| *of == id).count()) as u64
     }
 
     /// Notes the promotions for which an order that was held until now counts as unpaid.
@@ -235,6 +238,6 @@ impl Model {
     }
 }
 
-fn has_expired(order: &SubOrder) -> bool {
+pub(super) fn has_expired(order: &SubOrder) -> bool {
     matches!(order.state, OrderState::Returned { reason, .. } if reason == ReturnReason::Expired)
 }

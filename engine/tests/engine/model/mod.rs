@@ -4,6 +4,7 @@
 //! It shares only the command and response types with the engine. It has no shards, and its orders
 //! list only the requested items: the units of a pool follow from the terms of its members.
 
+mod checkout;
 mod erasure;
 mod grabs;
 mod limits;
@@ -72,6 +73,8 @@ struct Notes {
     additions: Vec<Addition>,
     /// The promotions for which the order counts as unpaid under `unpaid_counts_cancels`.
     abandoned: BTreeSet<PromotionId>,
+    /// A promotion for each earlier hold that counts as unpaid for it.
+    earlier_unpaid: Vec<PromotionId>,
     paid: Vec<PaidUnit>,
 }
 
@@ -98,6 +101,8 @@ pub struct Model {
     discards: Vec<PromotionId>,
     /// The changes of orders since the caller last cleared this list.
     pub updates: Vec<OrderUpdate>,
+    /// How often an order got a revision or became final. That need not be among the updates.
+    pub revisions: usize,
     /// Further reasons for refusing the last command, if it changed an order. The specification
     /// does not say which of them an exchange reports.
     pub other_refusals: Vec<Rejection>,
@@ -137,6 +142,11 @@ impl Model {
         self.protocol = context.protocol_version;
         match command {
             Command::Grab(grab) => self.grab(grab, context),
+            Command::Confirm {
+                order_id,
+                payment: Since(Some(payment)),
+                ..
+            } => self.state_items(order_id, |model| model.pay(order_id, payment, now)),
             Command::Confirm { order_id, .. } => {
                 let order = self.known(order_id)?;
                 match order.state {
@@ -318,6 +328,9 @@ impl Model {
     }
 
     fn set(&mut self, order_id: &OrderId, state: OrderState) {
+        if matches!(state, OrderState::Confirmed { .. }) {
+            self.notes.get_mut(order_id).unwrap().earlier_unpaid.clear();
+        }
         self.store(SubOrder {
             state,
             ..self.orders[order_id].clone()
@@ -346,7 +359,9 @@ impl Model {
             (None, OrderState::Waiting { .. }) => "order.waiting",
             (_, OrderState::Waiting { .. }) => "order.changed",
             (_, OrderState::Returned { .. }) => "order.returned",
-            (None | Some(OrderState::Waiting { .. }), _) => "order.granted",
+            (None | Some(OrderState::Waiting { .. } | OrderState::Returned { .. }), _) => {
+                "order.granted"
+            }
             (Some(OrderState::Held), OrderState::Confirmed { .. }) => "order.confirmed",
             _ => "order.changed",
         };
@@ -452,7 +467,7 @@ impl Model {
             return Err(self.mismatch(order));
         }
         match order.state {
-            OrderState::Returned { .. } => {}
+            OrderState::Returned { .. } => self.make_final(order_id),
             OrderState::Confirmed { .. } if !refund => return refuse(Code::OrderConfirmed, None),
             _ => self.set(order_id, returned),
         }

@@ -35,7 +35,7 @@ impl Model {
     }
 
     /// The price of each unit of an item, newest first.
-    fn prices_of(&self, order: &SubOrder, id: &PromotionId) -> Vec<Option<UnitPrice>> {
+    pub(super) fn prices_of(&self, order: &SubOrder, id: &PromotionId) -> Vec<Option<UnitPrice>> {
         let shown = self.shown(order);
         let item = shown
             .items
@@ -290,7 +290,7 @@ impl Model {
     /// Notes the added units with the `swapped` prices, or else today's. The newest units are
     /// released first. What members take from a pool has no price.
     /// `by_item` is the change of the buyer's own units.
-    fn note_additions(
+    pub(super) fn note_additions(
         &mut self,
         order: &SubOrder,
         moves: &BTreeMap<PromotionId, i64>,

@@ -302,6 +302,7 @@ impl Model {
                 version: sale.version,
                 created_at: sale.created_at,
                 revenue: Revenue::of(sale.payments.iter().copied(), Coverage::Complete),
+                called_off_at: None,
             },
             attempts: self.attempts(promotion_id, context),
             waiting: Since(sale.terms.waiting_list.map(|_| entries)),

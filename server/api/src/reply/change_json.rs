@@ -2,7 +2,7 @@
 //!
 //! Invariant: all order events of one type have the same fields. A value that the log does not
 //! contain is written as `null`. The exceptions are the fields about money, waiting lists, pools,
-//! keys, exchanges and missing stock, which are omitted if unused.
+//! keys, exchanges, missing stock and orders that are held again, which are omitted if unused.
 
 use std::net::IpAddr;
 
@@ -90,6 +90,8 @@ enum OrderFactsJson<'a> {
         ip: Option<IpAddr>,
         channel: Option<&'a str>,
         pay_by: Time,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        again: bool,
     },
     Waiting {
         ip: Option<IpAddr>,
@@ -193,10 +195,12 @@ fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
             ip,
             channel,
             pay_by,
+            is_again,
         } => OrderFactsJson::Granted {
             ip: *ip,
             channel: channel.as_ref().map(Channel::as_str),
             pay_by: Time(*pay_by),
+            again: *is_again,
         },
         OrderEventKind::Waiting {
             ip,

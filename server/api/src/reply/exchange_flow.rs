@@ -1,9 +1,9 @@
-//! The flow of an exchange, or of a change of a waiting order.
+//! The flow of an exchange, of a change of a waiting order, or of stating an order's items.
 //!
 //! Invariant: the flow contains enough data to restore the order. A key is shown only as its salted
 //! hash.
 
-use qiang_engine::order::{OrderLine, OrderState};
+use qiang_engine::order::{Checkout, OrderLine, OrderState};
 use qiang_engine::record::OrderReplaced;
 use qiang_engine::{OrderId, Pin};
 use serde::Serialize;
@@ -17,7 +17,7 @@ use crate::hex::HexBytes;
 #[derive(Debug, Serialize)]
 pub(super) struct ExchangedJson<'a> {
     order_id: &'a OrderId,
-    /// The order's state before: held, confirmed or waiting.
+    /// The order's state before: held, confirmed, waiting or returned.
     from: &'static str,
     /// The order's state afterwards.
     state: &'static str,
@@ -43,6 +43,8 @@ pub(super) struct ExchangedJson<'a> {
     /// The keys that the exchange added.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_hashes: Vec<KeyHashJson<'a>>,
+    #[serde(flatten)]
+    checkout: Option<Checkout>,
 }
 
 impl<'a> ExchangedJson<'a> {
@@ -92,6 +94,7 @@ impl<'a> ExchangedJson<'a> {
                 .map(json)
                 .collect(),
             key_hashes: replaced.new_keys().map(KeyHashJson::from).collect(),
+            checkout: order.extras().checkout,
         }
     }
 }

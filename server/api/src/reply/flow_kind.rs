@@ -60,9 +60,12 @@ impl FlowKind {
             | FlowRecord::GrantedTogether(_)
             | FlowRecord::Placed(_)
             | FlowRecord::OrderReplaced(_) => match record.grant().map(|grant| grant.kind) {
-                Some(GrantKind::Immediate | GrantKind::Tentative | GrantKind::Served(_)) => {
-                    Self::Granted
-                }
+                Some(
+                    GrantKind::Immediate
+                    | GrantKind::Tentative
+                    | GrantKind::Again
+                    | GrantKind::Served(_),
+                ) => Self::Granted,
                 Some(GrantKind::Waiting(_)) => Self::Waiting,
                 None => Self::OrderExchanged,
             },

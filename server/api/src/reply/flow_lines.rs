@@ -129,6 +129,9 @@ pub(super) struct CalledOffJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<CloseReason>,
     call_off: CallOffJson,
+    /// Whether the promotion had run out, and now accepts no late payments.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    after_end: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -144,6 +147,7 @@ impl<'a> From<&'a CallOff> for CalledOffJson<'a> {
             call_off: CallOffJson {
                 refund: call_off.refund,
             },
+            after_end: call_off.after_end.is_some(),
         }
     }
 }

@@ -81,6 +81,7 @@ fn granted(cart: Option<SubOrderLink>) -> FlowRecord {
         at: AT,
         pay_within_ms: 60_000,
         cart: cart.map(Box::new),
+        revision: None,
     })
 }
 
@@ -125,6 +126,7 @@ fn a_creation_shows_quantity_and_terms() {
         version: 1,
         created_at: AT,
         revenue: Revenue::default(),
+        called_off_at: None,
     };
     let line = body(FlowRecord::PromotionCreated {
         promotion: Box::new(promotion),

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use qiang_engine::erasure::known_ip;
-use qiang_engine::order::{CartRole, Item, OrderState, SubOrderLink};
+use qiang_engine::order::{CartRole, Checkout, Item, OrderState, SubOrderLink};
 use qiang_engine::record::{Grant, GrantKind};
 use qiang_engine::{OrderId, Pin, PromotionId, UnixMs};
 use serde::Serialize;
@@ -39,6 +39,11 @@ pub(super) struct GrantJson<'a> {
     counts_as_unpaid: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_hashes: Vec<KeyHashJson<'a>>,
+    #[serde(flatten)]
+    checkout: Option<Checkout>,
+    /// Whether the order had expired or was emptied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    again: bool,
 }
 
 /// How an order joined its waiting list.
@@ -73,7 +78,10 @@ impl<'a> GrantJson<'a> {
     pub(super) fn new(grant: &'a Grant<'_>) -> Self {
         let requested = match grant.kind {
             GrantKind::Served(replaced) => replaced.after.as_granted.as_deref(),
-            GrantKind::Immediate | GrantKind::Tentative | GrantKind::Waiting(_) => None,
+            GrantKind::Immediate
+            | GrantKind::Tentative
+            | GrantKind::Again
+            | GrantKind::Waiting(_) => None,
         };
         let is_offer = grant.listing().is_some_and(|listing| listing.is_offer);
         GrantJson {
@@ -88,6 +96,8 @@ impl<'a> GrantJson<'a> {
             requested_quantity: requested.map(|requested| requested.items[0].quantity),
             counts_as_unpaid: is_offer.then_some(false),
             key_hashes: grant.keys.iter().map(KeyHashJson::from).collect(),
+            checkout: grant.checkout,
+            again: grant.kind == GrantKind::Again,
         }
     }
 }
@@ -95,7 +105,7 @@ impl<'a> GrantJson<'a> {
 impl ListEntryJson {
     fn of(grant: &Grant<'_>) -> Option<Self> {
         let (ticket, joined_at) = match grant.kind {
-            GrantKind::Immediate | GrantKind::Tentative => return None,
+            GrantKind::Immediate | GrantKind::Tentative | GrantKind::Again => return None,
             GrantKind::Waiting(ticket) => (ticket, grant.at),
             GrantKind::Served(replaced) => {
                 let entry = replaced.before.as_ref()?;

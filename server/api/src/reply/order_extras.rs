@@ -62,6 +62,9 @@ pub struct LineJson<'a> {
     /// `false` means that it never counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counts_as_unpaid: Option<bool>,
+    /// How many earlier holds of the order count towards `unpaid_per_pin`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_unpaid: Option<u32>,
 }
 
 impl<'a> LineJson<'a> {
@@ -79,6 +82,7 @@ impl<'a> LineJson<'a> {
             added: added.map(AdditionJson::from).collect(),
             counts_as_unpaid: (extras.is_offer().then_some(false))
                 .or(extras.abandoned.contains(id).then_some(true)),
+            earlier_unpaid: extras.earlier_unpaid_of(id),
         }
     }
 

@@ -40,6 +40,12 @@ pub struct OrderJson<'a> {
     pub missing: Vec<Text<'a>>,
     #[serde(flatten)]
     pub listing: Option<ListingJson>,
+    /// Set once a grab with `replace` was granted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// Whether it has expired or was emptied, and can be held again. Set with `revision`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reusable: Option<bool>,
 }
 
 /// A response of `GET /v1/orders`.
@@ -147,6 +153,7 @@ pub struct ItemJson<'a> {
 impl<'a> From<&'a Order> for OrderJson<'a> {
     fn from(order: &'a Order) -> Self {
         let buyer = order.buyer.as_ref();
+        let checkout = order.extras().checkout;
         let items = order.items.iter().filter(|item| item.quantity > 0);
         let granted = |time| order.was_granted().then_some(Time(time));
         OrderJson {
@@ -177,6 +184,8 @@ impl<'a> From<&'a Order> for OrderJson<'a> {
             refunds: RefundJson::list(order.refunded()),
             missing: missing_of(order),
             listing: ListingJson::of(order),
+            revision: checkout.map(|checkout| checkout.revision.get()),
+            reusable: checkout.map(|_| order.is_reusable()),
         }
     }
 }
@@ -188,6 +197,11 @@ pub struct GrantedJson<'a> {
     pub replayed: bool,
     pub pay_by: Time,
     pub items: SmallVec<[GrantedItemJson<'a>; 1]>,
+    /// Whether the order of a replayed grab has other items or another pin now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub changed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<Box<OrderJson<'a>>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -213,12 +227,15 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
                 currency: currency_of(price),
             }
         };
+        let current = granted.current.0.as_deref();
         GrantedJson {
             order_id: granted.order_id.as_str().into(),
             outcome: "granted".into(),
             replayed: granted.replayed,
             pay_by: Time(granted.pay_by),
             items: granted.items.iter().enumerate().map(item).collect(),
+            changed: current.is_some_and(|current| current.is_changed),
+            order: current.map(|current| Box::new((&current.order).into())),
         }
     }
 }
@@ -339,6 +356,7 @@ mod tests {
             pay_by: UnixMs(1_781_742_000_000),
             items: vec![item("A", 1, 99)].into(),
             prices: Prices::new(),
+            current: qiang_engine::codec::Since(None),
         };
         let price = Price {
             original_cents: 499_900,

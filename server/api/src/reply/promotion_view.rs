@@ -325,6 +325,7 @@ mod tests {
             version: 3,
             created_at: UnixMs(1000),
             revenue: Revenue::default(),
+            called_off_at: None,
         };
         PromotionView {
             promotion,

@@ -2,6 +2,8 @@
 
 use qiang_engine::command::{Basis, Code};
 use qiang_engine::limits::{ITEMS_MAX, ORDER_LINES_MAX, PAYMENT_TIMEOUT_MS_MAX};
+use qiang_engine::money::Cents;
+use qiang_engine::order::Order;
 use qiang_engine::promotion::Channel;
 use qiang_engine::{PromotionId, Refusal, Rejection};
 
@@ -31,6 +33,17 @@ impl From<Rejection> for Problem {
             promotion_id,
             basis,
         } = rejection;
+        if let Basis::WithOrder(basis, order) = basis {
+            let basis = *basis;
+            return of_stated_order(
+                Rejection {
+                    code,
+                    promotion_id,
+                    basis,
+                },
+                order,
+            );
+        }
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
         let problem = match &basis {
             Basis::Key(key) => of_key(code, name, key),
@@ -47,7 +60,10 @@ impl From<Rejection> for Problem {
             _ => problem,
         };
         let problem = match basis {
-            Basis::NoOrder | Basis::UnknownChannel(_) => problem,
+            Basis::NoOrder | Basis::UnknownChannel(_) | Basis::WithOrder(..) => problem,
+            Basis::Total(total) => problem
+                .with_member("total_cents", &Cents::from(total.cents).shown())
+                .with_member("currency", &total.currency.as_str()),
             Basis::SoldOut => problem.with_member("sold_out", &true),
             Basis::Order(order) => problem.with_order(order),
             Basis::Holders(order_ids) => problem.with_holders(order_ids),
@@ -55,6 +71,25 @@ impl From<Rejection> for Problem {
         };
         problem.about(promotion_id)
     }
+}
+
+/// The problem of a grab with `replace`, or of a confirm with items, whose order exists.
+#[cold]
+fn of_stated_order(rejection: Rejection, order: Box<Order>) -> Problem {
+    let detail = match rejection.code {
+        Code::OrderMismatch => "the order with this id belongs to another pin",
+        Code::OrderConfirmed => "this order is already paid: compare its items with yours",
+        Code::OrderReturned if order.is_reusable() => {
+            "this order was emptied, or expired more than a day ago: cancel it before you refund the payment"
+        }
+        Code::TooManyItems => {
+            "items: the order would be too large, with its pools and the promotions that it held earlier: cancel it and use a new id"
+        }
+        _ => return Problem::from(rejection).with_order(order),
+    };
+    Problem::from(rejection)
+        .with_detail(detail)
+        .with_order(order)
 }
 
 /// Prefixes the message `what` with the promotion id, unless that id is empty.
@@ -295,6 +330,18 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             let what =
                 format!("an order can have at most {ITEMS_MAX} promotions, including their pools");
             Problem::invalid("items", &what)
+        }
+        Code::PriceChanged => {
+            let detail = about("the item does not cost the stated total");
+            Problem::new(409, "price_changed", "Price changed", detail)
+        }
+        Code::StaleRevision => {
+            let detail = "the order has this revision or a higher one, and does not hold these items: to change it, send a higher revision";
+            Problem::new(409, "stale_revision", "Stale revision", detail)
+        }
+        Code::NotHeld => {
+            let detail = about("the order has fewer units of it than were paid for");
+            Problem::new(409, "not_held", "Units not held", detail)
         }
         Code::UnevenSwap => {
             let what = "needs a paid order, and a change that takes as many units as it releases";

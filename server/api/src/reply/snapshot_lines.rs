@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use qiang_engine::codec::Since;
 use qiang_engine::erasure::known_ip;
-use qiang_engine::order::{Order, OrderState};
+use qiang_engine::order::{Order, OrderState, Reuse};
 use qiang_engine::promotion::{CloseReason, PromotionView};
 use qiang_engine::routing::shard_of;
 use qiang_engine::shard::DecisionContext;
@@ -47,6 +47,9 @@ pub struct SnapshotPromotionJson<'a> {
     /// not been written yet.
     #[serde(default)]
     pub revenue_counted: bool,
+    /// When it was last called off after its end time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub called_off_at: Option<Time>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,6 +92,10 @@ pub struct SnapshotOrderJson<'a> {
     pub pool_items: Vec<PoolItemJson<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_hashes: Vec<KeyHashJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reuse: Option<Reuse>,
 }
 
 /// Every promotion, with the stock of its pools. `shards` must be all shards, in order.
@@ -138,6 +145,7 @@ pub fn write_promotion(view: &PromotionView, now: UnixMs, out: &mut impl Write) 
         closed_at: promotion.closed.map(|(_, at)| Time(at)),
         created_terms: (&*promotion.created_terms).into(),
         revenue_counted: promotion.revenue.is_counted(),
+        called_off_at: promotion.called_off_at.map(Time),
     };
     write_line(&line, out)
 }
@@ -182,5 +190,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
         },
         pool_items: order.pool_units().into_iter().map(pool_item).collect(),
         key_hashes: extras.keys.iter().map(KeyHashJson::from).collect(),
+        revision: extras.checkout.map(|checkout| checkout.revision.get()),
+        reuse: extras.checkout.map(|checkout| checkout.reuse),
     }
 }

@@ -6,20 +6,18 @@
 mod args;
 mod plain;
 
-use std::fmt;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
-use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
-use qiang_engine::order::{Item, Items};
-use qiang_engine::{OrderId, Pin, PromotionId};
+use qiang_engine::command::{CallerLimits, Grab, GrabFlags, GrabOptions, Replace};
+use qiang_engine::{OrderId, Pin};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::channels::{ChannelName, DeclaredChannels, check_channel};
-use super::json::{BoundedUint, List, Object, parse};
+use super::items::{EXACT_MAX, ItemsBody};
+use super::json::{BoundedUint, List, Object, parse, present};
 use super::keys::KeysBody;
 use super::query::check_in_path;
 use super::sale_request::SaleRequest;
@@ -40,48 +38,10 @@ struct GrabBody {
     wait: bool,
     #[serde(default)]
     keys: KeysBody,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ItemBody {
-    promotion_id: PromotionId,
-    quantity: BoundedUint<1, QUANTITY_MAX>,
-}
-
-/// 1 to 32 items. Most grabs have one item, which needs no allocation.
-#[derive(Debug, PartialEq, Eq)]
-struct ItemsBody(Items);
-
-impl<'de> Deserialize<'de> for ItemsBody {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ItemsVisitor;
-        impl<'de> Visitor<'de> for ItemsVisitor {
-            type Value = ItemsBody;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "a list of 1 to {ITEMS_MAX} items")
-            }
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<ItemsBody, A::Error> {
-                let mut items = Items::new();
-                while let Some(Object(item)) = list.next_element::<Object<ItemBody>>()? {
-                    if items.len() == ITEMS_MAX {
-                        return Err(A::Error::custom(format_args!(
-                            "has more than {ITEMS_MAX} items"
-                        )));
-                    }
-                    items.push(Item {
-                        promotion_id: item.promotion_id,
-                        quantity: item.quantity.u32(),
-                    });
-                }
-                if items.is_empty() {
-                    return Err(A::Error::invalid_length(0, &self));
-                }
-                Ok(ItemsBody(items))
-            }
-        }
-        deserializer.deserialize_seq(ItemsVisitor)
-    }
+    #[serde(default)]
+    replace: bool,
+    #[serde(default, deserialize_with = "present")]
+    revision: Option<BoundedUint<1, EXACT_MAX>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -113,25 +73,40 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
         Err(problem) => return Err(problem),
     };
     check_in_path("order_id", body.order_id.as_str())?;
-    let mut items = body.items.0;
-    if items.len() > 1 {
-        let given = items
-            .into_iter()
-            .map(|item| (item.promotion_id, item.quantity));
-        items = sum_items(given).map_err(|promotion_id| {
-            let what = format!(
-                "the items of promotion {promotion_id} have a quantity of more than {QUANTITY_MAX} together"
-            );
-            Problem::invalid("items", &what)
-        })?;
+    let mut given = body.items;
+    if given.items.len() > 1 {
+        given = given.summed()?;
     }
+    let revision = body
+        .revision
+        .and_then(|revision| NonZeroU64::new(revision.0));
+    match (body.replace, revision) {
+        (false, None) if given.totals.is_empty() => given.check_not_empty()?,
+        (false, _) => {
+            return Err(Problem::invalid(
+                "replace",
+                "must be true in a grab with a revision or a total",
+            ));
+        }
+        (true, None) => return Err(Problem::invalid("revision", "is missing: replace needs it")),
+        (true, Some(_)) if body.wait => {
+            return Err(Problem::invalid("wait", "cannot be combined with replace"));
+        }
+        (true, Some(_)) => {}
+    }
+    let ItemsBody { items, totals } = given;
     if body.wait && items.len() > 1 {
         let what = "only a grab of one promotion can join a waiting list";
         return Err(Problem::invalid("wait", what));
     }
-    let options = (body.wait || !body.keys.is_empty()).then(|| {
+    let options = (body.wait || body.replace || !body.keys.is_empty()).then(|| {
         let (wait, keys) = (body.wait, body.keys.into_keys());
-        Box::new(GrabOptions { wait, keys })
+        let replace = Since(revision.map(|revision| Replace { revision, totals }));
+        Box::new(GrabOptions {
+            wait,
+            keys,
+            replace,
+        })
     });
     Ok(Grab {
         order_id: body.order_id,

@@ -395,3 +395,56 @@ fn both_parsers_agree_on_options() {
     let unused = read(&with("/wait", json!(false))).unwrap();
     assert_eq!(unused.options, Since(None));
 }
+
+const CART: &str = r#"{"order_id":"o","pin":"p","ip":"::1","channel":"app","replace":true,"revision":9007199254740991,
+    "items":[{"promotion_id":"A","quantity":1},{"promotion_id":"B","quantity":1,"total_cents":10,"currency":"CNY"},
+    {"currency":"CNY","total_cents":25,"promotion_id":"B","quantity":2}]}"#;
+
+#[test]
+fn both_parsers_agree_on_a_cart_whichever_byte_is_wrong() {
+    assert!(plain::read_grab(CART.as_bytes()).is_some());
+    for at in 0..CART.len() {
+        for wrong in ["", " ", "0", "9", "c", "\"", "\\", "."] {
+            let text = [&CART[..at], wrong, &CART[at + 1..]].concat();
+            if let Some(fast) = plain::read_grab(text.as_bytes()) {
+                assert_eq!(Some(fast), read_as_json(&text), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_totals_of_one_promotion_are_summed() {
+    let grab = parse_grab(CART.as_bytes()).unwrap();
+    let totals = grab.replace().unwrap().totals.iter();
+    let cents: Vec<_> = totals.map(|total| total.map(|total| total.cents)).collect();
+    assert_eq!((grab.items[1].quantity, cents), (3, vec![None, Some(35)]));
+}
+
+#[test]
+fn the_invalid_field_of_a_cart_is_named() {
+    for (field, right, wrong) in [
+        ("replace", "true", "false"),
+        (
+            "replace",
+            r#""replace":true,"revision":9007199254740991,"#,
+            "",
+        ),
+        ("revision", r#""revision":9007199254740991,"#, ""),
+        ("revision", "9007199254740991", "0"),
+        ("revision", "0991", "0992"),
+        ("wait", "true", r#"true,"wait":true"#),
+        ("items", "CNY", "USD"),
+        ("items", r#""total_cents":10,"#, ""),
+        ("items", r#","total_cents":10,"currency":"CNY""#, ""),
+        ("items[1].currency", "CNY", "cny"),
+        ("items[1].total_cents", ":10", ":-10"),
+    ] {
+        let text = CART.replacen(right, wrong, 1);
+        assert_eq!(
+            parse_grab(text.as_bytes()).unwrap_err().field(),
+            field,
+            "{text}"
+        );
+    }
+}

@@ -6,6 +6,7 @@ pub mod cancel_reason;
 pub mod change_types;
 pub mod channels;
 pub mod grab_body;
+mod items;
 pub mod json;
 pub mod keys;
 pub mod offer;

@@ -3,10 +3,13 @@
 //! The routes for a single order take `order_id` from the path and `promotion_id` from the query.
 //! In a batch, both are JSON fields of each element.
 
+use qiang_engine::codec::Since;
+use qiang_engine::command::Payment;
 use qiang_engine::limits::ITEMS_MAX;
 use qiang_engine::{Command, OrderId, PromotionId};
 use serde::Deserialize;
 
+use super::items::ItemsBody;
 use super::json::{List, Object, parse, present};
 use super::query::{Query, path_id};
 use crate::Problem;
@@ -52,6 +55,35 @@ struct BatchConfirmBody {
     order_id: OrderId,
     #[serde(default, deserialize_with = "present")]
     promotion_id: Option<PromotionId>,
+    #[serde(default, deserialize_with = "present")]
+    items: Option<ItemsBody>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ConfirmBody {
+    #[serde(default, deserialize_with = "present")]
+    items: Option<ItemsBody>,
+}
+
+impl ConfirmBody {
+    fn for_order(
+        self,
+        order_id: OrderId,
+        promotion_hint: Option<PromotionId>,
+    ) -> Result<Command, Problem> {
+        let mut payment = Since(None);
+        if let Some(given) = self.items {
+            given.check_not_empty()?;
+            let ItemsBody { items, totals } = given.summed()?;
+            payment.0 = Some(Box::new(Payment { items, totals }));
+        }
+        Ok(Command::Confirm {
+            order_id,
+            promotion_hint,
+            payment,
+        })
+    }
 }
 
 impl CancelBody {
@@ -109,6 +141,22 @@ fn plain_promotion_id(query: &str) -> Option<PromotionId> {
     PromotionId::new(value).ok()
 }
 
+/// Parses the body of a single confirm, which may be empty.
+///
+/// # Errors
+/// 400 `invalid_request`, naming the invalid field.
+pub fn parse_confirm(
+    order_id: OrderId,
+    promotion_id: Option<PromotionId>,
+    body: &[u8],
+) -> Result<Command, Problem> {
+    let body = match body {
+        [] => ConfirmBody::default(),
+        _ => parse::<Object<ConfirmBody>>(body)?.0,
+    };
+    body.for_order(order_id, promotion_id)
+}
+
 /// Parses the body of a single cancel.
 ///
 /// # Errors
@@ -137,10 +185,7 @@ pub(super) fn parse_batch_cancel(body: &[u8]) -> Result<Command, Problem> {
 
 pub(super) fn parse_batch_confirm(body: &[u8]) -> Result<Command, Problem> {
     let Object(body) = parse::<Object<BatchConfirmBody>>(body)?;
-    Ok(Command::Confirm {
-        order_id: body.order_id,
-        promotion_hint: body.promotion_id,
-    })
+    ConfirmBody { items: body.items }.for_order(body.order_id, body.promotion_id)
 }
 
 #[cfg(test)]

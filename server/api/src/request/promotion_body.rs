@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
 use super::channels::{ChannelList, DeclaredChannels};
+use super::items::CurrencyCode;
 use super::json::{
     BoundedInt, BoundedUint, List, Nullable, Object, Text, TimeText, parse, present,
 };
@@ -148,7 +149,7 @@ struct PriceBody {
     /// Absent or null for a promotion with one price.
     original_cents: Option<BoundedUint<0, CENTS_MAX>>,
     promotion_cents: BoundedUint<0, CENTS_MAX>,
-    currency: Currency,
+    currency: CurrencyCode,
 }
 
 /// A product id (SKU).
@@ -160,22 +161,6 @@ type SkuIds = List<SkuId, 0, SKUS_MAX>;
 fn sku_ids(list: Option<SkuIds>) -> Vec<String> {
     let ids = list.into_iter().flat_map(|list| list.0);
     ids.map(|id| id.0).collect()
-}
-
-/// An ISO 4217 currency code: three capital letters.
-#[derive(Debug)]
-struct Currency(String);
-
-impl<'de> Deserialize<'de> for Currency {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        if text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase()) {
-            return Ok(Currency(text));
-        }
-        Err(D::Error::custom(format_args!(
-            "{text:?} is not three capital letters such as CNY"
-        )))
-    }
 }
 
 impl From<Object<LimitsBody>> for Limits {
@@ -243,7 +228,7 @@ impl From<Object<PriceBody>> for Price {
         Price {
             original_cents: body.original_cents.unwrap_or(body.promotion_cents).0,
             promotion_cents: body.promotion_cents.0,
-            currency: body.currency.0,
+            currency: body.currency.0.as_str().to_owned(),
         }
     }
 }

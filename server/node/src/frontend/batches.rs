@@ -83,6 +83,7 @@ fn write_result(result: Result<Answer, Problem>, now: impl FnOnce() -> UnixMs, o
 #[cfg(test)]
 mod tests {
     use super::*;
+    use qiang_engine::codec::Since;
     use qiang_engine::command::Granted;
     use qiang_engine::order::{GrantedItem, Prices};
     use qiang_engine::{OrderId, PromotionId};
@@ -101,6 +102,7 @@ mod tests {
             pay_by: UnixMs(0),
             items: vec![item].into(),
             prices: Prices::new(),
+            current: Since(None),
         };
         let mut out = Vec::new();
         write_result(Ok(Answer::Granted(granted)), || UnixMs(0), &mut out);

@@ -10,8 +10,7 @@ use qiang_api::reply::order_view::{GrantedJson, OrderJson, WaitingJson};
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::grab_body::parse_grab;
-use qiang_api::request::json::check_no_body;
-use qiang_api::request::order_body::{parse_cancel, parse_order_target};
+use qiang_api::request::order_body::{parse_cancel, parse_confirm, parse_order_target};
 use qiang_api::request::query::{Query, path_id};
 use qiang_api::request::sale_request::{Operation, SaleRequest};
 use qiang_api::{Problem, Route};
@@ -92,11 +91,7 @@ pub(crate) fn parse(
         }
         Route::OrderConfirm(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
-            check_no_body(body)?;
-            Command::Confirm {
-                order_id,
-                promotion_hint,
-            }
+            parse_confirm(order_id, promotion_hint, body)?
         }
         Route::OrderCancel(id) => {
             let (order_id, promotion_id) = parse_order_target(id, query)?;

@@ -28,6 +28,7 @@ pub(super) fn parse_confirm(args: &[&[u8]]) -> Result<Command, Problem> {
     Ok(Command::Confirm {
         order_id,
         promotion_hint,
+        payment: Since(None),
     })
 }
 

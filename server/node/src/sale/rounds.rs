@@ -86,14 +86,19 @@ async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
     results
 }
 
-/// The longest prefix in which no request follows a confirm or cancel of the same order.
+/// The longest prefix in which no request follows a confirm or cancel of the same order. A grab
+/// with `replace` counts like those, because its order may exist. Among themselves, such grabs are
+/// ordered by their revisions.
 fn first_round(requests: &[Command]) -> &[Command] {
+    if requests.iter().all(is_grab) {
+        return requests;
+    }
     let mut closed = HashSet::new();
     for (position, request) in requests.iter().enumerate() {
         if closed.contains(order_of(request)) {
             return &requests[..position];
         }
-        if !is_grab(request) {
+        if !is_grab(request) || request.states_items() {
             closed.insert(order_of(request));
         }
     }

@@ -7,7 +7,7 @@ use std::future::ready;
 
 use futures::FutureExt;
 use qiang_engine::codec::Since;
-use qiang_engine::command::CallerLimits;
+use qiang_engine::command::{CallerLimits, GrabOptions, Replace};
 use qiang_engine::order::{Items, ReturnReason};
 use qiang_engine::promotion::Channel;
 use qiang_engine::{Answer, Pin, Rejection};
@@ -39,6 +39,7 @@ fn confirm(id: &str) -> Command {
     Command::Confirm {
         order_id: OrderId::new(id).unwrap(),
         promotion_hint: None,
+        payment: Since(None),
     }
 }
 
@@ -78,6 +79,23 @@ fn grabs_with_their_confirms_and_cancels_are_sent_as_one_list() {
     let requests = [grab("a"), confirm("a"), grab("b"), grab("b"), cancel("b")];
     let results = run(&requests, &[(&[0, 1, 2, 3, 4], &[OK; 5])]);
     assert_eq!(results, [OK; 5]);
+}
+
+#[test]
+fn a_confirm_waits_for_a_grab_that_replaces_the_items_of_its_order() {
+    let Command::Grab(mut replacing) = grab("a") else {
+        unreachable!()
+    };
+    replacing.options.0 = Some(Box::new(GrabOptions {
+        wait: false,
+        keys: Vec::new(),
+        replace: Since(Some(Replace {
+            revision: 1.try_into().unwrap(),
+            totals: [None].into(),
+        })),
+    }));
+    let requests = [Command::Grab(replacing), confirm("a")];
+    assert_eq!(run(&requests, &[(&[0], &[OK]), (&[1], &[OK])]), [OK; 2]);
 }
 
 #[test]

@@ -203,6 +203,28 @@ async fn older_requests_succeed_before_the_switch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn stated_items_wait_for_protocol_17() {
+    let cart = grab("cart", &json!({"replace": true, "revision": 1}));
+    let payment = json!({"order_id": "held", "items": cart["items"]});
+    let requests = [
+        request("POST /v1/grabs", &cart),
+        request("POST /v1/grabs/batch", &json!({"grabs": [cart]})),
+        request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
+        request(
+            "POST /v1/orders/held/confirm",
+            &json!({"items": cart["items"]}),
+        ),
+        request(
+            "POST /v1/batch",
+            &json!({"requests": [{"confirm": payment}]}),
+        ),
+    ];
+    let is_refused = |response: &str| response.contains("needs peer protocol 17");
+    assert_all(16, &requests, is_refused).await;
+    assert_all(17, &requests, is_success).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_waiting_lists_wait_for_protocol_15() {
     let is_refused = |response: &str| response.contains("needs peer protocol 15");
     assert_all(14, &list_option_requests(), is_refused).await;

@@ -374,6 +374,7 @@ mod tests {
             version: 2,
             created_at: UnixMs(1),
             revenue: Revenue::default(),
+            called_off_at: None,
         }
     }
 

@@ -93,6 +93,8 @@ pub(crate) enum RefusalReason {
     MemoryFull,
     /// Since protocol 16.
     DiskFull,
+    /// Since protocol 17, like the requests that can get it.
+    PriceChanged,
 }
 
 impl RefusalReason {
@@ -129,6 +131,7 @@ impl RefusalReason {
             Code::ShardFull => RefusalReason::Overloaded,
             Code::MemoryFull => RefusalReason::MemoryFull,
             Code::DiskFull => RefusalReason::DiskFull,
+            Code::PriceChanged => RefusalReason::PriceChanged,
             _ => RefusalReason::Other,
         }
     }
@@ -168,6 +171,7 @@ impl RefusalReason {
             RefusalReason::KeyLimit => "key_limit",
             RefusalReason::MemoryFull => "memory_full",
             RefusalReason::DiskFull => "disk_full",
+            RefusalReason::PriceChanged => "price_changed",
         }
     }
 }

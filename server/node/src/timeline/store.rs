@@ -101,7 +101,10 @@ impl TimelineStore {
     fn apply_record(&mut self, record: &FlowRecord, at: UnixMs) {
         if let Some(grant) = record.grant() {
             return match grant.kind {
-                GrantKind::Immediate | GrantKind::Tentative | GrantKind::Served(_) => {
+                GrantKind::Immediate
+                | GrantKind::Tentative
+                | GrantKind::Again
+                | GrantKind::Served(_) => {
                     self.grant(&grant);
                 }
                 GrantKind::Waiting(_) => self.join(&grant),
@@ -166,14 +169,19 @@ impl TimelineStore {
     }
 
     fn grant(&mut self, grant: &Grant<'_>) {
-        for (position, item) in grant.lines.iter().enumerate() {
-            let orders = u64::from(grant.is_on_first_shard() && position == 0);
+        // An order that is held again also lists the lines that it held earlier.
+        let mut orders = u64::from(grant.is_on_first_shard());
+        for item in grant.lines.iter().filter(|item| item.quantity > 0) {
             self.grant_item(
                 item.promotion_id.as_str(),
                 item.quantity.into(),
-                orders,
+                std::mem::take(&mut orders),
                 grant.at,
             );
+        }
+        if orders > 0 {
+            self.entry_totals
+                .push((CountKind::Orders, orders, grant.at));
         }
     }
 

@@ -67,6 +67,11 @@ pub(super) struct SinkFlow {
     pub(super) served_quantity: Option<i64>,
     pub(super) requested_quantity: Option<i64>,
     pub(super) counts_as_unpaid: Option<bool>,
+    pub(super) revision: Option<u64>,
+    pub(super) reuse: Option<String>,
+    /// Whether a call-off came after the end time.
+    #[serde(default)]
+    pub(super) after_end: bool,
     /// The units that an exchange took from stock.
     #[serde(default)]
     pub(super) taken: Vec<FlowItemJson<'static>>,

@@ -30,6 +30,11 @@ pub(crate) enum CounterChange {
         order: String,
         items: Vec<(String, i64)>,
     },
+    /// Units were granted to an order that had been returned. It may be new to this shard.
+    GrantedAgain {
+        order: String,
+        items: Vec<(String, i64)>,
+    },
     /// An order was paid.
     Confirmed {
         order: String,
@@ -125,6 +130,8 @@ struct FlowFields<'a> {
     taken: Option<Vec<LineItem>>,
     from: Option<String>,
     state: Option<String>,
+    #[serde(default)]
+    again: bool,
     amounts: Option<Vec<AmountJson<'static>>>,
     revenue: Option<Vec<TotalJson<'static>>>,
 }
@@ -177,13 +184,16 @@ impl CounterChange {
             "granted" | "order_changed" => {
                 let order = order()?;
                 let items = units_of(flow.items.ok_or_else(|| missing("items"))?);
-                if kind == "granted" {
+                if flow.again {
+                    CounterChange::GrantedAgain { order, items }
+                } else if kind == "granted" {
                     CounterChange::Granted { order, items }
                 } else {
                     CounterChange::Reduced { order, items }
                 }
             }
             "order_exchanged" if flow.state.as_deref() == Some("waiting") => CounterChange::Nothing,
+            "order_exchanged" if flow.from.as_deref() == Some("returned") => CounterChange::Nothing,
             "order_exchanged" => CounterChange::Exchanged {
                 order: order()?,
                 released: units_of(flow.items.ok_or_else(|| missing("items"))?),
@@ -301,9 +311,16 @@ impl CounterChange {
         };
         if replaced.is_grant() {
             let items = moved(1);
-            return CounterChange::Granted { order, items };
+            return if replaced.holds_again() {
+                CounterChange::GrantedAgain { order, items }
+            } else {
+                CounterChange::Granted { order, items }
+            };
         }
         let from = replaced.before.as_ref().unwrap_or(&replaced.after).state;
+        if !from.live() {
+            return CounterChange::Nothing;
+        }
         CounterChange::Exchanged {
             order,
             released: moved(-1),

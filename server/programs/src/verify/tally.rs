@@ -155,6 +155,7 @@ impl FlowTally {
                 Ok(())
             }
             CounterChange::Granted { order, items } => self.grant(order, &items),
+            CounterChange::GrantedAgain { order, items } => self.grant_again(order, &items),
             CounterChange::Confirmed { order } => self.confirm(order),
             CounterChange::Returned { order } => self.give_back(order),
             CounterChange::Reduced { order, items } => self.reduce(order, &items),
@@ -270,6 +271,15 @@ impl FlowTally {
             },
         );
         Ok(())
+    }
+
+    fn grant_again(&mut self, order: String, items: &[(String, i64)]) -> Result<(), Contradiction> {
+        match self.orders.remove(&order) {
+            Some(found) if found.state != TalliedStage::Returned => {
+                Err(Contradiction::GrantedTwice(order))
+            }
+            _ => self.grant(order, items),
+        }
     }
 
     fn confirm(&mut self, order: String) -> Result<(), Contradiction> {

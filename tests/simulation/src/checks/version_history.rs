@@ -413,6 +413,7 @@ mod tests {
             version,
             created_at: UnixMs(0),
             revenue: Revenue::default(),
+            called_off_at: None,
         };
         history.record_version(&promotion).expect("it is new");
     }

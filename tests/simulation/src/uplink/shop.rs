@@ -113,6 +113,7 @@ impl Shop {
         let confirm = Command::Confirm {
             order_id: order_id(&order),
             promotion_hint: None,
+            payment: Since(None),
         };
         let confirmed = self.send(confirm).await;
         confirmed.map_err(|why| format!("{order} was paid, but cannot be confirmed: {why}"))?;

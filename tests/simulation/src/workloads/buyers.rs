@@ -587,6 +587,7 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
     let confirm = Command::Confirm {
         order_id: order_id(order),
         promotion_hint: promotion_hint(&observed),
+        payment: Since(None),
     };
     let response = call_any_process(sim, |process| process.order(confirm)).await;
     sim.trace.note(format_args!(

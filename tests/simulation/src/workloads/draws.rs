@@ -173,6 +173,7 @@ impl DrawSale {
         let confirm = |number: &usize| Command::Confirm {
             order_id: entry_id(&self.id, *number),
             promotion_hint: Some(self.id.clone()),
+            payment: Since(None),
         };
         let confirms = numbers.iter().map(confirm).collect();
         let results = self.send("is paid", confirms).await;
@@ -210,6 +211,7 @@ impl DrawSale {
         let options = GrabOptions {
             wait: true,
             keys: Vec::new(),
+            replace: Since(None),
         };
         Command::Grab(Grab {
             order_id: entry_id(&self.id, number),

@@ -99,6 +99,7 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
         let confirm = Command::Confirm {
             order_id: order.clone(),
             promotion_hint: None,
+            payment: Since(None),
         };
         async move { process.order(confirm).await.map(drop) }
     };

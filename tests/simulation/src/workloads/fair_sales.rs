@@ -281,6 +281,7 @@ impl FairSale {
             (0, true) => Command::Confirm {
                 order_id,
                 promotion_hint,
+                payment: Since(None),
             },
             (1 | 2, true) => {
                 let mut change = exchange(&order_id, Some(&grab.items[0]), item(member));
@@ -349,6 +350,7 @@ fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
     let options = GrabOptions {
         wait: Random.random_bool(0.8),
         keys: vec![card],
+        replace: Since(None),
     };
     Grab {
         order_id,

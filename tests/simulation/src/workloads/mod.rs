@@ -3,6 +3,7 @@
 pub mod arrivals;
 pub mod backups;
 pub mod buyers;
+pub mod checkouts;
 pub mod concurrent_edits;
 pub mod draws;
 pub mod erasures;

@@ -218,6 +218,7 @@ impl Client {
             Request::Confirm(order) => Command::Confirm {
                 order_id: self.order_id(order),
                 promotion_hint: None,
+                payment: Since(None),
             },
             Request::Cancel(order) => {
                 // An open order's grab may still be in flight, so it is cancelled in advance.

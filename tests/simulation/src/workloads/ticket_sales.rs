@@ -224,6 +224,7 @@ impl TicketSale {
                 let confirm = Command::Confirm {
                     order_id: change.order_id.clone(),
                     promotion_hint: None,
+                    payment: Since(None),
                 };
                 match action {
                     OrderAction::Pay => process.order(confirm).await,

@@ -4,6 +4,8 @@
 //! A returned order does not show whether it had been paid. So an abandoned order is marked when it
 //! is returned. It gets one mark for each of its promotions that has the option set at that time.
 //!
+//! An order that is held again loses its state and its marks, and stores a count instead.
+//!
 //! Invariant: a line counts as expired or as abandoned, never as both.
 
 use super::Buyers;
@@ -43,6 +45,40 @@ impl Buyers {
                 self.limit_usage.abandoned.remove(&line.pin);
             }
         }
+    }
+
+    /// Adds the unpaid earlier holds of an order to its pin's counts, or subtracts them.
+    pub(super) fn count_earlier_unpaid(
+        &mut self,
+        slot: OrderSlot,
+        add: bool,
+        orders: &Orders,
+        promotions: &Promotions,
+    ) {
+        let Some(extras) = orders
+            .extras(slot)
+            .filter(|it| !it.earlier_unpaid.is_empty())
+        else {
+            return;
+        };
+        let counts = &mut self.limit_usage.earlier_unpaid;
+        for line in orders.lines(slot) {
+            let holds = extras.earlier_unpaid_of(&promotions[line.promotion].id);
+            let (holds, count) = (
+                holds.map_or(0, u64::from),
+                counts.entry(line.pin).or_default(),
+            );
+            *count = if add { *count + holds } else { *count - holds };
+            if *count == 0 {
+                counts.remove(&line.pin);
+            }
+        }
+    }
+
+    /// How often a pin's orders were left unpaid and then held again.
+    pub(crate) fn earlier_unpaid(&self, pin: UsageSlot) -> u64 {
+        let holds = self.limit_usage.earlier_unpaid.get(&pin);
+        holds.copied().unwrap_or_default()
     }
 
     /// The abandoned orders of a pin, given the slot of its usage.

@@ -29,6 +29,8 @@ pub(crate) struct LimitUsage {
     pub(super) keys: TimedUsage<KeyHash>,
     /// The number of abandoned orders, by the slot of a pin's usage. See `abandoned`.
     pub(super) abandoned: BTreeMap<UsageSlot, u32>,
+    /// The same for the unpaid earlier holds of orders that were held again.
+    pub(super) earlier_unpaid: BTreeMap<UsageSlot, u64>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -130,6 +132,7 @@ impl Buyers {
         orders: &Orders,
         promotions: &Promotions,
     ) {
+        self.count_earlier_unpaid(slot, add, orders, promotions);
         let state = orders.get(slot).state();
         if !state.live() {
             self.count_abandoned(slot, add, orders, promotions);

@@ -29,7 +29,7 @@ use crate::money::Refund;
 use crate::order::legacy::Told;
 use crate::order::pool::PoolLink;
 use crate::order::{
-    AsGranted, CartRole, GrantedItem, GrantedItems, OrderExtras, OrderState, SubOrderLink,
+    AsGranted, CartRole, Checkout, GrantedItem, GrantedItems, OrderExtras, OrderState, SubOrderLink,
 };
 use crate::promotion::Channel;
 use crate::shard::key_filter::KeyFilter;
@@ -61,6 +61,8 @@ pub(crate) struct Orders {
     original_grants: OriginalGrants,
     extras: StoredExtras,
     refunds: SlotMap<OrderSlot, Refund>,
+    /// Not in `extras`, because a shop that uses `replace` has one for every order.
+    checkouts: SlotMap<OrderSlot, Checkout>,
     /// The channels that are not built in.
     declared_channels: BTreeMap<OrderSlot, Channel>,
     deadlines: Deadlines,
@@ -80,6 +82,7 @@ pub(crate) struct NewOrder<'a> {
     pub(crate) state: OrderState,
     pub(crate) cart: Option<&'a SubOrderLink>,
     pub(crate) extras: Option<&'a OrderExtras>,
+    pub(crate) checkout: Option<Checkout>,
 }
 
 /// Finding orders.
@@ -96,6 +99,7 @@ impl Orders {
             original_grants: OriginalGrants::new(),
             extras: StoredExtras::default(),
             refunds: SlotMap::new(),
+            checkouts: SlotMap::new(),
             declared_channels: BTreeMap::new(),
             deadlines: Deadlines::new(),
             closing_times: ClosingTimes::default(),
@@ -256,6 +260,10 @@ impl Orders {
         self.original_grants.get(slot)
     }
 
+    pub(crate) fn checkout(&self, slot: OrderSlot) -> Option<Checkout> {
+        self.checkouts.get(slot).copied()
+    }
+
     pub(crate) fn refund(&self, slot: OrderSlot) -> Option<&Refund> {
         self.refunds.get(slot)
     }
@@ -295,6 +303,9 @@ impl Orders {
         if let Some(cart) = new.cart {
             self.carts.insert(slot, cart.clone());
         }
+        if let Some(checkout) = new.checkout {
+            self.checkouts.insert(slot, checkout);
+        }
         self.by_id.fill(new.vacancy, slot.0);
         self.enter_state(slot, new.state);
     }
@@ -307,6 +318,7 @@ impl Orders {
         self.ids.remove(order.id);
         self.more_lines.remove(slot);
         self.carts.remove(slot);
+        self.checkouts.remove(slot);
         self.original_grants.remove(slot);
         self.refunds.remove(slot);
         if order.has_extras() {
@@ -452,6 +464,7 @@ impl Orders {
             + self.carts.len() * size_of::<GrantedItem>()
             + self.original_grants.bytes()
             + map_bytes::<Refund>(self.refunds.len())
+            + map_bytes::<Checkout>(self.checkouts.len())
             + self.extras.bytes()
     }
 

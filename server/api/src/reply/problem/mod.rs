@@ -274,6 +274,11 @@ impl Problem {
         self
     }
 
+    pub(super) fn with_detail(mut self, detail: &'static str) -> Self {
+        self.0.detail = detail.into();
+        self
+    }
+
     /// Adds the order that caused the refusal.
     pub(super) fn with_order(mut self, order: Box<Order>) -> Self {
         self.0.order = Some(order);

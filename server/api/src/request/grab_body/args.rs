@@ -50,9 +50,14 @@ pub fn parse_grab_fields<'a>(
                 "must be one of app, wechat, qq, web, or a declared channel",
             )
         })?,
-        items: ItemsBody(items.enumerate().map(item_of).collect::<Result<_, _>>()?),
+        items: ItemsBody {
+            items: items.enumerate().map(item_of).collect::<Result<_, _>>()?,
+            ..ItemsBody::default()
+        },
         wait: args.wait,
         keys: args.keys,
+        replace: false,
+        revision: None,
     };
     grab_of(body, declared)
 }

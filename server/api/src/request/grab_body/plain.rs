@@ -7,12 +7,14 @@
 use std::net::IpAddr;
 
 use qiang_engine::limits::{ITEMS_MAX, QUANTITY_MAX};
-use qiang_engine::order::{Item, Items};
+use qiang_engine::order::Item;
 use qiang_engine::{OrderId, Pin, PromotionId};
 use serde_json::value::RawValue;
 
 use super::{ChannelName, GrabBody, ItemsBody};
 use crate::limits::BATCH_GRABS_MAX;
+use crate::request::items::{CurrencyCode, EXACT_MAX};
+use crate::request::json::BoundedUint;
 use crate::request::keys::{KeyValue, KeysBody};
 
 /// Parses `body` as one grab.
@@ -70,8 +72,8 @@ pub(super) fn read_requests<T>(
 const GRAB_BYTES_MIN: usize =
     br#"{"order_id":"o","pin":"p","ip":"::","channel":"qq","items":[{"promotion_id":"P","quantity":1}]}"#.len();
 
-/// Number of digits in the largest quantity.
-const DIGITS_MAX: usize = QUANTITY_MAX.ilog10() as usize + 1;
+/// Number of digits in the largest number.
+const DIGITS_MAX: usize = EXACT_MAX.ilog10() as usize + 1;
 
 /// The remaining input. Each method returns `None` if the input is not in the simple form.
 struct Scanner<'a> {
@@ -105,7 +107,7 @@ impl<'a> Scanner<'a> {
     fn grab(&mut self) -> Option<GrabBody> {
         let (mut order_id, mut pin, mut ip, mut channel, mut items) =
             (None, None, None, None, None);
-        let (mut wait, mut keys) = (None, None);
+        let (mut wait, mut keys, mut replace, mut revision) = (None, None, None, None);
         self.object(|reader| {
             if reader.field("\"order_id\"") {
                 set_once(&mut order_id, reader.id(OrderId::at_start_of))
@@ -117,6 +119,10 @@ impl<'a> Scanner<'a> {
                 set_once(&mut channel, reader.word()?.parse().ok().map(ChannelName))
             } else if reader.field("\"items\"") {
                 set_once(&mut items, reader.items())
+            } else if reader.field("\"replace\"") {
+                set_once(&mut replace, reader.boolean())
+            } else if reader.field("\"revision\"") {
+                set_once(&mut revision, reader.number(EXACT_MAX).map(BoundedUint))
             } else if reader.field("\"wait\"") {
                 set_once(&mut wait, reader.boolean())
             } else if reader.field("\"keys\"") {
@@ -133,6 +139,8 @@ impl<'a> Scanner<'a> {
             items: items?,
             wait: wait.unwrap_or_default(),
             keys: keys.unwrap_or_default(),
+            replace: replace.unwrap_or_default(),
+            revision,
         })
     }
 
@@ -165,7 +173,6 @@ impl<'a> Scanner<'a> {
         Some(octets)
     }
 
-    #[cold]
     fn boolean(&mut self) -> Option<bool> {
         let is_true = self.take("true").is_some();
         (is_true || self.take("false").is_some()).then_some(is_true)
@@ -185,29 +192,34 @@ impl<'a> Scanner<'a> {
     }
 
     fn items(&mut self) -> Option<ItemsBody> {
-        let mut items = Items::new();
+        let mut items = ItemsBody::default();
         self.list(|reader| {
-            items.push(reader.item()?);
-            (items.len() <= ITEMS_MAX).then_some(())
+            reader.item(&mut items)?;
+            (items.items.len() <= ITEMS_MAX).then_some(())
         })?;
-        Some(ItemsBody(items))
+        Some(items)
     }
 
-    fn item(&mut self) -> Option<Item> {
-        let (mut promotion_id, mut quantity) = (None, None);
+    fn item(&mut self, items: &mut ItemsBody) -> Option<()> {
+        let (mut promotion_id, mut quantity, mut cents, mut currency) = (None, None, None, None);
         self.object(|reader| {
             if reader.field("\"promotion_id\"") {
                 set_once(&mut promotion_id, reader.id(PromotionId::at_start_of))
             } else if reader.field("\"quantity\"") {
-                set_once(&mut quantity, reader.quantity())
+                set_once(&mut quantity, reader.number(QUANTITY_MAX))
+            } else if reader.field("\"total_cents\"") {
+                set_once(&mut cents, reader.number(EXACT_MAX))
+            } else if reader.field("\"currency\"") {
+                set_once(&mut currency, CurrencyCode::of(reader.word()?))
             } else {
                 None
             }
         })?;
-        Some(Item {
+        items.items.push(Item {
             promotion_id: promotion_id?,
-            quantity: quantity?,
-        })
+            quantity: quantity?.try_into().ok()?,
+        });
+        items.state_total(cents, currency)
     }
 
     /// Parses a non-empty object, calling `read` for each field.
@@ -268,19 +280,20 @@ impl<'a> Scanner<'a> {
         Some(word)
     }
 
-    /// Parses an integer from 1 to [`QUANTITY_MAX`], written with digits only.
-    fn quantity(&mut self) -> Option<u32> {
+    /// Parses an integer from 1 to `max`, written with digits only.
+    #[inline]
+    fn number(&mut self, max: u64) -> Option<u64> {
         self.skip_space();
         let is_digit = |byte: &u8| byte.is_ascii_digit();
         let digits = self.rest.bytes().take_while(is_digit).take(DIGITS_MAX + 1);
         let (number, length) = digits.fold((0, 0), |(number, length), digit| {
             (10 * number + u64::from(digit - b'0'), length + 1)
         });
-        if self.rest.starts_with('0') || !(1..=QUANTITY_MAX).contains(&number) {
+        if self.rest.starts_with('0') || !(1..=max).contains(&number) {
             return None;
         }
         self.rest = self.rest.get(length..)?;
-        u32::try_from(number).ok()
+        Some(number)
     }
 
     /// Consumes `text` and any whitespace before it.

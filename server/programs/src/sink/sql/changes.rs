@@ -63,6 +63,8 @@ impl Changes {
         let mut row = OrderRow {
             order_id: order_id.clone(),
             log_index: flow.index,
+            revision: flow.revision,
+            reuse: flow.reuse.clone(),
             ..OrderRow::default()
         };
         let from = flow.from.as_deref();
@@ -89,7 +91,8 @@ impl Changes {
                 row.pay_by = flow.pay_by.as_deref().map(time);
                 row.list_ticket = ticket(flow.ticket.as_deref());
                 row.reason.clone_from(&flow.reason);
-                row.returned_at = flow.reason.as_ref().map(|_| at.to_owned());
+                let returns = flow.reason.is_some() && from != Some("returned");
+                row.returned_at = returns.then(|| at.to_owned());
                 self.lines
                     .entry(order_id.clone())
                     .or_default()
@@ -191,6 +194,7 @@ impl Changes {
         else {
             return self.apply_units(flow, stocks);
         };
+        let called_off_at = flow.after_end.then(|| at.to_owned());
         let row = match flow.kind {
             FlowKind::PromotionCreated => return self.create(id, flow, at, stocks),
             FlowKind::PromotionChanged => {
@@ -206,6 +210,7 @@ impl Changes {
             FlowKind::PromotionClosed => PromotionRow {
                 closed: flow.reason.clone(),
                 closed_at: Some(at.to_owned()),
+                called_off_at,
                 version: Some(1),
                 ..PromotionRow::default()
             },
@@ -215,8 +220,11 @@ impl Changes {
                 promotion_purged_at: Some(at.to_owned()),
                 ..delta()
             },
-            FlowKind::PromotionCalledOff
-            | FlowKind::Granted
+            FlowKind::PromotionCalledOff => PromotionRow {
+                called_off_at,
+                ..delta()
+            },
+            FlowKind::Granted
             | FlowKind::Waiting
             | FlowKind::Sealed
             | FlowKind::Confirmed

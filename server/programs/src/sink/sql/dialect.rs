@@ -14,7 +14,8 @@ use super::tables::{
 /// a new order with the same id, it belongs to an earlier order.
 ///
 /// The threshold is safe because all parts of one order are granted together, and an id cannot be
-/// reused until a minute after its order closed.
+/// reused until a minute after its order closed. An order that is held again rewrites all its
+/// lines, so the threshold does not matter for it.
 pub(super) const FORMER_AFTER_S: u32 = 30;
 
 /// Joins `order_lines` with given lines.
@@ -367,7 +368,7 @@ impl Dialect {
 }
 
 /// The SQL assignments that advance the cursors in `sink_state`.
-fn feed_move() -> [(&'static str, String); 4] {
+fn feed_move() -> [(&'static str, String); 5] {
     let moved = |column| (column, "given.flow_cursor".to_owned());
     // It advances if the buyer index was complete before the transaction, and else becomes null.
     let indexed =
@@ -376,6 +377,7 @@ fn feed_move() -> [(&'static str, String); 4] {
         moved("feed_cursor"),
         moved("revenue_cursor"),
         moved("stock_cursor"),
+        moved("checkout_cursor"),
         ("indexed_cursor", indexed.to_owned()),
     ]
 }
@@ -397,6 +399,8 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
         given_or_known("returned_at"),
         given_or_known("reason"),
         given_or_known("list_ticket"),
+        given_or_known("revision"),
+        given_or_known("reuse"),
         given("log_index"),
         given("order_purged_at"),
     ]
@@ -478,6 +482,7 @@ fn promotion_changes() -> Vec<(&'static str, String)> {
         added("version"),
         known("promotion_purged_at"),
         known("stopped"),
+        known("called_off_at"),
         known("revenue"),
         known("revenue_incomplete"),
         known_unless_open("closed"),

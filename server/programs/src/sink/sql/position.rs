@@ -51,8 +51,8 @@ pub(super) struct TablePosition {
     pub(super) pending: Option<CopyScope>,
     /// False if the tables were last written by an older sink, which stores no revenue or refunds.
     pub(super) has_money: bool,
-    /// False if they were last written by a sink of 0.2.0 or earlier. Such a sink leaves columns
-    /// empty, and miscounts the revenue of exchanges.
+    /// False if they were last written by a sink of 0.3.0 or earlier. Such a sink leaves columns
+    /// empty, and may miscount the revenue of exchanges.
     pub(super) is_current: bool,
     /// The response of `GET /v1/config`.
     pub(super) config: Option<String>,
@@ -96,7 +96,9 @@ impl TablePosition {
             }
             position.cursor = state.feed_cursor;
             position.has_money = state.revenue_cursor == Some(position.last_cursor());
-            position.is_current = position.has_money && state.stock_cursor == state.revenue_cursor;
+            position.is_current = position.has_money
+                && state.stock_cursor == state.revenue_cursor
+                && state.checkout_cursor == state.revenue_cursor;
             match state.pending_copy.as_deref() {
                 None if position.last_cursor() == state.feed_cursor => position.pending = None,
                 Some(name) if name == CopyScope::KnownOrders.name() => {
@@ -159,6 +161,7 @@ impl TablePosition {
             indexed_cursor: None,
             revenue_cursor: Some(self.cursor),
             stock_cursor: Some(self.cursor),
+            checkout_cursor: Some(self.cursor),
         };
         database.run(&statements.put_state, params([row])).map(drop)
     }

@@ -94,6 +94,8 @@ impl OrderRow {
         self.returned_at = new.returned_at.or(self.returned_at.take());
         self.reason = new.reason.or(self.reason.take());
         self.list_ticket = new.list_ticket.or(self.list_ticket);
+        self.revision = new.revision.or(self.revision);
+        self.reuse = new.reuse.or(self.reuse.take());
         self.log_index = new.log_index;
         self.order_purged_at = new.order_purged_at;
     }
@@ -126,6 +128,7 @@ impl LineRow {
             refunds: None,
             pooled_quantity: 0,
             stock_missing: None,
+            earlier_unpaid: line.earlier_unpaid.map(i64::from),
         };
         row.set_refunds(refunds);
         row
@@ -202,6 +205,7 @@ impl PromotionRow {
         self.version = self.version.zip(new.version).map(|(old, new)| old + new);
         self.promotion_purged_at = new.promotion_purged_at.or(self.promotion_purged_at.take());
         self.stopped = new.stopped.or(self.stopped);
+        self.called_off_at = new.called_off_at.or(self.called_off_at.take());
         self.revenue = new.revenue.or(self.revenue.take());
         self.revenue_incomplete = new.revenue_incomplete.or(self.revenue_incomplete);
         if new.terms.is_none() {

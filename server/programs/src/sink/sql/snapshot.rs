@@ -110,6 +110,7 @@ fn promotion_row(
         stopped: Some(line.stopped),
         closed: line.closed.map(String::from),
         closed_at: line.closed_at.map(time_column),
+        called_off_at: line.called_off_at.map(time_column),
         created_at: Some(time_column(view.created_at)),
         counted_from: cursor,
         version: Some(view.version),
@@ -144,6 +145,8 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
         draw_entry: line.draw_entry,
         shrunk: line.shrunk,
         served_quantity: line.served_quantity.map(i64::from),
+        revision: line.revision,
+        reuse: line.reuse.map(|reuse| reuse.as_str().to_owned()),
     };
     let stored = if line.lines.is_empty() {
         line.items

@@ -167,6 +167,10 @@ table! {
         shrunk: Option<bool> = later(Flag),
         /// The units that a shrunk order was served.
         served_quantity: Option<i64> = later(Number),
+        /// Set once a grab with `replace` was granted.
+        revision: Option<u64> = later(Number),
+        /// When the order can be held again. Set with `revision`.
+        reuse: Option<String> = later(Keyword),
     }
 }
 
@@ -200,6 +204,8 @@ table! {
         pooled_quantity: i64 = later_or_zero(Number),
         /// Set if the order's cancel took the item's units off sale.
         stock_missing: Option<bool> = later(Flag),
+        /// How many earlier holds of the order count towards `unpaid_per_pin`.
+        earlier_unpaid: Option<i64> = later(Number),
     }
 }
 
@@ -234,6 +240,8 @@ table! {
         /// The API's field `revenue`. A delta holds the complete new value, or null for no change.
         revenue: Option<String> = later(LongText),
         revenue_incomplete: Option<bool> = later(Flag),
+        /// When it was last called off after its end time.
+        called_off_at: Option<String> = later(Time),
     }
 }
 
@@ -276,6 +284,9 @@ table! {
         revenue_cursor: Option<u64> = later(Number),
         /// The same for `pooled_quantity` and `stock_missing`, which a sink of 0.2.0 lacks too.
         stock_cursor: Option<u64> = later(Number),
+        /// The same for `revision`, `reuse`, `earlier_unpaid` and `called_off_at`, which a sink of
+        /// 0.3.0 lacks.
+        checkout_cursor: Option<u64> = later(Number),
     }
 }
 

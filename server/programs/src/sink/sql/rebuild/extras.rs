@@ -7,7 +7,7 @@ use qiang_api::reply::order_view::AdditionJson;
 use qiang_engine::Replica;
 use qiang_engine::keys::{KeyHash, OrderKey};
 use qiang_engine::order::pool::PoolLink;
-use qiang_engine::order::{Addition, OrderExtras, OrderLine, UnitPrice};
+use qiang_engine::order::{Addition, Checkout, EarlierUnpaid, OrderExtras, OrderLine, UnitPrice};
 use qiang_engine::promotion::Price;
 use qiang_engine::routing::shard_of;
 use qiang_engine::waiting_list::Listing;
@@ -15,6 +15,7 @@ use qiang_engine::waiting_list::Listing;
 use super::invalid;
 use crate::program::Failure;
 use crate::sink::sql::snapshot::OrderRows;
+use crate::sink::sql::tables::OrderRow;
 
 /// The optional parts of a whole order. `state` must already contain the order's promotions.
 pub(super) fn extras_of(
@@ -31,6 +32,7 @@ pub(super) fn extras_of(
             served_units: (rows.order.served_quantity).and_then(|units| units.try_into().ok()),
             is_offer: (rows.lines.iter()).any(|line| line.counts_as_unpaid == Some(false)),
         }),
+        checkout: checkout_of(&rows.order)?,
         ..OrderExtras::default()
     };
     for (line, item) in rows.lines.iter().zip(lines) {
@@ -71,6 +73,12 @@ pub(super) fn extras_of(
         if line.counts_as_unpaid == Some(true) {
             extras.abandoned.push(promotion_id.clone());
         }
+        if let Some(holds) = line.earlier_unpaid.filter(|_| extras.checkout.is_some()) {
+            extras.earlier_unpaid.push(EarlierUnpaid {
+                promotion_id: promotion_id.clone(),
+                holds: holds.try_into().map_err(|error| invalid(id, error))?,
+            });
+        }
         if line.stock_missing == Some(true) {
             extras.missing.push(promotion_id.clone());
         }
@@ -80,6 +88,14 @@ pub(super) fn extras_of(
         return Err(invalid(id, "it lacks the line of a pool"));
     }
     Ok(extras)
+}
+
+fn checkout_of(row: &OrderRow) -> Result<Option<Checkout>, Failure> {
+    let fields = |revision| serde_json::json!({"revision": revision, "reuse": row.reuse});
+    let checkout = row.revision.map(fields).map(serde_json::from_value);
+    checkout
+        .transpose()
+        .map_err(|_| invalid(&row.order_id, "its revision or reuse is invalid"))
 }
 
 pub(super) fn unit_price(cents: Option<i64>, currency: Option<String>) -> Option<UnitPrice> {

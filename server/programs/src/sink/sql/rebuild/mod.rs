@@ -12,7 +12,7 @@ mod extras;
 mod orders;
 mod promotions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{FlowRecord, Replica, UnixMs};
@@ -77,6 +77,9 @@ pub(in crate::sink) fn read(
     if position.pending.is_some() {
         let facts = EarlierFacts::read(database, &schema, &mut orders)?;
         facts.complete(&mut promotions, &mut orders, now, &mut warnings);
+    }
+    if !position.is_current {
+        forget_revisions(database, &mut orders, &mut warnings)?;
     }
     database.execute("COMMIT")?;
     if position.pending.is_some() || !position.has_money {
@@ -161,6 +164,31 @@ fn read_orders(
         },
     )?;
     Ok(orders)
+}
+
+/// An older sink stores the units and prices of orders with `replace`, but not whether such an
+/// order is final. So none of them may be held again.
+fn forget_revisions(
+    database: &mut dyn Database,
+    orders: &mut [OrderRows],
+    warnings: &mut Vec<String>,
+) -> Result<(), DatabaseError> {
+    let query = r#"SELECT DISTINCT order_id FROM flows WHERE flow LIKE '%,"revision":%'"#;
+    let stated: BTreeSet<String> = database
+        .read(query)?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect();
+    let mut order_ids = Vec::new();
+    for OrderRows { order, .. } in orders {
+        if order.revision.take().is_some() || stated.contains(&order.order_id) {
+            order_ids.push(order.order_id.clone());
+        }
+    }
+    let what = "cannot be held again or paid late, because an older sink wrote the tables";
+    warn_about(&order_ids, what, warnings);
+    Ok(())
 }
 
 /// Leaves out the orders whose grant or promotions are not in the tables.

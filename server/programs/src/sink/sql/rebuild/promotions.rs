@@ -83,6 +83,9 @@ pub(super) fn promotion(
             }
             None => Revenue::default(),
         },
+        called_off_at: (row.called_off_at.as_deref())
+            .map(|at| unix_ms(id, "called_off_at", Some(at)))
+            .transpose()?,
     })
 }
 

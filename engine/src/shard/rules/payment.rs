@@ -1,0 +1,149 @@
+//! Decides a confirm that names what the buyer paid for.
+//!
+//! If the order does not hold exactly those units, the confirm has two steps in one log entry. It
+//! first replaces the order: it releases the unpaid units, or holds an expired order again. Then it
+//! pays the order like any other. So readers count the money once, in the usual record.
+
+use super::checks::{check_totals, known_promotion, reject};
+use super::close_order::Closing;
+use super::purchase_limits::{LimitRules, Purchase};
+use super::shard_set::{Decision, ShardSet};
+use super::stock::view::ShardStock;
+use super::stock::waiting::WaitingRules;
+use super::sub_orders::SubOrderRef;
+use crate::command::{CallerLimits, Code, Payment, Rejection};
+use crate::ids::UnixMs;
+use crate::order::{Item, Order, OrderLines, OrderState, items_of};
+use crate::record::FlowRecord;
+use crate::shard::DecisionContext;
+
+impl ShardSet<'_> {
+    pub(super) fn decide_payment(
+        &self,
+        first: SubOrderRef,
+        payment: &Payment,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let (before, now) = (self.whole_order(first), context.now);
+        let check_prices = |order: &Order| {
+            check_totals(&payment.items, &payment.totals, |item| {
+                order.total_of(&item.promotion_id)
+            })
+        };
+        let is_exact = before.holds_exactly(&payment.items);
+        match before.state {
+            OrderState::Confirmed { .. } if is_exact && check_prices(&before).is_ok() => {
+                return Ok(self.answer(first));
+            }
+            OrderState::Confirmed { .. } => return reject(Code::OrderConfirmed, None),
+            OrderState::Waiting { .. } => return reject(Code::OrderWaiting, None),
+            OrderState::Returned { .. } if !before.accepts_late_payment(now) => {
+                return reject(Code::OrderReturned, None);
+            }
+            _ if is_exact => {
+                check_prices(&before)?;
+                return self.pay_held(first, context);
+            }
+            _ => {}
+        }
+        let is_lacking = |item: &&Item| item.quantity > before.quantity_of(&item.promotion_id);
+        if let Some(item) = payment.items.iter().find(is_lacking) {
+            return reject(Code::NotHeld, Some(&item.promotion_id));
+        }
+        let mut order = self.with_items(first, &before, &payment.items, &[], context)?;
+        if !order.state.live() {
+            self.check_late_payment(&order, now)?;
+            hold_for_payment(&mut order, now);
+        }
+        check_prices(&order)?;
+        self.replace_and_pay(first, order, context)
+    }
+
+    /// Pays all units of a held order.
+    pub(super) fn pay_held(
+        &self,
+        first: SubOrderRef,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        let sub_orders = self.sub_orders_of(first);
+        let mut extras = sub_orders
+            .iter()
+            .filter_map(|it| self.order_at(*it).extras());
+        if extras.any(|extras| !extras.earlier_unpaid.is_empty()) {
+            return self.replace_and_pay(first, self.whole_order(first), context);
+        }
+        let confirmed = self.close_sub_orders(&sub_orders, Closing::Confirmed, context.now);
+        Ok(self.with_bookings(first, confirmed, context))
+    }
+
+    /// Replaces the stored order with `order`, which is held, and pays it. Its earlier holds then
+    /// no longer count as unpaid.
+    fn replace_and_pay(
+        &self,
+        first: SubOrderRef,
+        mut order: Order,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        if let Some(extras) = &mut order.extras {
+            extras.earlier_unpaid.clear();
+        }
+        let mut records = self.replacement_records(first, &order, context.now)?;
+        for position in 0..records.len() {
+            if let (shard_index, FlowRecord::OrderReplaced(replaced)) = &records[position] {
+                let confirmed = FlowRecord::Confirmed {
+                    order_id: order.order_id.clone(),
+                    lines: items_of(&replaced.after.items),
+                    from: order.state,
+                    at: context.now,
+                };
+                records.push((*shard_index, confirmed));
+            }
+        }
+        self.book(first, &order, &mut records, context);
+        Ok(Decision::Records(records))
+    }
+
+    /// Checks that an expired order may take the units of all its lines again.
+    fn check_late_payment(&self, order: &Order, now: UnixMs) -> Result<(), Rejection> {
+        let buyer = order.buyer.as_ref().expect("a reusable order has a buyer");
+        for line in order.lines().iter().filter(|line| line.quantity > 0) {
+            let (id, shard) = (&line.promotion_id, self.shard_of(&line.promotion_id));
+            let number = known_promotion(&shard.promotions, id)?;
+            let is_open = shard.promotions[number].check_late_payment(now);
+            is_open.or_else(|code| reject(code, Some(id)))?;
+            let purchase = Purchase {
+                pin: &buyer.pin,
+                ip: buyer.ip,
+                keys: &[],
+                caller_limits: CallerLimits::default(),
+                order_units: line.quantity,
+                new_units: line.quantity,
+                now,
+            };
+            LimitRules::of(shard).check_paid(number, &purchase, &order.extras().keys)?;
+            WaitingRules::of(self).check_stock(
+                ShardStock::of(shard),
+                number,
+                line.quantity,
+                now,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Grants an expired order its units again, at their old prices. Limits per period count them from
+/// now.
+fn hold_for_payment(order: &mut Order, now: UnixMs) {
+    (order.state, order.granted_at, order.pay_by) = (OrderState::Held, now, now);
+    let extras = order.extras.get_or_insert_default();
+    extras.abandoned.clear();
+    for added in &mut extras.additions {
+        added.at = now;
+    }
+    let mut lines = OrderLines::from(order.lines());
+    for line in &mut lines {
+        line.granted_quantity = line.quantity;
+    }
+    order.set_lines(lines);
+}
