@@ -364,6 +364,23 @@ impl GrabBuilder<'_> {
         self
     }
 
+    /// Makes the grab state all items of its order.
+    #[must_use]
+    pub fn replace(self, revision: u64) -> Self {
+        self.with("replace", true).with("revision", revision)
+    }
+
+    /// States what the last item costs, in CNY.
+    #[must_use]
+    pub fn total(mut self, cents: u64) -> Self {
+        let item = self.body["items"]
+            .as_array_mut()
+            .and_then(|items| items.last_mut());
+        let item = item.expect("the grab has an item");
+        (item["total_cents"], item["currency"]) = (cents.into(), "CNY".into());
+        self
+    }
+
     /// Sets the buyer's IP address.
     #[must_use]
     pub fn ip(self, ip: &str) -> Self {
@@ -505,6 +522,26 @@ impl OrderHandle<'_> {
     pub fn confirm(&self) -> Response {
         self.client
             .post_text(&format!("{}/confirm{}", self.path(), self.query), "")
+    }
+
+    /// Confirms the payment of these promotions and quantities.
+    #[track_caller]
+    pub fn pay(&self, items: &[(&str, u64)]) -> Response {
+        let item = |(id, units): &(&str, u64)| json!({"promotion_id": id, "quantity": units});
+        let body = json!({"items": items.iter().map(item).collect::<Vec<_>>()});
+        self.client
+            .post(&format!("{}/confirm{}", self.path(), self.query), &body)
+    }
+
+    /// Waits until the order has expired.
+    #[track_caller]
+    pub fn wait_for_expiry(&self) {
+        wait_until(Duration::from_secs(60), "the order expires", || {
+            let view = self.view();
+            (view["reason"] == "expired")
+                .then_some(())
+                .ok_or(view.to_string())
+        });
     }
 
     /// Changes the order with a `PATCH`.

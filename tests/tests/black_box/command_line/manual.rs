@@ -131,6 +131,7 @@ fn the_api_examples_work_as_printed() {
         "reference/batches.md",
         "reference/orders.md",
         "reference/order-changes.md",
+        "reference/checkout.md",
         "reference/erasure.md",
         "reference/promotions.md",
         "reference/availability.md",

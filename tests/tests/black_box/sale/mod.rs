@@ -4,6 +4,7 @@ mod batches;
 mod carts;
 mod changes;
 mod channels;
+mod checkout;
 mod deadlines;
 pub(crate) mod erasure;
 mod event_filters;

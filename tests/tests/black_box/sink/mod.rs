@@ -1,5 +1,6 @@
 //! `qiang sink`: delivers flows to external systems.
 
+mod checkout;
 pub(crate) mod database;
 mod drivers;
 mod erasure;

@@ -134,6 +134,7 @@ impl Replay {
             "granted" => json!({
                 "state": "held", "ip": change["ip"], "channel": change["channel"],
                 "granted_at": at, "pay_by": change["pay_by"], "joined_at": null,
+                "closed_at": null, "reason": null,
             }),
             "confirmed" => json!({"state": "confirmed", "closed_at": at, "confirmed_at": at}),
             "returned" => json!({
@@ -146,9 +147,18 @@ impl Replay {
         for item in order["items"].as_array_mut().expect("a list") {
             let promotion = &self.promotions[text(&item["promotion_id"])];
             item["pools"] = promotion["pools"].clone();
-            if kind == "granted" && item["price_cents"] != promotion["price"]["promotion_cents"] {
+            // A late payment is due at once, and has the prices of the expired order.
+            let price = if change["again"] == true && change["pay_by"] == *at {
+                let mut earlier = list(&before["items"]).iter();
+                &earlier
+                    .find(|it| it["promotion_id"] == item["promotion_id"])
+                    .expect("it was held")["price_cents"]
+            } else {
+                &promotion["price"]["promotion_cents"]
+            };
+            if kind == "granted" && item["price_cents"] != *price {
                 self.contradictions
-                    .push(format!("the price was {}: {change}", promotion["price"]));
+                    .push(format!("the price was {price}: {change}"));
             }
         }
         self.count_order(kind, change, &before);

@@ -15,6 +15,7 @@ const PROMOTION_EXTRAS: &[&str] = &[
     "closed_at",
     "created_terms",
     "revenue_counted",
+    "called_off_at",
 ];
 const ORDER_EXTRAS: &[&str] = &[
     "type",
@@ -25,8 +26,9 @@ const ORDER_EXTRAS: &[&str] = &[
     "served_quantity",
     "pool_items",
     "key_hashes",
+    "reuse",
 ];
-const ITEM_EXTRAS: &[&str] = &["granted_quantity", "remaining"];
+const ITEM_EXTRAS: &[&str] = &["granted_quantity", "remaining", "earlier_unpaid"];
 
 /// The lines of the node's snapshot, with all their fields.
 pub fn read(node: &Client) -> State {
@@ -63,6 +65,12 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
             let mut pools = list(&state.promotions[text(&item["promotion_id"])]["pools"]).to_vec();
             pools.retain(|pool| used.contains(&pool));
             item["pools"] = json!((!pools.is_empty()).then_some(pools));
+        }
+        if let Some(reuse) = order["reuse"].as_str() {
+            let is_open =
+                reuse == "emptied" || reuse == "after_expiry" && order["reason"] == "expired";
+            order["reusable"] =
+                json!(is_open && order["pin"] == order["granted_pin"] && order["ip"].is_string());
         }
         remove(order, ORDER_EXTRAS);
         order["items"] = json!(items);

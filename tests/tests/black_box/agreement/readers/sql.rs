@@ -20,6 +20,7 @@ const ORDER_FIELDS: &[&str] = &[
     "pay_by",
     "confirmed_at",
     "reason",
+    "revision",
 ];
 const PROMOTION_FIELDS: &[&str] = &[
     "promotion_id",

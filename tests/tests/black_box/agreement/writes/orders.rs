@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Step;
 use super::promotions::is_pool;
 use crate::agreement::sale::after_stretches;
-use crate::agreement::state::{list, number, text};
+use crate::agreement::state::{list, merge, number, text};
 
 pub const PINS: [&str; 8] = ["ann", "bob", "cai", "dan", "eva", "fei", "gus", "hua"];
 
@@ -79,16 +79,38 @@ impl Step<'_> {
         })
     }
 
-    fn pick_entry(&mut self, matches: impl Fn(&Value) -> bool) -> Option<Value> {
+    fn pick_in(&mut self, state: &str, matches: impl Fn(&Value) -> bool) -> Option<Value> {
         let page = self
             .sale
             .node
-            .get("/v1/orders?state=waiting&limit=1000")
+            .get(&format!("/v1/orders?state={state}&limit=1000"))
             .expect(200);
         let mut entries = list(&page["orders"]).to_vec();
         entries.retain(matches);
         entries.sort_by(|one, other| text(&one["order_id"]).cmp(text(&other["order_id"])));
         self.pick(&entries)
+    }
+
+    /// States the order's next revision.
+    fn replace(&self, order: &Value, items: &[Value]) -> Option<Response> {
+        let buyer = PINS.iter().position(|pin| order["pin"] == *pin)?;
+        let mut grab = grab_body(text(&order["order_id"]), buyer, items);
+        merge(
+            &mut grab,
+            json!({"replace": true, "revision": number(&order["revision"]) + 1}),
+        );
+        Some(self.sale.node.post("/v1/grabs", &grab))
+    }
+
+    /// Pays for some of the units that the order lists.
+    fn pay(&mut self, order: &Value) -> Response {
+        let items = self.pick_several(list(&order["items"]), 2);
+        let mut units = |item: &Value| self.between(1, number(&item["quantity"])).unsigned_abs();
+        let paid: Vec<_> = items
+            .iter()
+            .map(|item| (text(&item["promotion_id"]), units(item)))
+            .collect();
+        self.sale.node.order(text(&order["order_id"])).pay(&paid)
     }
 
     fn change(&self, order: &Value, change: &Value) -> Response {
@@ -146,6 +168,50 @@ pub fn grab_over_redis(step: &mut Step<'_>) -> Option<Response> {
     );
     RedisClient::connect(&step.sale.redis_address).call(&grab);
     Some(step.sale.node.order(&id).response())
+}
+
+pub fn reserve(step: &mut Step<'_>) -> Option<Response> {
+    let (items, pin) = (step.active_items(2)?, step.pick(&PINS));
+    let order = json!({"order_id": step.new_order_id(), "pin": pin});
+    step.replace(&order, &items)
+}
+
+pub fn edit_cart(step: &mut Step<'_>) -> Option<Response> {
+    let may_be_plain = step.chance(20);
+    let order = step.pick_in("held", |order| {
+        may_be_plain || order["revision"].is_number()
+    })?;
+    let count = step.between(0, 2);
+    let items = step.active_items(count).unwrap_or_default();
+    step.replace(&order, &items)
+}
+
+pub fn hold_again(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_in("returned", |order| order["reusable"] == true)?;
+    let items = step.active_items(2)?;
+    step.replace(&order, &items)
+}
+
+pub fn pay_for_some(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_in("held", |_| true)?;
+    Some(step.pay(&order))
+}
+
+pub fn pay_late(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_in("returned", |it| {
+        it["reusable"] == true && it["reason"] == "expired"
+    })?;
+    Some(step.pay(&order))
+}
+
+pub fn make_final(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_in("returned", |order| order["reusable"] == true)?;
+    Some(
+        step.sale
+            .node
+            .order(text(&order["order_id"]))
+            .cancel("downstream"),
+    )
 }
 
 pub fn confirm(step: &mut Step<'_>) -> Option<Response> {
@@ -295,13 +361,15 @@ pub fn swap(step: &mut Step<'_>) -> Option<Response> {
 }
 
 pub fn shrink_entry(step: &mut Step<'_>) -> Option<Response> {
-    let entry = step.pick_entry(|entry| number(&entry["items"][0]["quantity"]) > 1)?;
+    let entry = step.pick_in("waiting", |entry| {
+        number(&entry["items"][0]["quantity"]) > 1
+    })?;
     let one = item(text(&entry["items"][0]["promotion_id"]), 1);
     Some(step.change(&entry, &json!({"items": [one]})))
 }
 
 pub fn move_entry(step: &mut Step<'_>) -> Option<Response> {
-    let entry = step.pick_entry(|entry| number(&entry["position"]) > 1)?;
+    let entry = step.pick_in("waiting", |entry| number(&entry["position"]) > 1)?;
     Some(step.change(&entry, &json!({"position": 1})))
 }
 

@@ -1,0 +1,91 @@
+//! An order that is held again has only its new units in the tables, and its money counts once.
+
+use super::database::{Sink, WITHIN};
+use super::recovery::assert_rebuilds_exactly;
+use qiang_tests::{Database, DatabaseKind, Node, id_on_shard, rfc3339, wait_until};
+use serde_json::json;
+
+const SOLD: &str = "SELECT order_id, quantity, unit_price_cents FROM orders \
+    JOIN order_lines USING (order_id) \
+    WHERE state = 'confirmed' AND reason IS NULL AND quantity > 0 ORDER BY 1";
+
+fn holds_again(kind: DatabaseKind) {
+    let Some(database) = Database::start(kind) else {
+        return;
+    };
+    let node = Node::start();
+    node.disable_outage_hold();
+    let sink = Sink::start(&database, &node);
+    // The order gains one shard before its first, and one after it.
+    let [low, first, high] = [2, 5, 9].map(|shard| id_on_shard("P", shard));
+    let limits = json!({"unpaid_per_pin": 9, "unpaid_counts_cancels": true});
+    for id in [&low, &first, &high] {
+        node.promotion(id)
+            .price(900, 100)
+            .with("limits", limits.clone())
+            .create();
+    }
+    for id in ["held", "paid"] {
+        let cart = |revision| node.grab(id, id).replace(revision);
+        let grabs = [
+            cart(1).of(&first, 3),
+            cart(2),
+            cart(3).of(&high, 2).of(&low, 1),
+        ];
+        node.post(
+            "/v1/grabs/batch",
+            &json!({"grabs": grabs.map(|grab| grab.body())}),
+        )
+        .expect(200);
+    }
+    node.order("paid").pay(&[(&high, 2)]).expect(200);
+
+    let short = node
+        .promotion("short")
+        .price(900, 70)
+        .payment_timeout_ms(1)
+        .create();
+    for id in ["late", "final", "expired"] {
+        node.grab(id, id).replace(1).of("short", 2).granted();
+        node.order(id).wait_for_expiry();
+    }
+    let change = json!({"price": {"promotion_cents": 80}, "ends_at": rfc3339(-1_000)});
+    short.merge(&change).expect(200);
+    node.order("late").pay(&[("short", 1)]).expect(200);
+    wait_until(WITHIN, "the tables have the payments", || {
+        let rows = database.try_query(SOLD)?;
+        let is_right = rows == [["late", "1", "70"], ["paid", "2", "100"]];
+        is_right.then_some(()).ok_or(format!("{rows:?}"))
+    });
+    node.order("final").cancel("user").expect(200);
+    short.call_off(false).expect(200);
+    node.order("expired")
+        .pay(&[("short", 1)])
+        .refused(409, "ended");
+    assert_eq!(short.view()["revenue"][0]["paid_cents"], 70);
+    assert_rebuilds_exactly(&database, &node);
+    drop(sink);
+
+    // A sink of the previous release leaves these columns empty.
+    database.query(
+        "UPDATE orders SET revision = NULL, reuse = NULL; \
+         UPDATE order_lines SET earlier_unpaid = NULL; \
+         UPDATE promotions SET called_off_at = NULL; UPDATE sink_state SET checkout_cursor = NULL",
+    );
+    let _sink = Sink::start(&database, &node);
+    wait_until(WITHIN, "the rows are complete", || {
+        let rows = database.try_query("SELECT order_id FROM orders WHERE revision IS NULL")?;
+        rows.is_empty().then_some(()).ok_or(format!("{rows:?}"))
+    });
+    assert_rebuilds_exactly(&database, &node);
+}
+
+#[test]
+fn mariadb_follows_orders_that_are_held_again() {
+    holds_again(DatabaseKind::MariaDb);
+}
+
+#[test]
+fn postgresql_follows_orders_that_are_held_again() {
+    holds_again(DatabaseKind::Postgres);
+}
