@@ -63,7 +63,7 @@ pub(super) struct CompareArgs {
     /// Measurements per contender. Default: 5, or 2 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
-    /// Duration of each measurement after its warm-up, in seconds. Default: 5, or 2 with --quick
+    /// Duration of each measurement after its warm-up, in seconds. Default: 10, or 2 with --quick
     #[arg(long, value_name = "SECONDS", conflicts_with = "count", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     duration_s: Option<u64>,
     /// End each measurement after this many orders (reads, in `sale-read`), without a warm-up

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 
 use tokio::runtime::Runtime;
 
-use super::node::{redis_of_demo, start_four, start_one};
+use super::node::{redis_of_demo, start_four, start_in_two_sites, start_one};
 use super::peer::PeerProgram;
 use super::postgres::{Postgres, SqlDesign};
 use super::process::{Servers, first_output_line};
@@ -33,6 +33,8 @@ pub enum Contender {
         /// How many of the nodes get connections. The first node is the leader at startup.
         target_count: usize,
     },
+    /// qiang on four nodes in two distant data centres. The leader gets all connections.
+    TwoSites,
     /// qiang on one node, called through the published Redis script.
     OneNodeViaScript,
     /// qiang on one node, called with its own Redis commands.
@@ -123,6 +125,10 @@ impl Contender {
                 } else {
                     redis_at(*scripts_at.insert(redis_of_demo(&servers)?))
                 }
+            }
+            Contender::TwoSites => {
+                nodes = start_in_two_sites(&mut servers, env, qiang)?;
+                vec![nodes[0].address().clone()]
             }
             Contender::Redis(settings) => {
                 let ports = redis::start(&mut servers, settings, &secrets)?;

@@ -4,6 +4,7 @@
 use super::contender::Contender;
 use super::peer_setups::{
     REDIS_FULL, REDIS_MINIMAL, REDIS_MINIMAL_ALWAYS, REDIS_REPLICATED, VALKEY_MINIMAL_ALWAYS,
+    VALKEY_TWO_SITES,
 };
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
 use crate::workload::WorkloadKind;
@@ -15,6 +16,7 @@ pub fn rows() -> Vec<ComparisonRow> {
     let mut rows = one_node();
     rows.extend(pipelined());
     rows.extend(four_nodes());
+    rows.extend(two_sites());
     rows.extend(sold_out());
     rows.extend(latencies());
     rows.extend(costs());
@@ -175,6 +177,38 @@ fn four_nodes() -> Vec<ComparisonRow> {
             "Grabs of 1,000 promotions over 1,024 connections, four nodes on this machine",
             on_four_nodes(1_024),
             4.0,
+        ),
+    ]
+}
+
+fn two_sites() -> [ComparisonRow; 2] {
+    let row = |name, title, method, connections| {
+        let qiang = case(
+            "qiang, 2 + 2 nodes",
+            Contender::TwoSites,
+            WorkloadKind::Spread,
+            connections,
+        );
+        ComparisonRow {
+            name,
+            title,
+            method,
+            cases: vec![qiang, VALKEY_TWO_SITES.beside(qiang)],
+            goals: Vec::new(),
+        }
+    };
+    [
+        row(
+            "sites-64",
+            "Grabs over 64 connections, 10 ms round trip between the sites, 1 ms sync",
+            MeasureMethod::Rate,
+            64,
+        ),
+        row(
+            "sites-p99",
+            "p99 at 5,000 grabs per second, 10 ms round trip between the sites, 1 ms sync",
+            MeasureMethod::Latency { rate: 5_000 },
+            256,
         ),
     ]
 }

@@ -27,6 +27,7 @@ mod rush_rows;
 mod sale_rows;
 mod security;
 mod shop_rows;
+mod sites;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -62,7 +63,7 @@ impl Effort {
     pub const FULL: Effort = Effort {
         rounds: 5,
         warm_up: Duration::from_secs(2),
-        limit: RunLimit::Duration(Duration::from_secs(5)),
+        limit: RunLimit::Duration(Duration::from_secs(10)),
         orders: 1_000_000,
     };
 
@@ -129,6 +130,11 @@ pub fn compare(
     if plan.rows.iter().any(counts) && !callgrind::is_installed() {
         observer.on_note(callgrind::HOW_TO_INSTALL);
         plan.rows.retain(|row| !counts(row));
+    }
+    let has_sites = |row: &ComparisonRow| row.cases[0].contender == Contender::TwoSites;
+    if plan.rows.iter().any(has_sites) && !sites::is_supported() {
+        observer.on_note(sites::HOW_TO_INSTALL);
+        plan.rows.retain(|row| !has_sites(row));
     }
     let is_measured = |case: &Case| {
         let peer = case.contender.peer();

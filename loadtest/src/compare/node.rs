@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::contender::BenchEnv;
 use super::process::{Servers, first_json_line, free_ports};
 use super::security::ServerSecrets;
+use super::sites::build_slow_sync;
 use crate::client::{AdminClient, Credentials, TargetAddress};
 use crate::error::LoadTestError;
 
@@ -100,6 +101,54 @@ pub fn start_four(
         )?;
     }
     Ok((targets, pids))
+}
+
+/// Starts two nodes in each of two [distant data centres](super::sites). The first node leads.
+pub fn start_in_two_sites(
+    servers: &mut Servers,
+    env: &BenchEnv,
+    binary: &Path,
+) -> Result<Vec<AdminClient>, LoadTestError> {
+    let slow_sync = build_slow_sync(servers.dir())?;
+    let first_port = free_ports(8);
+    let address = |offset: u16| SocketAddr::from(([127, 0, 0, 1], first_port + offset));
+    let mut nodes: Vec<AdminClient> = Vec::new();
+    for (id, dc) in (1..).zip(["a", "a", "b", "b"]) {
+        let (http, peer) = (address(2 * id - 2), address(2 * id - 1));
+        let advertised = match dc {
+            "a" => peer.to_string(),
+            _ => servers.long_link_to(peer)?.to_string(),
+        };
+        let mut command = Command::new(binary);
+        command
+            .args(["serve", "--dc", dc, "--node-id", &id.to_string()])
+            .args(["--listen", &http.to_string()])
+            .args(["--peer-listen", &peer.to_string(), "--data-dir"])
+            .arg(servers.dir().join(format!("node-{id}")))
+            .env("QIANG_PEER__ADVERTISE", &advertised)
+            .env("LD_PRELOAD", &slow_sync);
+        if let Some(leader) = nodes.first() {
+            servers.start(command.args(["--join", &address(1).to_string()]))?;
+            let member = json!({"node_id": id, "address": advertised, "dc": dc});
+            let add = || leader.post("/v1/cluster/nodes", &member);
+            servers.wait("a joining node", || env.runtime.block_on(add()).ok())?;
+        } else {
+            servers.start(command.arg("--bootstrap"))?;
+        }
+        let node = AdminClient::new(http.into(), &Credentials::default());
+        wait_ready(servers, env, &node)?;
+        nodes.push(node);
+    }
+    servers.wait("the cluster of four voters", || {
+        let cluster = env
+            .runtime
+            .block_on(nodes[0].get_json("/v1/cluster"))
+            .ok()?;
+        let sales = &cluster["shards"][0];
+        let has_voters = sales["voters"] == json!([1, 2, 3, 4]) && sales["changing"] == false;
+        (has_voters && sales["leader"] == 1).then_some(())
+    })?;
+    Ok(nodes)
 }
 
 /// The Redis address of a running demo's first node.

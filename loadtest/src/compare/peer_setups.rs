@@ -38,6 +38,13 @@ pub const VALKEY_MINIMAL: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, in memory", Valkey, Minimal, Memory);
 pub const VALKEY_MINIMAL_ALWAYS: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, always", Valkey, Minimal, Always);
+pub const VALKEY_TWO_SITES: PeerSetup = PeerSetup::new(
+    "Valkey q_min.lua, 2 + 2, always, WAIT 2",
+    Valkey,
+    Minimal,
+    Always,
+)
+.in_two_sites();
 pub const VALKEY_THREE: PeerSetup =
     PeerSetup::new("Valkey q3.lua, in memory", Valkey, ThreeCommands, Memory);
 pub const VALKEY_THREE_THREADED: PeerSetup = PeerSetup::new(
@@ -63,6 +70,7 @@ impl PeerSetup {
             persistence,
             replicas: 0,
             io_threads: 1,
+            has_two_sites: false,
         };
         Self { label, settings }
     }
@@ -70,6 +78,11 @@ impl PeerSetup {
     const fn replicated(mut self) -> Self {
         self.settings.replicas = 3;
         self
+    }
+
+    const fn in_two_sites(mut self) -> Self {
+        self.settings.has_two_sites = true;
+        self.replicated()
     }
 
     const fn threaded(mut self) -> Self {

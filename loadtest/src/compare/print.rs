@@ -39,7 +39,7 @@ pub struct FastestPeer {
     pub label: String,
     /// That peer's main figure over all rounds.
     pub figure: MinMedianMax,
-    /// The first case's main figure divided by the peer's, round by round.
+    /// The first case's main figure divided by the peer's.
     pub ratio: MinMedianMax,
 }
 
@@ -99,10 +99,13 @@ impl ComparedRow {
     }
 }
 
-/// Divides samples of the same round, so that a slow period affects both sides.
+/// The ratio of the two printed medians, with the range of the ratios within each round.
 fn ratios(of: &ComparedCase, to: &ComparedCase) -> MinMedianMax {
     let pairs = of.samples.iter().zip(&to.samples);
-    MinMedianMax::of(pairs.map(|(of, to)| of.value / to.value))
+    MinMedianMax {
+        median: of.figure.median / to.figure.median,
+        ..MinMedianMax::of(pairs.map(|(of, to)| of.value / to.value))
+    }
 }
 
 /// Evaluates a goal. Returns `None` if a contender that it needs did not run.

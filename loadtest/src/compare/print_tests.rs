@@ -30,7 +30,7 @@ fn row(name: &str) -> ComparisonRow {
 }
 
 #[test]
-fn a_ratio_compares_samples_of_the_same_round() {
+fn a_ratio_divides_the_medians_and_its_range_compares_within_rounds() {
     let samples = [[100.0, 10.0], [20.0, 2.0], [40.0, 8.0]];
     let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
     let compared = ComparedRow::new(&row("grabs-x16"), samples);
@@ -39,7 +39,7 @@ fn a_ratio_compares_samples_of_the_same_round() {
     assert_eq!((ratio.reached.min, ratio.reached.max), (5.0, 5.0));
     assert!(ratio.is_reached);
     let by_script = &compared.goals[1];
-    assert!((by_script.reached.median - 3.0).abs() < 1e-9);
+    assert!((by_script.reached.median - 24.0 / 11.0).abs() < 1e-9);
     assert!(!by_script.is_reached);
 }
 

@@ -4,7 +4,7 @@
 //! includes its output.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
+use super::sites::LongLink;
 use crate::error::LoadTestError;
 
 /// Startup timeout. A four-node cluster forms in seconds, or in tens of seconds on a busy machine.
@@ -36,6 +37,7 @@ pub struct Servers {
     children: Vec<Child>,
     /// Processes that the children started. They exit with their parents.
     grandchildren: Vec<u32>,
+    links: Vec<LongLink>,
     stop_signal: Signal,
     dir: TempDir,
     stop: std::sync::Arc<AtomicBool>,
@@ -51,6 +53,7 @@ impl Servers {
         Ok(Self {
             children: Vec::new(),
             grandchildren: Vec::new(),
+            links: Vec::new(),
             stop_signal: Signal::KILL,
             dir,
             stop,
@@ -98,6 +101,15 @@ impl Servers {
         let child = command.spawn().map_err(|error| failed(error, &program))?;
         self.children.push(child);
         Ok(())
+    }
+
+    /// The address at which the other data centre reaches `server`.
+    pub fn long_link_to(&mut self, server: SocketAddr) -> Result<SocketAddr, LoadTestError> {
+        let link = LongLink::to(server)
+            .map_err(|error| LoadTestError::Server(format!("cannot start a proxy: {error}")))?;
+        let address = link.address;
+        self.links.push(link);
+        Ok(address)
     }
 
     /// Sets the signal that stops the servers instead of `SIGKILL`.

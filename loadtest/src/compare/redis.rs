@@ -10,6 +10,7 @@ use super::peer::PeerProgram;
 use super::process::{Servers, free_ports};
 use super::redis_data::SetupConnection;
 use super::security::ServerSecrets;
+use super::sites::build_slow_sync;
 use crate::client::RedisScript;
 use crate::error::LoadTestError;
 
@@ -44,6 +45,8 @@ pub struct RedisSettings {
     pub replicas: u16,
     /// The setting `io-threads`, which includes the main thread.
     pub io_threads: u16,
+    /// Whether all replicas but the first are in a distant data centre.
+    pub has_two_sites: bool,
 }
 
 /// The addresses of a master and its replicas.
@@ -65,6 +68,11 @@ pub fn start(
 ) -> Result<RedisPorts, LoadTestError> {
     let first = free_ports(2 + settings.replicas);
     let tls_port = first + 1 + settings.replicas;
+    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let slow_sync = settings
+        .has_two_sites
+        .then(|| build_slow_sync(servers.dir()))
+        .transpose()?;
     for number in 0..=settings.replicas {
         let mut command = settings.program.command();
         let directory = servers.directory(&format!("redis-{number}"))?;
@@ -81,14 +89,17 @@ pub fn start(
             .args(TUNING)
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
-        if number > 0 {
+        command.envs(slow_sync.iter().map(|library| ("LD_PRELOAD", library)));
+        if number > 1 && settings.has_two_sites {
+            let master = servers.long_link_to(address(first))?;
+            command.args(["--replicaof", "127.0.0.1", &master.port().to_string()]);
+        } else if number > 0 {
             command.args(["--replicaof", "127.0.0.1", &first.to_string()]);
         } else {
             protect(&mut command, secrets, tls_port)?;
         }
         servers.start(&mut command)?;
     }
-    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     servers.wait(&format!("{:?}", settings.program), || {
         let setup = SetupConnection::connect(address(first), secrets.client_token.as_deref());
         let output = setup.ok()?.call(&[b"INFO", b"replication"]).ok()?;

@@ -184,6 +184,7 @@ mod tests {
             persistence: Persistence::Memory,
             replicas: 0,
             io_threads: 1,
+            has_two_sites: false,
         };
         let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
         let mut setup = SetupConnection::connect(ports.setup, None).unwrap();

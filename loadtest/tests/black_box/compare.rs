@@ -60,6 +60,19 @@ fn labels(row: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
+    let (row, _) = compare("sites-64", &["--count", "1000"]);
+    assert_eq!(labels(&row)[0], "qiang, 2 + 2 nodes");
+    for case in row["cases"].as_array().expect("cases") {
+        assert!(
+            case["samples"][0]["p50_ms"].as_f64() >= Some(11.0),
+            "{case}"
+        );
+    }
+}
+
+#[test]
 fn a_row_is_compared_and_everything_is_stopped() {
     let (row, errors) = compare("sold-out-64", &[]);
     let labels = labels(&row);
