@@ -2,7 +2,7 @@
 
 use super::clients::{HOME, install_node_clients, install_redis_py};
 use super::serving;
-use qiang_tests::{Cluster, Node, NodeBuilder, RedisClient, free_port, wait_until};
+use qiang_tests::{Cluster, Node, NodeBuilder, RedisClient, free_port, skip_missing, wait_until};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -164,9 +164,9 @@ impl Drop for Shop {
     }
 }
 
-/// Starts each client library in both modes, applies `fault` to the leader, and requires a further
+/// Starts each client library in its modes, applies `fault` to the leader, and requires a further
 /// grab of each client on the new leader.
-fn shops_survive(python: &Path, libraries: &[&str], fault: fn(&mut Node)) {
+fn shops_survive(interpreter: &Path, libraries: &[&str], fault: fn(&mut Node)) {
     let (mut cluster, mut ports, leader) = cluster_of_four();
     cluster.any().promotion("A").quantity(100).create();
     // The worst case: a client asks the failed node first.
@@ -176,7 +176,9 @@ fn shops_survive(python: &Path, libraries: &[&str], fault: fn(&mut Node)) {
     for library in libraries {
         for mode in ["cluster", "sentinel"] {
             let (program, file) = match *library {
-                "redis-py" => (python, "failover_client.py"),
+                "redis-py" => (interpreter, "failover_client.py"),
+                "phpredis" if mode == "sentinel" => continue,
+                "phpredis" => (interpreter, "failover_client.php"),
                 _ => ("node".as_ref(), "failover_client.cjs"),
             };
             let mut command = Command::new(program);
@@ -214,4 +216,14 @@ fn clients_with_the_documented_options_survive_a_killed_and_a_frozen_leader() {
     shops_survive(&python, &libraries, Node::kill);
     // The only timeout of node-redis is for idle sockets, so under load it stays on a frozen node.
     shops_survive(&python, &libraries[..2], |node| node.pause());
+}
+
+#[test]
+fn phpredis_with_the_documented_options_survives_a_killed_and_a_frozen_leader() {
+    let extension = Command::new("php").args(["--ri", "redis"]).output();
+    if !extension.is_ok_and(|output| output.status.success()) {
+        return skip_missing("php-redis");
+    }
+    shops_survive("php".as_ref(), &["phpredis"; 4], Node::kill);
+    shops_survive("php".as_ref(), &["phpredis"; 4], |node| node.pause());
 }
