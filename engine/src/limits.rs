@@ -141,8 +141,8 @@ pub const LATE_PAYMENT_WINDOW_MS: u64 = GRAB_RETRY_WINDOW_MS;
 /// Records between two checkpoints of the digest.
 pub const CHECKPOINT_RECORDS: u64 = 10_000;
 
-/// The maximum number of proposed but uncommitted log entries on a leader. At this limit, commands
-/// queue up in the mailbox, so batches grow with the load.
+/// With this many proposed but uncommitted log entries, commands queue up in the mailbox, so
+/// batches grow with the load. Only on a long link does the leader propose further entries.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
 /// While at most this many changes are uncommitted, any queued command starts a new log entry.

@@ -152,6 +152,14 @@ pub fn run_distant_failover(seed: u64) -> Result<bool, String> {
     simulated(seed, schedule::distant_centres::play_failover(seed))
 }
 
+/// Sells steadily across distant data centres. Returns the most log entries that were in flight.
+///
+/// # Errors
+/// The violated invariant.
+pub fn run_distant_load(seed: u64) -> Result<usize, String> {
+    simulated(seed, schedule::distant_centres::play_steady_load(seed))
+}
+
 /// Runs the `frozen_leader` schedule.
 ///
 /// # Errors

@@ -14,8 +14,8 @@ use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {
-    /// Whether a batch may start. This node must be in a write session, with only a few change sets
-    /// pending. Until then, requests queue up in the mailbox, so batches grow with the load.
+    /// Whether this node is in a write session, with only a few change sets pending. While more are
+    /// pending, requests queue up in the mailbox, so batches grow with the load.
     pub fn ready(&self) -> bool {
         self.write_session.is_some() && self.pending.len() < ENTRIES_IN_FLIGHT_MAX
     }

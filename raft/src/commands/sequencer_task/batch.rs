@@ -62,9 +62,19 @@ impl SequencerTask {
     }
 
     /// Whether a leader that may sell runs a batch now. If not, the task sleeps until a log event
-    /// or a command arrives.
+    /// or a command arrives, or a paced batch is due.
     pub(super) fn should_run_batch(&self, sequencer: &Sequencer<ReplySender>) -> bool {
         sequencer.ready() && sequencer.should_propose(self.group.mailbox.depth())
+            || self.paced_batch_at().is_some_and(|at| at <= Instant::now())
+    }
+
+    /// When the [pacer](super::pacer) starts a batch for the queued commands.
+    pub(super) fn paced_batch_at(&self) -> Option<Instant> {
+        let due = self.pacer.next_batch_at(self.context.lease.get())?;
+        let nodes = self
+            .group
+            .with_metrics(|metrics| metrics.membership_config.nodes().count());
+        (nodes > Some(1) && self.group.mailbox.depth() > 0).then_some(due)
     }
 
     /// Runs one batch. Returns whether it had any command.

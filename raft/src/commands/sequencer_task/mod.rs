@@ -12,6 +12,7 @@
 
 mod batch;
 mod log_events;
+mod pacer;
 #[cfg(test)]
 mod tests;
 
@@ -22,9 +23,10 @@ use std::time::Duration;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::{Fatal, Refusal, Replica};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use self::batch::SalesBlock;
+use self::pacer::Pacer;
 use crate::clock::agreed_time::AgreedTime;
 use crate::clock::lone_expiry::LoneExpiry;
 use crate::clock::steady_time::SteadyTime;
@@ -96,6 +98,9 @@ pub struct SequencerTask {
     lone_expiry: LoneExpiry,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
+    pacer: Pacer,
+    /// Set by an iteration that leaves commands queued for a paced batch.
+    wake_at: Option<Instant>,
     next_maintenance_at: Instant,
     /// When this leader stopped deciding commands because it had no quorum.
     no_quorum_since: Option<Instant>,
@@ -126,7 +131,10 @@ pub async fn run_sequencer_task(mut task: SequencerTask, stop: Arc<AtomicBool>) 
     let mailbox = task.group.mailbox.clone();
     while !stop.load(Ordering::Acquire) {
         if !task.run_iteration().await {
-            mailbox.wakeup().await;
+            match task.wake_at.take() {
+                Some(at) => timeout_at(at, mailbox.wakeup()).await.unwrap_or_default(),
+                None => mailbox.wakeup().await,
+            }
         }
         task.end_iteration().await;
     }
@@ -169,6 +177,8 @@ impl SequencerTask {
             has_client_change: false,
             lone_expiry: LoneExpiry::default(),
             events_max: capacity(ITERATION_EVENTS_MAX),
+            pacer: Pacer::default(),
+            wake_at: None,
             next_maintenance_at: now,
             no_quorum_since: None,
             next_blank_at: now + BLANK_INTERVAL,
@@ -200,6 +210,7 @@ impl SequencerTask {
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, StopReason> {
         let had_events = self.handle_log_events(sequencer).await?;
+        self.pacer.track(sequencer.pending());
         if sequencer.is_unloaded() {
             // The empty shards must not be published. Loading the snapshot may fail and stop Raft.
             if let Some(fault) = self.group.raft().and_then(|raft| raft.fault()) {
@@ -232,6 +243,7 @@ impl SequencerTask {
                 self.has_lost_quorum() && refuse_queued(&self.group)
             }
         };
+        self.pacer.track(sequencer.pending());
         sequencer.take_actions(&mut self.actions);
         let had_actions = !self.actions.is_empty();
         // Publish before replying. A client that has its reply must be able to read the flow of its
@@ -255,8 +267,13 @@ impl SequencerTask {
         sequencer.rebuild_filters();
         self.manage_memory(sequencer);
         let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
-        let has_more = has_work && may_sell && self.should_run_batch(sequencer);
-        Ok(had_events || had_commands || had_actions || has_more)
+        let has_work = has_work && may_sell;
+        let has_more = has_work && self.should_run_batch(sequencer);
+        let is_busy = had_events || had_commands || had_actions || has_more;
+        if has_work && !is_busy {
+            self.wake_at = self.paced_batch_at();
+        }
+        Ok(is_busy)
     }
 
     /// Publishes the size of the shards, and frees what they have discarded.

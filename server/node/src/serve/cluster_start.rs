@@ -18,8 +18,9 @@ use crate::service::initial_policy;
 use crate::settings::node_config::NodeConfig;
 
 /// How many log entries Raft keeps after a snapshot has covered them. A slightly lagging follower
-/// can then catch up from the log. At full load, these entries span a few seconds.
-const ENTRIES_KEPT: u64 = 8192;
+/// can then catch up from the log. On a long link under load, they span about two minutes. They
+/// need no extra disk space, because they are kept as flows anyway.
+const ENTRIES_KEPT: u64 = 131_072;
 
 /// What the start of a node needs besides its settings.
 pub(super) struct NodeStart {

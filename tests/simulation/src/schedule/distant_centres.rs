@@ -5,12 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::{Command, PromotionId};
 use tokio::time::{Instant, sleep};
 
 use super::{Leader, active_leader, grab};
 use crate::environment::machine::Process;
 use crate::environment::net::LossyTcp;
 use crate::sim::Sim;
+use crate::workloads::buyers::promotion_command;
 
 /// A round trip of 31 ms, and 1 % packet loss in each direction.
 const LINK: LossyTcp = LossyTcp {
@@ -65,6 +67,38 @@ pub async fn play_failover(seed: u64) -> Result<bool, String> {
         sim.crash(leader.id);
         sleep(FAILOVER_WITHIN).await;
         Ok(active_leader(sim, leader.promotion, Some(leader.id)).is_some())
+    };
+    super::play(seed, |_| SPEED, schedule).await
+}
+
+/// Sends one grab per millisecond. Returns the most log entries that were in flight.
+pub async fn play_steady_load(seed: u64) -> Result<usize, String> {
+    const GRABS: u64 = 1_000;
+    let schedule = async |sim: &Arc<Sim>| {
+        let promotion = PromotionId::new("steady").expect("an id");
+        let create = Command::CreatePromotion {
+            promotion_id: promotion.clone(),
+            quantity: 2 * GRABS,
+            terms: Box::default(),
+        };
+        promotion_command(sim, &promotion, create).await;
+        let leader = Leader::of(sim, &promotion).await?;
+        separate(
+            sim,
+            LossyTcp {
+                lost_ppm: 0,
+                ..LINK
+            },
+        );
+        let mut in_flight_max = 0;
+        for number in 0..GRABS {
+            let (process, promotion) = (leader.process.clone(), promotion.clone());
+            let buyer = async move { grab(&process, &promotion, &format!("o-{number}")).await };
+            drop(leader.process.life.spawn(buyer));
+            sleep(Duration::from_millis(1)).await;
+            in_flight_max = in_flight_max.max(leader.status().pending_entries);
+        }
+        Ok(in_flight_max)
     };
     super::play(seed, |_| SPEED, schedule).await
 }

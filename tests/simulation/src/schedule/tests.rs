@@ -2,9 +2,9 @@
 //! only with some seeds. For those, the test also asserts that at least one seed reached it.
 
 use crate::{
-    run_delayed_acks, run_distant_centres, run_distant_failover, run_frozen_leader, run_full_disk,
-    run_large_draw, run_leader_transfer, run_lost_voter, run_outage, run_removed_leader,
-    run_slow_clock, run_wrong_clock, seeds,
+    run_delayed_acks, run_distant_centres, run_distant_failover, run_distant_load,
+    run_frozen_leader, run_full_disk, run_large_draw, run_leader_transfer, run_lost_voter,
+    run_outage, run_removed_leader, run_slow_clock, run_wrong_clock, seeds,
 };
 
 /// The number of seeds per scenario. Election timing is random, so only some seeds reach the state
@@ -43,6 +43,12 @@ fn a_leader_with_delayed_acks_serves_no_stale_read() {
         play(SEEDS_DELAYED_ACKS, run_delayed_acks) > 0,
         "no successor sold soon after the delayed responses, so nothing was proved"
     );
+}
+
+#[test]
+fn a_leader_keeps_a_long_link_full() {
+    let in_flight = run_distant_load(1).unwrap();
+    assert!((16..=64).contains(&in_flight), "{in_flight} entries");
 }
 
 #[test]
