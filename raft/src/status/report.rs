@@ -43,6 +43,14 @@ impl Reporter {
         statuses
     }
 
+    /// Whether this node is a leader that accepts writes, or follows a leader with a quorum.
+    pub fn is_ready_for_sales(&self) -> bool {
+        let sales = &self.readiness_statuses()[0];
+        let awaits_other_dc = self.site_status().is_some_and(|it| it.awaits_other_dc());
+        let serves = sales.has_quorum && (sales.deciding || !sales.leads);
+        serves && !awaits_other_dc && self.groups.is_log_readable()
+    }
+
     /// The group statuses, treating a quorum's acknowledgement as valid for `lease`.
     fn statuses_with(&self, lease: Duration) -> Vec<GroupStatus> {
         let groups = &self.groups;

@@ -195,7 +195,9 @@ impl Buyer {
         let until = Instant::now() + ORDER_TIMEOUT;
         loop {
             let address = self.addresses[self.next % self.addresses.len()].clone();
-            let client = self.client.get_or_insert_with(|| Client::new(&address).batched());
+            let client = self
+                .client
+                .get_or_insert_with(|| Client::new(&address).batched());
             let why = match client.try_post("/v1/grabs", body) {
                 Ok(response) if response.status == 200 => return Ok(true),
                 // A business rejection, such as sold out or a limit.

@@ -193,9 +193,15 @@ impl Sale {
         let permit = (grabs > 0).then(|| self.admit(grabs));
         let is_admitted = !matches!(permit, Some(None));
         let (node, deadline) = (self.service.node(), self.service.deadline());
+        // The confirms and cancels of a transaction keep waiting, and so its grabs must wait too.
+        let is_separable = list != SaleList::Transaction || grabs == commands.len();
         let results = match list {
             _ if !is_admitted => {
                 self.refuse_grabs(list, &commands, Refusal::Overloaded)
+                    .await
+            }
+            _ if grabs > 0 && is_separable && self.service.fails_fast() => {
+                self.refuse_grabs(list, &commands, Refusal::Unavailable)
                     .await
             }
             SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),

@@ -154,6 +154,9 @@ impl<'a, F> Pipeline<'a, F> {
         {
             return RequestProgress::Done(result.map_err(Failure::Refused));
         }
+        if is_grab && self.sale.service.fails_fast() {
+            return RequestProgress::Done(Err(Failure::Refused(Refusal::Unavailable)));
+        }
         let permit = is_grab.then(|| self.sale.admit(1)).flatten();
         if is_grab && permit.is_none() {
             return RequestProgress::Done(Err(Failure::NotAdmitted));

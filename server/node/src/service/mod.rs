@@ -7,12 +7,13 @@ mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod orders;
+mod outage;
 mod promotion_search;
 mod recent_reads;
 mod redis_nodes;
 mod storefront;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ struct Shared {
     /// The configured limit of grabs in flight, cached because every grab reads it.
     grabs_max: AtomicU64,
     request_timeout: Duration,
+    has_outage: AtomicBool,
     listings: ListingCache,
     recent_reads: RecentReads,
     leader_reads: LeaderReadLimit,
@@ -140,6 +142,7 @@ impl Service {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),
             config: RwLock::new(Arc::new(config)),
             request_timeout,
+            has_outage: AtomicBool::new(false),
             listings: ListingCache::default(),
             recent_reads: RecentReads::new(node.clone()),
             leader_reads: LeaderReadLimit::default(),
@@ -150,6 +153,7 @@ impl Service {
             shared: Arc::new(shared),
         };
         service.follow_config();
+        qiang_raft::runtime::spawn(service.clone().watch_for_outages());
         service
     }
 

@@ -1,7 +1,7 @@
 //! Half of the replicas become unavailable and then return.
 
 use super::{FAILS_OVER_WITHIN, QUANTITY};
-use qiang_tests::{Cluster, wait_until};
+use qiang_tests::{Cluster, Response, wait_until};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -78,4 +78,43 @@ fn a_follower_stays_unready_while_its_leader_has_no_majority() {
             .then_some(())
             .ok_or(format!("{unready_for:?}"))
     });
+}
+
+#[test]
+fn in_a_known_outage_grabs_fail_at_once_while_a_confirm_waits_for_the_quorum() {
+    let mut cluster = Cluster::of_four();
+    cluster.node(1).promotion("W").create();
+    cluster.node(1).grab("paid", "ann").of("W", 1).granted();
+    let failed_at = Instant::now();
+    for id in [3, 4] {
+        cluster.node_mut(id).kill();
+    }
+    for node in cluster.running() {
+        wait_until(Duration::from_mins(1), "the outage is known", || {
+            let ready = node.get("/readyz");
+            let is_known = ready.status == 503 && ready.json()["outage"] == true;
+            is_known.then_some(()).ok_or(ready.to_string())
+        });
+        assert!(failed_at.elapsed() >= Duration::from_secs(10));
+    }
+    // A request that waits takes the node's whole timeout of 5 s.
+    let waits = |send: &dyn Fn() -> Response| {
+        let sent_at = Instant::now();
+        let status = send().status;
+        (sent_at.elapsed() > Duration::from_secs(4), status)
+    };
+    for node in cluster.running() {
+        for client in [node.batched(), node.unbatched()] {
+            let grab = client.grab("late", "bob").of("W", 1);
+            assert_eq!(waits(&|| grab.response()), (false, 503));
+        }
+    }
+    assert!(waits(&|| cluster.node(2).order("paid").confirm()).0);
+    cluster.node_mut(3).restart();
+    cluster.node_mut(2).wait_ready();
+    let node = cluster.node(2);
+    node.order("late")
+        .response()
+        .refused(404, "order_not_found");
+    node.grab("late", "bob").of("W", 1).granted();
 }

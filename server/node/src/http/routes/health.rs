@@ -28,9 +28,10 @@ pub(crate) fn readyz(context: &ServerContext) -> ApiResult {
     let mut status = context.service.status();
     status.groups = context.service.node().status().readiness_statuses();
     let cluster = context.service.node().cluster();
-    check_not_removed(&cluster.removed, status.node_id)?;
-    readiness(&status)?;
-    check_caught_up(&status)?;
+    check_not_removed(&cluster.removed, status.node_id)
+        .and_then(|()| readiness(&status))
+        .and_then(|()| check_caught_up(&status))
+        .map_err(|problem| problem.with_member("outage", &context.service.is_in_outage()))?;
     Ok(Reply::new(200, Media::Text, &b"ready\n"[..]))
 }
 

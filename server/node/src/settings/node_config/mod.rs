@@ -61,6 +61,9 @@ struct Docs {
     fields: &'static [(&'static str, &'static [&'static str])],
 }
 
+/// The default of `http.request_timeout_ms`.
+pub(crate) const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
+
 section! {
     /// The identity of this node.
     NodeSection {
@@ -106,7 +109,7 @@ section! {
         header_timeout_ms: u64 = 10_000,
         /// How long a request may wait for its outcome before it fails with 504
         /// `outcome_unknown`. The request body must arrive within the same time.
-        request_timeout_ms: u64 = 5_000,
+        request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT,
         /// How long requests in flight may take to finish during a graceful shutdown.
         drain_timeout_ms: u64 = 10_000,
         /// Whether anyone may read GET /v1/availability and /v1/availability/list, without a token
