@@ -37,10 +37,13 @@ fn correct_exchanges(line: &mut Value) {
             .is_some_and(|id| id.ends_with("-exchanged"))
     };
     if line["type"] == "order.changed" && is_exchanged(line) {
-        line["amounts"] = json!([
-            {"paid_cents": 0, "refunded_cents": 0, "moved_cents": -1980},
-            {"paid_cents": 2920, "refunded_cents": 0, "moved_cents": 1980},
-        ]);
+        for amount in line["amounts"].as_array_mut().expect("amounts") {
+            *amount = if amount["refunded_cents"] == 1980 {
+                json!({"paid_cents": 0, "refunded_cents": 0, "moved_cents": -1980})
+            } else {
+                json!({"paid_cents": 2920, "refunded_cents": 0, "moved_cents": 1980})
+            };
+        }
     }
     if let Some(Value::Array(entries)) = line.pointer_mut("/body/entries") {
         for entry in entries.iter_mut().filter(|entry| is_exchanged(entry)) {
