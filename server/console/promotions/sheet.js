@@ -73,7 +73,7 @@ export const show = (_, place) => [
         "label",
         { "data-key": `plan ${settings.plan}` },
         t("sheet.plan"),
-        element("input", { name: "plan", value: settings.plan }),
+        element("input", { name: "plan", value: settings.plan, size: 12 }),
       ),
   ),
   chosen.file && paragraph("note", t(settings.plan ? "sheet.about_plan" : "sheet.without_plan")),

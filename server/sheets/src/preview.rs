@@ -77,7 +77,7 @@ pub enum Outcome {
     Past,
     /// In a plan: staff have discarded or deleted the promotion, and it stays so.
     Removed,
-    /// In a plan: the promotion has ended before the row's end, and it stays so.
+    /// The promotion has ended at another time than the row says, and it stays so.
     Ended,
 }
 

@@ -316,14 +316,14 @@ impl Promotion {
     }
 
     /// Whether the promotion ended by reaching its end time. False if it was called off earlier.
-    pub fn has_run_out(&self, now: UnixMs) -> bool {
+    pub(crate) fn has_run_out(&self, now: UnixMs) -> bool {
         let ended_at = self.closed.map_or(now, |(_, at)| at);
         self.state(now) == PromotionState::Ended
             && self.terms.ends_at.is_some_and(|end| end <= ended_at)
     }
 
     /// Whether the promotion has run out, and was not called off since.
-    pub(crate) fn has_only_run_out(&self, now: UnixMs) -> bool {
+    pub fn has_only_run_out(&self, now: UnixMs) -> bool {
         let is_called_off = (self.closed).is_some_and(|(_, at)| self.called_off_at >= Some(at));
         self.has_run_out(now) && !is_called_off
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
-use qiang_api::reply::plan_view::PlannedJson;
+use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_api::reply::time::Time;
 use serde_json::json;
 
@@ -51,12 +51,12 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
 }
 
 /// Lets shared slots keep their pool when their first slot, which names the pool, has changed. A
-/// new pool would sell the row's quantity a second time.
-pub(super) fn match_pools(rows: &mut [Row], planned: &Planned) {
-    let named: HashSet<&str> = rows.iter().map(Row::id).collect();
+/// new pool would sell the row's quantity a second time. A pool that any row has `named` stays with
+/// that row, even if the row is not imported.
+pub(super) fn match_pools(rows: &mut [Row], planned: &Planned, named: &HashSet<&String>) {
     let mut free: HashMap<_, Vec<&PlannedJson>> = HashMap::new();
     for (id, pool) in planned {
-        if is_pool_of_slots(id) && !named.contains(id.as_str()) {
+        if is_pool_of_slots(id) && !named.contains(id) {
             free.entry(without_start(id)).or_default().push(pool);
         }
     }
@@ -67,7 +67,7 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned) {
         let built_id = row.id().to_owned();
         let pool = planned.get(&built_id).or_else(|| {
             let pools = free.get_mut(&without_start(&built_id))?;
-            let at = pools.iter().position(|pool| overlaps(pool, row))?;
+            let at = pools.iter().position(|pool| is_pool_of(pool, row))?;
             Some(pools.remove(at))
         });
         let Some(pool) = pool else { continue };
@@ -85,7 +85,11 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned) {
     }
 }
 
-fn overlaps(pool: &PlannedJson, row: &Row) -> bool {
+fn is_pool_of(pool: &PlannedJson, row: &Row) -> bool {
+    // A discarded pool has sold nothing, so slots at other times can have a new one.
+    if pool.state == DISCARDED {
+        return pool.planned_starts_at.map(Time::timestamp) == row.time("starts_at");
+    }
     let end = pool.ends_at.map_or(Timestamp::MAX, Time::timestamp);
     pool.starts_at.map(Time::timestamp) < row.time("ends_at") && row.time("starts_at") < Some(end)
 }

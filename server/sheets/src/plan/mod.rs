@@ -40,8 +40,9 @@ impl SheetPlan {
         };
         let planned = &options.planned;
         matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
-        matching::match_pools(rows, planned);
         let mentions = read_mentions(table)?;
+        let named = mentions.values().flat_map(|mention| &mention.ids);
+        matching::match_pools(rows, planned, &named.collect());
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
         for row in rows {
             let mention = &mentions[&row.number];

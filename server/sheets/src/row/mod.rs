@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use super::cell::{self, CellError, Parsed, Unit, number, trimmed};
 use super::file::{Cells, Shown, cell_name};
 use super::headings::{Column, Table};
-use super::{Result, Row, SheetError, Unread, Warning, check_count};
+use super::{Outcome, Result, Row, SheetError, Unread, Warning, check_count};
 use ids::UsedIds;
 pub(crate) use ids::without_start;
 pub(crate) use mentions::{Mention, read_mentions};
@@ -117,7 +117,8 @@ pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
         }
         bounds.check_rows(all.rows.len())?;
     }
-    if all.rows.is_empty() && table.filtered_rows.is_empty() && all.past_slots == 0 {
+    // A plan without rows may still have leftovers.
+    if all.rows.is_empty() && table.filtered_rows.is_empty() && table.options.plan().is_none() {
         return Err(SheetError::Empty);
     }
     omissions::check(&mut all.rows, table);
@@ -142,6 +143,14 @@ fn keep_literal_terms(row: &mut Row, table: &Table<'_>) {
         if known.pointer(pointer) == Some(literal) {
             let names = pointer.split('/').skip(1);
             *names.fold(&mut *promotion, |value, name| &mut value[name]) = literal.clone();
+        } else if known["state"] == "ended"
+            && known["starts_at"] == promotion["starts_at"]
+            && promotion
+                .pointer(pointer)
+                .is_some_and(|own| !own.is_null() && known.pointer(pointer) != Some(own))
+        {
+            // The term was edited, so it does not show how the first import read the cell.
+            row.outcome = Outcome::Ended;
         }
     }
 }

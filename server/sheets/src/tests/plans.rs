@@ -95,6 +95,24 @@ fn shared_slots_keep_their_pool_and_a_pool_in_use_is_not_pruned() {
 }
 
 #[test]
+fn new_slots_take_neither_a_filtered_rows_pool_nor_a_discarded_one() {
+    let mut options = imported("M,5,9,2127/11/11,,10:00,y", SlotQuantity::Shared);
+    let (evening, own_pool) = ("M,5,9,2127/11/11,,20:00,y", "M-21271111-2000-pool");
+    let both = format!("M,5,9,2127/11/11,,10:00,n\n{evening}");
+    assert_eq!(read_rows(&both, &options).rows[0].id(), own_pool);
+    for sale in options.planned.values_mut() {
+        sale.state = "discarded".to_owned();
+    }
+    assert_eq!(read_rows(evening, &options).rows[0].id(), own_pool);
+}
+
+#[test]
+fn removing_the_last_row_leaves_its_sale_over() {
+    let options = imported("M,5,9,2127/11/11,,10:00,y", SlotQuantity::Each);
+    assert_eq!(leftovers("", &options), json!({"M-21271111-1000": null}));
+}
+
+#[test]
 fn a_past_row_is_ignored_whatever_its_cells_say() {
     let rows = "M,lots,9,2127/5/1,2127/5/1,,y\nM,5,9,5月2日,5月2日,,y\nM,5,9,6月2日,,10:00,y\n\
         M,lots,9,2127/5/3,2127/5/30,10:00,y";

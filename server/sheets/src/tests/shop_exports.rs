@@ -41,6 +41,18 @@ fn a_promotion_that_cannot_be_updated_keeps_its_literal_terms() {
 }
 
 #[test]
+fn a_promotion_that_staff_have_ended_early_is_left_alone() {
+    let mut options = woocommerce(true);
+    let known =
+        json!({"state": "ended", "sku_ids": ["'7310"], "ends_at": "2127-05-01T00:00:00.000Z"});
+    options.existing.insert("1".to_owned(), known);
+    assert_eq!(
+        sheet_with(EXPORT, &options).unwrap().rows[0].outcome,
+        Outcome::Ended
+    );
+}
+
+#[test]
 fn an_id_keeps_its_apostrophe_only_if_that_promotion_exists() {
     let mut options = options(&[]);
     options.existing.insert("'2".to_owned(), json!({}));

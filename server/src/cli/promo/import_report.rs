@@ -118,7 +118,7 @@ pub(super) fn print_plan_notes(rows: &[Row], is_json: bool) {
         }
         let what = match row.outcome {
             Outcome::Removed => "was discarded or deleted, and stays so",
-            Outcome::Ended => "has ended before the row's end, and stays so",
+            Outcome::Ended => "has ended, and stays so",
             _ => continue,
         };
         print_stderr(printable(&format!(

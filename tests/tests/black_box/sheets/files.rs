@@ -134,14 +134,25 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
     let rows = &response.json()["rows"];
     let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
     let expected = [
-        json!(["valid", []]),
+        json!(["valid", ["no_sku"]]),
         json!([
             "valid",
-            ["starts_at_once", "price_above_original", "no_limit_per_pin"]
+            [
+                "starts_at_once",
+                "price_above_original",
+                "no_limit_per_pin",
+                "no_sku"
+            ]
         ]),
         json!([
             "valid",
-            ["started_in_the_past", "already_over", "ends_as_day_begins"]
+            [
+                "started_in_the_past",
+                "already_over",
+                "ends_as_day_begins",
+                "no_sku",
+                "no_price"
+            ]
         ]),
         json!(["exists", []]),
     ];

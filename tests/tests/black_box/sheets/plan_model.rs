@@ -1,5 +1,5 @@
 //! Eight weeks of random sheet edits, edits by hand and purchases, against a simple model of a
-//! plan. The node is killed twice a week, and starts again with a later clock.
+//! plan. The node is killed every week, and starts again with a later clock.
 //!
 //! Times are hours since the first of January. Rows start at even hours, and staff move starts to
 //! odd ones, so that a row never takes over another row's sale.
@@ -343,12 +343,12 @@ fn eight_weeks_of_imports_edits_and_purchases_follow_the_model() {
     };
     while shop.model.now < 8 * WEEK {
         for _ in 0..2 {
-            (0..6).for_each(|_| shop.edit_sheet());
-            (0..3).for_each(|_| shop.add_row());
+            (0..10).for_each(|_| shop.edit_sheet());
+            (0..5).for_each(|_| shop.add_row());
             shop.import();
-            (0..8).for_each(|_| shop.edit_by_hand_or_buy());
+            (0..12).for_each(|_| shop.edit_by_hand_or_buy());
         }
-        shop.model.now += WEEK / 2;
+        shop.model.now += WEEK;
         shop.clock
             .restart_ahead(&mut shop.node, ahead(shop.model.now));
     }

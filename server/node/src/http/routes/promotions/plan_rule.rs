@@ -115,7 +115,7 @@ fn reopens(
     if ![earlier.starts_at, known.terms.starts_at].contains(&stated.terms.starts_at) {
         return Err(stated.rejected(Code::Ended).into());
     }
-    Ok(own.is_some() && earlier.ends_at != stated.terms.ends_at && known.has_run_out(now))
+    Ok(own.is_some() && earlier.ends_at != stated.terms.ends_at && known.has_only_run_out(now))
 }
 
 /// Applies to `live` what has changed from `before` to `after`.
