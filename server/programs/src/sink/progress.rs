@@ -51,8 +51,9 @@ impl WaitingFlows {
 #[derive(Debug)]
 struct ProgressState {
     shards: Vec<ShardProgress>,
-    /// The number of flows that the database sink has written. `backlog` has the unwritten flows.
+    /// The number of flows that were delivered from the backlog.
     written: u64,
+    /// The flows that the database lacks, or the changes that a webhook sink holds back.
     backlog: WaitingFlows,
     /// The last known log index.
     log_ends_at: u64,
@@ -129,14 +130,23 @@ impl SinkProgress {
         }
     }
 
-    /// Records how many flows the database lacks, and the time of the oldest.
+    /// Records that a change has moved from its lane to the backlog.
+    pub(super) fn on_held_back(&self, change: &SinkFlow) {
+        let mut state = self.state();
+        state.backlog.flows += 1;
+        let lane = &mut state.shards[usize::from(change.shard)];
+        lane.queued.remove(1, change.at.parse().ok());
+        lane.stalled_since = (lane.queued.flows > 0).then(Instant::now);
+    }
+
+    /// Records how many flows the backlog has, and the time of the oldest.
     pub(super) fn on_backlog(&self, flows: u64, oldest_at: Option<&str>) {
         let since = oldest_at.and_then(|at| at.parse().ok());
         self.state().backlog = WaitingFlows { flows, since };
         self.show();
     }
 
-    /// Records that flows were written to the database, and the time of the last.
+    /// Records that flows of the backlog were delivered, and the time of the last.
     pub(super) fn on_written(&self, flows: u64, last_at: Option<&str>) {
         let mut state = self.state();
         state.written += flows;

@@ -37,6 +37,11 @@ impl Service {
     }
 
     fn refusing(refusals: usize, refusal: &'static str) -> Self {
+        Self::refusing_only("", refusals, refusal)
+    }
+
+    /// Rejects only requests whose body contains `text`.
+    fn refusing_only(text: &'static str, refusals: usize, refusal: &'static str) -> Self {
         let port = free_port();
         let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
         let received = Arc::new(Mutex::new(Vec::new()));
@@ -45,7 +50,7 @@ impl Service {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (to, left) = (to.clone(), left.clone());
-                std::thread::spawn(move || drop(serve(&stream, &to, &left, refusal)));
+                std::thread::spawn(move || drop(serve(&stream, &to, &left, text, refusal)));
             }
         });
         Self {
@@ -80,6 +85,7 @@ fn serve(
     stream: &TcpStream,
     to: &Mutex<Vec<Received>>,
     left: &Mutex<usize>,
+    text: &str,
     refusal: &str,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -102,7 +108,7 @@ fn serve(
         reader.read_exact(&mut body)?;
         let body = String::from_utf8(body).expect("a string");
         let mut left = left.lock().expect("the lock is not poisoned");
-        let response = if *left > 0 {
+        let response = if *left > 0 && body.contains(text) {
             *left -= 1;
             refusal
         } else {
@@ -346,6 +352,59 @@ fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
         changes.sort_by_key(|change| change["order_id"].to_string());
     }
     assert_eq!(found, expected, "each order's changes, in order");
+}
+
+#[test]
+fn a_rejected_change_holds_back_only_its_order_and_survives_a_restart() {
+    let node = Node::start();
+    node.promotion("A").create();
+    node.promotion("C").create();
+    node.grab("lost", "bob").of("A", 1).granted();
+    let first = node.changes("&order_id=lost");
+    // Only the grant names Bob, so the service would accept this order's later change.
+    node.order("lost")
+        .change(&json!({"pin": "cai"}))
+        .expect(200);
+    node.order("lost").cancel("user").expect(200);
+    sell_and_cancel(&node, 0..40);
+    let refusal = "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
+    let service = Service::refusing_only("\"bob\"", usize::MAX, refusal);
+    let (state, log) = (node.scratch("webhook.json"), node.scratch("stderr"));
+    let mut hook = hook(&node, &service, &state);
+    hook.args([
+        "--feed=changes",
+        "--concurrency=2",
+        "--types=order.granted,order.returned",
+    ]);
+    hook.stderr(std::fs::File::create(&log).expect("a file"));
+    let of_lost = || {
+        let mut changes = json_of(&service.wait_for(80));
+        changes.retain(|change| change["order_id"] == "lost");
+        changes
+    };
+    let running = Hook(hook.spawn().expect("a webhook"));
+    assert!(of_lost().is_empty());
+    let rejected = qiang_tests::cursor_in(&first[0], "cursor");
+    wait_until(WITHIN, "all other lanes are saved", || {
+        let text = std::fs::read_to_string(&state).unwrap_or_default();
+        let saved: Value = serde_json::from_str(&text).unwrap_or_default();
+        let is_past = |lane: &u16| saved["cursors"][lane.to_string()].as_u64() >= Some(rejected);
+        ((0..16).filter(is_past).count() == 15)
+            .then_some(())
+            .ok_or(text)
+    });
+    drop(running);
+    let log = std::fs::read_to_string(&log).expect("the log");
+    assert!(log.contains("the changes of order lost"), "{log}");
+
+    *service.refusals.lock().expect("the lock is not poisoned") = 1;
+    let _running = Hook(hook.spawn().expect("a webhook"));
+    let changes = wait_until(WITHIN, "the order's changes arrive", || {
+        let changes = of_lost();
+        (changes.len() == 2).then_some(changes).ok_or(String::new())
+    });
+    assert_eq!(changes[0], first[0]);
+    assert_eq!(changes[1]["type"], "order.returned");
 }
 
 #[test]

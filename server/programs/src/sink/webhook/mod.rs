@@ -3,9 +3,11 @@
 //! (<https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md>).
 //!
 //! Invariant: the flows of a shard and the changes of a lane are delivered in order, one at a time.
-//! Delivery is at least once. After a restart, requests since the last checkpoint are resent with
-//! the same ids.
+//! With `--concurrency` above 1, a change may overtake the rejected changes of other orders and
+//! promotions. Delivery is at least once. After a restart, requests since the last checkpoint are
+//! resent with the same ids.
 
+mod held_back;
 mod refresh;
 mod retry;
 
@@ -30,11 +32,13 @@ use jiff::Timestamp;
 use qiang_api::reply::cursor::Cursor;
 use qiang_api::secret_file;
 use ring::hmac;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
+use self::held_back::{HeldBack, subject_of};
 use self::refresh::Refresher;
-use self::retry::{cause_of, retry_after};
+use self::retry::{FailedAttempt, cause_of};
 use super::FlowOptions;
 use super::change_source::{Cursors, SinkSource};
 use super::feed::Feed;
@@ -62,7 +66,7 @@ const SECRET_VARIABLE: &str = "QIANG_WEBHOOK_SECRET";
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Example:\n  export QIANG_WEBHOOK_SECRET=whsec_$(openssl rand -base64 32)\n  \
-    qiang sink webhook https://shop.example/qiang --feed changes --state webhook.json"
+    qiang sink webhook https://shop.example/qiang --feed changes --concurrency 8 --state webhook.json"
 )]
 pub struct WebhookOptions {
     /// The URL that every change or flow is posted to
@@ -90,15 +94,23 @@ pub struct WebhookOptions {
     #[arg(long, value_enum, default_value_t)]
     pub feed: Feed,
     /// With --feed changes: the number of requests in flight, 1 to 16. With more than the default
-    /// of 1, only the changes of the same order or promotion stay in order
+    /// of 1, only the changes of the same order or promotion stay in order, so a rejected change
+    /// does not delay other orders
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub concurrency: Option<u16>,
     #[command(flatten)]
     pub flows: FlowOptions,
 }
 
-/// The result of a delivery task. It returns only on a fatal error.
+/// The result of a delivery task. An error is fatal.
 type DeliveryResult = Result<(), Failure>;
+
+/// What became of a flow or change.
+enum Outcome {
+    /// It was delivered, given up or filtered out.
+    Done,
+    HoldBack,
+}
 
 struct Webhook {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
@@ -110,7 +122,13 @@ struct Webhook {
     give_up_after: Duration,
     dead_letters: PathBuf,
     refresher: Refresher,
+    /// Every flow up to these positions is delivered, given up or held back.
     cursors: Mutex<Cursors>,
+    held_back: HeldBack,
+    /// Whether the changes of other orders may overtake a rejected one.
+    may_hold_back: bool,
+    /// Keeps the senders and the retries of held-back changes within `--concurrency`.
+    in_flight: Semaphore,
     progress: Arc<SinkProgress>,
 }
 
@@ -123,6 +141,8 @@ pub(super) async fn run(
     let keys = keys(options.secret_file.as_ref())?;
     let (mut file, mut state) =
         StateFile::open(&options.state, &client, options.feed, &options.flows).await?;
+    let (new_subjects, mut held_subjects) = mpsc::unbounded_channel();
+    let concurrency = options.concurrency.map(usize::from);
     let hook = Arc::new(Webhook {
         http: http_client(options.webhook_ca.as_ref())?,
         url: options.url,
@@ -139,6 +159,9 @@ pub(super) async fn run(
             types: options.flows.types.clone(),
         },
         cursors: Mutex::new(state.cursors.clone()),
+        held_back: HeldBack::new(new_subjects),
+        may_hold_back: concurrency > Some(1),
+        in_flight: Semaphore::new(concurrency.unwrap_or(Semaphore::MAX_PERMITS)),
         progress: progress.clone(),
     });
     // Each sender has its own reader, so a sender that is retrying does not delay the others.
@@ -158,12 +181,17 @@ pub(super) async fn run(
     let mut writes = interval(CHECKPOINT_INTERVAL);
     loop {
         let ended = tokio::select! {
-            ended = senders.join_next() => ended,
+            ended = senders.join_next() => ended.filter(|ended| !matches!(ended, Ok(Ok(())))),
+            Some(subject) = held_subjects.recv() => {
+                senders.spawn(hook.clone().send_held_back(subject));
+                continue;
+            }
             _ = writes.tick() => None,
         };
         state.cursors.clone_from(&hook.cursors());
+        hook.held_back.rewind(&mut state.cursors);
         file.write(&state)?;
-        progress.show();
+        hook.held_back.report(&progress);
         if let Some(ended) = ended {
             return ended.unwrap_or_else(|error| Err(Failure::Server(error.to_string())));
         }
@@ -223,56 +251,97 @@ impl Webhook {
         loop {
             let mut page = source.next(0).await?;
             for next in 0..page.flows.len() {
-                if self.types.is_empty() || self.types.contains(&page.flows[next].type_name) {
-                    self.send(&mut page.flows[next..]).await?;
+                let flows = &mut page.flows[next..];
+                let is_wanted = self.types.is_empty() || self.types.contains(&flows[0].type_name);
+                let outcome = if !is_wanted {
+                    Outcome::Done
+                } else if self.held_back.blocks(&flows[0]) {
+                    Outcome::HoldBack
+                } else {
+                    self.send(flows, self.may_hold_back).await?
+                };
+                let flow = &flows[0];
+                match outcome {
+                    Outcome::Done => self.progress.on_delivered(flow.index, flow, 1),
+                    Outcome::HoldBack => {
+                        self.held_back.push(flow.clone()).await;
+                        self.progress.on_held_back(flow);
+                    }
                 }
-                let flow = &page.flows[next];
                 self.cursors().insert(flow.shard, flow.cursor);
-                self.progress.on_delivered(flow.index, flow, 1);
             }
             self.cursors().append(&mut page.cursors);
         }
     }
 
+    /// Sends the held-back changes of one order or promotion, until none is left.
+    async fn send_held_back(self: Arc<Self>, subject: String) -> DeliveryResult {
+        sleep(RETRY_AFTER).await;
+        let mut next = self.held_back.first(&subject);
+        while let Some(change) = next {
+            self.send(&mut [change], false).await?;
+            self.progress.on_written(1, None);
+            next = self.held_back.advance(&subject);
+        }
+        Ok(())
+    }
+
     /// Sends the first of `flows`, retrying until it is accepted or is written to the dead-letter
-    /// file.
-    async fn send(&self, flows: &mut [SinkFlow]) -> Result<(), Failure> {
+    /// file. With `may_hold_back`, a rejection also ends the retries.
+    async fn send(&self, flows: &mut [SinkFlow], may_hold_back: bool) -> Result<Outcome, Failure> {
         self.refresher.refresh_if_stale(flows).await;
         let (started_at, url) = (Instant::now(), &self.url);
         let mut backoff = RETRY_AFTER;
-        while let Some((why, requested)) = self.attempt(&flows[0]).await? {
+        while let Some(failed) = self.attempt(&flows[0]).await? {
+            let why = failed.why;
             let time_left = self.give_up_after.saturating_sub(started_at.elapsed());
             if backoff >= time_left {
                 self.refresher.refresh(flows).await;
                 let flow = &flows[0];
-                let (path, shard, cursor) = (self.dead_letters.display(), flow.shard, flow.cursor);
-                let what = match self.feed {
-                    Feed::Changes => format!("the change with cursor {cursor}"),
-                    Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
-                };
+                let (path, what) = (self.dead_letters.display(), self.describe(flow));
                 print_stderr(format_args!(
                     "{url}: {why}; given up, and written to {path}: {what}"
                 ));
                 self.progress.on_dead_letter();
-                return self.write_dead_letter(flow);
+                return self.write_dead_letter(flow).map(|()| Outcome::Done);
+            }
+            if may_hold_back && failed.is_rejection {
+                let subject = subject_of(&flows[0]);
+                print_stderr(format_args!(
+                    "{url}: {why}; holding back the changes of {subject} to retry them"
+                ));
+                return Ok(Outcome::HoldBack);
             }
             // Cap the receiver's `Retry-After` at the deadline, so that one last attempt is made.
-            let requested = requested.min(time_left);
+            let requested = failed.retry_after.min(time_left);
             let pause = backoff.max(requested);
             if pause >= 8 * RETRY_AFTER {
                 let seconds = pause.as_secs();
-                print_stderr(format_args!("{url}: {why}; trying again in {seconds}s"));
+                let what = self.describe(&flows[0]);
+                print_stderr(format_args!(
+                    "{url}: {why}; trying again in {seconds}s: {what}"
+                ));
             }
             // Add jitter, so that the senders do not retry at the same time.
             sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
             backoff = (backoff * 2).min(RETRY_AFTER_MAX);
             self.refresher.refresh(flows).await;
         }
-        Ok(())
+        Ok(Outcome::Done)
     }
 
-    /// Sends one request. If it fails, returns why, and the delay that the receiver asks for.
-    async fn attempt(&self, flow: &SinkFlow) -> Result<Option<(String, Duration)>, Failure> {
+    /// Names a flow or change in the log.
+    fn describe(&self, flow: &SinkFlow) -> String {
+        let (shard, cursor) = (flow.shard, flow.cursor);
+        match self.feed {
+            Feed::Changes => format!("the change with cursor {cursor}, of {}", subject_of(flow)),
+            Feed::Flows => format!("the flow of shard {shard} with cursor {cursor}"),
+        }
+    }
+
+    /// Sends one request. Returns `None` if the receiver accepts it.
+    async fn attempt(&self, flow: &SinkFlow) -> Result<Option<FailedAttempt>, Failure> {
+        let _permit = self.in_flight.acquire().await;
         let response = timeout(RESPONSE_TIMEOUT, self.http.request(self.request(flow)?)).await;
         Ok(Some(match response {
             Ok(Ok(response)) if response.status().is_success() => return Ok(None),
@@ -282,15 +351,12 @@ impl Webhook {
                 let message = format!("{url} accepts no more {feed}: it responded with 410");
                 return Err(Failure::Refused(message));
             }
-            Ok(Ok(response)) => (
-                format!("it responded with {}", response.status().as_u16()),
-                retry_after(response.headers(), Timestamp::now()),
-            ),
-            Ok(Err(error)) => (cause_of(&error), Duration::ZERO),
-            Err(_) => (
-                format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()),
-                Duration::ZERO,
-            ),
+            Ok(Ok(response)) => FailedAttempt::with_response(response.status(), response.headers()),
+            Ok(Err(error)) => FailedAttempt::without_response(cause_of(&error)),
+            Err(_) => FailedAttempt::without_response(format!(
+                "it did not respond within {} s",
+                RESPONSE_TIMEOUT.as_secs()
+            )),
         }))
     }
 

@@ -41,7 +41,8 @@ impl Refresher {
     /// `flows` must be consecutive. Waits until a node responds.
     pub(super) async fn refresh(&self, flows: &mut [SinkFlow]) {
         let first = &flows[0];
-        let Ok(page) = until_responds(|| self.read_from(first)).await else {
+        let limit = if flows.len() == 1 { 1 } else { PAGE_FLOWS };
+        let Ok(page) = until_responds(|| self.read_from(first, limit)).await else {
             // The cluster no longer has these flows, so deliver the copies that were read earlier.
             // The next regular read of the feed reports the cause.
             let now = Some(Instant::now());
@@ -54,11 +55,11 @@ impl Refresher {
         }
     }
 
-    async fn read_from(&self, first: &SinkFlow) -> Result<Vec<SinkFlow>, Failure> {
+    async fn read_from(&self, first: &SinkFlow, limit: u64) -> Result<Vec<SinkFlow>, Failure> {
         let (client, wanted, after) = (&self.client, &self.wanted, first.cursor - 1);
         if self.feed == Feed::Flows {
             let reader = HttpFlowReader::new(client, first.shard, Some(after));
-            let mut reader = reader.filtered(wanted.clone()).with_limit(PAGE_FLOWS);
+            let mut reader = reader.filtered(wanted.clone()).with_limit(limit);
             let page = reader.next(Duration::ZERO).await?;
             return SinkFlow::received(client, page.lines());
         }
@@ -68,7 +69,7 @@ impl Refresher {
             ..ChangeFilter::default()
         };
         let reader = ChangeReader::new(client, after, wanted.history.clone(), filter);
-        let page = reader.with_limit(PAGE_FLOWS).next(Duration::ZERO).await?;
+        let page = reader.with_limit(limit).next(Duration::ZERO).await?;
         page.changes().map(as_flow).collect()
     }
 }

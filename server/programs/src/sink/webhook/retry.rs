@@ -3,15 +3,43 @@
 use std::error::Error;
 use std::time::Duration;
 
-use hyper::HeaderMap;
 use hyper::header::RETRY_AFTER;
+use hyper::{HeaderMap, StatusCode};
 use hyper_util::client::legacy;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 
+/// A request that the receiver has not accepted.
+pub(super) struct FailedAttempt {
+    pub(super) why: String,
+    /// The delay that the receiver asks for.
+    pub(super) retry_after: Duration,
+    /// Whether the receiver may accept other changes. Otherwise it is down or overloaded.
+    pub(super) is_rejection: bool,
+}
+
+impl FailedAttempt {
+    pub(super) fn with_response(status: StatusCode, headers: &HeaderMap) -> Self {
+        let (status, retry_after) = (status.as_u16(), retry_after(headers, Timestamp::now()));
+        FailedAttempt {
+            why: format!("it responded with {status}"),
+            retry_after,
+            is_rejection: retry_after.is_zero() && !matches!(status, 429 | 502..=504),
+        }
+    }
+
+    pub(super) fn without_response(why: String) -> Self {
+        FailedAttempt {
+            why,
+            retry_after: Duration::ZERO,
+            is_rejection: false,
+        }
+    }
+}
+
 /// The delay that a response asks for: a number of seconds, or the time until an HTTP date. Zero if
 /// the header is absent, invalid or in the past.
-pub(super) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
+fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
     let delay = |text: &str| {
         let until = || DateTimeParser::new().parse_timestamp(text).ok();
         let seconds = text.parse().ok().map(Duration::from_secs);
