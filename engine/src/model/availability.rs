@@ -92,10 +92,15 @@ pub struct Availability {
 
 impl Availability {
     /// The availability of a promotion. `pools` has each of its pools in order, or `None` for a
-    /// pool that was purged.
-    pub fn of(view: &PromotionView, pools: &[Option<PromotionView>], now: UnixMs) -> Self {
+    /// pool that was purged. Without a `channel`, the buyer may use any.
+    pub fn of(
+        view: &PromotionView,
+        pools: &[Option<PromotionView>],
+        channel: Option<Channel>,
+        now: UnixMs,
+    ) -> Self {
         let promotion = &view.promotion;
-        let channel = best_channel(promotion, pools);
+        let channel = channel.unwrap_or_else(|| best_channel(promotion, pools));
         // As in a grab, the promotion is checked before its pools, and its state before its stock.
         let check = |waits: bool| {
             let check_stock = |source: &PromotionView| match source.free_units() {

@@ -25,7 +25,7 @@ pub fn check(
     let pool = |id| leader.published.get(id).map(|pool| pool.view(0));
     let pools: Vec<_> = promotion.terms.pools.iter().map(pool).collect();
     let waiting = published.waiting().unwrap_or(0);
-    let shown = Availability::of(&published.view(0), &pools, context.now);
+    let shown = Availability::of(&published.view(0), &pools, None, context.now);
     let mut kept = pools
         .iter()
         .flatten()
@@ -70,6 +70,10 @@ pub fn check(
         "{shown:?}: {plain:?}"
     );
     assert_eq!(shown.rejection.is_none(), plain.contains(&None));
+    for (channel, decided) in promotion.terms.channels.iter().zip(&plain) {
+        let shown = Availability::of(&published.view(0), &pools, Some(channel), context.now);
+        assert_eq!(shown.rejection.is_none(), decided.is_none(), "{channel:?}");
+    }
     let has_room = (promotion.terms.waiting_list).is_some_and(|list| waiting < list.max);
     assert_eq!(shown.is_list_open, has_room && waits.contains(&None));
     let is_pools_fault = shown.rejection == Some(Code::Stopped) && !promotion.stopped;

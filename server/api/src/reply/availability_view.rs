@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use qiang_engine::availability::Availability;
 use qiang_engine::command::Code;
-use qiang_engine::promotion::{Price, PromotionState, PromotionView, Terms};
+use qiang_engine::promotion::{Channel, Price, PromotionState, PromotionView, Terms};
 use qiang_engine::{PromotionId, Rejection, UnixMs};
 use serde::Serialize;
 
@@ -73,6 +73,7 @@ pub struct AvailabilityView {
     total_quantity: u64,
     limit_per_pin: Option<u64>,
     is_revealed: bool,
+    is_on_channel: bool,
     is_stale: bool,
 }
 
@@ -105,6 +106,7 @@ impl AvailabilityView {
     pub fn new(
         mut view: PromotionView,
         pools: &[Option<PromotionView>],
+        channel: Option<Channel>,
         now: UnixMs,
         disclosure: Disclosure,
     ) -> Self {
@@ -115,16 +117,19 @@ impl AvailabilityView {
                 .map_or(0, |it| it.promotion.counters.remaining)
         };
         view.pool_remaining.0 = pools.iter().map(remaining).min();
-        let availability = Availability::of(&view, pools, now);
+        let availability = Availability::of(&view, pools, channel, now);
         let is_revealed = disclosure.reveals(&view, pools, now);
         let capped = |count: u64| count.min(disclosure.count_max);
         let state = view.state(now);
         let available = capped(view.available());
         // A grab must be within the limits of the promotion and of each of its pools.
-        let sources = pools.iter().flatten().chain([&view]);
-        let per_pin = sources
+        let sources = || pools.iter().flatten().chain([&view]);
+        let per_pin = sources()
             .filter_map(|it| it.promotion.terms.limits.per_pin)
             .min();
+        let is_on_channel = channel.is_none_or(|channel| {
+            sources().all(|it| it.promotion.terms.channels.contains(channel))
+        });
         let promotion = view.promotion;
         let counters = promotion.counters;
         AvailabilityView {
@@ -135,6 +140,7 @@ impl AvailabilityView {
             total_quantity: capped(promotion.total_quantity()),
             limit_per_pin: per_pin.map(|units| capped(units.into())),
             is_revealed,
+            is_on_channel,
             is_stale: false,
             promotion_id: promotion.id,
             terms: promotion.terms,
@@ -163,6 +169,11 @@ impl AvailabilityView {
     /// Whether the reader may know the sale's price, and find the sale by SKU.
     pub fn is_revealed(&self) -> bool {
         self.is_revealed
+    }
+
+    /// Whether the promotion and all its pools allow the reader's channel.
+    pub fn is_on_channel(&self) -> bool {
+        self.is_on_channel
     }
 
     pub fn terms(&self) -> &Terms {

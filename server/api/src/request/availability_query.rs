@@ -8,7 +8,9 @@ use std::borrow::Cow;
 use qiang_engine::PromotionId;
 use qiang_engine::ids::check_id;
 use qiang_engine::limits::ID_BYTES_MAX;
+use qiang_engine::promotion::Channel;
 
+use super::channels::{DeclaredChannels, check_channel};
 use super::query::Query;
 use crate::Problem;
 
@@ -31,6 +33,9 @@ const LITERAL: [bool; 256] = {
 pub struct AvailabilityQuery<'a> {
     pub promotion_ids: Vec<PromotionId>,
     pub sku_ids: Vec<Cow<'a, str>>,
+    pub channel: Option<Channel>,
+    /// Whether a SKU adds only the next of its coming sales.
+    pub is_current: bool,
 }
 
 impl<'a> AvailabilityQuery<'a> {
@@ -38,22 +43,31 @@ impl<'a> AvailabilityQuery<'a> {
     ///
     /// # Errors
     /// 400, naming the parameter.
-    pub fn parse_one(query: Option<&str>) -> Result<PromotionId, Problem> {
+    pub fn parse_one(
+        query: Option<&str>,
+        declared: &dyn DeclaredChannels,
+    ) -> Result<(PromotionId, Option<Channel>), Problem> {
         let mut query = Query::parse(query)?;
         let id = query.take_id("promotion_id")?;
+        let channel = take_channel(&mut query, declared)?;
         query.finish()?;
-        id.ok_or_else(|| Problem::invalid("promotion_id", "this parameter is required"))
+        let id =
+            id.ok_or_else(|| Problem::invalid("promotion_id", "this parameter is required"))?;
+        Ok((id, channel))
     }
 
     /// Parses the query of `/v1/availability/list`.
     ///
     /// # Errors
     /// 400, naming the parameter.
-    pub fn parse_list(query: Option<&'a str>) -> Result<Self, Problem> {
+    pub fn parse_list(
+        query: Option<&'a str>,
+        declared: &dyn DeclaredChannels,
+    ) -> Result<Self, Problem> {
         let mut rest = query.unwrap_or_default();
         let mut list = AvailabilityQuery {
-            promotion_ids: Vec::new(),
             sku_ids: Vec::with_capacity(LIST_PARAMETERS_MAX),
+            ..Self::default()
         };
         while !rest.is_empty() {
             let sku_count = list.sku_ids.len();
@@ -62,7 +76,7 @@ impl<'a> AvailabilityQuery<'a> {
                 rest = after;
             } else {
                 let (parameter, after) = rest.split_once('&').unwrap_or((rest, ""));
-                list.add(parameter)?;
+                list.add(parameter, declared)?;
                 rest = after;
             }
             if list.promotion_ids.len() + list.sku_ids.len() > LIST_PARAMETERS_MAX {
@@ -72,7 +86,7 @@ impl<'a> AvailabilityQuery<'a> {
         Ok(list)
     }
 
-    fn add(&mut self, parameter: &str) -> Result<(), Problem> {
+    fn add(&mut self, parameter: &str, declared: &dyn DeclaredChannels) -> Result<(), Problem> {
         let mut query = Query::parse(Some(parameter))?;
         self.promotion_ids
             .extend(query.take_id::<PromotionId>("promotion_id")?);
@@ -80,8 +94,27 @@ impl<'a> AvailabilityQuery<'a> {
             check_id(&sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
             self.sku_ids.push(Cow::Owned(sku_id));
         }
+        if let Some(channel) = take_channel(&mut query, declared)?
+            && self.channel.replace(channel).is_some()
+        {
+            return Err(Problem::invalid("channel", "is given twice"));
+        }
+        self.is_current |= query.take_flag("current")?;
         query.finish()
     }
+}
+
+fn take_channel(
+    query: &mut Query<'_>,
+    declared: &dyn DeclaredChannels,
+) -> Result<Option<Channel>, Problem> {
+    let Some(name) = query.take("channel") else {
+        return Ok(None);
+    };
+    let channel = name.parse::<Channel>();
+    let channel = channel.map_err(|error| Problem::invalid("channel", &error.to_string()))?;
+    check_channel("channel", &channel, declared)?;
+    Ok(Some(channel))
 }
 
 /// If `query` starts with a valid SKU that needs no decoding, returns it and the other parameters.
@@ -115,7 +148,7 @@ mod tests {
     #[test]
     fn skus_and_promotion_ids_are_decoded_in_order() {
         let query = "sku_id=a=1&&promotion_id=P%201&sku_id=b+c&sku%5Fid=%E8%8C%B6&sku_id=d&";
-        let list = AvailabilityQuery::parse_list(Some(query)).unwrap();
+        let list = AvailabilityQuery::parse_list(Some(query), &Vec::new()).unwrap();
         assert_eq!(list.sku_ids, ["a=1", "b c", "茶", "d"]);
         assert_eq!(list.promotion_ids, [PromotionId::new("P 1").unwrap()]);
     }
@@ -123,7 +156,7 @@ mod tests {
     #[test]
     fn an_invalid_list_names_its_parameter() {
         let full = "sku_id=a&promotion_id=b&".repeat(LIST_PARAMETERS_MAX / 2);
-        AvailabilityQuery::parse_list(Some(&full)).unwrap();
+        AvailabilityQuery::parse_list(Some(&full), &Vec::new()).unwrap();
         for (query, field) in [
             (format!("{full}sku_id=c"), "sku_id"),
             (format!("{full}promotion_id=c"), "promotion_id"),
@@ -133,8 +166,12 @@ mod tests {
             ("sku_id=a%f".to_owned(), "sku_id"),
             ("promotion_id".to_owned(), "promotion_id"),
             ("sku_id=a&colour=red".to_owned(), "colour"),
+            ("channel=wbe".to_owned(), "channel"),
+            ("channel=".to_owned(), "channel"),
+            ("channel=web&channel=app".to_owned(), "channel"),
+            ("current=1".to_owned(), "current"),
         ] {
-            let problem = AvailabilityQuery::parse_list(Some(&query)).unwrap_err();
+            let problem = AvailabilityQuery::parse_list(Some(&query), &Vec::new()).unwrap_err();
             assert_eq!(problem.field(), field, "{query}");
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use qiang_api::reply::availability_view::{AvailabilityView, Disclosure};
 use qiang_api::request::availability_query::{AvailabilityQuery, LIST_PARAMETERS_MAX};
-use qiang_engine::promotion::PromotionView;
+use qiang_engine::promotion::{Channel, PromotionView};
 use qiang_engine::{PromotionId, Refusal, UnixMs};
 use qiang_raft::{LeaderContact, ReadView, SkuLookup, SkuSelection};
 use tokio::sync::Semaphore;
@@ -52,6 +52,27 @@ impl SkuPositions {
     }
 }
 
+/// Finds each SKU's next sale among coming sales that are sorted by start time. Sales that start
+/// together are all kept, because they may be in different currencies.
+#[derive(Default)]
+struct NextSales {
+    starts_at: Option<UnixMs>,
+    /// The SKUs of the sales that start before `starts_at`.
+    earlier: SkuPositions,
+    seen: SkuPositions,
+}
+
+impl NextSales {
+    /// Returns those SKUs of a sale that have no earlier one.
+    fn select(&mut self, starts_at: Option<UnixMs>, skus: SkuPositions) -> SkuPositions {
+        if starts_at != self.starts_at {
+            (self.starts_at, self.earlier) = (starts_at, self.seen);
+        }
+        self.seen.0 |= skus.0;
+        SkuPositions(skus.0 & !self.earlier.0)
+    }
+}
+
 /// Promotions, each with the requested SKUs under which it was found.
 type Matches = Vec<(PromotionId, SkuPositions)>;
 
@@ -67,16 +88,22 @@ impl AvailabilityList {
     fn new(
         mut entries: Vec<(AvailabilityView, SkuPositions)>,
         query: &AvailabilityQuery<'_>,
+        now: UnixMs,
     ) -> Self {
-        // The index knows only a promotion's own times, so it may have found a secret sale.
-        entries.retain_mut(|(view, sku_positions)| {
-            if !view.is_revealed() {
-                *sku_positions = SkuPositions::default();
-            }
-            view.is_revealed() || query.promotion_ids.contains(view.promotion_id())
-        });
         // The entries are already sorted by id, and the sort is stable.
         entries.sort_by_key(|(view, _)| view.terms().starts_at);
+        let mut next_sales = NextSales::default();
+        entries.retain_mut(|(view, sku_positions)| {
+            let starts_at = view.terms().starts_at;
+            // The index knows only a promotion's own times, so it may have found a secret sale, or
+            // one for another channel.
+            if !view.is_revealed() || !view.is_on_channel() {
+                *sku_positions = SkuPositions::default();
+            } else if query.is_current && starts_at > Some(now) {
+                *sku_positions = next_sales.select(starts_at, *sku_positions);
+            }
+            sku_positions.0 != 0 || query.promotion_ids.contains(view.promotion_id())
+        });
         let is_stale = false;
         AvailabilityList { entries, is_stale }
     }
@@ -110,6 +137,7 @@ impl Default for LeaderReadLimit {
 pub(crate) struct Storefront<'a> {
     service: &'a Service,
     disclosure: Disclosure,
+    channel: Option<Channel>,
     pub(crate) now: UnixMs,
 }
 
@@ -119,6 +147,7 @@ impl Service {
         Storefront {
             service: self,
             disclosure,
+            channel: None,
             now: self.now(),
         }
     }
@@ -130,6 +159,11 @@ impl Service {
 }
 
 impl Storefront<'_> {
+    /// Reads for buyers on this channel, instead of on any.
+    pub(crate) fn on_channel(self, channel: Option<Channel>) -> Self {
+        Self { channel, ..self }
+    }
+
     /// Reads a promotion without waiting. `None` unless the replica is recent and has it.
     pub(crate) fn try_one(self, id: &PromotionId) -> Option<AvailabilityView> {
         let recent = self.service.recent_reads();
@@ -193,7 +227,7 @@ impl Storefront<'_> {
         view: PromotionView,
         pools: &[Option<PromotionView>],
     ) -> Option<AvailabilityView> {
-        let view = AvailabilityView::new(view, pools, self.now, self.disclosure);
+        let view = AvailabilityView::new(view, pools, self.channel, self.now, self.disclosure);
         (view.is_revealed() || !self.disclosure.hides_unrevealed).then_some(view)
     }
 
@@ -210,7 +244,7 @@ impl Storefront<'_> {
         for (id, sku_positions) in matches {
             entries.extend(self.one_in(replica, &id).map(|view| (view, sku_positions)));
         }
-        AvailabilityList::new(entries, query)
+        AvailabilityList::new(entries, query, self.now)
     }
 
     /// The promotions of a SKU that the reader may find. `None` if it may find none.
@@ -271,7 +305,7 @@ impl Storefront<'_> {
         let reads: Vec<_> = matches.iter().map(|it| self.one_on_leader(&it.0)).collect();
         let views = try_join_all(reads).await?.into_iter().zip(&matches);
         let entries = views.filter_map(|(view, (_, sku_positions))| Some((view?, *sku_positions)));
-        Ok(AvailabilityList::new(entries.collect(), query))
+        Ok(AvailabilityList::new(entries.collect(), query, self.now))
     }
 
     async fn one_on_leader(self, id: &PromotionId) -> Result<Option<AvailabilityView>, Refusal> {

@@ -84,6 +84,42 @@ fn a_list_has_each_promotion_once_by_start_time_with_the_skus_that_found_it() {
 }
 
 #[test]
+fn a_page_can_ask_for_its_channel_and_for_only_the_running_and_next_sales() {
+    let node = Node::start();
+    sell_tea(&node);
+    let tea = |id: &str| node.promotion(id).with("sku_ids", json!(["tea"]));
+    tea("app").channels(&["app"]).price(900, 100).create();
+    tea("pooled")
+        .pools(&["app"])
+        .starts_in_ms(HOUR_MS / 2)
+        .create();
+    let found = |query: &str| ids(&node, &format!("sku_id=tea&{query}"));
+    assert_eq!(found("channel=web"), ["now", "soon", "tomorrow"]);
+    assert_eq!(found("channel=web&current=true"), ["now", "soon"]);
+    assert_eq!(found("channel=app&current=true"), ["app", "now", "pooled"]);
+    let two_skus = list(&node, "sku_id=tea&sku_id=tomorrow&channel=web&current=true");
+    assert_eq!(
+        shown(&two_skus, &["sku_ids"]),
+        json!([[["tea"]], [["tea"]], [["tomorrow"]]])
+    );
+    for (channel, expected) in [
+        ("web", json!([["channel_closed", 900]])),
+        ("app", json!([[null, 100]])),
+    ] {
+        let query = format!("promotion_id=app&channel={channel}");
+        assert_eq!(
+            shown(&list(&node, &query), &["reason", "current_price_cents"]),
+            expected
+        );
+        let one = node.get(&format!("/v1/availability?{query}")).expect(200);
+        assert_eq!(
+            json!([[one["reason"], one["current_price_cents"]]]),
+            expected
+        );
+    }
+}
+
+#[test]
 fn a_sku_gives_its_ten_latest_running_and_its_ten_next_promotions() {
     let node = Node::start();
     for hours in (-11..=11).rev().filter(|hours| *hours != 0) {

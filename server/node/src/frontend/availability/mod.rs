@@ -68,20 +68,24 @@ impl<'a> AvailabilityRequest<'a> {
         query: Option<&'a str>,
         known_tags: &'a [u8],
     ) -> Result<Self, Problem> {
-        let target = if route == Route::Availability {
-            Target::One(AvailabilityQuery::parse_one(query)?)
+        let (target, channel) = if route == Route::Availability {
+            let (id, channel) = AvailabilityQuery::parse_one(query, &context.service)?;
+            (Target::One(id), channel)
         } else if *identity == ClientIdentity::UnknownToken {
             // The public view may be empty. A shop whose token was revoked must not take that for
             // the end of its sales.
             return Err(Problem::unknown_token());
         } else {
-            Target::List(AvailabilityQuery::parse_list(query)?)
+            let query = AvailabilityQuery::parse_list(query, &context.service)?;
+            let channel = query.channel;
+            (Target::List(query), channel)
         };
         let is_public = gets_public_view(&context.auth, identity);
         let disclosure = context.auth.availability_public.filter(|_| is_public);
         let storefront = context
             .service
-            .storefront(disclosure.unwrap_or(Disclosure::FULL));
+            .storefront(disclosure.unwrap_or(Disclosure::FULL))
+            .on_channel(channel);
         Ok(AvailabilityRequest {
             storefront,
             target,
