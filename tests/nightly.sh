@@ -234,12 +234,12 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade | site | containers | systemd) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | shops | site | containers | systemd) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade site containers systemd)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -255,6 +255,10 @@ run_nightly() {
                 ;;
             mutants) check_mutants "$MUTANT_SEEDS" ;;
             upgrade) check upgrade test_upgrade ;;
+            shops)
+                check "shop-$from" test_shop shop --seed "$from" --rounds 5
+                check "oscar-$from" test_shop oscar --seed "$from"
+                ;;
             site) check site test_site ;;
             containers) check containers test_containers ;;
             systemd) check systemd test_systemd ;;
@@ -280,6 +284,12 @@ test_features() {
     AGREEMENT_STRETCHES=40 TEST_EXPIRING_ORDERS=200000 \
         run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
     echo "TEST_SEED=$1"
+}
+
+# Drives an example shop through the scenarios of a real one.
+test_shop() {
+    build_binary
+    examples/python shop tests/shops/run.py "$@"
 }
 
 # Builds the manual's site, and uses its search, diagrams and API reference in a browser.

@@ -1,157 +1,41 @@
-"""Starts the shop, and a demo cluster for it unless the nodes of another cluster are given."""
+"""Runs the shop's web server and its background tasks."""
 
 import argparse
 import asyncio
-import contextlib
-import json
-import logging
-import os
-import signal
 import sqlite3
-import sys
-from collections.abc import AsyncIterator
-from datetime import UTC, datetime, timedelta
 
 from aiohttp import web
-from qiang import ApiError, AsyncClient, Limits, Price, QiangError
+from qiang import AsyncClient
 
-from . import checkout
-from .catalogue import CURRENCY, PRODUCTS
+from . import launch
+from .checkout import Checkout
 from .database import Database
+from .offers import Offers
+from .provider import Provider
 from .web import create_app
 
-SLOT_LENGTH = timedelta(hours=2)
-# The sale price of each product, for each time slot.
-SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900}]
 
-
-class StartError(Exception):
-    """The shop cannot start."""
-
-
-def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        prog="examples/shop/run",
-        description="A storefront on qiang. QIANG_TOKEN has the token for a cluster that needs one.",
-    )
-    add = parser.add_argument
-    add("--port", type=port, default=8080, help="the shop's port on 127.0.0.1 (default: %(default)s)")
-    add("--qiang", metavar="URL", action="append", help="a node of a running cluster; repeat it for each node")
-    add("--demo-port", metavar="PORT", type=port, default=7420, help="without --qiang: the demo cluster's first port")
-    add("--database", metavar="FILE", default=":memory:", help="with --qiang: keep the orders in this SQLite file")
-    add("--stock", type=int, default=100, help="each product's units in a new warehouse (default: %(default)s)")
-    add = parser.add_argument_group("terms of the promotions, if they do not exist yet").add_argument
-    add("--units", type=int, default=5, help="default: %(default)s")
-    add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
-    add("--pay-within", metavar="SECONDS", type=seconds, default=30, help="default: %(default)s")
-    arguments = parser.parse_args()
-    if arguments.database != ":memory:" and not arguments.qiang:
-        parser.error("--database needs --qiang, because the demo cluster forgets its orders when it stops")
-    return arguments
-
-
-def port(text: str) -> int:
-    if not 0 <= int(text) <= 65535:
-        raise ValueError(text)
-    return int(text)
-
-
-def seconds(text: str) -> int:
-    if not 0 <= int(text) <= timedelta(days=365).total_seconds():
-        raise ValueError(text)
-    return int(text)
-
-
-@contextlib.asynccontextmanager
-async def demo_cluster(base_port: int) -> AsyncIterator[list[str]]:
-    """Runs `qiang demo`, and yields the URLs of its nodes."""
-    binary = os.environ.get("QIANG_BINARY", "qiang")
-    command = [binary, "demo", "--base-port", str(base_port), "-o", "json"]
+async def serve(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
     try:
-        demo = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
-    except OSError as error:
-        raise StartError(f"cannot run {binary}: {error.strerror}. Use ./dev shop, or set QIANG_BINARY") from None
+        db, provider = Database(arguments.database), Provider(f"{arguments.database}.payments")
+        db.fill_warehouse(arguments.stock)
+    except sqlite3.Error as error:
+        raise launch.StartError(f"cannot open the database {arguments.database}: {error}") from None
+    checkout, offers = Checkout(qiang, db, provider), Offers(qiang)
+    await offers.refresh()
+    runner = web.AppRunner(create_app(checkout, offers), access_log=None)
+    await runner.setup()
     try:
-        ready = demo.stdout and await demo.stdout.readline()
-        if not ready:
-            raise StartError("the demo cluster did not start. If its ports are in use, choose others with --demo-port")
-        nodes = json.loads(ready)["nodes"]
-        print(f"To see a failover, kill the leader: node 1 has pid {nodes[0]['pid']}")
-        yield [f"http://{node['http']}" for node in nodes]
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            demo.terminate()
-        await demo.wait()
-
-
-async def plan_sales(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
-    """Creates the promotions of both time slots, unless an earlier run has created them."""
-    first_start = datetime.now(UTC) + timedelta(seconds=arguments.starts_in)
-    for number, prices in enumerate(SLOTS):
-        starts_at = first_start + number * SLOT_LENGTH
-        for sku, sale_cents in prices.items():
-            product = PRODUCTS[sku]
-            try:
-                await qiang.get_promotion(f"{sku}-sale")
-            except ApiError as error:
-                if error.code != "promotion_not_found":
-                    raise
-                await qiang.create_promotion(
-                    f"{sku}-sale",
-                    title=product.title,
-                    sku_ids=[sku],
-                    quantity=arguments.units,
-                    starts_at=starts_at,
-                    ends_at=starts_at + SLOT_LENGTH,
-                    limits=Limits(per_pin=1),
-                    payment_timeout_ms=arguments.pay_within * 1000,
-                    price=Price(original_cents=product.usual_cents, promotion_cents=sale_cents, currency=CURRENCY),
-                )
-
-
-async def serve(arguments: argparse.Namespace) -> None:
-    async with contextlib.AsyncExitStack() as stack:
-        nodes = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
-        qiang = await stack.enter_async_context(AsyncClient(nodes, token=os.environ.get("QIANG_TOKEN")))
-        await plan_sales(qiang, arguments)
-        try:
-            db = Database(arguments.database)
-            db.fill_warehouse(arguments.stock)
-        except sqlite3.Error as error:
-            raise StartError(f"cannot open the database {arguments.database}: {error}") from None
-
-        runner = web.AppRunner(create_app(qiang, db), access_log=None)
-        await runner.setup()
-        stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", arguments.port).start()
-        print(f"shop:    http://127.0.0.1:{runner.addresses[0][1]}")
-        print(f"console: {nodes[0]}/console")
-        print("Ctrl-C stops the shop.", flush=True)
-
+        launch.announce(runner.addresses[0][1], arguments)
         # If a task fails, for example after the cluster was restored from a backup, the shop must stop selling.
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(checkout.settle_payments(qiang, db))
-            tasks.create_task(checkout.follow_returns(qiang, db))
-
-
-async def serve_until_stopped(arguments: argparse.Namespace) -> None:
-    serving = asyncio.create_task(serve(arguments))
-    for stop in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(stop, serving.cancel)
-    with contextlib.suppress(asyncio.CancelledError):
-        await serving
-
-
-def main() -> None:
-    logging.basicConfig(format="shop: %(message)s")
-    try:
-        asyncio.run(serve_until_stopped(parse_arguments()))
-    except* (StartError, QiangError, OSError, ValueError, sqlite3.Error) as errors:
-        failure = errors.exceptions[0]
-    else:
-        return
-    sys.exit(f"shop: {failure}")
+            tasks.create_task(offers.keep_fresh())
+            tasks.create_task(checkout.work_through_outbox())
+            tasks.create_task(checkout.follow_changes())
+    finally:
+        await runner.cleanup()
 
 
 if __name__ == "__main__":
-    main()
+    launch.main("examples/shop/run", serve)

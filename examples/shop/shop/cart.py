@@ -1,16 +1,18 @@
 """The cart that a browser submits. Each line has the price that the buyer saw, and the shop never charges another.
 
-Invariant: the browser is not trusted. A usual price is checked here, and a sale price against the grant.
+Invariant: the browser is not trusted. A usual price is checked here, and a sale price by qiang.
 """
 
+from collections import Counter
 from dataclasses import dataclass
 
-from qiang import AvailabilityList, Granted
+import qiang
 
 from .catalogue import CURRENCY, PRODUCTS
 from .offers import offers_of
 
 QUANTITY_MAX = 99
+PRICE_CENTS_MAX = 10**9
 
 
 @dataclass(frozen=True)
@@ -38,27 +40,28 @@ def _parse_line(line: object) -> Line:
             "price_cents": int(cents),
             "promotion_id": str() | None as sale,
         }:
-            if sku in PRODUCTS and 1 <= quantity <= QUANTITY_MAX:
+            if sku in PRODUCTS and 1 <= quantity <= QUANTITY_MAX and 0 <= cents <= PRICE_CENTS_MAX:
                 return Line(sku, quantity, cents, sale)
     raise ValueError(f"not a line of a cart: {line}")
 
 
-def is_offered(line: Line, offers: AvailabilityList) -> bool:
+def is_offered(line: Line, offers: qiang.AvailabilityList, reserved: list[Line]) -> bool:
     """Whether the line has its product's usual price, or names one of that product's sales."""
     if line.promotion_id is None:
         return line.price_cents == PRODUCTS[line.sku].usual_cents
-    return any(offer.promotion_id == line.promotion_id for offer in offers_of(line.sku, offers))
+    # A buyer keeps reserved units after their sale has ended.
+    own = [other.promotion_id for other in reserved if other.sku == line.sku]
+    return line.promotion_id in own + [offer.promotion_id for offer in offers_of(line.sku, offers)]
 
 
-def sale_items(cart: list[Line]) -> dict[str, int]:
+def sale_lines(cart: list[Line]) -> list[qiang.Line]:
+    return [
+        qiang.Line(line.promotion_id, line.quantity, line.quantity * line.price_cents, CURRENCY)
+        for line in cart
+        if line.promotion_id
+    ]
+
+
+def sale_units(cart: list[Line]) -> Counter[str]:
     """The units of each promotion. Several products can share one."""
-    items: dict[str, int] = {}
-    for line in cart:
-        if line.promotion_id is not None:
-            items[line.promotion_id] = items.get(line.promotion_id, 0) + line.quantity
-    return items
-
-
-def has_shown_prices(cart: list[Line], grab: Granted) -> bool:
-    granted = {item.promotion_id: (item.price_cents, item.currency) for item in grab.items}
-    return all(granted[line.promotion_id] == (line.price_cents, CURRENCY) for line in cart if line.promotion_id)
+    return sum((Counter({line.promotion_id: line.quantity}) for line in cart if line.promotion_id), Counter[str]())

@@ -1,10 +1,9 @@
 """The sales of the shop's products. docs/guides/product-pages.md explains each part.
 
-Invariant: however many buyers look at the page, qiang gets at most one request for each `MAX_AGE_S`.
+Invariant: however many buyers look at the page, qiang gets one request for each `MAX_AGE_S`, and no page waits for it.
 """
 
 import asyncio
-import contextlib
 import dataclasses
 import time
 from datetime import UTC, datetime, timedelta
@@ -15,7 +14,7 @@ from .catalogue import CURRENCY, PRODUCTS
 
 # How long a list is shown before it is read again.
 MAX_AGE_S = 0.5
-# How long a page waits for qiang.
+# How long a refresh waits for qiang.
 TIMEOUT_S = 2.0
 # The shop's token sees every planned sale. Buyers see only those that start within this time.
 PREVIEW = timedelta(hours=24)
@@ -26,21 +25,25 @@ class Offers:
 
     def __init__(self, qiang: AsyncClient) -> None:
         self._qiang = qiang
-        self._lock = asyncio.Lock()
         self._list = AvailabilityList(promotions=(), stale=True, server_time=datetime.now(UTC))
         self._read_at = time.monotonic()
-        self._expires_at = self._read_at
 
-    async def current(self) -> AvailabilityList:
-        # While one request reads, the others wait for its result.
-        async with self._lock:
-            if time.monotonic() >= self._expires_at:
-                # If no node responds, the page keeps the last offers, but nothing on sale can be bought.
-                latest = without_buttons(self._list)
-                with contextlib.suppress(QiangError):
-                    latest = await self._qiang.availability_list(sku_ids=list(PRODUCTS), timeout=TIMEOUT_S)
-                    self._read_at = time.monotonic()
-                self._list, self._expires_at = latest, time.monotonic() + MAX_AGE_S
+    async def refresh(self) -> None:
+        try:
+            self._list = await self._qiang.availability_list(
+                sku_ids=list(PRODUCTS), channel="web", current=True, timeout=TIMEOUT_S
+            )
+            self._read_at = time.monotonic()
+        except QiangError:
+            # If no node responds, the page keeps the last offers, but nothing on sale can be bought.
+            self._list = without_buttons(self._list)
+
+    async def keep_fresh(self) -> None:
+        while True:
+            await asyncio.sleep(MAX_AGE_S)
+            await self.refresh()
+
+    def current(self) -> AvailabilityList:
         age = timedelta(seconds=time.monotonic() - self._read_at)
         return dataclasses.replace(self._list, server_time=self._list.server_time + age)
 

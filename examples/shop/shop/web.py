@@ -3,6 +3,7 @@
 Invariant: an order id starts with its buyer's id, so a buyer cannot reach another buyer's order.
 """
 
+import dataclasses
 import logging
 import re
 import secrets
@@ -10,12 +11,12 @@ from pathlib import Path
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from qiang import AsyncClient, Availability, QiangError
+from qiang import Availability, QiangError
 
-from . import checkout
 from .cart import is_offered, parse_cart
 from .catalogue import CURRENCY, PRODUCTS, Product
-from .database import Database
+from .checkout import Checkout
+from .database import Order
 from .offers import Offers, best_offer
 
 STATIC = Path(__file__).parent.parent / "static"
@@ -26,15 +27,18 @@ ID = "[0-9a-z]{1,32}"
 log = logging.getLogger("shop")
 
 
-def create_app(qiang: AsyncClient, db: Database) -> web.Application:
-    offers = Offers(qiang)
+def create_app(checkout: Checkout, offers: Offers) -> web.Application:
+    db = checkout.db
     routes = web.RouteTableDef()
     order_path = f"/api/orders/{{key:{ID}}}"
+
+    def with_lines(order: Order | None) -> dict[str, object] | None:
+        return {**order, "lines": [dataclasses.asdict(line) for line in db.cart(order["order_id"])]} if order else None
 
     def order_response(order_id: str, refusal: str | None = None) -> web.Response:
         if refusal:
             return web.json_response({"code": refusal}, status=409)
-        order = db.order(order_id)
+        order = with_lines(db.order(order_id))
         return web.json_response(order) if order else web.json_response({"code": "order_not_found"}, status=404)
 
     @routes.get("/")
@@ -52,43 +56,52 @@ def create_app(qiang: AsyncClient, db: Database) -> web.Application:
     async def page(request: web.Request) -> web.Response:
         """The page polls this route."""
         buyer = buyer_of(request)
-        current = await offers.current()
+        current = offers.current()
         body = {
             "buyer": buyer,
             "now": current.server_time.isoformat(),
             "currency": CURRENCY,
             "stale": current.stale,
             "products": [shown(product, best_offer(sku, current)) for sku, product in PRODUCTS.items()],
-            "order": db.latest_order(buyer),
+            "order": with_lines(db.latest_order(buyer)),
         }
         return web.json_response(body)
 
     @routes.put(order_path)
-    async def buy(request: web.Request) -> web.Response:
+    async def check_out(request: web.Request) -> web.Response:
         order_id, buyer = order_id_of(request), buyer_of(request)
         try:
             cart = parse_cart(await request.json())
         except ValueError as error:
             return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
-        # A resent request gets its order, even if the sale has ended since.
-        if not db.order(order_id):
-            current = await offers.current()
-            if not all(is_offered(line, current) for line in cart):
-                return order_response(order_id, "unavailable" if current.stale else "price_changed")
+        current = offers.current()
+        if not all(is_offered(line, current, db.cart(order_id)) for line in cart):
+            return order_response(order_id, "unavailable" if current.stale else "price_changed")
         # Behind a proxy, take the address from the header that your proxy sets.
-        return order_response(order_id, await checkout.buy(qiang, db, order_id, buyer, str(request.remote), cart))
+        return order_response(order_id, await checkout.check_out(order_id, buyer, str(request.remote), cart))
 
     @routes.post(f"{order_path}/pay")
     async def pay(request: web.Request) -> web.Response:
-        """Stands in for the payment provider's notification that the buyer has paid."""
+        """Stands in for the payment provider's page, and for its notification that the buyer has paid."""
         order_id = order_id_of(request)
-        db.record_payment(order_id)
+        if request.query.get("card") == "declined":
+            return order_response(order_id, "declined")
+        if order := db.order(order_id):
+            checkout.provider.charge(order_id, order["total_cents"])
+            db.record_payment(order_id)
         return order_response(order_id)
 
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        return order_response(order_id, await checkout.cancel(qiang, db, order_id))
+        return order_response(order_id, None if db.cancel(order_id) else "order_confirmed")
+
+    @routes.post(f"{order_path}/refund/{{sku}}")
+    async def refund(request: web.Request) -> web.Response:
+        """Stands in for the shop's customer service, which takes back one line of a paid order."""
+        order_id = order_id_of(request)
+        db.take_back(order_id, request.match_info["sku"])
+        return order_response(order_id)
 
     routes.static("/static", STATIC)
     app = web.Application(middlewares=[report_outage])

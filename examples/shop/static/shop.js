@@ -2,20 +2,23 @@
 //
 // Invariants:
 // - The page never decides that a sale has started or an order has expired. It shows what the shop reports.
-// - An order carries the prices that the cart shows.
+// - An order carries the prices that the cart shows. A submitted sale line keeps its price until the shop refuses it.
 
 import { countdown, elementOf, find, money, setText } from "./display.js";
 import { drawShelves } from "./shelves.js";
 
 /** @typedef {import("./shelves.js").Product} Product */
+/** @typedef {{ sku: string, quantity: number, price_cents: number, promotion_id: string | null }} Line */
 
 /**
  * @typedef {object} Order
  * @property {string} order_id
  * @property {"held" | "confirmed" | "returned"} state
  * @property {"none" | "paid" | "refunded"} payment
- * @property {number | null} total_cents
- * @property {string | null} pay_by
+ * @property {Line[]} lines
+ * @property {number} total_cents
+ * @property {number} refunded_cents
+ * @property {string} pay_by
  * @property {string | null} reason
  */
 
@@ -45,6 +48,9 @@ const REFUSALS = {
   unavailable: "We could not complete your request. Please try again.",
 };
 
+/** After these refusals, the cart needs a new order id. */
+const FINAL = ["order_confirmed", "order_returned", "out_of_stock"];
+
 /** The quantity of each SKU. */
 const cart = /** @type {Map<string, number>} */ (new Map());
 /** @type {Page | undefined} */
@@ -53,8 +59,13 @@ let page;
 let clockOffsetMs = 0;
 let refusal = "";
 let isBusy = false;
-/** The key of the next order. It stays the same until the shop responds, so a retry cannot order twice. */
-let orderKey = newKey();
+/**
+ * The key of the cart's order, and the lines that the order may hold. Both survive a reload, so that a buyer who got no
+ * response does not compete with her own reservation.
+ * @type {{ key: string, lines: Line[] }}
+ */
+let draft = JSON.parse(sessionStorage.getItem("draft") ?? "null") ?? { key: newKey(), lines: [] };
+fillCart();
 /** Numbers the refreshes, so that a slow response cannot replace a newer one. */
 let refreshes = 0;
 
@@ -63,21 +74,43 @@ function newKey() {
   return crypto.randomUUID().slice(0, 8);
 }
 
+/** @type {(key: string, lines: Line[]) => void} */
+function setDraft(key, lines) {
+  draft = { key, lines };
+  sessionStorage.setItem("draft", JSON.stringify(draft));
+}
+
+/** @returns {void} */
+function fillCart() {
+  for (const { sku, quantity } of draft.lines) cart.set(sku, quantity);
+}
+
+/** @type {(order: Order | null | undefined) => string} */
+const keyOf = (order) => order?.order_id.split("-")[1] ?? "";
+
+/** @type {(order: Order | null) => boolean} */
+const awaitsPayment = (order) => order?.state === "held" && order.payment === "none" && keyOf(order) !== draft.key;
+
 /** @type {(products: Product[]) => (Product & { quantity: number })[]} */
 function linesOf(products) {
-  return products.flatMap((product) => {
+  return products.flatMap((listed) => {
+    // The sale may be sold out only because this buyer holds its last unit.
+    const own = draft.lines.find((line) => line.sku === listed.sku && line.promotion_id);
+    const product = own ? { ...listed, ...own, buyable: true } : listed;
     const limit = (product.promotion_id ? product.sale?.limit : null) ?? QUANTITY_MAX;
     const quantity = Math.min(cart.get(product.sku) ?? 0, limit);
     return quantity ? { ...product, quantity } : [];
   });
 }
 
-/** @type {(order: Order) => string} */
-function statusOf({ state, payment, reason }) {
+/** @type {(order: Order, currency: string) => string} */
+function statusOf({ state, payment, reason, refunded_cents }, currency) {
   if (payment === "refunded") return "Your order has ended, and your payment is refunded.";
+  if (refunded_cents) return `We have refunded ${money(refunded_cents, currency)}. The rest is confirmed.`;
   if (state === "confirmed") return "Thank you! Your order is confirmed.";
   if (payment === "paid") return "We have received your payment, and are checking your order.";
   if (state === "held") return "";
+  if (reason === "changed") return "Some goods are no longer reserved. Please order again.";
   return reason === "expired" ? "Your reservation has expired." : "Your order is cancelled.";
 }
 
@@ -96,20 +129,20 @@ function drawCart({ products, currency, order }) {
   const total = lines.reduce((sum, line) => sum + line.quantity * line.price_cents, 0);
   setText(find("#total"), lines.length ? money(total, currency) : "");
   find("#empty").hidden = lines.length > 0;
-  const canBuy = lines.length > 0 && lines.every((line) => line.buyable) && order?.state !== "held";
+  const canBuy = lines.length > 0 && lines.every((line) => line.buyable) && !awaitsPayment(order);
   find("#buy").toggleAttribute("disabled", isBusy || !canBuy);
 }
 
 /** @type {(page: Page, now: number) => void} */
 function drawOrder({ order, currency }, now) {
-  const message = refusal || (order ? statusOf(order) : "");
+  const message = refusal || (order ? statusOf(order, currency) : "");
   setText(find("#message"), message);
   find("#message").hidden = !message;
   find("#message").classList.toggle("good", !refusal && order?.payment === "paid");
-  find("#payment").hidden = !(order?.state === "held" && order.payment === "none");
+  find("#payment").hidden = !awaitsPayment(order);
   setText(find("#pay"), `Pay ${money(order?.total_cents ?? 0, currency)}`);
   setText(find("#pay-within"), order?.pay_by ? countdown(order.pay_by, now).replace(/^00:/, "") : "");
-  for (const button of ["#pay", "#cancel"]) find(button).toggleAttribute("disabled", isBusy);
+  for (const button of ["#pay", "#back", "#cancel"]) find(button).toggleAttribute("disabled", isBusy);
 }
 
 /** @returns {void} */
@@ -126,7 +159,8 @@ function draw() {
 
 /** @type {(before: Product[], after: Product[]) => boolean} */
 function hasHigherPrice(before, after) {
-  return linesOf(before).some((line) => after.some((it) => it.sku === line.sku && it.price_cents > line.price_cents));
+  const lines = linesOf(after);
+  return linesOf(before).some((line) => lines.some((it) => it.sku === line.sku && it.price_cents > line.price_cents));
 }
 
 /** @returns {Promise<void>} */
@@ -151,8 +185,8 @@ async function refresh() {
 }
 
 /**
- * Sends one action of the buyer. Once its outcome is known, `onResponse` learns whether the shop has accepted it.
- * @type {(method: string, path: string, body?: object, onResponse?: (isAccepted: boolean) => void) => Promise<void>}
+ * Sends one action of the buyer. Once its outcome is known, `onResponse` gets the code of the refusal, if any.
+ * @type {(method: string, path: string, body?: object, onResponse?: (code?: string) => void) => Promise<void>}
  */
 async function act(method, path, body, onResponse) {
   [isBusy, refusal] = [true, ""];
@@ -162,7 +196,7 @@ async function act(method, path, body, onResponse) {
     const { code } = await response.json();
     if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
     // After a 503, the grab may still be granted, so a retry must use the same order id.
-    if (response.status !== 503) onResponse?.(response.ok);
+    if (response.status !== 503) onResponse?.(code);
   } catch {
     refusal = REFUSALS.unavailable ?? "";
   } finally {
@@ -173,7 +207,7 @@ async function act(method, path, body, onResponse) {
 }
 
 /** @type {(action: string) => Promise<void>} */
-const actOnOrder = (action) => act("POST", `orders/${page?.order?.order_id.split("-")[1]}/${action}`);
+const actOnOrder = (action) => act("POST", `orders/${keyOf(page?.order)}/${action}`);
 
 /** @type {(selector: string, change: (sku: string) => void) => void} */
 function onProductClick(selector, change) {
@@ -196,14 +230,23 @@ find("#buy").addEventListener("click", () => {
     price_cents,
     promotion_id,
   }));
-  return act("PUT", `orders/${orderKey}`, body, (isAccepted) => {
-    orderKey = newKey();
-    if (isAccepted) cart.clear();
+  const { key, lines: before } = draft;
+  setDraft(key, body);
+  return act("PUT", `orders/${key}`, body, (code) => {
+    if (!code) cart.clear();
+    if (!code || FINAL.includes(code)) return setDraft(newKey(), []);
+    const isHeld = code !== "price_changed" && keyOf(page?.order) === key && page?.order?.state === "held";
+    setDraft(key, isHeld ? before : []);
   });
+});
+find("#back").addEventListener("click", () => {
+  setDraft(keyOf(page?.order), page?.order?.lines ?? []);
+  fillCart();
+  draw();
 });
 find("#pay").addEventListener("click", () => actOnOrder("pay"));
 find("#cancel").addEventListener("click", () => actOnOrder("cancel"));
-find("#switch").addEventListener("click", () => act("POST", "sign-in"));
+find("#switch").addEventListener("click", () => act("POST", "sign-in", undefined, () => setDraft(newKey(), [])));
 
 setInterval(draw, 250);
 for (;;) {

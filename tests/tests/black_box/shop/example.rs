@@ -1,22 +1,16 @@
-//! `examples/shop`: a buyer's purchases in a browser, and the shop's recovery after a crash.
+//! `examples/shop`: a buyer's purchases in a browser, a crash, and the scenarios of `tests/shops`.
 
+use super::{ROOT, STARTS_WITHIN, WITHIN, blocks, python, read};
 use qiang_tests::{
     Browser, Client, ClusterPermit, Node, assert_no_panic_in_logs, binary, comes_true,
-    free_port_range, has_python_venv, rfc3339, run, skip_missing, wait_until,
+    free_port_range, has_python_venv, rfc3339, run, run_within, skip_missing, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 use tempfile::{NamedTempFile, TempDir};
-
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-
-/// The first start installs the client library.
-const STARTS_WITHIN: Duration = Duration::from_mins(10);
-const WITHIN: Duration = Duration::from_mins(1);
 
 /// A running shop. It is killed on drop, with any cluster that it started.
 struct Shop {
@@ -179,7 +173,11 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     page.press("Cancel the order");
     page.sees("Your order is cancelled").sees(&left(2));
 
-    page.press(on_sale).press("Add for ¥29.00: Charging cable");
+    page.press(on_sale)
+        .press("Check out")
+        .press("Back to the cart")
+        .reload();
+    page.sees(&left(1)).press("Add for ¥29.00: Charging cable");
     page.press("Check out").sees("Reserved for you").reload();
     let leader = shop.printed("node 1 has pid").parse().ok();
     let leader = leader.and_then(Pid::from_raw).expect("a process id");
@@ -240,8 +238,6 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
 
     // Both buyers pay while qiang is down. The shop crashes, and bob's order ends meanwhile.
     node.kill();
-    // The shop serves a resent request from its own database.
-    assert_eq!(shop.buy("ann", 1, &earbuds)["state"], "held");
     for buyer in ["ann", "bob"] {
         assert_eq!(shop.call(buyer, "POST", "orders/1/pay")["payment"], "paid");
     }
@@ -315,8 +311,22 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
 }
 
 #[test]
+fn the_books_agree_after_all_scenarios_with_kills_of_the_shop_and_the_leader() {
+    if !has_python_venv() {
+        return skip_missing("python3-venv");
+    }
+    let _permit = ClusterPermit::acquire();
+    let mut command = python("tests/shops/run.py");
+    command.args(["shop", "--quick", &format!("--port={}", free_port_range(5))]);
+    command
+        .env("QIANG_BINARY", binary())
+        .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576");
+    let run = run_within(&mut command, STARTS_WITHIN);
+    assert_eq!(run.code, Some(0), "{}\n{}", run.stdout, run.stderr);
+}
+
+#[test]
 fn the_guides_show_the_code_of_the_shop() {
-    let read = |path: &str| fs::read_to_string(format!("{ROOT}/{path}")).expect("a file");
     let code = ["checkout", "offers"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
     let code = code.concat();
     for (page, blocks_min) in [
@@ -324,13 +334,11 @@ fn the_guides_show_the_code_of_the_shop() {
         ("docs/zh-CN/checkout.md", 3),
         ("docs/guides/product-pages.md", 2),
     ] {
-        let text = read(page);
-        let blocks = text.split("```python\n").skip(1);
-        let blocks: Vec<&str> = blocks.filter_map(|rest| rest.split("```").next()).collect();
+        let blocks = blocks(page, "python");
         assert!(blocks.len() >= blocks_min, "{page}");
         for block in blocks {
             assert!(
-                code.contains(block),
+                code.contains(&block),
                 "the shop lacks this of {page}:\n{block}"
             );
         }

@@ -1,0 +1,75 @@
+"""Creates the shop's database, and runs its web server and the glue's background jobs."""
+
+import argparse
+import asyncio
+import contextlib
+import threading
+import time
+import warnings
+from collections.abc import Callable
+from decimal import Decimal
+
+import waitress
+from django.apps import apps
+from django.conf import settings
+from django.core.management import call_command
+from django.core.wsgi import get_wsgi_application
+from qiang import AsyncClient, OutcomeUnknownError, UnavailableError
+
+from shop import launch
+from shop.catalogue import PRODUCTS
+
+from .settings import configure
+
+JOB_INTERVAL_S = 0.25
+STAFF_EMAIL, STAFF_PASSWORD = "staff@example.com", "example"
+
+
+def create_database(stock: int) -> None:
+    # Creating the tables directly is much quicker than running Oscar's migrations.
+    settings.MIGRATION_MODULES = {app.label: None for app in apps.get_app_configs()}
+    call_command("migrate", run_syncdb=True, skip_checks=True, verbosity=0)
+    settings.MEDIA_ROOT.mkdir(exist_ok=True)
+    partner, is_new = apps.get_model("partner.Partner").objects.get_or_create(name="Warehouse")
+    if is_new:
+        apps.get_model("auth.User").objects.create_superuser("staff", STAFF_EMAIL, STAFF_PASSWORD)
+        goods = apps.get_model("catalogue.ProductClass").objects.create(name="Goods", requires_shipping=False)
+        for sku, product in PRODUCTS.items():
+            records = goods.products.create(upc=sku, slug=sku, title=product.title).stockrecords
+            records.create(
+                partner=partner, partner_sku=sku, price=Decimal(product.usual_cents) / 100, num_in_stock=stock
+            )
+
+
+def repeat(job: Callable[[], None]) -> None:
+    while True:
+        with contextlib.suppress(UnavailableError, OutcomeUnknownError):
+            job()
+        time.sleep(JOB_INTERVAL_S)
+
+
+async def serve(_: AsyncClient, arguments: argparse.Namespace) -> None:
+    warnings.filterwarnings("ignore", module=".*(whoosh|haystack)")
+    configure(arguments.qiang, arguments.database)
+    application = get_wsgi_application()
+    await asyncio.to_thread(create_database, arguments.stock)
+    # Models can be imported only after Django is set up.
+    from . import glue
+
+    glue.refresh_sales(list(PRODUCTS))
+    server = waitress.create_server(application, host="127.0.0.1", port=arguments.port)
+    jobs = [server.run, lambda: glue.refresh_sales(list(PRODUCTS)), glue.follow_changes, glue.work_through_outbox]
+    threads = [threading.Thread(target=repeat, args=[job], daemon=True) for job in jobs]
+    for thread in threads:
+        thread.start()
+    print(f"Sign in to /dashboard/ as {STAFF_EMAIL}, with the password {STAFF_PASSWORD}")
+    launch.announce(server.effective_port, arguments)
+    while True:
+        await asyncio.sleep(JOB_INTERVAL_S)
+        # If a job fails, for example after the cluster was restored from a backup, the shop must stop selling.
+        if not all(thread.is_alive() for thread in threads):
+            raise launch.StartError("a background job has failed")
+
+
+if __name__ == "__main__":
+    launch.main("examples/oscar/run", serve)

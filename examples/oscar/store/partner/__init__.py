@@ -1,0 +1,1 @@
+"""Replaces Oscar's partner app, which is how an Oscar project sets its prices."""

@@ -1,0 +1,189 @@
+"""What a buyer and the staff do in each example shop, through its web pages, and where each shop keeps its books."""
+
+import re
+from abc import ABC, abstractmethod
+from decimal import Decimal
+from typing import Any, ClassVar
+
+import aiohttp
+
+from shop.catalogue import PRODUCTS
+
+
+class Buyer(ABC):
+    """A buyer with one cart. A method that returns a string returns the reason for a refusal."""
+
+    # Each settled order's buyer, id and money after refunds.
+    ORDERS: ClassVar[str]
+    # Each settled line's buyer, SKU, promotion, units to ship and unit price.
+    LINES: ClassVar[str]
+    # Each SKU's free stock.
+    STOCK: ClassVar[str]
+
+    def __init__(self, name: str, url: str) -> None:
+        self.name = name
+        jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
+        self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
+
+    @abstractmethod
+    async def catalogue(self) -> str: ...
+
+    @abstractmethod
+    async def price(self, sku: str) -> int: ...
+
+    @abstractmethod
+    async def choose(self, **units: int) -> None:
+        """Sets these quantities in the cart."""
+
+    @abstractmethod
+    async def check_out(self) -> str | None: ...
+
+    @abstractmethod
+    async def pay(self, card: str = "good") -> str | None: ...
+
+    @abstractmethod
+    async def cancel(self) -> None:
+        """Cancels the order after its checkout."""
+
+    @abstractmethod
+    async def get_refund(self, sku: str) -> None: ...
+
+
+class ShopBuyer(Buyer):
+    """Keeps the cart as static/shop.js does."""
+
+    ORDERS = """SELECT buyer, order_id, total_cents - refunded_cents FROM orders
+        WHERE state = 'confirmed' OR payment = 'refunded'"""
+    LINES = """SELECT buyer, sku, promotion_id, allocated, price_cents FROM orders JOIN lines USING (order_id)
+        WHERE state = 'confirmed'"""
+    STOCK = "SELECT sku, units FROM stock"
+
+    def __init__(self, name: str, url: str) -> None:
+        super().__init__(name, url)
+        self._key = 1
+        self._cart: dict[str, dict[str, Any]] = {}
+
+    async def _product(self, sku: str) -> dict[str, Any]:
+        async with self.http.get("/api/page") as response:
+            return next(dict(product) for product in (await response.json())["products"] if product["sku"] == sku)
+
+    async def _act(self, method: str, action: str, body: object = None) -> str | None:
+        async with self.http.request(method, f"/api/orders/{self._key}{action}", json=body) as response:
+            return None if response.ok else str((await response.json())["code"])
+
+    async def catalogue(self) -> str:
+        async with self.http.get("/api/page") as response:
+            return await response.text()
+
+    async def price(self, sku: str) -> int:
+        return int((await self._product(sku))["price_cents"])
+
+    async def choose(self, **units: int) -> None:
+        for sku, quantity in units.items():
+            self._cart[sku] = (self._cart.get(sku) or await self._product(sku)) | {"quantity": quantity}
+
+    async def check_out(self) -> str | None:
+        refusal = await self._act("PUT", "", [line for line in self._cart.values() if line["quantity"]])
+        self._key += refusal == "order_returned"
+        if refusal not in (None, "unavailable"):
+            for sku, line in self._cart.items():
+                line.update(await self._product(sku))
+        return refusal
+
+    async def pay(self, card: str = "good") -> str | None:
+        return await self._act("POST", f"/pay?card={card}")
+
+    async def cancel(self) -> None:
+        assert await self._act("POST", "/cancel") is None
+
+    async def get_refund(self, sku: str) -> None:
+        assert await self._act("POST", f"/refund/{sku}") is None
+
+
+class OscarBuyer(Buyer):
+    """A guest who fills in Oscar's forms."""
+
+    ORDERS = """SELECT replace(guest_email, '@example.com', ''), number, round(100 * (amount_debited - amount_refunded))
+        FROM order_order o JOIN payment_source ON order_id = o.id WHERE status != 'Paid'"""
+    LINES = """SELECT replace(guest_email, '@example.com', ''), upc, promotion_id, num_allocated,
+            round(100 * unit_price_incl_tax)
+        FROM order_order o JOIN order_line l ON order_id = o.id
+        LEFT JOIN store_quote q ON q.basket_id = o.basket_id AND q.product_id = l.product_id WHERE o.status != 'Paid'"""
+    STOCK = "SELECT partner_sku, num_in_stock - coalesce(num_allocated, 0) FROM partner_stockrecord"
+
+    def __init__(self, name: str, url: str) -> None:
+        super().__init__(name, url)
+        self._url, self._number = url, ""
+        self._cart: dict[str, int] = {}
+
+    async def _get(self, path: str) -> str:
+        async with self.http.get(path, raise_for_status=True) as response:
+            return await response.text()
+
+    async def _post(self, path: str, form: dict[str, Any]) -> str:
+        token = next(cookie.value for cookie in self.http.cookie_jar if cookie.key == "csrftoken")
+        headers = {"X-CSRFToken": token}
+        async with self.http.post(path, data=form, headers=headers, raise_for_status=True) as response:
+            return await response.text()
+
+    async def catalogue(self) -> str:
+        return await self._get("/")
+
+    async def price(self, sku: str) -> int:
+        page = await self._get(f"/catalogue/{sku}_{product_id(sku)}/")
+        return int(Decimal(find(r'<p class="price_color">\D*([\d,.]+)', page).replace(",", "")) * 100)
+
+    async def choose(self, **units: int) -> None:
+        is_new, is_edit = not self._cart, units.keys() & self._cart.keys()
+        for sku, quantity in units.items():
+            if sku not in self._cart:
+                await self.price(sku)
+                await self._post(f"/basket/add/{product_id(sku)}/", {"quantity": quantity})
+            self._cart[sku] = quantity
+        if is_edit:
+            form = dict(re.findall(r'name="(form-[\w-]+)" value="(\w*)"', await self._get("/basket/")))
+            await self._post("/basket/", form | {f"form-{n}-quantity": it for n, it in enumerate(self._cart.values())})
+            self._cart = {sku: quantity for sku, quantity in self._cart.items() if quantity}
+        if is_new:
+            await self._post("/checkout/", {"username": f"{self.name}@example.com", "options": "anonymous"})
+
+    async def check_out(self) -> str | None:
+        page = await self._get("/checkout/preview/")
+        return None if 'value="place_order"' in page else find(r"your sale goods \((\w+)\)", page)
+
+    async def pay(self, card: str = "good") -> str | None:
+        page = await self._post("/checkout/preview/", {"action": "place_order", "card": card})
+        if "card was declined" in page:
+            return "declined"
+        self._number = find(r"Order (\d+-\d+)", page)
+        return None
+
+    async def cancel(self) -> None:
+        # Oscar has an order only once it is paid.
+        await self.pay()
+        await self._cancel_in_dashboard(None)
+
+    async def get_refund(self, sku: str) -> None:
+        await self._cancel_in_dashboard(list(self._cart).index(sku))
+
+    async def _cancel_in_dashboard(self, position: int | None) -> None:
+        staff, path = OscarBuyer("staff", self._url), f"/dashboard/orders/{self._number}/"
+        async with staff.http:
+            await staff._get("/dashboard/login/")
+            login = {"username": "staff@example.com", "password": "example"}
+            page = await staff._post(f"/dashboard/login/?next={path}", login)
+            form = {"order_action": "change_order_status"}
+            if position is not None:
+                line = re.findall(r'name="selected_line" value="(\d+)"', page)[position]
+                form = {"line_action": "change_line_statuses", "selected_line": line, f"selected_line_qty_{line}": "1"}
+            await staff._post(path, form | {"new_status": "Cancelled"})
+
+
+def product_id(sku: str) -> int:
+    return list(PRODUCTS).index(sku) + 1
+
+
+def find(pattern: str, page: str) -> str:
+    found = re.search(pattern, page)
+    assert found, f"no {pattern} in: {' '.join(re.sub('<[^>]*>', ' ', page).split())}"
+    return found[1]

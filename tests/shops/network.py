@@ -1,0 +1,37 @@
+"""The network between a shop and qiang's nodes, which a scenario can break."""
+
+import asyncio
+import contextlib
+import functools
+from urllib.parse import urlsplit
+
+
+class Network:
+    def __init__(self) -> None:
+        self.is_down = False
+        self.loses_responses = False
+        self._writers: set[asyncio.StreamWriter] = set()
+
+    async def route_to(self, node: str) -> str:
+        """Returns the URL under which the shop reaches a local node."""
+        server = await asyncio.start_server(functools.partial(self._connect, urlsplit(node).port), "127.0.0.1", 0)
+        return f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    def cut(self) -> None:
+        self.is_down = True
+        for writer in self._writers:
+            writer.close()
+
+    async def _connect(self, port: int | None, requests: asyncio.StreamReader, shop: asyncio.StreamWriter) -> None:
+        self._writers.add(shop)
+        with contextlib.closing(shop), contextlib.suppress(OSError, asyncio.CancelledError):
+            if not self.is_down:
+                responses, node = await asyncio.open_connection("127.0.0.1", port)
+                await asyncio.gather(self._copy(requests, node), self._copy(responses, shop))
+        self._writers.remove(shop)
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            while data := await reader.read(65536):
+                if not (self.loses_responses and writer in self._writers):
+                    writer.write(data)

@@ -1,0 +1,166 @@
+"""A running shop with its cluster: the faults, and the comparison of the shop's, the provider's and qiang's books."""
+
+import asyncio
+import contextlib
+import os
+import random
+import signal
+import sqlite3
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from qiang import ApiError, AsyncClient, Price
+
+from buyers import Buyer
+from network import Network
+from shop.catalogue import CURRENCY, PRODUCTS
+
+WITHIN_S = 60
+STOCK = 10_000
+# The price of a sale, unless a scenario changes it.
+SALE = 1_000
+
+
+async def eventually(check: Callable[[], Awaitable[None]]) -> None:
+    deadline, pause_s = time.monotonic() + WITHIN_S, 0.05
+    while time.monotonic() < deadline:
+        with contextlib.suppress(AssertionError):
+            return await check()
+        await asyncio.sleep(pause_s := min(pause_s * 1.5, 1))
+    return await check()
+
+
+def query(path: str, statement: str) -> list[Any]:
+    with contextlib.closing(sqlite3.connect(path, timeout=WITHIN_S)) as sql:
+        return sql.execute(statement).fetchall()
+
+
+class Stage:
+    def __init__(
+        self, command: list[str], buyer: type[Buyer], port: int, folder: str, qiang: AsyncClient, network: Network
+    ) -> None:
+        self.qiang, self.network = qiang, network
+        self._database, self._url, self._buyer_class = f"{folder}/shop.db", f"http://127.0.0.1:{port}", buyer
+        self._command = [*command, f"--port={port}", f"--database={self._database}", f"--stock={STOCK}"]
+        self._process: asyncio.subprocess.Process | None = None
+        self._buyers: list[Buyer] = []
+        self._sales: list[str] = []
+        self._open_sales: list[str] = []
+        self._expected: dict[str, tuple[int, Counter[str]]] = {}
+        self.visitor = self.buyer()
+        # The faults that follow the next payment.
+        self.kills_shop = False
+        self.leader_to_kill: int | None = None
+
+    async def start_shop(self) -> None:
+        self._process = await asyncio.create_subprocess_exec(*self._command, stdout=asyncio.subprocess.PIPE)
+        assert self._process.stdout
+        await self._process.stdout.readuntil(b"Ctrl-C stops")
+
+    async def kill_shop(self) -> None:
+        if self._process and self._process.returncode is None:
+            self._process.kill()
+            await self._process.wait()
+
+    async def close(self) -> None:
+        await self.kill_shop()
+        for buyer in self._buyers:
+            await buyer.http.close()
+
+    def buyer(self) -> Buyer:
+        self._buyers.append(self._buyer_class(f"b{len(self._buyers)}", self._url))
+        return self._buyers[-1]
+
+    async def sale(self, sku: str, units: int, *, is_shown: bool = True, currency: str = CURRENCY, **terms: Any) -> str:
+        sale = f"sale-{len(self._sales)}"
+        self._sales.append(sale)
+        self._open_sales.append(sale)
+        price = Price(original_cents=PRODUCTS[sku].usual_cents, promotion_cents=SALE, currency=currency)
+        await self.qiang.create_promotion(sale, quantity=units, sku_ids=[sku], price=price, **terms)
+        if is_shown:
+            await self.shows(sku, SALE)
+        return sale
+
+    async def shows(self, sku: str, cents: int) -> None:
+        async def check() -> None:
+            assert (shown := await self.visitor.price(sku)) == cents, f"{sku} costs {shown}, not {cents}"
+
+        await eventually(check)
+
+    async def holds(self, sale: str, units: int) -> None:
+        async def check() -> None:
+            assert (promotion := await self.qiang.get_promotion(sale)).held == units, promotion
+
+        await eventually(check)
+
+    async def reserves(self, buyer: Buyer | None = None, /, **units: int) -> Buyer:
+        buyer = buyer or self.buyer()
+        await buyer.choose(**units)
+        assert (refusal := await buyer.check_out()) is None, refusal
+        return buyer
+
+    async def order_id(self, sale: str) -> str:
+        (order,) = [order async for order in self.qiang.list_orders(promotion_id=sale)]
+        return order.order_id
+
+    async def expire(self, sale: str) -> None:
+        order_id, delay_s = await self.order_id(sale), 0.1
+        while True:
+            try:
+                await self.qiang.change_order(order_id, pay_by=datetime.now(UTC) + timedelta(seconds=delay_s))
+                return await self.holds(sale, 0)
+            except ApiError:
+                # On a busy machine, the deadline can pass before the request arrives.
+                delay_s *= 2
+                assert delay_s < WITHIN_S
+
+    async def pays(self, buyer: Buyer, cents: int, **units: int) -> None:
+        """The buyer pays. Whatever fails then, she must end up with these units for this money."""
+        assert await buyer.pay() is None
+        await asyncio.sleep(random.uniform(0, 0.1))
+        if self.leader_to_kill:
+            print("  killing the leader")
+            os.kill(self.leader_to_kill, signal.SIGKILL)
+        if self.kills_shop:
+            print("  killing the shop")
+            await self.kill_shop()
+            await self.start_shop()
+        self.kills_shop, self.leader_to_kill = False, None
+        await self.gets(buyer, cents, **units)
+
+    async def gets(self, buyer: Buyer, cents: int, **units: int) -> None:
+        self._expected[buyer.name] = (cents, Counter(units))
+        await eventually(lambda: self.compare_books(self._open_sales))
+
+    async def compare_books(self, sales: list[str]) -> None:
+        orders, lines = (query(self._database, it) for it in (self._buyer_class.ORDERS, self._buyer_class.LINES))
+        payments = query(f"{self._database}.payments", "SELECT order_id, paid_cents - refunded_cents FROM payments")
+        differences = {(order_id, cents) for _, order_id, cents in orders} ^ set(payments)
+        assert not differences, f"the shop and the provider differ: {differences}"
+        for name in (buyer.name for buyer in self._buyers):
+            goods = Counter(sku for buyer, sku, _, units, _ in lines if buyer == name for _ in range(units))
+            found = (sum(cents for buyer, _, cents in orders if buyer == name), goods)
+            assert found == self._expected.get(name, (0, Counter())), f"{name} has {found}"
+        for sale in sales:
+            own = [(units, cents) for _, _, promotion_id, units, cents in lines if promotion_id == sale]
+            in_shop = (sum(units for units, _ in own), sum(units * cents for units, cents in own))
+            promotion = await self.qiang.get_promotion(sale)
+            revenue = sum(it.paid_cents - it.refunded_cents for it in promotion.revenue or ())
+            assert in_shop == (promotion.confirmed, revenue), f"the shop has {in_shop} of {promotion}"
+
+    async def end_scenario(self) -> None:
+        skus = set()
+        while self._open_sales:
+            await self.holds(sale := self._open_sales.pop(), 0)
+            skus.update((await self.qiang.delete_promotion(sale)).sku_ids)
+        for sku in skus:
+            await self.shows(sku, PRODUCTS[sku].usual_cents)
+
+    async def compare_everything(self) -> None:
+        await self.compare_books(self._sales)
+        sold = sum((units for _, units in self._expected.values()), Counter[str]())
+        stock = dict(query(self._database, self._buyer_class.STOCK))
+        assert stock == {sku: STOCK - sold[sku] for sku in PRODUCTS}, f"{stock} is left after selling {sold}"
