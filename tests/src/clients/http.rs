@@ -63,7 +63,8 @@ impl Client {
     #[must_use]
     pub fn batched(&self) -> Self {
         Self {
-            batches_sales: true,
+            // The upgrade test may start from a release without that route.
+            batches_sales: std::env::var_os("OLD_QIANG").is_none(),
             ..self.clone()
         }
     }
