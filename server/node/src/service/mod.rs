@@ -6,7 +6,6 @@ mod call_off;
 mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
-mod orders;
 mod outage;
 mod promotion_search;
 mod recent_reads;
@@ -402,6 +401,11 @@ impl Service {
     pub async fn execute_one(&self, command: Command) -> Result<Answer, Refusal> {
         let shard = own_shard(&command);
         self.execute(shard, command, self.deadline()).await
+    }
+
+    /// Whether the cluster supports [`protocol::ORDER_OPTIONS`].
+    pub(crate) fn has_order_options(&self) -> bool {
+        self.node.protocol_version() >= protocol::ORDER_OPTIONS
     }
 
     /// Checks that the cluster uses protocol `needed` or a newer one.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use qiang_engine::command::{CommandResult, Grab, Granted};
+use qiang_engine::command::{CommandResult, Grab, Granted, OrderChange};
 use qiang_engine::order::Order;
 use qiang_engine::{Answer, Command, Refusal};
 use qiang_raft::runtime::{Random, spawn};
@@ -120,7 +120,12 @@ impl Process {
         as_granted(self.send(Command::Grab(grab)).await)
     }
 
-    /// Sends a confirm, a cancel or an order lookup.
+    pub async fn change_order(self, change: OrderChange) -> Result<Order, Refusal> {
+        let command = Command::ChangeOrder(Box::new(change));
+        self.order(command.audited(Some("support"))).await
+    }
+
+    /// Sends a request whose result is an order.
     pub async fn order(self, command: Command) -> Result<Order, Refusal> {
         match self.send(command).await? {
             Answer::Order(order) => Ok(*order),

@@ -547,10 +547,7 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
         exchange: Since(None),
         options: Since(None),
     };
-    let response = call_any_node(sim, move |service| async move {
-        service.change_order(change, Some("support")).await
-    })
-    .await;
+    let response = call_any_process(sim, |process| process.change_order(change)).await;
     let trace = &sim.trace;
     trace.note(format_args!(
         "keep one of {order} -> {}",

@@ -228,7 +228,7 @@ impl TicketSale {
                 };
                 match action {
                     OrderAction::Pay => process.order(confirm).await,
-                    _ => process.service.change_order(change, Some("support")).await,
+                    _ => process.change_order(change).await,
                 }
             });
             let order = self.expect_ok(pending.await?)?;
