@@ -42,7 +42,7 @@ const SKU_BYTES: usize = 128;
 /// The maximum number of unread cells that a row lists. The layout lists all columns.
 const UNREAD_MAX: usize = 32;
 
-/// A plan keeps the rows of past weeks. Their slots become no promotions, so this many of them count
+/// A plan keeps the rows of past weeks. Their slots become no promotions, so this many count
 /// as one row towards the size of a file.
 const PAST_SLOTS_PER_ROW: usize = 16;
 

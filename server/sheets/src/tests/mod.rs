@@ -139,14 +139,14 @@ fn check(pointer: &str, cases: &[(&str, Value)]) {
     assert_eq!(failures.collect::<Vec<_>>(), [""; 0]);
 }
 
-/// The warnings of the last row, except those for a missing start or limit.
+/// The warnings of the last row, except those for a missing start, limit or SKU.
 fn warnings(file: impl AsRef<[u8]>) -> Vec<warnings::Warning> {
-    use warnings::Warning::{NoLimitPerPin, StartsAtOnce};
+    use warnings::Warning::{NoLimitPerPin, NoSku, StartsAtOnce};
     let mut row = sheet(file, &[]).unwrap().rows.pop().unwrap();
     assert!(row.problems.is_empty(), "{row:?}");
     row.record(Outcome::Valid, Vec::new(), Timestamp::UNIX_EPOCH);
     row.warnings
-        .retain(|warning| ![StartsAtOnce, NoLimitPerPin].contains(warning));
+        .retain(|warning| ![StartsAtOnce, NoLimitPerPin, NoSku].contains(warning));
     row.warnings
 }
 

@@ -24,7 +24,7 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 27] = [
+const BODIES: [(&str, &str); 28] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
@@ -38,6 +38,7 @@ const BODIES: [(&str, &str); 27] = [
     ("CreateBody", "NewPromotion"),
     ("ChangeBody", "PromotionChange"),
     ("CallOffBody", "CallOff"),
+    ("ActionBody", "PlanAction"),
     ("LimitsBody", "Limits"),
     ("RateBody", "Rate"),
     ("PriceBody", "NewPrice"),
@@ -324,6 +325,9 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
     ];
     let mut known = BTreeSet::new();
     for text in sources() {
+        if text.contains("query.take_period(") {
+            known.extend(["from", "to"].map(str::to_owned));
+        }
         for take in takes {
             let names = text
                 .split(take)
