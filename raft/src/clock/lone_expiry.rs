@@ -105,7 +105,7 @@ impl LoneExpiry {
     fn add(&mut self, at: UnixMs, hold_ms: u64) {
         match self.recent.back_mut() {
             Some((first, last)) if at <= first.plus_ms(hold_ms / GROUPS_PER_HOLD) => {
-                *last = at.max(*last)
+                *last = at.max(*last);
             }
             _ => self.recent.push_back((at, at)),
         }

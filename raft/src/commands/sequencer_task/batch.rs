@@ -129,6 +129,12 @@ impl SequencerTask {
         let quorum_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
         // The wait for a required data centre stops sales just as the loss of the quorum does.
         let quorum_at = quorum_at.min(self.group.sites.held_since().unwrap_or(quorum_at));
+        // So does its silence, because a primary without an uplink gets no request that could wait.
+        let silent_since = self.group.with_metrics(|metrics| {
+            let silence = self.group.sites.other_site_silence(metrics, began_at)?;
+            Instant::now().checked_sub(silence)
+        });
+        let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
@@ -150,20 +156,14 @@ impl SequencerTask {
         sequencer: &Sequencer<ReplySender>,
         policy: Option<ExpiryPolicy>,
     ) -> u64 {
-        let (group, led_since) = (&self.group, self.leadership_began_at);
-        // An expiry that is proposed during the primary's timeout takes effect when it goes alone.
-        let silence = group.with_metrics(|it| group.sites.other_site_silence(it, led_since));
-        let silence = silence.flatten().unwrap_or_default();
-        let overdue = silence.saturating_sub(self.context.lease.get());
         let mut shards = sequencer.replica().shards();
-        let alone_ms = self.lone_expiry.delay_ms(
+        self.lone_expiry.delay_ms(
             sequencer.context().now,
             policy.map_or(0, |policy| policy.outage_hold_ms_max),
-            group.sites.isolation(),
-            &group.buyer_contact,
+            self.group.sites.isolation(),
+            &self.group.buyer_contact,
             |at| shards.any(|shard| shard.first_due(at).is_some()),
-        );
-        alone_ms.max(u64::try_from(overdue.as_millis()).unwrap_or(u64::MAX))
+        )
     }
 
     /// Decides commands from the mailbox until it is empty or the batch is full. Commands that

@@ -45,6 +45,9 @@ const PRIMARY_TIMEOUT_MS: Range<u64> = 1_000..2_500;
 /// The cut outlasts a deadline and a hold.
 const CUT_LASTS: Duration = Duration::from_millis(PAY_WITHIN_MS + HOLD_MS + 1_000);
 
+/// A timeout of the primary that outlasts the cut.
+const LONG_TIMEOUT_MS: u64 = 60_000;
+
 /// The time from the return of the link until only one generation sells.
 const DECIDED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -69,6 +72,8 @@ struct Case {
     /// The site that the buyers reach during the cut.
     buyers: [u64; 2],
     tries_recovery: bool,
+    /// Whether nothing at all reaches the primary, and the link returns before its timeout.
+    ends_within_timeout: bool,
 }
 
 impl Case {
@@ -81,6 +86,7 @@ impl Case {
             },
             buyers: if seed & 2 == 0 { SITE_B } else { SITE_A },
             tries_recovery: seed & 1 == 1,
+            ends_within_timeout: seed % 24 == 12,
         }
     }
 
@@ -144,9 +150,10 @@ impl Run {
         let unpaid = self.shop.order().await?;
         self.cut_during_payments().await?;
         let cut_at = Instant::now();
-        let jobs = tokio::spawn(Shop::new(&self.sim, "job", SITE_A).run_background_jobs());
+        let jobs = (!case.ends_within_timeout)
+            .then(|| tokio::spawn(Shop::new(&self.sim, "job", SITE_A).run_background_jobs()));
         // Beside a witness, a restart could delay a payment without counting as an outage.
-        if case.layout != Layout::Witness && Random.random() {
+        if case.layout != Layout::Witness && !case.ends_within_timeout && Random.random() {
             self.restart_any_node().await;
         }
         if case.tries_recovery {
@@ -161,7 +168,9 @@ impl Run {
         sleep_until(cut_at + CUT_LASTS).await;
         self.sim.net.heal();
         self.sim.trace.note("the link is back");
-        jobs.abort();
+        if let Some(jobs) = jobs {
+            jobs.abort();
+        }
         if case.recovers() {
             self.check_one_side_sells().await?;
         }
@@ -231,7 +240,11 @@ impl Run {
     }
 
     async fn set_primary(&self) -> Result<(), String> {
-        let timeout_ms = Some(Random.random_range(PRIMARY_TIMEOUT_MS));
+        let timeout_ms = Some(if self.case.ends_within_timeout {
+            LONG_TIMEOUT_MS
+        } else {
+            Random.random_range(PRIMARY_TIMEOUT_MS)
+        });
         let until = Instant::now() + DONE_WITHIN;
         while Instant::now() < until {
             let Process { life, node, .. } = self.process(1)?;
@@ -252,8 +265,13 @@ impl Run {
     }
 
     fn pay(&mut self, order: String) {
-        self.payments
-            .push(tokio::spawn(self.shop.clone().confirm(order)));
+        let (shop, backs_off) = (self.shop.clone(), self.case.ends_within_timeout);
+        self.payments.push(tokio::spawn(async move {
+            if backs_off {
+                sleep(CUT_LASTS + Duration::from_millis(HOLD_MS / 2)).await;
+            }
+            shop.confirm(order).await
+        }));
     }
 
     /// Cuts site a off between some orders and their confirmations. The first deadline may pass
@@ -351,6 +369,11 @@ impl Run {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn an_uplink_that_returns_within_the_timeout_costs_no_paid_order() {
+        crate::run_uplink(12).unwrap_or_else(|trace| panic!("{trace}"));
+    }
+
     #[test]
     fn a_lost_uplink_costs_no_paid_order() {
         // These are the cases with a primary.
