@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_engine::executor::SingleThread;
-use qiang_engine::{PromotionId, Replica};
+use qiang_engine::{ChangeSetId, PromotionId, Replica};
 use qiang_raft::backup::{Reader, RestorePurpose, write_state};
 use qiang_raft::runtime::Random;
 use qiang_raft::{GroupStatus, Node};
@@ -220,6 +220,7 @@ impl Run {
             let cut = reader.next_group()?.ok_or("the backup is empty")?;
             let at = reader.header().at;
             let mut state = Replica::load(&mut reader, 1, &SingleThread)?;
+            state.last_change_set = ChangeSetId::default();
             let out = File::create(&path)?;
             Ok(write_state(
                 &mut state, None, &history, cut.index, at, "", out,
