@@ -46,7 +46,7 @@ boot() {
     printf '[Service]\nEnvironment=QIANG_STORAGE__WAL_WARM_BYTES=0 QIANG_PEER__ELECTION_TIMEOUT_MS=1000\n' |
         install -D -m 644 /dev/stdin root/etc/systemd/system/qiang.service.d/shared.conf
     exec systemd-nspawn --boot --directory root --machine "m${1//./-}" --register=no --keep-unit --console=passive \
-        --resolv-conf=off --link-journal=no --bind-ro /share "--network-namespace-path=/run/netns/$1"
+        --resolv-conf=off --link-journal=no --capability=CAP_NET_ADMIN --bind-ro /share "--network-namespace-path=/run/netns/$1"
 }
 
 # Usage: on ADDRESS COMMAND
