@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::sale_script::SaleScript;
 use crate::script::{SEED, ScriptLine};
 
-const ENTRIES: usize = 3_000;
+const WAITING: usize = 3_000;
 const UNITS: usize = 2_000;
 
 fn commands(lines: &str) -> Vec<Command> {
@@ -35,9 +35,9 @@ fn granted_in(entry: &[u8]) -> Vec<String> {
 fn a_large_draw_is_served_in_steps_by_rank_while_other_lists_move() {
     let mut sale = SaleScript::new();
     sale.batch(commands(&format!(
-        "create D quantity={UNITS} list={ENTRIES} draw=+1000; create B quantity=0 list=9"
+        "create D quantity={UNITS} list={WAITING} draw=+1000; create B quantity=0 list=9"
     )));
-    let mut ids: Vec<String> = (0..ENTRIES).map(|number| format!("o{number}")).collect();
+    let mut ids: Vec<String> = (0..WAITING).map(|number| format!("o{number}")).collect();
     for ids in ids.chunks(500) {
         let grab = |id: &String| commands(&format!("grab {id} {id} 10.0.0.1 D:1 wait"));
         sale.batch(ids.iter().flat_map(grab).collect());
@@ -47,7 +47,7 @@ fn a_large_draw_is_served_in_steps_by_rank_while_other_lists_move() {
     let mut winners = granted_in(&entry.unwrap());
     assert!(winners.len() < WAITING_BUDGET / 6);
     let other = winners.iter().position(|id| id == "b");
-    winners.remove(other.expect("the younger entry of another list is not delayed"));
+    winners.remove(other.expect("the younger order of another list is not delayed"));
 
     while winners.len() < UNITS {
         let (results, entry) = sale.batch(commands("grab late eve 10.0.0.3 D:1"));

@@ -74,8 +74,8 @@ fn a_search_for_near_deadlines_does_not_scan_later_ones() {
     assert_eq!(found, (vec!["soon".to_owned()], None));
 }
 
-/// The positions that are found in one step of a search for the entries of `A`.
-fn find_entries(
+/// The positions that are found in one step of a search for the waiting orders of `A`.
+fn find_waiting(
     sale: &mut SaleScript,
     from: Option<Position>,
 ) -> (Vec<Option<u32>>, Option<Position>) {
@@ -104,27 +104,27 @@ fn find_entries(
 }
 
 #[test]
-fn the_entries_of_a_list_are_found_by_position_but_only_after_the_draw() {
+fn the_orders_of_a_list_are_found_by_position_but_only_after_the_draw() {
     let mut sale = SaleScript::new();
-    let entries = (0..70).map(|n| format!("; grab w{n} p{n} 10.0.0.1 A:1 wait"));
+    let joins = (0..70).map(|n| format!("; grab w{n} p{n} 10.0.0.1 A:1 wait"));
     sale.play(&format!(
         "create A quantity=0 list=99 draw=+5{}",
-        entries.collect::<String>()
+        joins.collect::<String>()
     ));
     let by_rank = Some(Position::Waiting { rank: [0; 2] });
-    assert_eq!(find_entries(&mut sale, by_rank), (vec![], None));
+    assert_eq!(find_waiting(&mut sale, by_rank), (vec![], None));
     assert!(matches!(
-        find_entries(&mut sale, None).1,
+        find_waiting(&mut sale, None).1,
         Some(Position::Slot { .. })
     ));
     sale.play("wait 5");
     sale.play("grab late ann 10.0.0.1 A:1 wait; patch w33 front");
-    let (first, next) = find_entries(&mut sale, None);
+    let (first, next) = find_waiting(&mut sale, None);
     assert_eq!(first, (1..=40).map(Some).collect::<Vec<_>>());
-    // Serving ten entries changes the positions, but the next page skips no entry.
+    // Serving ten orders changes the positions, but the next page skips no order.
     sale.play("change A add=10");
     assert_eq!(
-        find_entries(&mut sale, next),
+        find_waiting(&mut sale, next),
         ((31..=61).map(Some).collect(), None)
     );
 }

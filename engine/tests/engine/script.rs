@@ -459,7 +459,7 @@ fn format_order(order: &Order) -> String {
 
 fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
     let (promotion, counters) = (&view.promotion, &view.promotion.counters);
-    let waiting = view.waiting.0.map(|entries| format!(", {entries} waiting"));
+    let waiting = view.waiting.0.map(|count| format!(", {count} waiting"));
     let available = view
         .pool_remaining
         .0

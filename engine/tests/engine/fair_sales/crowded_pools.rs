@@ -1,4 +1,4 @@
-//! Scenarios with many members of a few pools, and with entries of many sizes. Several lists then
+//! Scenarios with many members of a few pools, and with orders of many sizes. Several lists then
 //! share a queue of candidates, and one list has several candidates.
 
 use proptest::collection::vec;
@@ -60,14 +60,14 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(promotion_id, stopped)| Command::StopPromotion { promotion_id, stopped }),
         1 => any_id().prop_map(|promotion_id| Command::EndPromotion { promotion_id }),
     ];
-    let entry = || (0..60_usize).prop_map(Pick::Waiting);
-    let order = prop_oneof![entry(), (0..60_usize).prop_map(Pick::Holding)];
+    let waiting = || (0..60_usize).prop_map(Pick::Waiting);
+    let order = prop_oneof![waiting(), (0..60_usize).prop_map(Pick::Holding)];
     prop_oneof![
         8 => (grabbed, 1..5_u32, prop::bool::weighted(0.8))
             .prop_map(|(id, units, wait)| grab_step(&id, units, wait)),
         3 => command.prop_map(Step::Promotion),
         2 => order.prop_map(|pick| Step::Cancel(pick, ReturnReason::User, true)),
-        1 => (entry(), prop::option::of(1..3_u32), any::<bool>())
+        1 => (waiting(), prop::option::of(1..3_u32), any::<bool>())
             .prop_map(|(pick, keep, to_front)| Step::ChangeWaiting(pick, keep, to_front)),
     ]
     .boxed()
@@ -95,7 +95,7 @@ proptest! {
         mut batches in vec(batch(), 25),
         seed in any::<u64>(),
     ) {
-        // These entries are more than a list can have as candidates.
+        // These orders are more than a list can have as candidates.
         let ever_smaller = (1..=11).rev().map(|units| grab_step(&members()[0], units, true));
         batches[0].steps = creates.into_iter().chain(ever_smaller).chain(rush).collect();
         batches[0].ending = Ending::Commit;

@@ -13,8 +13,8 @@ use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
 use crate::support::{create, grab, promotion_id};
 
-const ENTRIES: u32 = 5_000;
-const LIST: WaitingList = WaitingList::of(ENTRIES);
+const WAITING: u32 = 5_000;
+const LIST: WaitingList = WaitingList::of(WAITING);
 const DAY_MS: u64 = 86_400_000;
 
 fn batch_at(leader: &mut Leader, now: u64, commands: &[Command]) -> Vec<CommandResult> {
@@ -47,10 +47,10 @@ fn with_full_list() -> Leader {
         })));
         Command::Grab(grab)
     };
-    for joins in (0..ENTRIES).map(join).collect::<Vec<_>>().chunks(500) {
+    for joins in (0..WAITING).map(join).collect::<Vec<_>>().chunks(500) {
         batch_at(&mut leader, BEGINS_AT, joins);
     }
-    assert_eq!(waiting(&leader), Some(ENTRIES));
+    assert_eq!(waiting(&leader), Some(WAITING));
     leader
 }
 
@@ -83,7 +83,7 @@ fn end_and_reopen(name: &str) -> [Command; 2] {
 }
 
 #[test]
-fn a_list_is_restored_only_after_all_its_entries_were_returned() {
+fn a_list_is_restored_only_after_all_its_orders_were_returned() {
     let remove_and_restore = [set_list(None), set_list(Some(LIST))];
     for [cause, undo] in [remove_and_restore, end_and_reopen("D"), end_and_reopen("A")] {
         let mut leader = with_full_list();
@@ -99,10 +99,10 @@ fn a_list_is_restored_only_after_all_its_entries_were_returned() {
 }
 
 #[test]
-fn a_sale_that_a_wrong_clock_ended_is_reopened_after_all_its_entries_were_returned() {
+fn a_sale_that_a_wrong_clock_ended_is_reopened_after_all_its_orders_were_returned() {
     let mut leader = with_full_list();
     batch_at(&mut leader, BEGINS_AT + DAY_MS, &[]);
-    assert!((1..ENTRIES).contains(&waiting(&leader).unwrap()));
+    assert!((1..WAITING).contains(&waiting(&leader).unwrap()));
     for _ in 0..20 {
         leader.undo_early_ends(DecisionContext::at(UnixMs(BEGINS_AT)));
     }

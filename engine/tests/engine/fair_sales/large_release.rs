@@ -13,7 +13,7 @@ use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
 use crate::support::{create, grab, promotion_id};
 
-const ENTRIES: u32 = 2_000;
+const WAITING: u32 = 2_000;
 
 /// Commits one batch. Returns its results, and the orders that it granted.
 fn batch(leader: &mut Leader, commands: &[Command]) -> (Vec<CommandResult>, Vec<OrderId>) {
@@ -35,15 +35,15 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
     let mut leader = Leader::new(Replica::new(SHARDS.into(), 1), 0, Schedule::Parallel(1));
     let member = |name| Command::CreatePromotion {
         promotion_id: promotion_id(name),
-        quantity: ENTRIES.into(),
+        quantity: WAITING.into(),
         terms: Box::new(Terms {
-            waiting_list: Some(WaitingList::of(ENTRIES)),
+            waiting_list: Some(WaitingList::of(WAITING)),
             pools: vec![promotion_id("A")],
             ..Terms::default()
         }),
     };
     batch(&mut leader, &[create("A", 0), member("D"), member("E")]);
-    // One list has most entries, so it uses up its share of a step before the other.
+    // One list has most orders, so it uses up its share of a step before the other.
     let join = |number: u32| {
         let list = if number.is_multiple_of(10) { "E" } else { "D" };
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[(list, 1)]);
@@ -55,7 +55,7 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
         })));
         Command::Grab(grab)
     };
-    let joins: Vec<Command> = (0..ENTRIES).map(join).collect();
+    let joins: Vec<Command> = (0..WAITING).map(join).collect();
     for joins in joins.chunks(500) {
         batch(&mut leader, joins);
     }

@@ -95,7 +95,7 @@ impl Scenario<'_> {
         for ((expected, command), has_commit) in
             (expected.iter_mut().zip(&commands)).zip(is_after_a_change)
         {
-            // A change of an entry shows the order as its commit leaves it.
+            // A change of a waiting order shows it as its commit leaves it.
             if let (Some(expected), Command::ChangeOrder(change)) = (expected, command)
                 && matches!(expected.last(), Some(Ok(Answer::Order(order))) if order.state.is_waiting())
             {
@@ -145,19 +145,19 @@ impl Scenario<'_> {
 
     /// Executes a command in the model, and returns the acceptable responses.
     ///
-    /// The model has a formula for the units that waiting entries claim. This checks its purpose: a
-    /// grab must not change which entries are served. It may only use up a limit that does not
+    /// The model has a formula for the units that waiting orders claim. This checks its purpose: a
+    /// grab must not change which orders are served. It may only use up a limit that does not
     /// count them.
     fn expect(&mut self, command: &Command) -> Vec<Outcome> {
         let served = |model: &Model| model.clone().serve(self.context.now);
-        let has_entries = |model: &Model| {
+        let has_waiting = |model: &Model| {
             let mut states = model.orders.values().map(|order| order.state);
             states.any(|state| state.live() && !state.holds_units())
         };
         let order = command.order_id().and_then(|id| self.model.orders.get(id));
         let may_release = command.states_items() && order.is_some_and(|order| order.state.live());
         let takes = matches!(command, Command::Grab(_)) || command.states_items();
-        let competes = takes && !may_release && has_entries(&self.model);
+        let competes = takes && !may_release && has_waiting(&self.model);
         let without_grab = competes.then(|| served(&self.model));
         // A payment clears unpaid holds, so a waiting order may then be within its limits.
         let was_over_limit = competes

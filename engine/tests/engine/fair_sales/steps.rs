@@ -74,7 +74,7 @@ pub enum Step {
     Pay(Pick, i32, bool),
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
-    /// Shrinks an entry to this quantity, or moves it to the front, or both.
+    /// Shrinks a waiting order to this quantity, or moves it to the front, or both.
     ChangeWaiting(Pick, Option<u32>, bool),
     /// Swaps up to this many units of the first item for units of a promotion, at their prices.
     Swap(Pick, u32, PromotionId, Vec<RequestKey>),

@@ -187,7 +187,7 @@ impl Model {
         if *pin != grab.pin || requested(&first) != requested(&new_order(grab, order.granted_at)) {
             return Err(self.mismatch(order));
         }
-        // An entry that shrank is reported with the units that it was served.
+        // A waiting order that shrank is reported with the units that it was served.
         if let Some(units) = order.extras().served_units() {
             first.items[0].quantity = units;
         }

@@ -59,7 +59,7 @@ struct Sale {
 struct Notes {
     /// Numbers the orders by arrival.
     arrival: usize,
-    /// Numbers the moves of entries to the front, from 1.
+    /// Numbers the moves of waiting orders to the front, from 1.
     moved: usize,
     /// The keys under which the order counts, for each promotion.
     keys: Vec<(PromotionId, RequestKey)>,

@@ -59,7 +59,7 @@ impl Model {
         prices
     }
 
-    fn change_waiting(&mut self, entry: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
+    fn change_waiting(&mut self, waiting: SubOrder, change: &OrderChange, now: UnixMs) -> Outcome {
         let to_front = change.options().to_front;
         if change.items.is_empty() && !to_front
             || change.exchange.0.is_some()
@@ -68,12 +68,12 @@ impl Model {
         {
             return refuse(Code::OrderWaiting, None);
         }
-        let mut changed = with_quantities(&entry, change, &Exchange::default())?;
+        let mut changed = with_quantities(&waiting, change, &Exchange::default())?;
         if requested(&changed).is_empty() {
             let reason = change.reason;
             self.set(&change.order_id, OrderState::Returned { at: now, reason });
-        } else if to_front && self.move_to_front(&entry)? || changed != entry {
-            keep_first_grant(&mut changed, entry);
+        } else if to_front && self.move_to_front(&waiting)? || changed != waiting {
+            keep_first_grant(&mut changed, waiting);
             self.store(changed);
         }
         Ok(self.order_answer(&change.order_id))

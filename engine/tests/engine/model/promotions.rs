@@ -282,7 +282,7 @@ impl Model {
     pub fn view(&self, promotion_id: &PromotionId, context: &DecisionContext) -> PromotionView {
         let sale = &self.sales[promotion_id];
         let paid = |order: &SubOrder| matches!(order.state, OrderState::Confirmed { .. });
-        let entries = u32::try_from(self.entries(promotion_id).len()).unwrap();
+        let waiting_orders = u32::try_from(self.waiting_orders(promotion_id).len()).unwrap();
         PromotionView {
             promotion: Promotion {
                 id: promotion_id.clone(),
@@ -305,7 +305,7 @@ impl Model {
                 called_off_at: None,
             },
             attempts: self.attempts(promotion_id, context),
-            waiting: Since(sale.terms.waiting_list.map(|_| entries)),
+            waiting: Since(sale.terms.waiting_list.map(|_| waiting_orders)),
             pool_remaining: Since(self.pool_remaining(promotion_id)),
             kept: Since(None),
         }

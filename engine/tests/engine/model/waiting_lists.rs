@@ -16,12 +16,12 @@ use super::limits::Demand;
 use super::pools::Units;
 use super::{Model, refuse, waits};
 
-fn size(entry: &SubOrder) -> u64 {
-    entry.items[0].quantity.into()
+fn size(waiting: &SubOrder) -> u64 {
+    waiting.items[0].quantity.into()
 }
 
-fn is_in_draw(entry: &SubOrder) -> bool {
-    entry
+fn is_in_draw(waiting: &SubOrder) -> bool {
+    waiting
         .extras()
         .listing
         .is_some_and(|listing| listing.in_draw)
@@ -34,10 +34,10 @@ impl Model {
         let terms = &self.sales[id].terms;
         let pin = |order: &SubOrder| order.buyer.as_ref().unwrap().pin.clone();
         let own = self
-            .entries(id)
+            .waiting_orders(id)
             .into_iter()
-            .filter(|entry| pin(entry) == pin(&order));
-        let own: Vec<OrderId> = own.map(|entry| entry.order_id.clone()).collect();
+            .filter(|waiting| pin(waiting) == pin(&order));
+        let own: Vec<OrderId> = own.map(|waiting| waiting.order_id.clone()).collect();
         let ignores = |id: &PromotionId| self.sales[id].terms.limits.ignores_waiting;
         if !own.is_empty() && self.promotions_of(&order).iter().any(ignores) {
             return Err(Rejection {
@@ -45,7 +45,7 @@ impl Model {
                 ..Rejection::new(Code::PinLimit, Some(id.clone()))
             });
         }
-        if self.entries(id).len() >= terms.waiting_list.unwrap().max as usize {
+        if self.waiting_orders(id).len() >= terms.waiting_list.unwrap().max as usize {
             return refuse(Code::WaitingListFull, Some(id));
         }
         let listing = Listing {
@@ -56,34 +56,34 @@ impl Model {
             listing: Some(listing),
             ..OrderExtras::default()
         };
-        // The model orders its entries without tickets.
+        // The model sorts its waiting orders without tickets.
         order.state = OrderState::Waiting { ticket: Ticket(0) };
         order.extras = extras.boxed();
         self.store(order);
         Ok(())
     }
 
-    /// The entries of a list: the moved ones, those of its draw by rank, and the others by arrival.
-    pub(super) fn entries(&self, id: &PromotionId) -> Vec<&SubOrder> {
-        let is_entry = |order: &&SubOrder| waits(order) && order.items[0].promotion_id == *id;
-        let mut entries: Vec<&SubOrder> = self.orders.values().filter(is_entry).collect();
-        entries.sort_by_cached_key(|entry| {
-            let notes = &self.notes[&entry.order_id];
+    /// The orders of a list: the moved ones, those of its draw by rank, and the others by arrival.
+    pub(super) fn waiting_orders(&self, id: &PromotionId) -> Vec<&SubOrder> {
+        let is_listed = |order: &&SubOrder| waits(order) && order.items[0].promotion_id == *id;
+        let mut waiting_orders: Vec<&SubOrder> = self.orders.values().filter(is_listed).collect();
+        waiting_orders.sort_by_cached_key(|waiting| {
+            let notes = &self.notes[&waiting.order_id];
             (
                 Reverse(notes.moved),
-                !is_in_draw(entry),
-                self.rank(entry),
+                !is_in_draw(waiting),
+                self.rank(waiting),
                 notes.arrival,
             )
         });
-        entries
+        waiting_orders
     }
 
-    /// The rank of an entry of a draw that has taken place.
-    fn rank(&self, entry: &SubOrder) -> Option<[u8; 32]> {
-        let draw = self.sales[&entry.items[0].promotion_id].terms.draw?;
-        let seed = draw.revealed_seed().filter(|_| is_in_draw(entry))?;
-        Some(Sha256::digest([&seed, entry.order_id.as_bytes()].concat()).into())
+    /// The rank of an order of a draw that has taken place.
+    fn rank(&self, waiting: &SubOrder) -> Option<[u8; 32]> {
+        let draw = self.sales[&waiting.items[0].promotion_id].terms.draw?;
+        let seed = draw.revealed_seed().filter(|_| is_in_draw(waiting))?;
+        Some(Sha256::digest([&seed, waiting.order_id.as_bytes()].concat()).into())
     }
 
     pub(super) fn position(&self, order: &SubOrder) -> Option<u32> {
@@ -91,8 +91,8 @@ impl Model {
         if !waits(order) || self.sales[id].terms.draw.is_some_and(|draw| !draw.drawn) {
             return None;
         }
-        let mut entries = (1..).zip(self.entries(id));
-        let found = entries.find(|(_, entry)| entry.order_id == order.order_id);
+        let mut waiting_orders = (1..).zip(self.waiting_orders(id));
+        let found = waiting_orders.find(|(_, waiting)| waiting.order_id == order.order_id);
         found.map(|(position, _)| position)
     }
 
@@ -122,7 +122,7 @@ impl Model {
         })
     }
 
-    /// The first entry that fits `free` units. For a strict list, the first that could ever fit.
+    /// The first order that fits `free` units. For a strict list, the first that could ever fit.
     fn next_order(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
         let total = |id| {
             self.sales[&id]
@@ -138,12 +138,12 @@ impl Model {
         } else {
             free
         };
-        self.entries(list)
+        self.waiting_orders(list)
             .into_iter()
-            .find(|entry| size(entry) <= most)
+            .find(|waiting| size(waiting) <= most)
     }
 
-    /// Checks that these units remain, besides those that waiting entries are going to get at the
+    /// Checks that these units remain, besides those that waiting orders are going to get at the
     /// end of the batch.
     pub(super) fn check_stock(
         &self,
@@ -164,7 +164,7 @@ impl Model {
                 };
                 let pools = self.pools_of(list).iter().cloned();
                 let (served, kept) = by_pools.entry(pools.collect::<BTreeSet<_>>()).or_default();
-                let wanted = self.entries(list).into_iter().map(size).sum();
+                let wanted = self.waiting_orders(list).into_iter().map(size).sum();
                 *served += self.available(list).min(wanted);
                 if self.is_strict(list) && list != id {
                     *kept += size(next).min(self.remaining(list));
@@ -181,7 +181,7 @@ impl Model {
         Ok(())
     }
 
-    /// Whether a command would reopen a promotion or restore a list while entries that this should
+    /// Whether a command would reopen a promotion or restore a list while orders that this should
     /// have returned are still waiting.
     pub fn interrupts_dismissal(&self, command: &Command, context: &DecisionContext) -> bool {
         let Command::ChangePromotion {
@@ -201,10 +201,10 @@ impl Model {
             *list == id && (reopens || restores) || reopens && self.pools_of(list).contains(id)
         };
         let mut lists = self.sales.keys().filter(is_affected);
-        lists.any(|list| !self.entries(list).is_empty())
+        lists.any(|list| !self.waiting_orders(list).is_empty())
     }
 
-    /// The end of a batch: performs the draws that are due, returns the entries of closed lists,
+    /// The end of a batch: performs the draws that are due, returns the orders of closed lists,
     /// and serves the others.
     pub fn end_batch(&mut self, now: UnixMs) {
         for sale in self.sales.values_mut().filter(|sale| sale.closed.is_none()) {
@@ -223,7 +223,7 @@ impl Model {
         self.serve(now);
     }
 
-    /// Grants the oldest entry that fits, until none does. Returns the served orders.
+    /// Grants the oldest order that fits, until none does. Returns the served orders.
     pub fn serve(&mut self, now: UnixMs) -> Vec<OrderId> {
         let (mut served, mut kept, mut blocked) = (Vec::new(), Units::new(), BTreeSet::new());
         loop {
@@ -235,31 +235,33 @@ impl Model {
             let next = |list| self.next_order(list, free(list));
             let lists = self.sales.keys();
             let lists = lists.filter(|list| self.can_serve(list, now) && !blocked.contains(*list));
-            let oldest = lists.filter_map(next).min_by_key(|entry| self.age(entry));
-            let Some(entry) = oldest.cloned() else {
+            let oldest = lists
+                .filter_map(next)
+                .min_by_key(|waiting| self.age(waiting));
+            let Some(waiting) = oldest.cloned() else {
                 return served;
             };
-            let list = entry.items[0].promotion_id.clone();
+            let list = waiting.items[0].promotion_id.clone();
             let free = free(&list);
-            if free < size(&entry) {
-                let wanted = size(&entry).min(self.remaining(&list));
-                for id in self.promotions_of(&entry) {
+            if free < size(&waiting) {
+                let wanted = size(&waiting).min(self.remaining(&list));
+                for id in self.promotions_of(&waiting) {
                     let remaining = self.remaining(&id);
                     let kept = kept.entry(id).or_default();
                     *kept = remaining.min(*kept + wanted);
                 }
                 blocked.insert(list);
-            } else if self.is_over_limit(&entry, now) {
+            } else if self.is_over_limit(&waiting, now) {
                 let reason = ReturnReason::NotServed;
-                self.set(&entry.order_id, OrderState::Returned { at: now, reason });
+                self.set(&waiting.order_id, OrderState::Returned { at: now, reason });
             } else {
-                served.push(entry.order_id.clone());
-                self.grant(entry, now);
+                served.push(waiting.order_id.clone());
+                self.grant(waiting, now);
             }
         }
     }
 
-    /// Whether serving the lists now would return an entry because it is over a limit.
+    /// Whether serving the lists now would return an order because it is over a limit.
     pub fn would_return_a_waiting_order(&self, now: UnixMs) -> bool {
         let mut after = self.clone();
         let served = after.serve(now).len();
@@ -279,30 +281,30 @@ impl Model {
             || self.sales[list].terms.waiting_list.is_none()
     }
 
-    /// Whether an entry exceeds a limit that has not counted it.
-    fn is_over_limit(&self, entry: &SubOrder, now: UnixMs) -> bool {
-        self.promotions_of(entry).iter().any(|id| {
-            let keys = self.notes[&entry.order_id].keys.iter();
+    /// Whether an order exceeds a limit that has not counted it.
+    fn is_over_limit(&self, waiting: &SubOrder, now: UnixMs) -> bool {
+        self.promotions_of(waiting).iter().any(|id| {
+            let keys = self.notes[&waiting.order_id].keys.iter();
             let keys = keys.filter(|(of, _)| of == id).map(|(_, key)| key.clone());
             let demand = Demand {
                 promotion_id: id,
-                order_id: &entry.order_id,
-                buyer: entry.buyer.as_ref().unwrap(),
+                order_id: &waiting.order_id,
+                buyer: waiting.buyer.as_ref().unwrap(),
                 keys: &keys.collect::<Vec<_>>(),
-                total: size(entry),
-                added: size(entry),
+                total: size(waiting),
+                added: size(waiting),
                 caller_limits: CallerLimits::default(),
             };
-            !self.counts(entry, id) && self.check_usage(&demand, now).is_err()
+            !self.counts(waiting, id) && self.check_usage(&demand, now).is_err()
         })
     }
 
-    /// Between lists, an entry of a draw is as old as the draw. Simultaneous draws are mixed.
-    fn age(&self, entry: &SubOrder) -> impl Ord + use<> {
-        let notes = &self.notes[&entry.order_id];
-        let joined = match self.sales[&entry.items[0].promotion_id].terms.draw {
-            Some(draw) if is_in_draw(entry) => (draw.at, 0, self.rank(entry)),
-            _ => (entry.granted_at, notes.arrival, None),
+    /// Between lists, an order of a draw is as old as the draw. Simultaneous draws are mixed.
+    fn age(&self, waiting: &SubOrder) -> impl Ord + use<> {
+        let notes = &self.notes[&waiting.order_id];
+        let joined = match self.sales[&waiting.items[0].promotion_id].terms.draw {
+            Some(draw) if is_in_draw(waiting) => (draw.at, 0, self.rank(waiting)),
+            _ => (waiting.granted_at, notes.arrival, None),
         };
         (Reverse(notes.moved), joined)
     }
@@ -315,20 +317,20 @@ impl Model {
         self.sales.keys().filter(competes).collect()
     }
 
-    /// Moves an entry ahead of all that compete with it. Returns whether any was ahead of it.
-    pub(super) fn move_to_front(&mut self, entry: &SubOrder) -> Result<bool, Rejection> {
-        let id = &entry.items[0].promotion_id;
+    /// Moves an order ahead of all that compete with it. Returns whether any was ahead of it.
+    pub(super) fn move_to_front(&mut self, waiting: &SubOrder) -> Result<bool, Rejection> {
+        let id = &waiting.items[0].promotion_id;
         let is_drawn = |id: &&PromotionId| self.sales[*id].terms.pending_draw().is_none();
         if !is_drawn(&id) {
             return refuse(Code::DrawPending, Some(id));
         }
         let lists = self.competitors(id).into_iter().filter(is_drawn);
-        let mut others = lists.flat_map(|list| self.entries(list));
-        let is_behind = others.any(|other| self.age(other) < self.age(entry));
+        let mut others = lists.flat_map(|list| self.waiting_orders(list));
+        let is_behind = others.any(|other| self.age(other) < self.age(waiting));
         drop(others);
         if is_behind {
             self.arrivals += 1;
-            self.notes.get_mut(&entry.order_id).unwrap().moved = self.arrivals;
+            self.notes.get_mut(&waiting.order_id).unwrap().moved = self.arrivals;
         }
         Ok(is_behind)
     }
