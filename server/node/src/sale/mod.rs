@@ -281,7 +281,7 @@ impl Sale {
         match (self.timeline, failure) {
             (Some(timeline), Failure::Refused(refusal)) => timeline.on_refused(refusal, now),
             (Some(timeline), Failure::NotAdmitted) => {
-                timeline.on_refused(&Refusal::Overloaded, now)
+                timeline.on_refused(&Refusal::Overloaded, now);
             }
             _ => {}
         }
