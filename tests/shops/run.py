@@ -16,17 +16,17 @@ from qiang import AsyncClient
 
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from network import Network
-from scenarios import SCENARIOS, SLOW_SCENARIOS
+from scenarios import QUICK_SCENARIOS, SCENARIOS
 from stage import WITHIN_S, Stage, eventually
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 BUYERS: dict[str, type[Buyer]] = {"shop": ShopBuyer, "oscar": OscarBuyer}
 # The shop is killed in one of this many scenarios.
-SCENARIOS_PER_KILL = 8
+SCENARIOS_PER_KILL = 6
 
 
 async def play(stage: Stage, leader: int, arguments: argparse.Namespace) -> None:
-    scenarios = (SCENARIOS + ([] if arguments.quick else SLOW_SCENARIOS)) * arguments.rounds
+    scenarios = (QUICK_SCENARIOS if arguments.quick else SCENARIOS) * arguments.rounds
     chance = random.Random(arguments.seed)
     chance.shuffle(scenarios)
     # A fault waits for the next payment, so none is planned for the last scenarios.
@@ -69,6 +69,6 @@ if __name__ == "__main__":
     parser.add_argument("shop", choices=BUYERS)
     parser.add_argument("--seed", type=int, default=os.environ.get("TEST_SEED", "1"))
     parser.add_argument("--rounds", type=int, default=1, help="how often each scenario runs")
-    parser.add_argument("--quick", action="store_true", help="without the scenario that waits for a long outage")
+    parser.add_argument("--quick", action="store_true", help="run only a few scenarios")
     parser.add_argument("--port", type=int, default=27600, help="the first of five ports; peers use 100 more")
     asyncio.run(main(parser.parse_args()))

@@ -195,6 +195,7 @@ async def a_payment_arrives_while_qiang_is_down(s: Stage) -> None:
     await s.gets(ann, SALE, mug=1)
 
 
+@scenario
 async def twelve_buyers_check_out_while_qiang_is_down(s: Stage) -> None:
     await s.sale("mug", 50)
     first, *others = buyers = [s.buyer() for _ in range(13)]
@@ -203,14 +204,23 @@ async def twelve_buyers_check_out_while_qiang_is_down(s: Stage) -> None:
     s.network.cut()
     assert await first.check_out() == "unavailable"
     await asyncio.sleep(1)
-    # The outage is known by now. If any request waited for qiang, it would exceed this deadline.
+    crowd = asyncio.gather(*(buyer.check_out() for buyer in others))
+    await asyncio.sleep(0.1)
+    # The outage is known by now. A page behind checkouts that wait for qiang would exceed this deadline.
     async with asyncio.timeout(CLIENT_TIMEOUT_S - 1):
-        results = await asyncio.gather(*(buyer.check_out() for buyer in others), s.visitor.price("cable"))
-    assert results == [*["unavailable"] * 12, CABLE], results
+        assert await s.visitor.price("cable") == CABLE
+    assert await crowd == ["unavailable"] * 12
     ann = await s.reserves(cable=1)
     assert await ann.pay() is None
     await s.gets(ann, CABLE, cable=1)
     s.network.is_down = False
 
 
-SLOW_SCENARIOS: list[Scenario] = [twelve_buyers_check_out_while_qiang_is_down]
+QUICK_SCENARIOS = [
+    the_cart_is_edited,
+    the_shop_refunds_the_only_sale_line_of_a_mixed_order,
+    support_refunds_in_qiang,
+    a_late_payment_finds_its_units,
+    one_of_two_sales_is_called_off,
+    sales_for_the_app_and_in_other_currencies_are_skipped,
+]

@@ -44,8 +44,9 @@ class SalePrices(strategy.Default):
 
     def fetch_for_line(self, line: Any, stockrecord: Any = None) -> Any:
         """A line of a basket keeps its sale and its price until qiang refuses them."""
+        # "Place order" is a POST, and must charge the prices of the preview.
         if self.request and self.request.method == "GET" and (sale := sales.get(line.product.upc)):
-            line.basket.quotes.get_or_create({"cents": sale[0], "promotion_id": sale[1]}, product=line.product)
+            line.basket.quotes.get_or_create(product=line.product, defaults={"cents": sale[0], "promotion_id": sale[1]})
         usual = strategy.Default().fetch_for_line(line)
         quote = line.basket.quotes.filter(product=line.product).first()
         return usual._replace(price=price_of(quote.cents)) if quote else usual

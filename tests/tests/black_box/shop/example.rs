@@ -311,7 +311,7 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
 }
 
 #[test]
-fn the_books_agree_after_all_scenarios_with_kills_of_the_shop_and_the_leader() {
+fn the_books_agree_after_scenarios_with_kills_of_the_shop_and_the_leader() {
     if !has_python_venv() {
         return skip_missing("python3-venv");
     }
