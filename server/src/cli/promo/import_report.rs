@@ -61,7 +61,9 @@ pub(super) fn print_advice(rows: &[Row]) {
             .is_some_and(|own| own["starts_at"].is_string())
     };
     let dated = || rows.iter().filter(has_start);
-    let moves = |row: &Row| row.changes.iter().any(|own| own["field"] == "starts_at");
+    // A pool only follows its slots, which already have their starts in their ids.
+    let moves =
+        |row: &Row| !row.is_pool && row.changes.iter().any(|own| own["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
     let advice = [
         (

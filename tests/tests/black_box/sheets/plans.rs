@@ -89,7 +89,9 @@ fn shared_slots_move_within_their_pool_and_are_pruned_with_it() {
     let flags = "--plan weekly --slots shared --prune";
     import(&node, sheet, flags).fails_naming(0, &["3 created"]);
     let moved = sheet.replace("10:00-12:00", "14:00-16:00");
-    import(&node, &moved, flags).fails_naming(0, &["1 discarded", "1 created, 1 updated"]);
+    let run = import(&node, &moved, flags);
+    run.fails_naming(0, &["1 discarded", "1 created, 1 updated"]);
+    assert!(!run.stderr.contains("--id-from"), "{run}");
     import(&node, &moved, flags).fails_naming(0, &["3 there already"]);
     let pool = format!("{MILK}-pool");
     assert_eq!(
@@ -103,6 +105,21 @@ fn shared_slots_move_within_their_pool_and_are_pruned_with_it() {
     );
     import(&node, &moved.replace("11/11", "11/18"), flags)
         .fails_naming(0, &["3 discarded", "3 created"]);
+}
+
+#[test]
+fn following_the_advice_takes_a_slot_out_of_its_pool() {
+    let node = Node::start();
+    let week = "SKU,qty,start date,end date,time\nM,3,2127/11/11,2127/11/12,10:00-12:00\n";
+    let flags = "--plan weekly --slots shared --prune";
+    let advice = ["once without this row"];
+    import(&node, week, flags).ok();
+    import(&node, week, &flags.replace("shared", "each")).fails_naming(1, &advice);
+    let first_day = week.replace("11/12", "11/11");
+    let split = format!("{first_day}M,4,2127/11/12,2127/11/12,10:00-12:00\n");
+    import(&node, &split, flags).fails_naming(1, &advice);
+    import(&node, &first_day, flags).fails_naming(0, &["1 discarded"]);
+    import(&node, &split, flags).fails_naming(0, &["2 created"]);
 }
 
 #[test]

@@ -187,9 +187,12 @@ pub(super) fn update(
         return Err(Problem::invalid("draw", "cannot be removed"));
     }
     if changes_slot_pool(&known.terms, &wanted.terms) {
-        let reason = "would get a new pool with the whole quantity: keep the row's first day and \
-            first slot, or discard the slots and their pool";
-        return Err(Problem::invalid("pools", reason));
+        let reason = format!(
+            "would get a new pool with the whole quantity: keep the row's first day and first \
+             slot, or {}",
+            how_to_remove_slots(rules)
+        );
+        return Err(Problem::invalid("pools", &reason));
     }
     let is_cap = rules.current_stock && wanted.quantity < known.imported_quantity();
     let revision = Revision {
@@ -235,11 +238,21 @@ pub(super) fn check_same_stock(old: &Terms, line: Line<'_>) -> Result<(), Proble
     if let (Some(pool), None) = (shared, line.body.get("pools")) {
         let reason = format!(
             "is missing, but {id} shares the quantity of {pool}: import the row with shared \
-             slots, or first discard the slots and their pool"
+             slots, or first {}",
+            how_to_remove_slots(line.rules)
         );
         return Err(Problem::invalid("pools", &reason));
     }
     Ok(())
+}
+
+/// A plan does not create a slot again that was discarded by hand, so it needs other advice.
+fn how_to_remove_slots(rules: &Rules) -> &'static str {
+    if rules.plan.is_some() {
+        "import the sheet once without this row, and let that import discard its slots (--prune)"
+    } else {
+        "discard the slots and their pool"
+    }
 }
 
 /// Whether a time slot would move to the pool of another first slot. That pool would sell the

@@ -127,7 +127,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         match result {
             Ok(_) => {}
             Err(Refusal::Rejected(why)) => {
-                skipped.extend(why.promotion_id.map(|id| id.to_string()))
+                skipped.extend(why.promotion_id.map(|id| id.to_string()));
             }
             Err(refusal) => return Err(refusal.into()),
         }
