@@ -69,7 +69,7 @@ release_binaries() {
     write_tarball "qiang-$version-linux-$1" "$packaged"/{qiang,qiang-load,third-party.gz} README.md CHANGELOG.md \
         server/package/{node.toml,*.service,*.env}
     # GitHub renames a file with a tilde, which a pre-release's package has.
-    local deb=("$CARGO_TARGET_DIR"/package/debian/*.deb)
+    local deb=("$CARGO_TARGET_DIR"/package/debian/qiang_*.deb)
     cp "${deb[0]}" "$dist/$(basename "${deb[0]}" | tr '~' -)"
 }
 
