@@ -52,7 +52,7 @@ third_party() {
             crates[$key]+=" $name"
         done < <(find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}" -maxdepth 4 -type f \
             \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.rs' 2>/dev/null | sort)
-    done < <(cargo tree --locked --package qiang-cli --package qiang-load --edges normal --prefix none --format '{p}' | grep -v '(/' | sort -u)
+    done < <(cargo tree --locked --package qiang --package qiang-load --edges normal --prefix none --format '{p}' | grep -v '(/' | sort -u)
     for key in $(printf '%s\n' "${!texts[@]}" | tr ' ' _ | sort); do
         key=${key/_/ }
         printf '==== %s\n\n' "$(tr ' ' '\n' <<<"${crates[$key]# }" | sort -u | paste -sd ' ')"
@@ -65,7 +65,7 @@ need_dpkg_dev
 need_cargo_deb
 [[ $binary != --tools ]] || exit 0
 
-version=$(cargo pkgid --package qiang-cli | sed 's/.*[#@]//')
+version=$(cargo pkgid --package qiang | sed 's/.*[#@]//')
 maintainer="${DEBFULLNAME:-$(git config user.name || echo "The qiang authors")}"
 maintainer+=" <${DEBEMAIL:-$(git config user.email || echo "root@$(hostname --fqdn)")}>"
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
