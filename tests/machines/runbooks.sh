@@ -181,9 +181,17 @@ start_restored() {
     sell
 }
 
+# A copy ignores the machine's settings, and a flag overrides them.
+check_identities() {
+    local restore='qiang restore /var/lib/qiang-archive --data-dir'
+    prints 'is node 1 of' ssh root@10.1.0.2 "$restore copy --copy"
+    prints 'is node 7 of' ssh root@10.1.0.2 "$restore seven --replace --node-id 7"
+}
+
 undo_call_off() {
     qiang promo call-off phone --refund --yes
     await_archive
+    check_identities
     page undo-call-off '' 1 2>undone || die "$(<undone)"
     page undo-call-off "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
     test -e later.ndjson
