@@ -18,7 +18,7 @@ type Timeline = Schemas["Timeline"];
 type Terms = Partial<NewPromotion>;
 
 /** Terms that are seldom meant. */
-type Doubt = Preview["rows"][number]["warnings"][number] | "adopts" | "overrides";
+type Doubt = Preview["rows"][number]["warnings"][number] | "adopts" | "overrides" | "unplanned";
 
 type Maybe<T> = T | null | undefined;
 

@@ -167,11 +167,16 @@ async function readFile() {
     const mayRepeat = !query.id_from && !query.slots && sheet.columns.length > 0 && sheet.rows.some(isMoved);
     const other =
       mayRepeat && (await api.previewSheet({ ...query, id_from: ID_WITH_START }, new Blob([bytes]), signal));
-    const leftovers = sheet.plan && new Leftovers(other ? [sheet, other] : [sheet]);
+    const leftovers = sheet.plan && new Leftovers(other ? [sheet, other] : [sheet], readFile);
     read = { ...sheet, leftovers, repeats: new Repeats(sheet.rows, other ? other.rows : []) };
   } catch (thrown) {
     if (signal.aborted) return;
     const problem = Problem.of(thrown);
+    // No plan exists until an upgrade is final. Any other 503 must not turn the plan off.
+    if (settings.plan && !enteredPlan(chosen.file) && problem.message.includes("needs peer protocol")) {
+      settings.plan = "";
+      return readFile();
+    }
     read = { problem };
     if (mapping.update(problem.told, true)) return readFile();
     chosen.sheets = problem.told.sheets ?? chosen.sheets;

@@ -65,9 +65,14 @@ export class Leftovers {
   #open;
   #obsolete;
   #rows;
+  #readAgain;
 
-  /** @param {Preview[]} sheets One for each way of reading the file. */
-  constructor(sheets) {
+  /**
+   * @param {Preview[]} sheets One for each way of reading the file.
+   * @param {() => Promise<void>} readAgain
+   */
+  constructor(sheets, readAgain) {
+    this.#readAgain = readAgain;
     const readings = sheets.flatMap(({ plan }) => plan ?? []);
     this.#rows = sheets.flatMap(({ rows }) => rows);
     this.#name = readings[0].name;
@@ -118,6 +123,8 @@ export class Leftovers {
         const done = ids.filter((id) => action === "keep" || !skipped.includes(id));
         for (const id of done) this.#open.delete(id);
         if (action === "prune") this.#dropOverlaps(new Set(done));
+        // The preview has extended the pools over the slots that are now discarded.
+        if (action === "prune" && this.#rows.some(({ is_pool }) => is_pool)) await this.#readAgain();
         return done.length;
       },
       done: (count) => t(`${action}.done`, { count }),

@@ -57,7 +57,8 @@ export class Repeats {
   /** The IDs that the rows have, or may have once the user has answered. */
   get ids() {
     const unanswered = this.#asCorrections.filter(({ row }) => !this.#answers.get(row));
-    return new Set([...this.rows, ...unanswered].map(({ promotion_id }) => promotion_id));
+    const current = [...this.rows, ...unanswered].filter(({ outcome }) => outcome !== "past");
+    return new Set(current.map(({ promotion_id }) => promotion_id));
   }
 
   show() {

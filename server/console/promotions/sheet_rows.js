@@ -15,12 +15,13 @@ import { doubtsOf } from "./doubts.js";
  * The node's warnings plus the page's own, because a start may have passed since the file was read.
  * @param {Row} row
  */
-export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool, adopts, overrides }) {
+export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool, adopts, overrides, unplanned }) {
   const own = outcome === "valid" && !is_pool ? doubtsOf(promotion ?? {}) : [];
   // Unread content is shown with its text instead.
   const shown = ["unread_term", ...(unread ?? []).map(({ code }) => code)];
   /** @type {Doubt[]} */
   const ofPlan = outcome !== "changed" ? [] : adopts ? ["adopts"] : overrides ? ["overrides"] : [];
+  if (unplanned) ofPlan.push("unplanned");
   return [...new Set([...warnings, ...own, ...ofPlan])].filter((doubt) => !shown.includes(doubt));
 }
 
@@ -135,7 +136,7 @@ function goodRow(row) {
       badge(row.outcome),
       changes,
       row.is_pool && small(t("sheet.pool")),
-      isPending && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", "))],
+      isPending && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", ")), small(row.unplanned?.join(", "))],
     ],
     count(quantity),
     prices(terms),

@@ -260,6 +260,7 @@ export const en = {
   "doubt.space_in_sku": "Two numbers in one SKU. Separate SKUs with a comma",
   "doubt.night_after_end_date": "The last night starts on the end date, which may be one night too many",
   "doubt.overrides": "Overrides an edit by hand",
+  "doubt.unplanned": "Its SKU has a coming sale outside the plan. Discard that one if this replaces it",
   "doubt.adopts": "Not in this plan yet, so this may override an edit by hand",
 
   // What is done with a promotion
@@ -489,6 +490,8 @@ export const en = {
   "cell.not_a_number": "Enter a whole number.",
   "cell.out_of_range": "This value is out of range.",
   "cell.zero_limit": "A limit of 0 blocks all orders. Leave it blank for no limit.",
+  "cell.unclear_year": "This date may be in the past or in the future. Write the year.",
+  "cell.pool_discarded": "The pool of this row was discarded. Give the new slots a row of their own.",
   "cell.no_price": "Other rows have a sale price. Enter one, or write “none”.",
   "cell.other_limit":
     "This limit does not match its column. Use separate columns for limits per customer, order and IP address.",

@@ -259,6 +259,7 @@ export const zh = {
   "doubt.space_in_sku": "一个 SKU 里有两串数字，多个 SKU 请用逗号分隔",
   "doubt.night_after_end_date": "最后一晚从结束日期当天开始，可能多排了一晚",
   "doubt.overrides": "会覆盖手动修改",
+  "doubt.unplanned": "该 SKU 在计划之外还有未开始的活动，如果本场取代它，请将它作废",
   "doubt.adopts": "尚不属于本计划，可能覆盖手动修改",
 
   // What is done with a promotion
@@ -475,6 +476,8 @@ export const zh = {
   "cell.not_a_number": "请填写整数。",
   "cell.out_of_range": "数值超出允许范围。",
   "cell.zero_limit": "限购不能为 0。不限购请留空，或填“不限”。",
+  "cell.unclear_year": "无法判断这个日期是过去还是将来，请写明年份。",
+  "cell.pool_discarded": "这一行的库存池已作废，请把新增的场次另写一行。",
   "cell.no_price": "其他行都有活动价。请填写价格，或填「无」。",
   "cell.other_limit": "与这一列的限购方式不符。每人、每单、每 IP 限购请各用一列。",
   "cell.not_money": "请填写金额，如 3999.00。",

@@ -176,11 +176,12 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
     let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
     let table = Table::read(&grid, &assignments, options)?;
+    let mentions = row::read_mentions(&table)?;
     let row::Rows {
         mut rows,
         total_rows,
         past_slots,
-    } = row::read_all(&table)?;
+    } = row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
     let unchosen = others.iter().filter(|_| options.sheet.is_none());
     let mut shared = layout.skipped_notes.clone();
@@ -191,7 +192,7 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         // per kind of warning.
         shared.dedup_by_key(|unread| unread.code);
     }
-    let plan = SheetPlan::read(&mut rows, &table)?;
+    let plan = SheetPlan::read(&mut rows, &table, mentions);
     let mut lookups = table.lookups.take();
     let with_assumed_year = rows.iter().filter_map(Row::id_if_year_is_assumed);
     lookups.extend(with_assumed_year.map(str::to_owned));

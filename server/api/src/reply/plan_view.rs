@@ -69,6 +69,9 @@ pub struct PlanNotes {
     /// The changed fields whose current values were set by hand.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<String>,
+    /// For a new sale in a dry run: some coming sales of its SKUs that are in no line and no plan.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unplanned: Vec<String>,
     /// The plan that has the promotion, if that is why the line is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_plan: Option<String>,

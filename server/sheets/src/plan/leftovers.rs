@@ -3,12 +3,13 @@
 //! Invariant: a promotion that may belong to a refused, skipped or filtered row is neither pruned
 //! nor forgotten. If it is not certain that the row describes it, it is still listed.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use jiff::Timestamp;
 use qiang_api::reply::plan_view::PlannedJson;
 use qiang_api::reply::time::Time;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::row::{Mention, without_start};
 use crate::{Outcome, Row, Sheet, SheetOptions};
@@ -52,7 +53,7 @@ impl<'a> Described<'a> {
     fn by(rows: &'a [Row], mentions: &'a BTreeMap<u32, Mention>) -> Self {
         let mut all = Described::default();
         let (mut read, mut refused) = (HashSet::new(), HashSet::new());
-        for row in rows {
+        for row in rows.iter().filter(|row| !mentions[&row.number].frees_id) {
             if row.promotion.is_some() {
                 all.ids.extend(row.texts("pools").chain([row.id()]));
                 read.insert(row.number);
@@ -61,7 +62,7 @@ impl<'a> Described<'a> {
                 refused.insert(row.number);
             }
         }
-        for (number, mention) in mentions {
+        for (number, mention) in mentions.iter().filter(|(_, own)| !own.frees_id) {
             let (name, is_refused) = (mention.name.as_deref(), refused.contains(number));
             if !read.contains(number) {
                 all.ids.extend(mention.ids.iter().map(String::as_str));
@@ -85,6 +86,19 @@ impl<'a> Described<'a> {
             || start.is_some_and(|at| names.any(|name| self.starts.contains(&(name, at))))
     }
 
+    /// Why a sale without a row cannot be pruned, whether or not it is a pool.
+    fn obstacle(&self, sale: &PlannedJson, now: Timestamp) -> Option<Obstacle> {
+        let has_started = sale.starts_at.map(Time::timestamp) <= Some(now);
+        let obstacles = [
+            (Obstacle::UnreadRow, self.may_have(sale)),
+            (Obstacle::HasOrders, sale.has_orders),
+            (Obstacle::Started, has_started),
+        ];
+        obstacles
+            .into_iter()
+            .find_map(|(own, is)| is.then_some(own))
+    }
+
     fn may_have(&self, sale: &PlannedJson) -> bool {
         let stem = without_start(&sale.promotion_id).unwrap_or_default();
         let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
@@ -95,6 +109,46 @@ impl<'a> Described<'a> {
 }
 
 impl Sheet {
+    /// Extends each pool of shared slots over its old slots that stay on sale, because a slot sells
+    /// only while its pool does. Call it before the dry run.
+    pub fn extend_pools(&mut self, options: &SheetOptions, prunes: bool) {
+        let Some(plan) = &self.plan else { return };
+        let described = Described::by(&self.rows, &plan.mentions);
+        let ids: HashSet<&str> = self.rows.iter().map(Row::id).collect();
+        let mut staying: HashMap<&str, Vec<&PlannedJson>> = HashMap::new();
+        for (id, sale) in &options.planned {
+            if !sale.is_open() || ids.contains(id.as_str()) {
+                continue;
+            }
+            let is_wanted = sale.kept || described.has(sale);
+            if !prunes || is_wanted || described.obstacle(sale, options.now).is_some() {
+                for pool in &sale.pools {
+                    staying.entry(pool.as_str()).or_default().push(sale);
+                }
+            }
+        }
+        for row in self.rows.iter_mut().filter(|row| row.is_pool) {
+            let Some(slots) = staying.get(row.id()) else {
+                continue;
+            };
+            // The first order fixes a promotion's start.
+            let is_fixed = options
+                .planned
+                .get(row.id())
+                .is_some_and(|own| own.has_orders);
+            let start = slots.iter().filter_map(|slot| slot.starts_at).min();
+            let start =
+                start.filter(|at| !is_fixed && Some(at.timestamp()) < row.time("starts_at"));
+            let end = slots.iter().filter_map(|slot| slot.ends_at).max();
+            let end = end.filter(|at| Some(at.timestamp()) > row.time("ends_at"));
+            for (name, at) in [("starts_at", start), ("ends_at", end)] {
+                if let (Some(pool), Some(at)) = (&mut row.promotion, at) {
+                    pool[name] = json!(at);
+                }
+            }
+        }
+    }
+
     /// Lists the plan's promotions that have no row. Call it after the dry run, which gives each
     /// row its final id and outcome.
     pub fn find_leftovers(&mut self, options: &SheetOptions) {
@@ -110,16 +164,8 @@ impl Sheet {
         let mut used_pools = HashSet::new();
         for sale in rest {
             let id = &sale.promotion_id;
-            let has_started = sale.starts_at.map(Time::timestamp) <= Some(options.now);
-            let obstacles = [
-                (Obstacle::UnreadRow, described.may_have(sale)),
-                (Obstacle::HasOrders, sale.has_orders),
-                (Obstacle::Started, has_started),
-                (Obstacle::PoolInUse, used_pools.contains(id)),
-            ];
-            let obstacle = obstacles
-                .into_iter()
-                .find_map(|(own, is)| is.then_some(own));
+            let in_use = used_pools.contains(id).then_some(Obstacle::PoolInUse);
+            let obstacle = described.obstacle(sale, options.now).or(in_use);
             if sale.is_open() {
                 used_pools.extend(sale.pools.iter().filter(|_| obstacle.is_some()));
                 plan.leftovers.push(Leftover {
@@ -130,6 +176,15 @@ impl Sheet {
             } else if obstacle != Some(Obstacle::UnreadRow) {
                 plan.obsolete.push(id.clone());
             }
+        }
+        // Once the plan has sales, a moved slot is a leftover, and other sales are not its concern.
+        let unplanned = self.rows.iter().flat_map(|row| &row.plan.unplanned);
+        let doubtful: HashSet<String> = unplanned
+            .filter(|id| options.planned.is_empty() && !described.ids.contains(id.as_str()))
+            .cloned()
+            .collect();
+        for row in &mut self.rows {
+            row.plan.unplanned.retain(|id| doubtful.contains(id));
         }
     }
 }

@@ -6,13 +6,13 @@ mod matching;
 
 use std::collections::BTreeMap;
 
-use qiang_api::reply::plan_view::PlannedJson;
+use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_engine::ids::PlanName;
 use serde::Serialize;
 
 use crate::headings::Table;
-use crate::row::{Mention, read_mentions};
-use crate::{Outcome, Result, Row};
+use crate::row::Mention;
+use crate::{Outcome, Row, is_pool_of_slots};
 pub use leftovers::{Leftover, Obstacle};
 
 /// The promotions of a plan by id, as `GET /v1/plans/{plan}` lists them.
@@ -33,14 +33,15 @@ pub struct SheetPlan {
 impl SheetPlan {
     /// Gives the rows the ids of their promotions, and marks those that are past. Does nothing if
     /// the sheet is not a plan.
-    pub(crate) fn read(rows: &mut [Row], table: &Table<'_>) -> Result<Option<Self>> {
+    pub(crate) fn read(
+        rows: &mut [Row],
+        table: &Table<'_>,
+        mentions: BTreeMap<u32, Mention>,
+    ) -> Option<Self> {
         let options = table.options;
-        let Some(name) = options.plan() else {
-            return Ok(None);
-        };
+        let name = options.plan()?;
         let planned = &options.planned;
         matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
-        let mentions = read_mentions(table)?;
         let named = mentions.values().flat_map(|mention| &mention.ids);
         matching::match_pools(rows, planned, &named.collect());
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
@@ -50,16 +51,26 @@ impl SheetPlan {
                 Some(end) => end <= options.now && !is_open(row.id()),
                 None => mention.is_over && !mention.ids.iter().any(|id| is_open(id)),
             };
-            if is_past {
+            if is_past || mention.frees_id {
                 row.outcome = Outcome::Past;
                 row.problems.clear();
+            } else if is_new_slot_of_discarded_pool(row, planned) {
+                let detail = "the pool of this row was discarded: give the new slots a row of \
+                              their own";
+                row.refuse("pool_discarded", detail);
             }
         }
-        Ok(Some(SheetPlan {
+        Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),
             obsolete: Vec::new(),
             mentions,
-        }))
+        })
     }
+}
+
+fn is_new_slot_of_discarded_pool(row: &Row, planned: &Planned) -> bool {
+    let mut pools = row.texts("pools").filter_map(|id| planned.get(id));
+    !planned.contains_key(row.id())
+        && pools.any(|pool| pool.state == DISCARDED && is_pool_of_slots(&pool.promotion_id))
 }

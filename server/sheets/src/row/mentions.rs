@@ -1,14 +1,14 @@
 //! Finds out which sales a row is about, even if the row is refused, filtered out or skipped. A
 //! plan must not take those sales for leftovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use jiff::{Timestamp, Zoned};
 use serde_json::json;
 
 use super::slots::POOL_SUFFIX;
 use super::times::Schedule;
-use super::{PAST_SLOTS_PER_ROW, RowReader};
+use super::{PAST_SLOTS_PER_ROW, RowReader, without_start};
 use crate::Result;
 use crate::cell::time::time_of;
 use crate::headings::Table;
@@ -22,14 +22,31 @@ pub(crate) struct Mention {
     pub ids: Vec<String>,
     pub starts: Vec<Timestamp>,
     pub is_over: bool,
+    /// The row and its sale are over, and its id has no start. So the id may now be another row's.
+    pub frees_id: bool,
 }
 
-/// The mention of every row below the headings, by row number.
+/// The mention of every row below the headings, by row number. Empty outside a plan.
 pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>> {
     let mut mentions = BTreeMap::new();
+    if table.options.plan().is_none() {
+        return Ok(mentions);
+    }
+    let mut open = HashSet::new();
+    for sale in table.options.planned.values().filter(|sale| sale.is_open()) {
+        let id = &sale.promotion_id;
+        if let Some(start) = sale.planned_starts_at {
+            let names = without_start(id).into_iter().chain([id.clone()]);
+            open.extend(names.map(|name| (name, start.timestamp())));
+        }
+    }
     let mut sales = 0;
     for (&number, _) in table.grid.rows.range(table.heading_row + 1..) {
-        let mention = RowReader::new(table, number).mention();
+        let mut mention = RowReader::new(table, number).mention();
+        if mention.is_over && table.id_parts.is_empty() {
+            let own = mention.name.clone().zip(mention.starts.first().copied());
+            mention.frees_id = own.is_some_and(|own| !open.contains(&own));
+        }
         sales += mention.starts.len();
         table
             .options
@@ -68,6 +85,7 @@ impl RowReader<'_> {
             ids,
             starts: starts.iter().flatten().map(Zoned::timestamp).collect(),
             is_over: has_ended && self.row.problems.is_empty(),
+            frees_id: false,
         }
     }
 }

@@ -13,7 +13,7 @@ mod terms;
 mod times;
 mod totals;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -61,7 +61,7 @@ pub(super) struct Rows {
 }
 
 /// Reads the rows below the headings.
-pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
+pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> Result<Rows> {
     let bounds = table.options.bounds;
     let mut all = Rows::default();
     let mut totals = Totals::default();
@@ -111,7 +111,9 @@ pub(super) fn read_all(table: &Table<'_>) -> Result<Rows> {
         };
         for mut row in rows {
             keep_literal_terms(&mut row, table);
-            used_ids.claim(&mut row, table);
+            if !mentions.get(&number).is_some_and(|own| own.frees_id) {
+                used_ids.claim(&mut row, table);
+            }
             samples.shorten(&mut row);
             all.rows.push(row);
         }

@@ -5,7 +5,7 @@
 //! or the user's options.
 
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
@@ -15,6 +15,9 @@ use crate::cell::{CellError, shortened, trimmed};
 use crate::file::cell_name;
 use crate::headings::PERIODS;
 use crate::{Result, SheetError, Warning};
+
+/// In a plan, a date that is further ahead needs its year, because it may be an old row's.
+const LOOK_AHEAD: SignedDuration = SignedDuration::from_hours(92 * 24);
 
 /// A time, with the field under which its errors are reported.
 type FieldAndTime = Option<(Field, Written)>;
@@ -214,12 +217,21 @@ impl RowReader<'_> {
         zone: &TimeZone,
         start: Option<&Zoned>,
     ) -> Option<Zoned> {
-        if let Some((None, ..)) = written.day {
+        let lacks_year = matches!(written.day, Some((None, ..)));
+        if lacks_year {
             self.row.warn(Warning::YearAssumed);
         }
         let from = start.map_or(self.today, Zoned::timestamp);
         let at = written.instant(zone, Some(zone.to_datetime(from).date()));
-        at.map_err(|error| self.refuse(field, &error)).ok()
+        let at = at.map_err(|error| self.refuse(field, &error)).ok()?;
+        let options = self.table.options;
+        let is_far = at.timestamp().duration_since(options.now) > LOOK_AHEAD;
+        if lacks_year && is_far && start.is_none() && options.plan().is_some() {
+            let (earlier, year) = (at.year() - 1, at.year());
+            let reason = format!("may be in {earlier} or in {year}: write the year");
+            self.refuse(field, &CellError::new("unclear_year", reason));
+        }
+        Some(at)
     }
 }
 

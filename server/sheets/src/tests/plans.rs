@@ -127,6 +127,15 @@ fn a_past_row_is_ignored_whatever_its_cells_say() {
 }
 
 #[test]
+fn an_old_row_without_a_year_does_not_become_next_years_sale() {
+    let rows = "M,5,9,11月20日,,10:00,y\nT,5,9,8月20日,,10:00,y\nR,5,9,2127/11/20,,10:00,y";
+    let rows = read_rows(rows, &plan(SlotQuantity::Each)).rows;
+    let outcomes: Vec<Outcome> = rows.iter().map(|row| row.outcome).collect();
+    assert_eq!(outcomes, [Outcome::Refused, Outcome::Valid, Outcome::Valid]);
+    assert!(rows[0].problems[0].detail.contains("in 2126 or in 2127"));
+}
+
+#[test]
 fn an_end_date_includes_its_day() {
     let file = "SKU,qty,start,end\nM,1,2127/11/10,2127/11/10\nT,1,2127/11/10,2127/11/11 0:00\n";
     let ends = each(file, &plan(SlotQuantity::Each), "/ends_at");

@@ -280,6 +280,7 @@ async fn import_sheet(
         current_stock: sheet.current_stock,
         match_sku_and_start: sheet.is_identified_by_sku_and_start,
     };
+    sheet.extend_pools(options, args.leftovers.prune);
     let mut tally = send(&mut sheet.rows, preview, client).await?;
     sheet.find_leftovers(options);
     args.leftovers.drop_pruned_overlaps(&mut sheet);
@@ -349,6 +350,7 @@ async fn import_sheet(
 
 /// Asks a person before anything changes. A script must confirm only that a plan may change the
 /// promotions that it adopts, because the plan cannot know which of their values were set by hand.
+/// It must also confirm a new sale that may repeat one outside the plan.
 fn confirm(
     rows: &[Row],
     tally: &Tally,
@@ -359,7 +361,9 @@ fn confirm(
     let is_adopted = |row: &&Row| row.plan.adopts && row.outcome == Outcome::Changed;
     let adopted = rows.iter().filter(is_adopted).count();
     let has_changes = tally.created + tally.updated > 0 || pruned > 0;
-    if adopted == 0 && !(has_changes && prompt.has_person()) {
+    let may_repeat = rows.iter().any(|row| !row.plan.unplanned.is_empty());
+    let must_ask = adopted > 0 || may_repeat || has_changes && prompt.has_person();
+    if !must_ask {
         return Ok(());
     }
     let action = match (tally.created, tally.updated) {
@@ -376,6 +380,10 @@ fn confirm(
         (
             has_unread,
             "without the content that is not read".to_owned(),
+        ),
+        (
+            may_repeat,
+            "in addition to the sales outside the plan".to_owned(),
         ),
         (pruned > 0, format!("and discard {pruned}")),
     ];

@@ -1,7 +1,7 @@
 //! What `qiang promo import` prints about a spreadsheet: the preview, the parts of the file that it
 //! leaves out, and how to resolve an error.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -127,6 +127,13 @@ pub(super) fn print_plan_notes(rows: &[Row], is_json: bool) {
             "row {}: {} {what}",
             row.number,
             row.id()
+        )));
+    }
+    let unplanned: BTreeSet<&String> = rows.iter().flat_map(|row| &row.plan.unplanned).collect();
+    for id in unplanned {
+        print_stderr(printable(&format!(
+            "warning: {id} has the SKU of a new sale, but no row and no plan: if the new sale \
+             replaces it, run qiang promo discard {id}"
         )));
     }
     let past = rows.iter().filter(|row| row.outcome == Outcome::Past);

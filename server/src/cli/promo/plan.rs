@@ -27,7 +27,7 @@ const IDS_AT_ONCE: usize = 200;
 pub(super) struct LeftoverArgs {
     /// Discard the plan's coming sales without orders that the sheet no longer describes
     #[arg(long)]
-    prune: bool,
+    pub(super) prune: bool,
     /// Keep the plan's sales that the sheet no longer describes, and do not ask about them again
     ///
     /// With --prune, this keeps those that cannot be discarded.

@@ -98,6 +98,29 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
 }
 
 #[test]
+fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
+    let Some(page) = Browser::with_language("en") else {
+        return;
+    };
+    let node = Node::start();
+    page.open(&node, "sheet").until(
+        "const real = fetch;
+        const problem = { status: 503, code: 'unavailable', detail: 'needs peer protocol 17' };
+        return window.fetch = async (url, options) => String(url).includes('plan=week')
+            ? Response.json(problem, { status: 503 })
+            : real(url, options)",
+    );
+    page.upload(
+        "week.csv",
+        b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00\n",
+    );
+    page.sees("Without a plan")
+        .press("Create 1 promotion")
+        .press("Create")
+        .sees("1 created");
+}
+
+#[test]
 fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discarded() {
     let Some(page) = Browser::with_language("en") else {
         return;

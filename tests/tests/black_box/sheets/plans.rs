@@ -122,6 +122,58 @@ fn following_the_advice_takes_a_slot_out_of_its_pool() {
     import(&node, &split, flags).fails_naming(0, &["2 created"]);
 }
 
+/// A sheet with one slot on each of these days.
+fn days(first: u8, last: u8) -> String {
+    format!("SKU,qty,start date,end date,time\nM,3,2127/11/{first},2127/11/{last},10:00-12:00\n")
+}
+
+#[test]
+fn a_pool_stays_open_for_its_kept_slots() {
+    let node = Node::start();
+    let flags = "--plan weekly --slots shared";
+    import(&node, &days(11, 13), flags).ok();
+    for choice in ["--keep", "", "--prune"] {
+        import(&node, &days(12, 12), &format!("{flags} {choice}")).ok();
+        let pool = node.promotion_by_id(&format!("{MILK}-pool")).view();
+        assert_eq!(pool["starts_at"], "2127-11-11T02:00:00.000Z");
+        assert_eq!(pool["ends_at"], "2127-11-13T04:00:00.000Z");
+    }
+}
+
+#[test]
+fn following_the_advice_adds_slots_after_their_pool_was_discarded() {
+    let node = Node::start();
+    let flags = "--plan weekly --slots shared";
+    import(&node, &days(11, 11), flags).ok();
+    for id in [MILK, &format!("{MILK}-pool")] {
+        node.cli(&["promo", "discard", id, "--yes"]).ok();
+    }
+    import(&node, &days(11, 12), flags).fails_naming(1, &["a row of their own"]);
+    let split = days(11, 11) + "M,3,2127/11/12,2127/11/12,10:00-12:00\n";
+    import(&node, &split, flags).fails_naming(0, &["2 created"]);
+}
+
+#[test]
+fn the_first_import_asks_about_a_sale_whose_row_has_moved() {
+    let node = Node::start();
+    import(&node, SHEET, "--id-from sku,start").ok();
+    let moved = SHEET.replacen("10:00", "14:00", 1);
+    import(&node, &moved, PLAN).fails_naming(2, &[&format!("discard {MILK}"), "--yes"]);
+    assert_eq!(ids(&node), json!([MILK, TEA]));
+    node.cli(&["promo", "discard", MILK, "--yes"]).ok();
+    import(&node, &moved, PLAN).fails_naming(0, &["1 created"]);
+}
+
+#[test]
+fn a_past_row_leaves_its_id_to_a_coming_one() {
+    let node = Node::start();
+    let past = "SKU,qty,start,end\nM,3,2020/11/11 10:00,2020/11/11 12:00\n";
+    let both = format!("{past}M,5,2127/11/11 10:00,2127/11/11 12:00\n");
+    import(&node, &both, "--plan weekly").fails_naming(0, &["1 created"]);
+    import(&node, &both, "--plan weekly").fails_naming(0, &["0 updated, 1 there already"]);
+    import(&node, past, "--plan weekly").fails_naming(1, &["no longer describes 1 "]);
+}
+
 #[test]
 fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
     let node = Node::start();

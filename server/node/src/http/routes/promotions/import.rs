@@ -189,7 +189,7 @@ impl Batch {
     ) -> Result<Vec<(LineResult, Relations)>, Problem> {
         let known = self.match_ids(context, dry_run).await?;
         let rules = &self.rules;
-        let results = if rules.update {
+        let mut results = if rules.update {
             let lines = self.offers.iter().zip(&self.bodies);
             let lines: Vec<_> = lines
                 .map(|(offer, body)| Line { offer, body, rules })
@@ -199,6 +199,9 @@ impl Batch {
             let results = create(context, &self.offers, dry_run, by).await.into_iter();
             results.map(|own| (own, PlanNotes::default())).collect()
         };
+        if dry_run && rules.plan.is_some() {
+            plans::note_unplanned(context, &self.offers, &known, &mut results).await?;
+        }
         // Where a plan changes nothing, the promotion counts as it is, and not as its line says.
         let is_compared = |result: &LineResult| {
             let changes = matches!(result, Ok(LineOutcome::Valid | LineOutcome::Changed(_)));

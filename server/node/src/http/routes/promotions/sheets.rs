@@ -212,6 +212,7 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
             }
         }
     };
+    sheet.extend_pools(options, false);
     let mut batch = Batch::new(Rules {
         update: options.updates(),
         plan: options.plan().cloned(),
