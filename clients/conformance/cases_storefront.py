@@ -8,7 +8,7 @@ from cases_mock import PROMOTION
 from fixture import Fixture, expect
 from mock_node import TIME, Mock, Request
 
-READS_MAX = 32
+READS_MAX = {"availability": 16, "get_promotion": 32}
 AVAILABILITY = {"promotion_id": "P", "state": "active", "remaining": 1, "price_state": "promotion", "server_time": TIME}
 
 
@@ -154,8 +154,8 @@ async def test_reads_are_bounded_and_hold_up_nothing_else(t: Fixture) -> None:
     ):
         mock = await t.mock()
         c = await t.client(mock)
-        calls = [c(op, f"p-{number}") for number in range(READS_MAX + 4)]
-        held = [await mock.next() for _ in range(READS_MAX)]
+        calls = [c(op, f"p-{number}") for number in range(READS_MAX[op] + 4)]
+        held = [await mock.next() for _ in range(READS_MAX[op])]
         await c(op, "late", timeout_ms=500).fails("unavailable")
         assert mock.requests == held
         mock.handler = Request.succeed

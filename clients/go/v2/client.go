@@ -104,7 +104,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	t.health = newHealth(t)
 	client := &Client{config: config, transport: t, batcher: newBatcher(t), abort: abort}
-	client.pageReads, client.leaderReads = newReads(t), newReads(t)
+	client.pageReads, client.leaderReads = newReads(t, pageReadsMax), newReads(t, leaderReadsMax)
 	client.orders.last = map[string]chan struct{}{}
 	return client, nil
 }

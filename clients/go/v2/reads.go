@@ -10,8 +10,11 @@ import (
 	"time"
 )
 
-// readsMax limits the reads in flight, because each needs a connection.
-const readsMax = 32
+// Each read in flight needs a connection, and page reads may leave that many open to each node.
+const (
+	pageReadsMax   = 16
+	leaderReadsMax = 32
+)
 
 type flightKey struct{ token, path string }
 
@@ -37,8 +40,8 @@ type reads struct {
 	shared    map[flightKey]*flight
 }
 
-func newReads(t *transport) *reads {
-	return &reads{transport: t, slots: make(chan struct{}, readsMax), shared: map[flightKey]*flight{}}
+func newReads(t *transport, limit int) *reads {
+	return &reads{transport: t, slots: make(chan struct{}, limit), shared: map[flightKey]*flight{}}
 }
 
 // send makes one attempt, and returns when ctx ends at the latest.

@@ -8,7 +8,7 @@ import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { newHttp } from "./http.js";
 import { type Node, Nodes } from "./nodes.js";
 import { OrderQueues } from "./order-queues.js";
-import { Reads } from "./reads.js";
+import { LEADER_READS_MAX, PAGE_READS_MAX, Reads } from "./reads.js";
 import { isRefusal, type Reply } from "./reply.js";
 import { Retrier } from "./retry.js";
 import { type Request, Transport } from "./transport.js";
@@ -72,8 +72,8 @@ export class Client {
     const token = options.getToken ?? options.token;
     this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, newHttp(options.fetch), token);
     this.#batcher = new Batcher(this.#transport);
-    this.#leaderReads = new Reads(this.#transport);
-    this.#pageReads = new Reads(this.#transport);
+    this.#leaderReads = new Reads(this.#transport, LEADER_READS_MAX);
+    this.#pageReads = new Reads(this.#transport, PAGE_READS_MAX);
     this.#retrier = new Retrier(this.#transport, options.onAttempt && ((attempt) => void this.#report(attempt)));
   }
 

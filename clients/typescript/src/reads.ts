@@ -2,8 +2,9 @@ import { Call } from "./call.js";
 import { failure, type Reply } from "./reply.js";
 import type { Request, Transport } from "./transport.js";
 
-/** Each read in flight needs a connection. */
-const READS_MAX = 32;
+/** Each read in flight needs a connection, and page reads may leave that many open to each node. */
+export const PAGE_READS_MAX = 16;
+export const LEADER_READS_MAX = 32;
 
 /** One request. It has no deadline of its own, and ends when its last caller has left. */
 interface Flight {
@@ -22,7 +23,10 @@ export class Reads {
   readonly #queue = new Set<Flight>();
   #running = 0;
 
-  constructor(readonly transport: Transport) {}
+  constructor(
+    readonly transport: Transport,
+    readonly limit: number,
+  ) {}
 
   /** Makes one attempt. Returns when the call expires at the latest. */
   async send(request: Request, call: Call): Promise<Reply> {
@@ -48,7 +52,7 @@ export class Reads {
     const call = new Call(Infinity, undefined, traceparent);
     const flight: Flight = { request, token, key, call, waiters: new Map(), joinableUntil: Infinity };
     if (request.anyNode) this.#shared.set(key, flight);
-    if (this.#running < READS_MAX) void this.#fly(flight);
+    if (this.#running < this.limit) void this.#fly(flight);
     else this.#queue.add(flight);
     return flight;
   }

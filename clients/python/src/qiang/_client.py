@@ -18,7 +18,7 @@ from ._feed import AsyncChangeFeed
 from ._http import Http
 from ._nodes import Nodes
 from ._order_queues import OrderQueues
-from ._reads import Reads
+from ._reads import LEADER_READS_MAX, PAGE_READS_MAX, Reads
 from ._reply import Call, Reply, Trace
 from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Settlement, Waiting
 from ._retry import Effect, Retrier
@@ -72,7 +72,8 @@ class AsyncClient:
         self._transport = Transport(Nodes(nodes), Http(token, ssl), _positive("hedge_delay", hedge_delay))
         self._batcher = Batcher(self._transport)
         # Without a leader, its reads wait, and must not hold up product pages.
-        self._page_reads, self._leader_reads = Reads(self._transport), Reads(self._transport)
+        self._leader_reads = Reads(self._transport, LEADER_READS_MAX)
+        self._page_reads = Reads(self._transport, PAGE_READS_MAX)
         self._retrier = Retrier(self._transport, on_attempt)
         self._orders = OrderQueues()
         self._loop: asyncio.AbstractEventLoop | None = None

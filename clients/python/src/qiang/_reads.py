@@ -10,8 +10,9 @@ from ._http import HttpError
 from ._reply import Call, Reply, Trace
 from ._transport import Request, Transport
 
-# Each read in flight needs a connection.
-READS_MAX = 32
+# Each read in flight needs a connection, and page reads may leave that many open to each node.
+PAGE_READS_MAX = 16
+LEADER_READS_MAX = 32
 
 
 @dataclass(slots=True, eq=False)
@@ -29,7 +30,8 @@ class _Flight:
 
 
 class Reads:
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, limit: int) -> None:
+        self._limit = limit
         self._transport = transport
         self._deadlines = Deadlines()
         self._shared: dict[tuple[str, str], _Flight] = {}
@@ -62,7 +64,7 @@ class Reads:
                 self._leave(flight, waiter)
 
     def _start_next(self, loop: asyncio.AbstractEventLoop) -> None:
-        if self._queue and len(self._running) < READS_MAX:
+        if self._queue and len(self._running) < self._limit:
             flight, _ = self._queue.popitem(last=False)
             self._running.add(flight)
             flight.task = loop.create_task(self._fly(flight, loop))

@@ -35,8 +35,8 @@ final class Operations {
         this.batcher = new Batcher(transport);
         this.orders = orders;
         this.cancelAbandoned = cancelAbandoned;
-        pageReads = new Reads(transport);
-        leaderReads = new Reads(transport);
+        pageReads = new Reads(transport, Reads.PAGE_READS_MAX);
+        leaderReads = new Reads(transport, Reads.LEADER_READS_MAX);
     }
 
     Operation<GrabResult> reserve(Grab cart) {

@@ -8,8 +8,10 @@ import java.util.concurrent.CompletableFuture;
 
 /** Limits the reads in flight, and lets identical availability reads share one request. Used on the event loop. */
 final class Reads {
-    /** Each read in flight needs a connection. */
-    private static final int READS_MAX = 32;
+    /** Each read in flight needs a connection, and page reads may leave that many open to each node. */
+    static final int PAGE_READS_MAX = 16;
+
+    static final int LEADER_READS_MAX = 32;
 
     private record Key(String token, String path) {}
 
@@ -33,9 +35,11 @@ final class Reads {
     private final Transport transport;
     private final Map<Key, Flight> shared = new HashMap<>();
     private final Set<Flight> queue = new LinkedHashSet<>();
+    private final int limit;
     private int running;
 
-    Reads(Transport transport) {
+    Reads(Transport transport, int limit) {
+        this.limit = limit;
         this.transport = transport;
     }
 
@@ -67,7 +71,7 @@ final class Reads {
     }
 
     private void startNext() {
-        if (queue.isEmpty() || running >= READS_MAX) {
+        if (queue.isEmpty() || running >= limit) {
             return;
         }
         Flight flight = queue.iterator().next();
