@@ -26,6 +26,7 @@ pub(super) fn rebuild(database: &Database) -> RebuiltNode {
     command.args([
         "flows",
         "rebuild",
+        "--replace",
         "--from-sql",
         &database.url(),
         "--data-dir",
