@@ -93,7 +93,11 @@ fn a_late_payment_passes_no_stock_limit_or_waiting_order() {
     let sold_out = Code::SoldOut { remaining: 0 };
     for (terms, rival, expected) in [
         ("", "bob 10.0.0.2 A:2", sold_out),
-        ("list=9 strict", "bob 10.0.0.2 A:3 wait", sold_out),
+        (
+            "list=9 strict",
+            "cy 10.0.0.3 A:1; grab next bob 10.0.0.2 A:2 wait",
+            sold_out,
+        ),
         ("per_pin=2", "ann 10.0.0.2 A:2", Code::PinLimit),
         ("per_ip=2", "bob 10.0.0.1 A:2", Code::IpLimit),
         ("per_card=2", "bob 10.0.0.2 A:2 card=c", Code::KeyLimit),
