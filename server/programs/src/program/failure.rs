@@ -124,6 +124,10 @@ fn orders_in(problem: &Value) -> Option<String> {
         let orders: Vec<String> = orders.iter().map(cell).collect();
         return Some(format!("; held by {}", orders.join(", ")));
     }
+    if let Some(cents) = problem["total_cents"].as_u64() {
+        let (id, currency) = (cell(&problem["promotion_id"]), cell(&problem["currency"]));
+        return Some(format!("; the right total is {id}:{cents}:{currency}"));
+    }
     let order = &problem["order"];
     let item = |item: &Value| {
         format!(
