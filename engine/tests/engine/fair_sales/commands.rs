@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch, Payment, Replace,
+    StatedTotals,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::order::{GrantedItem, Item, Items, ReturnReason};
@@ -43,8 +44,8 @@ impl Clients {
                     .or_insert_with(|| grab.clone());
                 Command::Grab(grab)
             }
-            Step::Pay(pick, more, has_totals) => {
-                pay(self.pick(*pick, model), *more, *has_totals, model)
+            Step::Pay(pick, more, excess_cents) => {
+                pay(self.pick(*pick, model), *more, *excess_cents, model)
             }
             Step::Retry(pick) => {
                 let order_id = self.pick(*pick, model);
@@ -121,6 +122,15 @@ fn listed_items(order_id: &OrderId, model: &Model) -> Items {
     items_of(order_id, model).map(item).collect()
 }
 
+fn totals(items: &Items, excess_cents: Option<u64>, model: &Model) -> StatedTotals {
+    let total = |item| {
+        let mut total = model.shown_total(item)?;
+        total.cents = total.cents.saturating_add(excess_cents?);
+        Some(total)
+    };
+    items.iter().map(total).collect()
+}
+
 fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
     let (order, mut kept) = (model.orders.get(&order_id), listed_items(&order_id, model));
     let mut grab = Grab {
@@ -144,17 +154,17 @@ fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
     let known = order
         .and_then(|order| order.extras().checkout)
         .map_or(5, |checkout| checkout.revision.get());
-    let totals = grab.items.iter().filter(|_| cart.has_totals);
+    let totals = totals(&grab.items, cart.excess_cents, model);
     let options = grab.options.0.get_or_insert_default();
     options.wait = false;
     options.replace.0 = Some(Replace {
         revision: known.saturating_add_signed(cart.ahead).try_into().unwrap(),
-        totals: totals.map(|item| model.shown_total(item)).collect(),
+        totals,
     });
     grab
 }
 
-fn pay(order_id: OrderId, more: i32, has_totals: bool, model: &Model) -> Command {
+fn pay(order_id: OrderId, more: i32, excess_cents: Option<u64>, model: &Model) -> Command {
     let mut items = listed_items(&order_id, model);
     if let Some(first) = items.first_mut() {
         first.quantity = first.quantity.saturating_add_signed(more);
@@ -163,11 +173,7 @@ fn pay(order_id: OrderId, more: i32, has_totals: bool, model: &Model) -> Command
     if items.is_empty() {
         items = sale::items("B", 1);
     }
-    let totals = items
-        .iter()
-        .filter(|_| has_totals)
-        .map(|item| model.shown_total(item))
-        .collect();
+    let totals = totals(&items, excess_cents, model);
     Command::Confirm {
         order_id,
         promotion_hint: None,

@@ -285,7 +285,7 @@ fn scenarios_cover_every_rule() {
         moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap \
         held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
-    for seed in 0..300 {
+    for seed in 0..600 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();
         run(&batches, seed, &mut coverage);
         rare.retain(|name| coverage.times(name) < 10);

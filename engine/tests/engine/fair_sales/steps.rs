@@ -70,8 +70,9 @@ pub enum Step {
     Confirm(Pick),
     /// A grab with `replace`, of a picked order or a new one.
     Replace(Option<Pick>, Cart),
-    /// A confirm of the order's items. The first has this many more units. The flag adds totals.
-    Pay(Pick, i32, bool),
+    /// A confirm of the order's items. The first has this many more units. The last field is
+    /// like [`Cart::excess_cents`].
+    Pay(Pick, i32, Option<u64>),
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
     /// Shrinks a waiting order to this quantity, or moves it to the front, or both.
@@ -92,7 +93,8 @@ pub struct Cart {
     pub is_of_owner: bool,
     /// Whether the order's other items stay in the cart.
     pub keeps_items: bool,
-    pub has_totals: bool,
+    /// If the cart states totals, how far each is above the current price.
+    pub excess_cents: Option<u64>,
 }
 
 /// A change of an order whose items are not known yet.
@@ -308,12 +310,34 @@ prop_compose! {
     fn cart()(
         step in grab_step().boxed(),
         ahead in select(&[1, 1, 1, 1, 2, 2, 0, -1][..]),
-        [is_empty, is_of_owner, keeps_items, has_totals] in [0.2, 0.95, 0.35, 0.4].map(prop::bool::weighted),
+        [is_empty, is_of_owner, keeps_items] in [0.2, 0.95, 0.35].map(prop::bool::weighted),
+        excess_cents in excess_cents(),
     ) -> Cart {
         let Step::Grab(mut grab) = step else { unreachable!("a grab") };
         grab.items.retain(|_| !is_empty);
-        Cart { grab, ahead, is_of_owner, keeps_items, has_totals }
+        Cart { grab, ahead, is_of_owner, keeps_items, excess_cents }
     }
+}
+
+fn excess_cents() -> impl Strategy<Value = Option<u64>> {
+    select(&[None, None, None, Some(0), Some(0), Some(1)][..])
+}
+
+/// A buyer empties the cart and fills it with other items, several times.
+fn refills() -> impl Strategy<Value = Vec<Step>> {
+    let refill = |cart: Cart| {
+        let full = Cart {
+            ahead: 1,
+            keeps_items: false,
+            ..cart
+        };
+        let mut empty = full.clone();
+        empty.grab.items.clear();
+        [empty, full].map(|cart| Step::Replace(Some(Pick::Same), cart))
+    };
+    (cart(), collection::vec(cart().prop_map(refill), 3..7))
+        .prop_map(|(first, refills)| [vec![Step::Replace(None, first)], refills.concat()].concat())
+        .boxed()
 }
 
 /// Buyers check out, come back to their carts, and pay in time or late.
@@ -327,8 +351,8 @@ fn checkouts() -> impl Strategy<Value = Vec<Step>> {
     };
     let step = prop_oneof![
         8 => (option::weighted(0.6, pick()), cart()).prop_map(|(pick, cart)| Step::Replace(pick, cart)),
-        3 => (pick(), select(&[0, 0, 0, -1, -1, 1][..]), any::<bool>())
-            .prop_map(|(pick, more, has_totals)| Step::Pay(pick, more, has_totals)),
+        3 => (pick(), select(&[0, 0, 0, -1, -1, 1][..]), excess_cents())
+            .prop_map(|(pick, more, excess_cents)| Step::Pay(pick, more, excess_cents)),
         2 => step(),
     ];
     collection::vec(step.boxed(), 2..12).boxed()
@@ -415,7 +439,7 @@ fn amendments() -> impl Strategy<Value = Vec<Step>> {
 prop_compose! {
     fn batch()(
         after_ms in select(&[0, 0, 1, 100, 100, 100, 300][..]),
-        steps in prop_oneof![5 => collection::vec(step(), 0..12), 1 => rush(), 2 => release(), 2 => amendments(), 1 => swaps(), 4 => checkouts()],
+        steps in prop_oneof![5 => collection::vec(step(), 0..12), 1 => rush(), 2 => release(), 2 => amendments(), 3 => swaps(), 3 => checkouts(), 1 => refills()],
         ending in prop_oneof![
             9 => Just(Ending::Commit),
             1 => Just(Ending::Refuse),
@@ -430,7 +454,7 @@ prop_compose! {
 /// A scenario whose first batch creates the promotions and grabs them.
 pub fn batches() -> impl Strategy<Value = Vec<Batch>> {
     let creates: Vec<_> = POOLS.into_iter().chain(MEMBERS).map(create).collect();
-    let rush = prop_oneof![3 => rush(), 1 => checkouts()];
+    let rush = prop_oneof![6 => rush(), 2 => checkouts(), 1 => refills()];
     (creates, rush, collection::vec(batch(), 1..16)).prop_map(|(creates, rush, mut batches)| {
         batches[0]
             .steps
