@@ -232,7 +232,7 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             let order: Received<OrderJson<'_>> = response.read()?;
             match &*before.view.state {
                 "returned" if before.view.reusable == Some(true) => {
-                    print_stderr("the order was not paid, and now cannot be held again")
+                    print_stderr("the order was not paid, and now cannot be held again");
                 }
                 "returned" => print_stderr("the order was already returned, so nothing changed"),
                 "confirmed" => {}

@@ -536,7 +536,7 @@ impl OrderHandle<'_> {
     /// Waits until the order has expired.
     #[track_caller]
     pub fn wait_for_expiry(&self) {
-        wait_until(Duration::from_secs(60), "the order expires", || {
+        wait_until(Duration::from_mins(1), "the order expires", || {
             let view = self.view();
             (view["reason"] == "expired")
                 .then_some(())

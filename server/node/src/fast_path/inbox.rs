@@ -16,7 +16,6 @@ use crate::redis::Session;
 use crate::sale::SubmissionResults;
 
 /// A message to a fast-path thread.
-#[expect(clippy::large_enum_variant, reason = "nearly all messages are results")]
 pub(super) enum Message {
     Connection(Box<NewConnection>),
     Results(SubmissionResults),

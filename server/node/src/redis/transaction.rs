@@ -106,7 +106,7 @@ pub(super) async fn execute(
         };
         match sale {
             SaleCommand::Single(Err(problem), format) => {
-                write(format, Err(Failure::Problem(problem)))
+                write(format, Err(Failure::Problem(problem)));
             }
             SaleCommand::Single(Ok(_), format) => {
                 write(format, next(&mut results).map_err(Failure::Refused));

@@ -234,7 +234,7 @@ fn an_idle_connection_has_a_keepalive_timer() {
         let sockets = fs::read_to_string("/proc/net/tcp").expect("the kernel's list");
         let mut rows = sockets
             .lines()
-            .map(|it| Vec::from_iter(it.split_whitespace()));
+            .map(|it| it.split_whitespace().collect::<Vec<_>>());
         let has_timer = rows.any(|row| row[1].ends_with(&port) && row[5].starts_with("02:"));
         has_timer.then_some(()).ok_or(sockets.clone())
     });

@@ -185,7 +185,7 @@ fn all_seven_ways_give_the_same_results_metrics_and_access_log() {
             match result {
                 "invalid_request" => failures.push(json!([route, result, null])),
                 "order_mismatch" | "order_not_found" => {
-                    failures.push(json!([route, result, way.id(order)]))
+                    failures.push(json!([route, result, way.id(order)]));
                 }
                 _ => {}
             }
