@@ -36,8 +36,9 @@ impl BuyerContact {
     /// Records a contact if one of these commands is one.
     #[inline]
     pub fn observe(&self, commands: &[Command]) {
-        let is_contact =
-            |it: &Command| matches!(it.inner(), Command::Grab(_) | Command::Confirm { .. });
+        let is_contact = |it: &Command| {
+            matches!(it.inner(), Command::Grab(_) | Command::Confirm { .. }) && !it.is_cancel()
+        };
         if !self.0.load(Ordering::Relaxed) && commands.iter().any(is_contact) {
             self.record();
         }
@@ -114,8 +115,11 @@ impl LoneExpiry {
 
 #[cfg(test)]
 mod tests {
-    use qiang_engine::OrderId;
     use qiang_engine::codec::Since;
+    use qiang_engine::command::{CallerLimits, Grab};
+    use qiang_engine::order::{Item, Items};
+    use qiang_engine::promotion::Channel;
+    use qiang_engine::{OrderId, Pin, PromotionId};
 
     use super::*;
 
@@ -171,6 +175,29 @@ mod tests {
             assert!(!leader.expires_at(ms, &confirm()));
         }
         assert!(leader.expires_at(6 * HOLD_MS, &[]));
+    }
+
+    #[test]
+    fn a_grab_that_empties_its_order_is_no_contact() {
+        let item = Item {
+            promotion_id: PromotionId::new("A").unwrap(),
+            quantity: 1,
+        };
+        for (items, is_contact) in [(Items::new(), false), (Items::from_iter([item]), true)] {
+            let grab = [Command::Grab(Grab {
+                order_id: OrderId::new("other").unwrap(),
+                pin: Pin::new("alice").unwrap(),
+                ip: [203, 0, 113, 9].into(),
+                channel: Channel::App,
+                items,
+                caller_limits: CallerLimits::default(),
+                options: Since(None),
+                flags: Since(None),
+            })];
+            let mut leader = Leader::alone();
+            assert!(!leader.expires_at(1, &grab));
+            assert_eq!(leader.expires_at(2 * HOLD_MS, &[]), is_contact);
+        }
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl DecideJob {
         }
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;
-        accepted.cancels += usize::from(matches!(command, Command::Cancel { .. }));
+        accepted.cancels += usize::from(command.is_cancel());
         accepted.first_chunk.get_or_insert(task.chunk as usize);
         let answer = self.shard_set(actors, task).answer_to(records, context);
         if context.protocol_version >= protocol::ORDER_DETAILS

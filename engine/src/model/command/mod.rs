@@ -134,6 +134,16 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether this is a cancel, or a grab that empties its order.
+    #[inline]
+    pub fn is_cancel(&self) -> bool {
+        match self.inner() {
+            Command::Cancel { .. } => true,
+            Command::Grab(grab) => grab.items.is_empty(),
+            _ => false,
+        }
+    }
+
     /// The order that the command is about, if any.
     pub fn order_id(&self) -> Option<&OrderId> {
         match self.inner() {
