@@ -234,12 +234,12 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade | shops | site | containers | systemd) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | shops | site | containers | systemd | incidents) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd incidents)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -262,6 +262,7 @@ run_nightly() {
             site) check site test_site ;;
             containers) check containers test_containers ;;
             systemd) check systemd test_systemd ;;
+            incidents) check incidents test_incidents ;;
         esac
     done
     close_results
@@ -314,6 +315,19 @@ test_systemd() {
     old=$CARGO_TARGET_DIR/commits/$commit/qiang
     [[ -f $old ]] || build_commit "$commit" "$old"
     tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit"
+}
+
+# Runs the manual's pages for incidents, each on a new cluster.
+test_incidents() {
+    local runbook home=$CARGO_TARGET_DIR/incidents
+    run_cargo build --workspace --bin qiang --bin qiang-load
+    mkdir -p "$home"
+    for runbook in hold_expiry rehearsal salvage restore_until split_brain primary lost_uplink; do
+        timeout --foreground --signal KILL 10m env -i unshare --mount-proc --net --pid --kill-child \
+            bash -e tests/machines/stand-ins.sh "production; $runbook" "$CARGO_TARGET_DIR/debug/qiang" "$PWD" "$home" \
+            '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2' || die "the runbook $runbook has failed"
+    done
+    echo "the runbooks work"
 }
 
 # Runs the directed schedules and the test of determinism with more seeds than the gate.

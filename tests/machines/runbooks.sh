@@ -209,6 +209,148 @@ membership() {
     sell
 }
 
+# ---- Incidents: each starts on a new cluster ------------------------------------------------------------------
+
+# Usage: units VERB MACHINE...
+units() {
+    local m
+    for m in "${@:2}"; do ssh "root@$m" systemctl "$1" qiang; done
+}
+
+# Usage: cart ORDER [ITEM]
+cart() { qiang grab --token @cluster/shop.token --replace --order "$1" --pin "$1" --ip 203.0.113.9 "${@:2}"; }
+
+hold_expiry() {
+    qiang promo create brief --quantity 2 --payment-timeout-ms 1000 --yes
+    page 'hold-expiry#When payments are down' '' 1
+    cart late brief:1
+    cart unpaid brief:1
+    sleep 3
+    prints 'FAILED +switches' qiang check
+    prints '"state":"held"' qiang order get unpaid -o json
+    qiang order confirm late
+    page 'hold-expiry#When payments are down' '' 2
+    eventually prints '"reason":"expired"' qiang order get unpaid -o json
+    page 'hold-expiry#After an outage'
+}
+
+rehearsal() {
+    qiang raft transfer-leader 1
+    page 'sale-night#Rehearse' 's/-s 30/-s 3/; s/--rate [0-9]*/--rate 200/; s/--quantity 5000/--quantity 50/
+        /run mixed/s/.*/& \& eventually has_load; units "kill --signal KILL" 10.0.0.1; units start 10.0.0.1; wait $!/'
+    fails has_load
+    qiang raft wait
+    sell
+}
+
+has_load() { prints '"state":"held"' qiang order list --state held -o json; }
+
+salvage() {
+    local command status
+    cart damaged-order phone:1
+    eventually ssh root@10.0.0.2 'grep -q damaged-order /var/lib/qiang/db/*.log'
+    sleep 1 # A node does not detect the loss of its newest writes.
+    units 'kill --signal KILL' 10.0.0.2
+    ssh root@10.0.0.2 'sed -i s/damaged-order/DAMAGED-ORDER/ /var/lib/qiang/db/*.log'
+    fails units start 10.0.0.2
+    for command in export rebuild; do
+        status=0
+        ssh root@10.0.0.2 "$(blocks sh operations/damaged-disk | grep "flows $command")" || status=$?
+        ((status == 5))
+    done
+    ssh root@10.0.0.2 grep -c "${orders[-1]}" flows.ndjson
+    ssh root@10.0.0.2 grep -c "${orders[-1]}" states.ndjson
+    page 'membership#Replace a disk' s/10.0.0.1/10.0.0.2/
+    sell
+}
+
+restore_until() {
+    local until
+    sleep 1
+    until=$(TZ=UTC-8 date --iso-8601=seconds)
+    sleep 1
+    qiang promo create mistake --quantity 1 --yes
+    await_archive
+    page 'restore#Stop the old cluster'
+    page 'restore#Choose the point in time' "s/2027[^\"]*/$until/"
+    start_restored
+    fails qiang promo get mistake
+}
+
+# The old cluster keeps running during a restore, so it wins until the operator reverses the verdict.
+split_brain() {
+    page 'backup#Single backup'
+    page 'split-brain#Make a staging copy'
+    cart discarded phone:1
+    machines=10.1.0.2 page 'restore#Stop the old cluster'
+    page 'restore#From a single backup'
+    units start 10.1.0.2
+    eventually prints 'has lost to it' qiang health --server https://10.1.0.2:7400
+    eventually page 'split-brain#Reverse a verdict' 's/$/ --yes/'
+    eventually prints 'has lost to it' qiang health --server https://10.0.0.1:7400
+    sell
+    page 'split-brain#What the loser does'
+    grep -q discarded lost.ndjson
+    sell
+    eventually is_healthy
+}
+
+primary() {
+    page primary 's/$/ --yes/' 1
+    page 'primary#The timeout' 's/$/ --yes/'
+    qiang raft primary --dc b --yes
+    units stop 10.0.0.{1,2}
+    sell
+    prints 'stored in one data centre, b' qiang raft status
+    units start 10.0.0.{1,2}
+    eventually prints 'ok +redundancy' qiang check
+    qiang raft primary --dc a --yes
+
+    units 'kill --signal KILL' 10.{0,1}.0.{1,2}
+    units start 10.0.0.{1,2}
+    eventually prints continue-alone qiang raft status
+    page 'primary#The primary starts without the other data centre' 's/$/ --yes/'
+    sell
+    units stop 10.0.0.2
+    eventually page 'primary#A lone primary loses a node' 's/$/ --yes/'
+    sell
+    machines='10.0.0.2 10.1.0.1 10.1.0.2' page 'restore#Stop the old cluster'
+    start_restored
+}
+
+# Usage: uplink add|del. Data centre a drops its packets to b, and its responses to clients. SSH still works.
+uplink() {
+    local m
+    for m in 10.0.0.{1,2}; do
+        ssh "root@$m" "ip route $1 blackhole 10.1.0.0/24 && ip rule $1 sport 7400 blackhole"
+    done
+}
+
+lost_uplink() {
+    page primary 's/$/ --yes/' 1
+    qiang promo create last --quantity 3 --yes
+    cart early last:1
+    uplink add
+    sleep 8 # The primary continues alone, which nobody outside can see.
+    page 'primary#The primary fails' 's/$/ --yes/'
+    (
+        export QIANG_SERVER=https://10.1.0.1:7400,https://10.1.0.2:7400
+        eventually cart early last:2
+        cart later last:1
+        qiang order confirm early
+        qiang order confirm later
+    )
+    uplink del
+    eventually prints 'out of the cluster' qiang health --server https://10.0.0.1:7400
+    prints sold.out cart surplus last:1
+    page 'split-brain#What the loser does' 's/ 10.1.0.1"/"/'
+    page primary 's/$/ --yes/' 1
+    prints '"confirmed":3,' qiang promo get last -o json
+    page verify
+    sell
+    eventually is_healthy
+}
+
 # ---- These need a real systemd ------------------------------------------------------------------------------
 
 # The cluster runs the previous release, and the folder `new` has the package under test.

@@ -15,6 +15,8 @@ setpriv --reuid 999 --regid 999 --clear-groups true
 echo "machines can be made"
 
 cp "$binary" "$home/qiang"
+# Only the rehearsal needs the load generator.
+[ ! -e "$binary-load" ] || cp "$binary-load" "$home/qiang-load"
 ip link set lo up
 ip addr add 10.9.9.9/8 dev bridge
 ip link set bridge up
@@ -51,7 +53,7 @@ scp() {
 apt() {
     [ "$3" != nginx ] || { mkdir /var/{lib,log}/nginx && rm -f /etc/nginx/sites-enabled/* && return; }
     test -e "$3"
-    ln -sf "$home/qiang" /usr/bin/qiang
+    ln -sf "$home"/qiang{,-load} /usr/bin
     install -D -m 644 -t /etc/qiang "$package"/{node.toml,archive.env}
     sh "$package/postinst" configure
 }
@@ -68,13 +70,13 @@ start_unit() {
     # The default preallocates 64 MiB, and the default timeout suits machines that are not shared.
     env "${variables[@]}" "RUNTIME_DIRECTORY=/run/$1" QIANG_STORAGE__WAL_WARM_BYTES=1048576 QIANG_PEER__ELECTION_TIMEOUT_MS=1000 \
         bash -c "exec setpriv --reuid $user --regid $user --init-groups $(unit "$1" ExecStart)" &>>"$home/units.log" &
-    echo $! >"/run/$1.pid"
     until [ "$1" != qiang ] || ss -Hltn 'sport = 7400' | grep -q .; do kill -0 $! && sleep 0.1 || return; done
+    echo $! >"/run/$1.pid"
 }
 
 stop_unit() {
     [ -e "/run/$1.pid" ] || return 0
-    kill "$(<"/run/$1.pid")"
+    kill -s "${2:-TERM}" "$(<"/run/$1.pid")"
     tail --pid "$(<"/run/$1.pid")" --sleep-interval 0.1 --follow /dev/null
     rm -r "/run/$1"{,.pid}
 }
@@ -90,6 +92,7 @@ systemctl() {
         *nginx) nginx &>>"$home/nginx.log" ;;
         reload*) eval "$(unit "$name" ExecReload)" ;;
         stop* | disable*) stop_unit "$name" ;;
+        kill*) stop_unit "$name" KILL ;;
         restart*) stop_unit "$name" && start_unit "$name" ;;
         start* | enable*) start_unit "$name" ;;
         *) return 1 ;;
