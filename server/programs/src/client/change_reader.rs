@@ -145,6 +145,8 @@ impl ChangeReader {
         let filter = &self.filter;
         let types = (!filter.types.is_empty()).then(|| filter.types.join(","));
         let parameters = [
+            // Keep `view` first. Nodes recognise a SQL sink of 0.3.0 because it sends `view` last.
+            ("view", filter.with_flows.then(|| "flows".to_owned())),
             ("after", Some(self.after.to_string())),
             ("history", self.history.clone()),
             ("limit", Some(self.limit.to_string())),
@@ -152,7 +154,6 @@ impl ChangeReader {
             ("type", types),
             ("promotion_id", filter.promotion_id.clone()),
             ("order_id", filter.order_id.clone()),
-            ("view", filter.with_flows.then(|| "flows".to_owned())),
         ];
         let path = with_query("/v1/changes", &parameters);
         read_page(&self.client, &path, self.after, wait).await

@@ -4,10 +4,12 @@
 //! Invariant: a client that keeps `next` and the history id gets every event exactly once, or an
 //! error. A long poll never delays shutdown.
 
+mod old_sink;
 mod page;
 
 use std::time::Duration;
 
+use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
@@ -40,19 +42,26 @@ struct ChangesQuery {
 }
 
 /// Reads changes. With `wait_ms`, waits for the first one (long polling).
-pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let query = parse_changes(query)?;
-    let (history, body) = read_page(context, query).await.map_err(problem_of)?;
-    let mut reply = Reply::new(200, Media::Json, body);
+pub(crate) async fn read(
+    context: &ServerContext,
+    query: Option<&str>,
+    headers: &HeaderMap,
+) -> ApiResult {
+    let query = parse_changes(query, old_sink::is_sender(query, headers))?;
+    let (history, page, end) = read_page(context, query).await.map_err(problem_of)?;
+    if page.is_blocked() && page.is_empty() {
+        return Err(old_sink::refusal());
+    }
+    let mut reply = Reply::new(200, Media::Json, page.finish(end, &history));
     reply.history = HeaderValue::from_str(&history).ok();
     Ok(reply)
 }
 
-/// Returns the history id and the response body.
+/// Returns the history id, the page and the end of the feed.
 async fn read_page(
     context: &ServerContext,
     query: ChangesQuery,
-) -> Result<(String, Vec<u8>), FlowError> {
+) -> Result<(String, FeedPage, u64), FlowError> {
     let node = context.service.node();
     let history = node.history();
     if query.history.is_some_and(|known| known != history) {
@@ -65,7 +74,8 @@ async fn read_page(
     loop {
         let read_at = Instant::now();
         page = fill(context, page).await?;
-        if !page.is_empty() || Instant::now() >= deadline || context.service.draining() {
+        let is_ready = !page.is_empty() || page.is_blocked();
+        if is_ready || Instant::now() >= deadline || context.service.draining() {
             break;
         }
         let more = async {
@@ -82,8 +92,7 @@ async fn read_page(
     if node.history() != history {
         return Err(FlowError::Unavailable);
     }
-    let body = page.finish(end, &history);
-    Ok((history, body))
+    Ok((history, page, end))
 }
 
 /// Adds events until the page is full, or includes everything that was committed before this call.
@@ -105,7 +114,7 @@ async fn fill(context: &ServerContext, mut page: FeedPage) -> Result<FeedPage, F
     Ok(page)
 }
 
-fn parse_changes(query: Option<&str>) -> Result<ChangesQuery, Problem> {
+fn parse_changes(query: Option<&str>, is_for_old_sink: bool) -> Result<ChangesQuery, Problem> {
     let mut query = Query::parse_with_repeats(query, &["type"])?;
     let after = match query.take("after").as_deref() {
         None => Some(0),
@@ -136,6 +145,7 @@ fn parse_changes(query: Option<&str>) -> Result<ChangesQuery, Problem> {
         history: query.take("history"),
         filter: FeedFilter {
             view,
+            is_for_old_sink,
             limit: usize::try_from(limit).expect("at most 10,000"),
             promotion_id: query.take_id("promotion_id")?,
             order_id: query.take_id("order_id")?,
