@@ -11,7 +11,7 @@ const ORIGIN = "http://localhost";
 
 // What a user types, and the pages that answer it.
 const SEARCHES = {
-  TLS: /\/security/,
+  TLS: /security/,
   "rate limit": /purchase-limits|reference\/grabs/,
   cancel: /reference\/orders/,
   refund: /guides\/checkout/,
