@@ -9,6 +9,11 @@ use crate::process::{MemoryLimits, ProcessMemory};
 /// The limits are read again after this many readings, because a container can be resized.
 const READINGS_PER_LIMITS: usize = 10;
 
+/// Added to every reading. The budget sizes a copy of the shards by their orders, but a copy also
+/// reads the log, and the allocator keeps its freed buffers for up to a second. Without this
+/// margin, a backup takes a full node over a small budget.
+const MARGIN_BYTES: u64 = 20 << 20;
+
 /// Takes a reading now, and then regularly until the task is aborted. `setting` is
 /// `memory.budget_bytes`.
 pub(super) fn start(node: Node, setting: u64) -> JoinHandle<()> {
@@ -35,7 +40,7 @@ pub(super) fn start(node: Node, setting: u64) -> JoinHandle<()> {
 fn read(limits: MemoryLimits, setting: u64) -> Option<MemoryReading> {
     let memory = ProcessMemory::read()?;
     Some(MemoryReading {
-        used_bytes: memory.anonymous_bytes,
+        used_bytes: memory.anonymous_bytes + MARGIN_BYTES,
         budget_bytes: match setting {
             0 => limits.budget_bytes(memory)?,
             given => given,
