@@ -2,7 +2,9 @@
 
 use super::primary::wait_for_state;
 use super::{FAILS_OVER_WITHIN, QUANTITY, groups, qiang};
-use qiang_tests::{Cluster, Node, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until};
+use qiang_tests::{
+    Cluster, Node, NodeBuilder, Run, SHARDS, Sale, SmallDisk, id_on_shard, skip, wait_until,
+};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
@@ -55,6 +57,16 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
     sales
 }
 
+/// A node with small files on `disk`. Its preallocated space runs out in seconds. Its reserve has
+/// too small a margin to count as room, so the node is full as soon as the disk is.
+fn node_on(disk: &SmallDisk, id: u64, dc: &str) -> NodeBuilder {
+    Node::builder()
+        .node_id(id, dc)
+        .data_dir(&disk.path().join("data"))
+        .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
+        .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304")
+}
+
 fn mentions_full_disk(text: &str) -> bool {
     let text = text.to_lowercase();
     text.contains("no space") || text.contains("disk")
@@ -67,13 +79,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         Err(why) => return skip(&why),
     };
     let mut cluster = Cluster::of_one(Node::builder());
-    // Use small files, so that the preallocated space runs out in seconds instead of minutes.
-    let small = Node::builder()
-        .node_id(FULL, "a")
-        .data_dir(&disk.path().join("data"))
-        .env("QIANG_STORAGE__MEMTABLE_BYTES", "4194304")
-        .env("QIANG_STORAGE__WAL_WARM_BYTES", "4194304");
-    cluster.add_with(small);
+    cluster.add_with(node_on(&disk, FULL, "a"));
     cluster.add(3, "b");
     cluster.add(4, "b");
     cluster.settle();
@@ -192,8 +198,7 @@ fn a_second_full_disk_stops_new_grabs_until_one_of_the_two_has_room() {
     };
     let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
     for (id, dc, disk) in [(2, "a", &second), (3, "b", &third)] {
-        let node = Node::builder().node_id(id, dc).slow_to_elect();
-        cluster.add_with(node.data_dir(&disk.path().join("data")));
+        cluster.add_with(node_on(disk, id, dc).slow_to_elect());
     }
     cluster.add_with(Node::builder().node_id(4, "b").slow_to_elect());
     cluster.settle();
@@ -230,8 +235,7 @@ fn a_primary_sells_alone_while_the_other_data_centre_has_no_room() {
     };
     let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
     cluster.add_with(Node::builder().node_id(2, "a").slow_to_elect());
-    let standby = Node::builder().node_id(3, "b").slow_to_elect();
-    cluster.add_with(standby.data_dir(&disk.path().join("data")));
+    cluster.add_with(node_on(&disk, 3, "b").slow_to_elect());
     cluster.settle();
     qiang(
         &cluster,

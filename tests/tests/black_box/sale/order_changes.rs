@@ -42,10 +42,12 @@ fn part_of_a_paid_cart_is_refunded_and_the_rest_stays_sold() {
         assert_eq!(left, [0, 2], "only the cases are sold again, and once");
     }
     assert_eq!(order.at(case).view(), node.order("o-1").view());
+    first["changed"] = true.into();
+    first["order"] = node.order("o-1").view();
     assert_eq!(
         cart.replayed(),
         first,
-        "the replay must return the original response"
+        "the replay must return the original response, and the order as it is now"
     );
     node.grab("o-2", "bob").of(case, 2).granted();
     let order = node.order("o-1");
