@@ -9,20 +9,17 @@
 
 mod erased_pins;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::erased_pins::{ErasedPins, PinHash};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
+pub use crate::order::ERASED_IP;
 use crate::order::{OrderExtras, SubOrder};
 
 /// The shard that stores the [`ErasedPins`] of the whole cluster.
 pub const ERASED_PINS_SHARD: ShardIndex = ShardIndex(0);
-
-/// The placeholder for an erased IP address. No grab has this address: it is IPv4-mapped, and every
-/// protocol converts such addresses to IPv4.
-pub const ERASED_IP: IpAddr = IpAddr::V6(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped());
 
 /// The address, or `None` if it was erased.
 pub fn known_ip(ip: IpAddr) -> Option<IpAddr> {

@@ -6,8 +6,7 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Order, OrderExtras, OrderState, ReturnReason};
-use crate::erasure::ERASED_IP;
+use super::{ERASED_IP, Order, OrderExtras, OrderState, ReturnReason};
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::LATE_PAYMENT_WINDOW_MS;
 

@@ -15,7 +15,7 @@ pub mod pool;
 mod split;
 mod whole;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -32,6 +32,10 @@ use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
 use crate::money::{Currency, Refund};
 use crate::promotion::{Channel, Price};
 use crate::waiting_list::Ticket;
+
+/// The placeholder for an erased IP address. No grab has this address: it is IPv4-mapped, and every
+/// protocol converts such addresses to IPv4.
+pub const ERASED_IP: IpAddr = IpAddr::V6(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped());
 
 /// Units of one promotion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
