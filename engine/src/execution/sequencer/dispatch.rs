@@ -83,11 +83,12 @@ impl<R> Sequencer<R> {
     /// A cart item or a grab with `replace` rewrites an existing order. Nearly all of them start a
     /// new order instead, so the larger size is reserved only if the order id may be known.
     fn reserve_for_rewrites(&mut self, chunk: &CommandChunk) {
+        let mut filters = None;
         for command in chunk.commands() {
             if let Command::Grab(grab) = command
                 && (grab.flags().is_cart_item || grab.replace().is_some())
             {
-                let filters = self.known_keys.filters();
+                let filters = filters.get_or_insert_with(|| self.known_keys.filters());
                 let key = filters.orders().order(&grab.order_id);
                 if self.submitted.cart_ids.replace(key) || filters.orders().may_have(key) {
                     self.submitted.size_max.records += usize::from(SHARDS);

@@ -47,7 +47,11 @@ impl<N: RowNumber + Eq + Hash, T> SlotMap<N, T> {
     pub(crate) fn insert(&mut self, slot: N, value: T) {
         let chunk = chunk_of(slot);
         if chunk >= self.chunks.len() {
-            self.chunks.resize_with(chunk + 1, FxHashMap::default);
+            self.chunks.resize_with(chunk, FxHashMap::default);
+            // Expect as many values as in the range before, to avoid rehashing while it fills.
+            let mut table = FxHashMap::default();
+            table.reserve(self.chunks.last().map_or(0, FxHashMap::len));
+            self.chunks.push(table);
         }
         self.len += usize::from(self.chunks[chunk].insert(slot, value).is_none());
     }
