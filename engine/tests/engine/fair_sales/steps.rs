@@ -14,6 +14,7 @@ use qiang_engine::promotion::{CallerRate, Channel, KeyLimit, Limits, Rate, Terms
 use qiang_engine::waiting_list::{Draw, WaitingList};
 use qiang_engine::{Command, PromotionId, UnixMs};
 
+use crate::limits::sale;
 use crate::scenario::{IPS, PINS, price};
 use crate::support::{grab, promotion_id};
 
@@ -360,7 +361,7 @@ fn checkouts() -> impl Strategy<Value = Vec<Step>> {
 
 /// An order is paid, and then swapped a few times.
 fn swaps() -> impl Strategy<Value = Vec<Step>> {
-    let swap = (size(), promotion(), keys());
+    let swap = (select(&[1u32, 1, 2, 3, 3][..]), promotion(), keys());
     let swap = swap.prop_map(|(units, id, keys)| Step::Swap(Pick::Same, units, id, keys));
     let step = prop_oneof![4 => swap, 1 => promotion_step()];
     let first = (0..60usize).prop_map(|n| vec![Step::Confirm(Pick::Holding(n))]);
@@ -451,11 +452,43 @@ prop_compose! {
     }
 }
 
+prop_compose! {
+    /// An order expires. Its buyer may try to check out again, and then the payment arrives.
+    fn late_payment()(
+        cart in cart().boxed(),
+        promotion_id in any_promotion(),
+        limits_unpaid in any::<bool>(),
+        (more, excess_cents) in (select(&[0, 0, 0, -1][..]), excess_cents()),
+    ) -> Vec<Batch> {
+        let mut cart = Cart { ahead: 1, excess_cents: None, ..cart };
+        cart.grab.items = sale::items(promotion_id.as_str(), 2);
+        let change = Box::new(PromotionChange {
+            add_quantity: Some(4),
+            payment_timeout_ms: Some(100),
+            limits: limits_unpaid.then(|| Limits { unpaid_per_pin: Some(1), ..Limits::default() }),
+            ..PromotionChange::default()
+        });
+        let restock = Step::Promotion(Command::ChangePromotion { promotion_id, change });
+        let again = limits_unpaid.then(|| Step::Replace(Some(Pick::Same), cart.clone()));
+        let pay = again.into_iter().chain([Step::Pay(Pick::Same, more, excess_cents)]);
+        let batch = |after_ms, steps| Batch { after_ms, steps, ending: Ending::Commit };
+        vec![
+            batch(0, vec![restock, Step::Replace(None, cart)]),
+            batch(300, Vec::new()),
+            batch(0, pay.collect()),
+        ]
+    }
+}
+
 /// A scenario whose first batch creates the promotions and grabs them.
 pub fn batches() -> impl Strategy<Value = Vec<Batch>> {
     let creates: Vec<_> = POOLS.into_iter().chain(MEMBERS).map(create).collect();
     let rush = prop_oneof![6 => rush(), 2 => checkouts(), 1 => refills()];
-    (creates, rush, collection::vec(batch(), 1..16)).prop_map(|(creates, rush, mut batches)| {
+    let late = option::weighted(0.4, late_payment().boxed());
+    let batches = collection::vec(batch(), 1..16);
+    (creates, rush, batches, late).prop_map(|(creates, rush, mut batches, late)| {
+        let middle = batches.len().div_ceil(2);
+        batches.splice(middle..middle, late.into_iter().flatten());
         batches[0]
             .steps
             .splice(..0, creates.into_iter().chain(rush));
