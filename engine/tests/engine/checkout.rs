@@ -80,6 +80,19 @@ fn a_late_payment_has_the_old_price_and_passes_the_end_and_the_limits_on_attempt
 }
 
 #[test]
+fn a_replace_and_its_retry_show_the_current_stock() {
+    let mut sale = SaleScript::new();
+    sale.accepts("create A quantity=100");
+    for (revision, units) in [(1, 2), (2, 1), (2, 1), (3, 5)] {
+        let result = sale.result(&format!("grab o ann ::1 A:{units} revision={revision}"));
+        let Ok(Answer::Granted(granted)) = result else {
+            panic!("{result:?}")
+        };
+        assert_eq!(granted.items[0].remaining, 100 - units);
+    }
+}
+
+#[test]
 fn a_payment_is_accepted_for_one_day_after_the_expiry() {
     for (ms, expected) in [(DAY_MS - 1, None), (DAY_MS, Some(Code::OrderReturned))] {
         let mut sale = expired("");

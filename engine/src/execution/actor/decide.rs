@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use super::audit::mark_records;
 use super::{Actors, RunQueue, ShardActor};
-use crate::command::{Answer, Command, CommandChunk, CommandResult, Granted, Refusal};
+use crate::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
 use crate::details::OrderDetails;
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
@@ -200,9 +200,9 @@ impl DecideJob {
             mark_records(actors, audited, records, &answer);
         }
         Ok(Ok(match (answer, command) {
-            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
-                Answer::Granted(Granted::of_replaced(*order, false))
-            }
+            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => self
+                .shard_set(actors, task)
+                .answer_to_replace(*order, false),
             (answer, _) => answer,
         }))
     }

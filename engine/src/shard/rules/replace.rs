@@ -54,6 +54,19 @@ impl ShardSet<'_> {
         decided
     }
 
+    /// The response to a granted `replace` of an existing order. It shows the current stock,
+    /// because a line stores only the stock after its first grant.
+    pub(crate) fn answer_to_replace(&self, order: Order, replayed: bool) -> Answer {
+        let mut granted = Granted::of_replaced(order, replayed);
+        for item in &mut granted.items {
+            let id = &item.promotion_id;
+            if let Some(promotion) = self.shard_of(id).promotion(id) {
+                item.remaining = promotion.counters.remaining;
+            }
+        }
+        Answer::Granted(granted)
+    }
+
     /// Adds the order as it is now to the rejection of a command that states its items.
     pub(super) fn showing_order(&self, rejection: Rejection, first: SubOrderRef) -> Rejection {
         let order = Box::new(self.order_response(first));
@@ -81,8 +94,8 @@ impl ShardSet<'_> {
             check_totals(&grab.items, &replace.totals, |item| {
                 before.total_of(&item.promotion_id)
             })?;
-            let granted = Granted::of_replaced(self.order_response(first), true);
-            return Ok(Decision::Answer(Answer::Granted(granted)));
+            let answer = self.answer_to_replace(self.order_response(first), true);
+            return Ok(Decision::Answer(answer));
         }
         let reuse = match before.reuse() {
             Reuse::Never => Reuse::Never,

@@ -61,7 +61,6 @@ fn comparable(mut outcome: Outcome) -> Outcome {
                 // The items of a replaced order follow its lines. The order has their prices.
                 if !current.is_changed {
                     granted.items.sort_by_key(|item| item.promotion_id.clone());
-                    granted.items.iter_mut().for_each(|item| item.remaining = 0);
                     granted.prices.clear();
                 }
             }

@@ -154,6 +154,9 @@ impl Model {
             .iter()
             .filter(|item| live(order) && item.quantity > 0);
         (granted.pay_by, granted.items) = (order.pay_by, items.cloned().collect());
+        for item in &mut granted.items {
+            item.remaining = self.remaining(&item.promotion_id);
+        }
         granted.current.0 = Some(Box::new(CurrentOrder {
             order: self.shown(order),
             is_changed: false,
