@@ -10,6 +10,7 @@ from django.contrib import messages
 from django.db import transaction
 from django.db.models.signals import post_save
 from django.shortcuts import redirect
+from django.utils.crypto import salted_hmac
 from oscar.apps.order.models import Order
 from oscar.apps.partner import prices, strategy
 from qiang import Client, FeedPosition, Line, QiangError
@@ -87,11 +88,14 @@ class PreviewView(CardPaymentView):
     def reserve(self, items: list[Line]) -> str | None:
         request = self.request
         number, ip = self.generate_order_number(request.basket), request.META["REMOTE_ADDR"]
-        pin = (getattr(request.user, "email", "") or self.checkout_session.get_guest_email()).lower()
+        email = (getattr(request.user, "email", "") or self.checkout_session.get_guest_email()).lower()
+        pin = salted_hmac("qiang pin", email, algorithm="sha256").hexdigest()[:32]
         result = qiang.reserve(order_id=number, pin=pin, ip=ip, channel="web", items=items)
         if result.granted:
             return None
         held = [it.promotion_id for it in result.order.items if result.order.state == "held"] if result.order else []
+        if result.code == "order_mismatch":
+            qiang.cancel(number, reason="user")
         if result.code in ("order_returned", "order_mismatch"):
             request.session["attempt"] = request.session.get("attempt", 1) + 1
         if result.code == "price_changed" and result.promotion_id in held:
