@@ -95,12 +95,14 @@ fn postgresql_follows_orders_that_are_held_again() {
 
 /// Sends a `GET` without a `User-Agent`, like a sink. Returns the whole response.
 fn get_like_a_sink(node: &Node, path: &str) -> String {
-    let mut stream = TcpStream::connect(node.address()).unwrap();
-    stream.set_read_timeout(Some(WITHIN)).unwrap();
+    let mut stream = TcpStream::connect(node.address()).expect("a connection");
+    stream.set_read_timeout(Some(WITHIN)).expect("a timeout");
     let request = format!("GET {path} HTTP/1.1\r\nhost: qiang\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).unwrap();
+    stream
+        .write_all(request.as_bytes())
+        .expect("the node reads");
     let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
+    stream.read_to_string(&mut response).expect("a response");
     response
 }
 
