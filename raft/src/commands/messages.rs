@@ -37,7 +37,7 @@ impl ListKind {
         }
     }
 
-    /// The value of [`Forwarded::shard`] in a cluster that uses the protocol `active`.
+    /// The value of `Forwarded::shard` in a cluster that uses the protocol `active`.
     pub fn encode(self, active: u16) -> u16 {
         match self {
             ListKind::Shard(shard) => shard.0,
@@ -46,7 +46,7 @@ impl ListKind {
         }
     }
 
-    /// Reads [`Forwarded::shard`], without [`RELAY_FLAG`]. `None` for an unknown shard.
+    /// Reads `Forwarded::shard`, without `RELAY_FLAG`. `None` for an unknown shard.
     pub fn decode(shard: u16) -> Option<Self> {
         match shard {
             ANY_SHARD => Some(ListKind::Transaction),
