@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [properties features upgrade shops, simulation, mutants, site, containers, systemd]
+        parts: [properties features upgrade shops, simulation, mutants, site, containers, systemd incidents]
     container:
       # The tag equals the channel in rust-toolchain.toml.
       image: docker.io/library/rust:1.95.0-bookworm
@@ -32,7 +32,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install --yes --no-install-recommends chromium-headless-shell mariadb-server postgresql python3-venv
+          apt-get install --yes --no-install-recommends chromium-headless-shell iproute2 mariadb-server postgresql \
+            prometheus python3-venv
       - if: matrix.parts == 'containers'
         uses: azure/setup-helm@v4
       - if: matrix.parts == 'site'
