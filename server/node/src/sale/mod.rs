@@ -194,15 +194,12 @@ impl Sale {
         let is_admitted = !matches!(permit, Some(None));
         let (node, deadline) = (self.service.node(), self.service.deadline());
         // The confirms and cancels of a transaction keep waiting, and so its grabs must wait too.
-        let is_separable = list != SaleList::Transaction || grabs == commands.len();
+        let may_fail_fast = list != SaleList::Transaction || grabs == commands.len();
         let results = match list {
-            _ if !is_admitted => {
-                self.refuse_grabs(list, &commands, Refusal::Overloaded)
-                    .await
-            }
-            _ if grabs > 0 && is_separable && self.service.fails_fast() => {
-                self.refuse_grabs(list, &commands, Refusal::Unavailable)
-                    .await
+            _ if !is_admitted => self.shed_grabs(list, &commands).await,
+            // A batch has one response, so a confirm that waited would hold up the grabs.
+            _ if grabs > 0 && may_fail_fast && self.service.fails_fast() => {
+                smallvec![Err(Refusal::Unavailable); commands.len()]
             }
             SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),
             SaleList::Transaction => {
@@ -218,13 +215,8 @@ impl Sale {
     }
 
     /// Refuses the grabs of a list, and all commands that depend on them. Executes the others.
-    async fn refuse_grabs(
-        &self,
-        list: SaleList,
-        commands: &[Command],
-        refusal: Refusal,
-    ) -> PerCommand<CommandResult> {
-        let mut results: PerCommand<_> = smallvec![Err(refusal); commands.len()];
+    async fn shed_grabs(&self, list: SaleList, commands: &[Command]) -> PerCommand<CommandResult> {
+        let mut results: PerCommand<_> = smallvec![Err(Refusal::Overloaded); commands.len()];
         if list == SaleList::Mixed {
             let positions = rounds::independent_of_grabs(commands);
             let others: Vec<_> = positions.iter().map(|at| commands[*at].clone()).collect();

@@ -108,6 +108,16 @@ fn in_a_known_outage_grabs_fail_at_once_while_a_confirm_waits_for_the_quorum() {
             let grab = client.grab("late", "bob").of("W", 1);
             assert_eq!(waits(&|| grab.response()), (false, 503));
         }
+        let grab = node.grab("late", "bob").of("W", 1).body();
+        let mixed = json!({"requests": [{"confirm": {"order_id": "paid"}}, {"grab": grab}]});
+        let send_mixed = || {
+            let response = node.post("/v1/batch", &mixed);
+            for position in 0..2 {
+                assert_eq!(response.json()["results"][position]["code"], "unavailable");
+            }
+            response
+        };
+        assert_eq!(waits(&send_mixed), (false, 200));
     }
     assert!(waits(&|| cluster.node(2).order("paid").confirm()).0);
     cluster.node_mut(3).restart();
