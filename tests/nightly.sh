@@ -132,7 +132,9 @@ check_mutants() {
 # Usage: caught_by_simulation MUTANT SEEDS [OPTION...]. The seed that catches the mutant must pass without it.
 caught_by_simulation() {
     patched_cargo build --workspace --bin simulate
-    local simulate=("$patched/debug/simulate" "${@:3}") last_seed=$patched/$1.seed output seed violation
+    # The first seed catches most mutants, so further threads would only run seeds that are not needed.
+    local simulate=("$patched/debug/simulate" --threads 1 "${@:3}") last_seed=$patched/$1.seed
+    local output seed violation clean_run
     # The seed that caught the mutant last time still does, unless the simulated code has changed.
     if [[ ! -f $last_seed ]] || output=$(MUTANT=$1 "${simulate[@]}" --from "$(<"$last_seed")" --seeds 1); then
         if output=$(MUTANT=$1 "${simulate[@]}" --seeds "$2" --fail-fast); then die "not caught in $2 seeds"; fi
@@ -140,7 +142,12 @@ caught_by_simulation() {
     seed=$(sed -n '/^seed [0-9]*:/{s/^seed \([0-9]*\):.*/\1/p;q}' <<<"$output")
     violation=$(sed -n '/^violated: /{s///p;q}' <<<"$output")
     [[ -n $seed ]] || die "the simulation ended without a violation"
-    "${simulate[@]}" --from "$seed" --seeds 1 || die "seed $seed also fails without the mutant"
+    # Many mutants share a seed. Its run without a mutant depends only on the binary and the options.
+    clean_run="$(cksum <"${simulate[0]}") $seed ${*:3}"
+    if ! grep -qsxF "$clean_run" "$results/clean-runs"; then
+        "${simulate[@]}" --from "$seed" --seeds 1 || die "seed $seed also fails without the mutant"
+        echo "$clean_run" >>"$results/clean-runs"
+    fi
     echo "$seed" >"$last_seed"
     echo "seed $seed: $violation"
 }
