@@ -6,7 +6,7 @@ use qiang_engine::codec::Since;
 use qiang_engine::command::GrabOptions;
 use qiang_engine::routing::shard_of;
 use qiang_engine::{Command, Refusal, protocol};
-use qiang_raft::ClusterChange;
+use qiang_raft::{ClusterChange, StartMode};
 use tokio::time::Instant;
 
 use crate::{Cluster, ExecuteOne, deadline, grab, promotion, until};
@@ -79,9 +79,20 @@ async fn promotion_states_are_fetched_without_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_node_is_asked_for_its_redis_address() {
-    let cluster = older_cluster().await;
-    let other = &cluster.nodes[&2];
-    other.redis_addresses().set_own("redis-2:6379".to_owned());
-    let addresses = cluster.nodes[&1].redis_addresses().query().await;
+    let mut cluster = Cluster::knowing(protocol::OLDEST..=13, 2_000, 1).await;
+    // The binary of node 2 supports the request, but that of node 1 does not.
+    cluster.protocols = protocol::OLDEST..=protocol::NEWEST;
+    let join = StartMode::Join(vec![cluster.addresses[&1].clone()]);
+    cluster.start(2, join).await;
+    cluster.add(1, 2).await;
+    until("node 2 knows both nodes", async || {
+        let known = cluster.nodes[&2].cluster().nodes.len();
+        (known == 2).then_some(()).ok_or(known.to_string())
+    })
+    .await;
+    cluster.settle().await;
+    let other = &cluster.nodes[&1];
+    other.redis_addresses().set_own("redis-1:6379".to_owned());
+    let addresses = cluster.nodes[&2].redis_addresses().query().await;
     assert_eq!(addresses, [(other.node_id(), None)]);
 }

@@ -5,6 +5,7 @@
 //! - a leader that crashes while it serves the winners of a draw;
 //! - a leader that returns after its removal;
 //! - a slow network that loses packets between the data centres;
+//! - a pipeline whose first request is delayed;
 //! - a voter that never returns;
 //! - an outage during which payment deadlines pass;
 //! - a clock that is wrong by days.
@@ -13,6 +14,8 @@
 //! state from before that grant.
 
 pub mod delayed_acks;
+#[cfg(test)]
+mod delayed_submission;
 pub mod distant_centres;
 pub mod frozen_leader;
 pub mod full_disk;
@@ -176,16 +179,13 @@ fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
     process.node.status().group_statuses().swap_remove(shard)
 }
 
-pub async fn grab(
-    process: &Process,
-    promotion: &PromotionId,
-    order: &str,
-) -> Result<Granted, String> {
+/// A grab of one unit.
+fn grab_of(promotion: &PromotionId, order: &str) -> Grab {
     let item = Item {
         promotion_id: promotion.clone(),
         quantity: 1,
     };
-    let grab = Grab {
+    Grab {
         order_id: order_id(order),
         pin: Pin::new("buyer").expect("an id"),
         ip: [203, 0, 113, 9].into(),
@@ -194,7 +194,15 @@ pub async fn grab(
         caller_limits: CallerLimits::default(),
         options: Since(None),
         flags: Since(None),
-    };
+    }
+}
+
+pub async fn grab(
+    process: &Process,
+    promotion: &PromotionId,
+    order: &str,
+) -> Result<Granted, String> {
+    let grab = grab_of(promotion, order);
     let granting = process.life.spawn(process.clone().grab(grab));
     let granted = granting.await.map_err(|error| error.to_string())?;
     granted.map_err(|refusal| format!("{order} was refused: {refusal:?}"))
