@@ -18,13 +18,14 @@ run_release() {
     arch=$(dpkg --print-architecture)
     rm -rf "$dist"
     mkdir -p "$dist"
+    # These need no binary, so they fail before the long builds.
     write_release_notes
+    step "the site" release_site
+    step "the chart" release_chart
     step "the binaries and the Debian package" ./dev package "$@"
     step "the tarball" release_binaries "$arch"
     step "the Kafka sink" release_kafka "$arch" "$@"
     step "the client libraries" release_clients
-    step "the site" release_site
-    step "the chart" release_chart
     step "the image" release_image "$arch"
     step "a sale with the tarball and the package" install_release
     # The checksums come last, so only a release that has passed every check has them.
