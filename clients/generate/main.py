@@ -1,6 +1,6 @@
 """Writes the clients' data types and error codes. With --check, fails if a file is outdated.
 
-A field that was released keeps its declaration from released.toml. Any other field follows the rules below, which
+A field that released.toml lists keeps its declaration from there. Any other field follows the rules below, which
 make it optional. So a new field in openapi.json breaks no program.
 """
 
