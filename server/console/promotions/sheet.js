@@ -199,13 +199,14 @@ function preview({ rows, ids }, place) {
   const ignored = unnamed?.map(({ heading, cell }) => `${heading} (${cell})`).join(", ");
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
   const [unread, filtered] = [unreadOf(rows, read.columns), read.filtered_rows?.length ?? 0];
+  const oldRows = read.plan?.old_rows.join(", ");
   // Invalid rows come first, so that they are visible in a long file too.
   const page = pageOf(
     [...bad, ...rows.filter(({ outcome }) => outcome !== "refused" && outcome !== "past")],
     place.after,
   );
   const isOnlyPlanBehind =
-    good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.hasObsolete);
+    good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
   return [
     mapping.offers(rows),
     otherPlans(bad, usePlan),
@@ -222,6 +223,7 @@ function preview({ rows, ids }, place) {
       ],
     ),
     unread.length > 0 && element("div", { class: "notice warning" }, list(unread)),
+    oldRows && paragraph("notice warning", t("sheet.old_rows", { rows: oldRows })),
     ignored && paragraph("notice", t("sheet.ignored", { columns: ignored })),
     sheets && paragraph("notice", t("sheet.ignored_sheets", { sheets })),
     totals && paragraph("notice", t("sheet.total_rows", { rows: totals })),
@@ -239,7 +241,7 @@ const unrecorded = () =>
 async function savePlan() {
   const rows = unrecorded();
   for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) await send(rows.slice(at, at + ROWS_AT_ONCE), true);
-  await read.leftovers?.forgetObsolete();
+  await read.leftovers?.save();
 }
 
 const askToSavePlan = () =>

@@ -64,6 +64,7 @@ export class Leftovers {
   /** @type {Map<string, Leftover>} Those that the user has yet to decide about. */
   #open;
   #obsolete;
+  #newYears;
   #rows;
   #readAgain;
 
@@ -79,6 +80,7 @@ export class Leftovers {
     this.#open = new Map(readings.flatMap(({ leftovers }) => leftovers).map((one) => [one.promotion_id, one]));
     const [first, second = first] = readings.map(({ obsolete }) => new Set(obsolete));
     this.#obsolete = new Set([...first].filter((id) => second.has(id)));
+    this.#newYears = readings[0].new_years;
   }
 
   /** @param {Set<Maybe<string>>} named The IDs of the rows, as the user reads them. */
@@ -139,12 +141,14 @@ export class Leftovers {
     }
   }
 
-  get hasObsolete() {
-    return this.#obsolete.size > 0;
+  get isUnsaved() {
+    return this.#obsolete.size + this.#newYears.length > 0;
   }
 
-  /** Lets the plan forget the ended and removed promotions that the sheet no longer names. */
-  async forgetObsolete() {
+  /** Lets the plan remember the years of new rows, and forget what no row needs. */
+  async save() {
+    await this.#send("remember", this.#newYears);
+    this.#newYears = [];
     await this.#send("forget", [...this.#obsolete]);
     this.#obsolete.clear();
   }

@@ -395,6 +395,7 @@ export const en = {
     "The quantity is your current stock. A higher one adds the difference, and a lower one only caps what remains.",
   "sheet.missed_start": "These sales start now, but column {column} ({heading}) has a future date: {example}",
   "sheet.missed_term": "Column {column} ({heading}) looks like “{field}”, but will not be imported: {example}",
+  "sheet.old_rows": "Rows without a year that are read as past: {rows}. If one is a coming sale, write its year.",
   "sheet.past_slots": "Left out: {count|time slot that is|time slots that are} already over.",
   "sheet.pool": "Stock that the slots share",
   "sheet.past": "{count} over",

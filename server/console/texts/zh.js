@@ -387,6 +387,7 @@ export const zh = {
   "sheet.stock_is_current": "表中数量是店铺的当前库存：比上次多则补足差额，比上次少则只作为剩余数的上限。",
   "sheet.missed_start": "这些活动会立即开抢，但 {column} 列（{heading}）是未来的日期：{example}",
   "sheet.missed_term": "{column} 列（{heading}）像是「{field}」，但不会导入：{example}",
+  "sheet.old_rows": "第 {rows} 行没有年份，已按过去的活动忽略。如果其中有将来的活动，请写明年份。",
   "sheet.past_slots": "已跳过 {count} 个已经结束的场次。",
   "sheet.pool": "各场次共用的库存",
   "sheet.past": "{count} 个已过期",

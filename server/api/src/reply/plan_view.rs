@@ -9,6 +9,9 @@ use super::time::Time;
 /// The state of a planned promotion that no longer exists.
 pub const DISCARDED: &str = "discarded";
 
+/// The start of the id of a year mark, which stores the year of a date that was written without one.
+pub const YEAR_MARK_PREFIX: &str = "year:";
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PlanPage {
     pub promotions: Vec<PlannedJson>,
@@ -32,13 +35,17 @@ pub struct PlannedJson {
 }
 
 impl PlannedJson {
+    pub fn is_year_mark(&self) -> bool {
+        self.state == DISCARDED && self.promotion_id.starts_with(YEAR_MARK_PREFIX)
+    }
+
     /// Whether the sale is coming or running.
     pub fn is_open(&self) -> bool {
         !matches!(self.state.as_str(), "ended" | "deleted" | DISCARDED)
     }
 }
 
-/// What to do with promotions that a plan's sheet no longer describes.
+/// What to do with promotions that a plan's sheet no longer describes, or with year marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanAction {
@@ -47,6 +54,8 @@ pub enum PlanAction {
     Keep,
     /// Take them out of the plan, and leave them as they are.
     Forget,
+    /// Store new year marks.
+    Remember,
 }
 
 /// The response to a [`PlanAction`].

@@ -75,6 +75,8 @@ impl<'a> Described<'a> {
             }
             all.is_all_unclear |= is_refused && name.is_none();
         }
+        let marks = mentions.values().flat_map(|mention| &mention.year_marks);
+        all.ids.extend(marks.map(String::as_str));
         all
     }
 
@@ -104,7 +106,9 @@ impl<'a> Described<'a> {
         let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
         let skus = sale.planned_sku_ids.iter().map(String::as_str);
         let mut names = skus.chain(first_parts).chain([stem.as_str()]);
-        self.is_all_unclear || names.any(|name| self.unclear.contains(name))
+        // A year mark does not show which goods it is for.
+        let may_need_mark = sale.is_year_mark() && !self.unclear.is_empty();
+        self.is_all_unclear || may_need_mark || names.any(|name| self.unclear.contains(name))
     }
 }
 
@@ -178,9 +182,10 @@ impl Sheet {
             }
         }
         // Once the plan has sales, a moved slot is a leftover, and other sales are not its concern.
+        let has_no_sales = options.planned.values().all(PlannedJson::is_year_mark);
         let unplanned = self.rows.iter().flat_map(|row| &row.plan.unplanned);
         let doubtful: HashSet<String> = unplanned
-            .filter(|id| options.planned.is_empty() && !described.ids.contains(id.as_str()))
+            .filter(|id| has_no_sales && !described.ids.contains(id.as_str()))
             .cloned()
             .collect();
         for row in &mut self.rows {

@@ -1,10 +1,12 @@
 //! Compares a whole sheet with the promotions of its plan. `matching` finds each row's promotion,
 //! and `leftovers` finds the promotions without a row. The node compares the cells of each row.
+//! `years` keeps the year of a date that is written without one.
 
 mod leftovers;
 mod matching;
+mod years;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_api::reply::plan_view::{DISCARDED, PlannedJson};
 use qiang_engine::ids::PlanName;
@@ -14,6 +16,7 @@ use crate::headings::Table;
 use crate::row::Mention;
 use crate::{Outcome, Row, is_pool_of_slots};
 pub use leftovers::{Leftover, Obstacle};
+pub(crate) use years::YearKey;
 
 /// The promotions of a plan by id, as `GET /v1/plans/{plan}` lists them.
 pub type Planned = BTreeMap<String, PlannedJson>;
@@ -24,8 +27,13 @@ pub struct SheetPlan {
     pub name: PlanName,
     /// The coming and running sales that the sheet no longer describes. Pools come last.
     pub leftovers: Vec<Leftover>,
-    /// The ended and removed promotions that the sheet no longer names. The plan can forget them.
+    /// The closed promotions and the year marks that no row needs. The plan can forget them.
     pub obsolete: Vec<String>,
+    /// The year marks that the plan has yet to store.
+    pub new_years: BTreeSet<String>,
+    /// The ignored rows without a year that may have been meant for a coming date, as ranges such
+    /// as `2-40`.
+    pub old_rows: Vec<String>,
     #[serde(skip)]
     mentions: BTreeMap<u32, Mention>,
 }
@@ -45,28 +53,50 @@ impl SheetPlan {
         let named = mentions.values().flat_map(|mention| &mention.ids);
         matching::match_pools(rows, planned, &named.collect());
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
+        let is_old = |number: &u32| mentions.get(number).is_some_and(|own| own.is_old);
+        let mut old_rows: BTreeSet<u32> = table.rows.iter().copied().filter(is_old).collect();
         for row in rows {
             let mention = &mentions[&row.number];
-            let is_past = match row.time("ends_at") {
-                Some(end) => end <= options.now && !is_open(row.id()),
-                None => mention.is_over && !mention.ids.iter().any(|id| is_open(id)),
-            };
-            if is_past || mention.frees_id {
+            let is_over = || mention.is_over && !mention.ids.iter().any(|id| is_open(id));
+            let has_ended = row.time("ends_at").is_some_and(|end| end <= options.now);
+            let has_sale = row.promotion.is_some() && is_open(row.id());
+            if !has_sale && (has_ended || is_over()) || mention.frees_id {
                 row.outcome = Outcome::Past;
                 row.problems.clear();
-            } else if is_new_slot_of_discarded_pool(row, planned) {
+                continue;
+            }
+            old_rows.remove(&row.number);
+            if is_new_slot_of_discarded_pool(row, planned) {
                 let detail = "the pool of this row was discarded: give the new slots a row of \
                               their own";
                 row.refuse("pool_discarded", detail);
             }
         }
+        let marks = mentions.values().flat_map(|mention| &mention.year_marks);
+        let new_years = marks
+            .filter(|id| !planned.contains_key(*id))
+            .cloned()
+            .collect();
         Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),
             obsolete: Vec::new(),
+            new_years,
+            old_rows: ranges(&Vec::from_iter(old_rows)),
             mentions,
         })
     }
+}
+
+fn ranges(numbers: &[u32]) -> Vec<String> {
+    let text = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    numbers
+        .chunk_by(|one, next| one + 1 == *next)
+        .map(text)
+        .collect()
 }
 
 fn is_new_slot_of_discarded_pool(row: &Row, planned: &Planned) -> bool {

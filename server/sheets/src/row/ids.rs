@@ -17,7 +17,10 @@ use crate::headings::{IdPart, Table};
 
 /// A date without a year may be this far in the past, if its row was imported before. Anything
 /// older is last year's sale.
-const LOOK_BACK: SignedDuration = SignedDuration::from_hours(183 * 24);
+pub(super) const HALF_YEAR: SignedDuration = SignedDuration::from_hours(183 * 24);
+
+/// A date that is new to a plan may be this far in the past, which leaves three months ahead.
+const PLAN_LOOK_BACK: SignedDuration = SignedDuration::from_hours(273 * 24);
 
 impl RowReader<'_> {
     /// Replaces the id with one that is built from its parts, if the table has any.
@@ -80,7 +83,7 @@ impl RowReader<'_> {
     /// existing promotion, dates count from its creation. An update counts from the promotion's
     /// current start instead, or from now if that start is in the future. Slots count from their
     /// first day if they exist or are not all over. A plan keeps the rows of past weeks, so there a
-    /// date may always lie in the recent past.
+    /// date may always lie in the past.
     pub(super) fn recall_year(&mut self) {
         let options = self.table.options;
         let mut slots = Vec::new();
@@ -101,7 +104,9 @@ impl RowReader<'_> {
             }
             _ => start.or(time("created_at")),
         };
-        let recently = options.plan().and(options.now.checked_sub(LOOK_BACK).ok());
+        let recently = options
+            .plan()
+            .and(options.now.checked_sub(PLAN_LOOK_BACK).ok());
         let latest = recently.unwrap_or(options.now);
         self.today = from.unwrap_or(latest).min(latest);
     }
@@ -110,7 +115,7 @@ impl RowReader<'_> {
     /// several slots, the id is the last one's, because an import leaves out those that are over.
     fn recent_sale(&self) -> Option<(String, Schedule)> {
         let mut reader = RowReader::new(self.table, self.row.number);
-        reader.today = self.today.checked_sub(LOOK_BACK).ok()?;
+        reader.today = self.today.checked_sub(HALF_YEAR).ok()?;
         let schedule = reader.times().ok()?;
         let start = match &schedule {
             Schedule::Once(start) => start.as_ref(),

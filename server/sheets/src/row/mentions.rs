@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use jiff::{Timestamp, Zoned};
 use serde_json::json;
 
+use super::ids::HALF_YEAR;
 use super::slots::POOL_SUFFIX;
 use super::times::Schedule;
 use super::{PAST_SLOTS_PER_ROW, RowReader, without_start};
@@ -21,6 +22,10 @@ pub(crate) struct Mention {
     /// The ids of its promotions. Empty if they cannot be read.
     pub ids: Vec<String>,
     pub starts: Vec<Timestamp>,
+    pub year_marks: Vec<String>,
+    /// Its start has no year, and is read as more than half a year ago. It may have been meant for a
+    /// coming date, so it counts as over even without an end.
+    pub is_old: bool,
     pub is_over: bool,
     /// The row and its sale are over, and its id has no start. So the id may now be another row's.
     pub frees_id: bool,
@@ -79,12 +84,19 @@ impl RowReader<'_> {
             Err(_) => (Vec::new(), None),
         };
         ids.extend(starts.iter().filter_map(|at| self.id_at(at.as_ref(), "")));
-        let has_ended = end.is_some_and(|end| end <= self.table.options.now);
+        let now = self.table.options.now;
+        let has_ended = end.is_some_and(|end| end <= now);
+        let starts: Vec<Timestamp> = starts.iter().flatten().map(Zoned::timestamp).collect();
+        let first = starts.first().copied().or(end);
+        let is_old = !self.year_marks.is_empty()
+            && first.is_some_and(|at| now.duration_since(at) > HALF_YEAR);
         Mention {
             name,
             ids,
-            starts: starts.iter().flatten().map(Zoned::timestamp).collect(),
-            is_over: has_ended && self.row.problems.is_empty(),
+            starts,
+            year_marks: self.year_marks,
+            is_old,
+            is_over: (has_ended || is_old) && self.row.problems.is_empty(),
             frees_id: false,
         }
     }

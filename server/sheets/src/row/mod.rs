@@ -166,6 +166,8 @@ struct RowReader<'a> {
     zone: Option<TimeZone>,
     /// A date without a year means its next occurrence after this time.
     today: Timestamp,
+    /// In a plan: the marks of the years that were chosen for such dates.
+    year_marks: Vec<String>,
     row: Row,
 }
 
@@ -177,6 +179,7 @@ impl<'a> RowReader<'a> {
             promotion: Value::Null,
             zone: None,
             today: table.options.now,
+            year_marks: Vec::new(),
             row: Row {
                 number,
                 ..Row::default()

@@ -4,20 +4,20 @@
 //! Invariant: the time zone is never guessed. It comes from the cell, the row, the column heading
 //! or the user's options.
 
+use jiff::civil::Date;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{Timestamp, Zoned};
 use qiang_api::fields::Field;
 
 use super::RowReader;
+use super::ids::HALF_YEAR;
 use super::slots::{DAY, Slot};
 use crate::cell::time::{self, Written};
 use crate::cell::{CellError, shortened, trimmed};
 use crate::file::cell_name;
 use crate::headings::PERIODS;
+use crate::plan::YearKey;
 use crate::{Result, SheetError, Warning};
-
-/// In a plan, a date that is further ahead needs its year, because it may be an old row's.
-const LOOK_AHEAD: SignedDuration = SignedDuration::from_hours(92 * 24);
 
 /// A time, with the field under which its errors are reported.
 type FieldAndTime = Option<(Field, Written)>;
@@ -209,7 +209,8 @@ impl RowReader<'_> {
     }
 
     /// Converts a written time to an instant. A date without a year means its next occurrence,
-    /// counted from `start` if that is given, and otherwise from `today`.
+    /// counted from `start` if that is given, and otherwise from `today`. But a year that the plan has
+    /// stored for it comes first.
     pub(super) fn instant(
         &mut self,
         field: Field,
@@ -217,21 +218,39 @@ impl RowReader<'_> {
         zone: &TimeZone,
         start: Option<&Zoned>,
     ) -> Option<Zoned> {
-        let lacks_year = matches!(written.day, Some((None, ..)));
-        if lacks_year {
+        if matches!(written.day, Some((None, ..))) {
             self.row.warn(Warning::YearAssumed);
         }
-        let from = start.map_or(self.today, Zoned::timestamp);
-        let at = written.instant(zone, Some(zone.to_datetime(from).date()));
-        let at = at.map_err(|error| self.refuse(field, &error)).ok()?;
         let options = self.table.options;
-        let is_far = at.timestamp().duration_since(options.now) > LOOK_AHEAD;
-        if lacks_year && is_far && start.is_none() && options.plan().is_some() {
-            let (earlier, year) = (at.year() - 1, at.year());
-            let reason = format!("may be in {earlier} or in {year}: write the year");
-            self.refuse(field, &CellError::new("unclear_year", reason));
+        let key = self.year_key(written).filter(|_| start.is_none());
+        let stored = key
+            .as_ref()
+            .and_then(|key| key.stored_year(&options.planned));
+        let today = zone
+            .to_datetime(start.map_or(self.today, Zoned::timestamp))
+            .date();
+        let from = stored.and_then(|year| Date::new(year, 1, 1).ok());
+        let from = from.or(Some(today));
+        let at = written.instant(zone, from);
+        let at = at.map_err(|error| self.refuse(field, &error)).ok()?;
+        if let Some((key, date)) = key.zip(written.date(from)) {
+            // Only 29 February can be so far ahead.
+            if at.timestamp().duration_since(options.now) > HALF_YEAR {
+                let reason = format!("does not come again until {}: write the year", date.year());
+                self.refuse(field, &CellError::new("unclear_year", reason));
+            } else {
+                self.year_marks.push(key.mark(date.year()));
+            }
         }
         Some(at)
+    }
+
+    /// `None` outside a plan, and for a date with a year.
+    fn year_key(&self, written: &Written) -> Option<YearKey> {
+        let plan = self.table.options.plan()?;
+        let (_, month, day) = written.day.filter(|(year, ..)| year.is_none())?;
+        let name = trimmed(self.given(Field::Id)?.0).trim_start_matches('\'');
+        Some(YearKey::new(plan, name, month, day))
     }
 }
 

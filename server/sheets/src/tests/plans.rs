@@ -128,11 +128,44 @@ fn a_past_row_is_ignored_whatever_its_cells_say() {
 
 #[test]
 fn an_old_row_without_a_year_does_not_become_next_years_sale() {
-    let rows = "M,5,9,11月20日,,10:00,y\nT,5,9,8月20日,,10:00,y\nR,5,9,2127/11/20,,10:00,y";
-    let rows = read_rows(rows, &plan(SlotQuantity::Each)).rows;
-    let outcomes: Vec<Outcome> = rows.iter().map(|row| row.outcome).collect();
-    assert_eq!(outcomes, [Outcome::Refused, Outcome::Valid, Outcome::Valid]);
-    assert!(rows[0].problems[0].detail.contains("in 2126 or in 2127"));
+    let mut options = plan(SlotQuantity::Each);
+    let mut file = "SKU,qty,start,end\n".to_owned();
+    // The plan gets only its year marks, as if every promotion were purged at once.
+    for week in 0..60 {
+        let tomorrow = options.now + jiff::SignedDuration::from_hours(24);
+        file += &tomorrow.strftime("M,5,%m月%d日,%m月%d日\n").to_string();
+        let mut sheet = sheet_with(&file, &options).unwrap();
+        sheet.find_leftovers(&options);
+        let outcomes: Vec<Outcome> = sheet.rows.iter().map(|row| row.outcome).collect();
+        assert_eq!(outcomes[..week], vec![Outcome::Past; week]);
+        assert_eq!(outcomes[week..], [Outcome::Valid]);
+        let plan = sheet.plan.unwrap();
+        assert_eq!((plan.new_years.len(), plan.obsolete.len()), (1, 0));
+        for id in plan.new_years {
+            let mark = PlannedJson {
+                promotion_id: id.clone(),
+                state: "discarded".to_owned(),
+                ..PlannedJson::default()
+            };
+            options.planned.insert(id, mark);
+        }
+        options.now += jiff::SignedDuration::from_hours(7 * 24);
+    }
+    assert!(options.planned.contains_key("year:9673f77e05fb8d34:2127"));
+    let obsolete = |rows| read_rows(rows, &options).plan.unwrap().obsolete.len();
+    assert_eq!(obsolete("M,5,9,6月2日,,10:00,y"), 59);
+    assert_eq!(obsolete("M,5,9,soon,,10:00,y"), 0);
+}
+
+#[test]
+fn a_row_that_may_be_old_or_far_ahead_is_ignored_and_listed() {
+    let rows = "M,5,9,11月20日,,10:00,y\nE,5,9,10月1日,,,y\nT,5,9,8月20日,,10:00,y\n\
+        R,5,9,2127/11/20,,10:00,y\nS,5,9,9月20日,,10:00,y";
+    let sheet = read_rows(rows, &plan(SlotQuantity::Each));
+    let current = sheet.rows.iter().filter(|row| row.outcome != Outcome::Past);
+    let ids: Vec<&str> = current.map(Row::id).collect();
+    assert_eq!(ids, ["T-21270820-1000", "R-21271120-1000"]);
+    assert_eq!(sheet.plan.unwrap().old_rows, ["2-3", "6"]);
 }
 
 #[test]

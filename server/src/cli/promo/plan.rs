@@ -90,8 +90,15 @@ impl LeftoverArgs {
         }
     }
 
-    /// Lists the leftovers on stderr. Fails if the user has yet to choose.
+    /// Lists the old rows and the leftovers on stderr. Fails if the user has yet to choose.
     pub(super) fn review(self, plan: &SheetPlan, zone: &TimeZone) -> Result<(), Failure> {
+        if !plan.old_rows.is_empty() {
+            print_stderr(format_args!(
+                "warning: rows without a year that are read as past and ignored: {}. If one is a \
+                 coming sale, write its year",
+                plan.old_rows.join(", ")
+            ));
+        }
         for leftover in &plan.leftovers {
             let start = leftover.starts_at.map(|at| written(at.timestamp(), zone));
             let start = start.map(|at| format!(" ({at})")).unwrap_or_default();
@@ -114,7 +121,7 @@ impl LeftoverArgs {
         )))
     }
 
-    /// Prunes and keeps the leftovers, and lets the plan forget what is obsolete.
+    /// Prunes and keeps the leftovers, stores the new year marks, and forgets what is obsolete.
     pub(super) async fn apply(self, plan: &SheetPlan, client: &Client) -> Result<(), Failure> {
         for (action, done) in [(PlanAction::Prune, "discarded"), (PlanAction::Keep, "kept")] {
             let ids = self.ids(Some(plan), action);
@@ -132,6 +139,8 @@ impl LeftoverArgs {
                 ));
             }
         }
+        let years: Vec<&str> = plan.new_years.iter().map(String::as_str).collect();
+        act(&plan.name, PlanAction::Remember, &years, client).await?;
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Forget, &obsolete, client)
             .await

@@ -235,3 +235,31 @@ fn promotions_are_listed_by_time_and_text() {
         assert_eq!(found, expected, "{query}");
     }
 }
+
+#[test]
+fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
+    let node = Node::start();
+    let marks = || -> Vec<String> {
+        let listed = node.get("/v1/plans/weekly").json();
+        let all = listed["promotions"].as_array().expect("a list").iter();
+        let all = all.filter_map(|own| own["promotion_id"].as_str());
+        all.filter(|id| id.starts_with("year:"))
+            .map(str::to_owned)
+            .collect()
+    };
+    let act = |action: &str, id: &str| {
+        let body = json!({"action": action, "promotion_ids": [id]});
+        node.post("/v1/plans/weekly", &body).expect(200)["skipped"].clone()
+    };
+    let (sheet, flags) = (format!("{SHEET}R,5,9,6月2日\n"), format!("{PLAN} --keep"));
+    import(&node, &sheet, &flags).ok();
+    let mark = marks().pop().expect("a year mark");
+    let older = format!("{}2020", &mark[..mark.len() - 4]);
+    assert_eq!(act("forget", &mark), json!([]));
+    assert_eq!(act("remember", &older), json!([]));
+    assert_eq!(act("remember", "other"), json!(["other"]));
+    import(&node, &sheet, &flags).fails_naming(0, &["past and ignored: 4.", "0 created"]);
+    assert_eq!(marks(), [older]);
+    import(&node, SHEET, &flags).ok();
+    assert_eq!(marks().pop(), None);
+}

@@ -240,7 +240,7 @@ impl Written {
         Ok(zone.to_ambiguous_zoned(civil.map_err(|_| out_of_range())?))
     }
 
-    fn date(&self, today: Option<Date>) -> Option<Date> {
+    pub(crate) fn date(&self, today: Option<Date>) -> Option<Date> {
         let (year, month, day) = self.day?;
         let in_year = |year| Date::new(year, month.try_into().ok()?, day.try_into().ok()?).ok();
         let Some(today) = today.filter(|_| year.is_none()) else {

@@ -1,12 +1,14 @@
-//! `/v1/plans/{plan}`: lists a plan's promotions, and prunes, keeps or forgets some of them.
+//! `/v1/plans/{plan}`: lists a plan's promotions, and prunes, keeps or forgets some of them. It
+//! also stores year marks.
 //!
 //! Invariant: an action changes only promotions of the named plan, and can be repeated.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use qiang_api::Problem;
 use qiang_api::reply::plan_view::{
-    DISCARDED, PlanAction, PlanActionResult, PlanNotes, PlanPage, PlannedJson,
+    DISCARDED, PlanAction, PlanActionResult, PlanNotes, PlanPage, PlannedJson, YEAR_MARK_PREFIX,
 };
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
@@ -152,11 +154,21 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
         .await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (mut skipped, mut commands) = (Vec::new(), Vec::new());
+    let remembers = body.action == PlanAction::Remember;
+    let mark = remembers.then(|| Statement {
+        plan: plan.clone(),
+        quantity: 0,
+        terms: Arc::default(),
+        is_kept: false,
+        version: 1,
+    });
     for own in &found {
-        let statement = own.statement.as_ref().filter(|it| it.plan == plan);
+        let statement = own.statement.as_ref().or(mark.as_ref());
+        let statement = statement.filter(|it| it.plan == plan);
         let command = statement.and_then(|it| command_for(body.action, own, it, service.now()));
         // A retry finds that the first attempt has removed the statement.
-        let is_done = own.statement.is_none()
+        let is_done = !remembers
+            && own.statement.is_none()
             && (own.promotion.is_none() || body.action == PlanAction::Forget);
         if let Some((statement, command)) = statement.zip(command) {
             let terms = own
@@ -180,7 +192,8 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
     Ok(Reply::json(200, &PlanActionResult { skipped }))
 }
 
-/// `None` if it is too late to prune. The engine refuses to discard a promotion that is in use.
+/// `None` if it is too late to prune, or an id to remember is no year mark. The engine refuses to
+/// discard a promotion that is in use.
 fn command_for(
     action: PlanAction,
     found: &PlannedPromotion,
@@ -188,6 +201,10 @@ fn command_for(
     now: UnixMs,
 ) -> Option<Command> {
     match (action, &found.promotion) {
+        (PlanAction::Remember, promotion) => {
+            let is_mark = promotion.is_none() && found.id.as_str().starts_with(YEAR_MARK_PREFIX);
+            is_mark.then(|| PlanCommand::write(found, Some(statement.clone()), None))
+        }
         (PlanAction::Keep, _) => {
             let kept = Statement {
                 is_kept: true,
