@@ -249,6 +249,12 @@ impl ReadView {
         last.into_iter().map(|published| published.promotion())
     }
 
+    /// The ids of the most recently closed promotions.
+    pub fn closed_last_ids(&self) -> Vec<PromotionId> {
+        let last = lock(&self.closed_last);
+        last.keys().map(|(_, id)| id.clone()).collect()
+    }
+
     fn bucket_numbers(&self) -> Vec<u64> {
         self.buckets.iter().map(|bucket| *bucket.key()).collect()
     }

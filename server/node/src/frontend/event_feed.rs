@@ -34,18 +34,38 @@ pub(crate) struct StateChange {
     state: PromotionState,
 }
 
+/// The state changes since the last scan, and the promotions that have closed.
+pub(crate) type ScanResult = (Vec<StateChange>, Vec<PromotionId>);
+
 /// The promotion states found by the last scan.
 #[derive(Debug, Default)]
 pub(crate) struct LastStates(HashMap<PromotionId, PromotionState>);
 
 impl LastStates {
-    /// Compares a new scan with the last one. Returns the state changes, and the promotions that
-    /// have closed since. `state_of` looks up the final state of a closed promotion.
+    /// Like [`Self::scan`], for a scan that has covered only the promotions `ids`.
+    pub(crate) fn scan_among(
+        &mut self,
+        ids: &BTreeSet<PromotionId>,
+        states: Vec<(PromotionId, PromotionState)>,
+        state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
+    ) -> ScanResult {
+        let mut part = LastStates(
+            ids.iter()
+                .filter_map(|id| self.0.remove_entry(id))
+                .collect(),
+        );
+        let result = part.scan(states, state_of);
+        self.0.extend(part.0);
+        result
+    }
+
+    /// Compares a new scan with the last one. `state_of` looks up the final state of a closed
+    /// promotion.
     pub(crate) fn scan(
         &mut self,
         states: Vec<(PromotionId, PromotionState)>,
         state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
-    ) -> (Vec<StateChange>, Vec<PromotionId>) {
+    ) -> ScanResult {
         let mut changes = Vec::new();
         let mut note = |promotion_id: &PromotionId, before, state| {
             if before != Some(state) {

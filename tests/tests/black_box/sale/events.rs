@@ -26,6 +26,24 @@ fn a_subscriber_receives_every_state_change() {
 }
 
 #[test]
+fn a_member_sells_out_with_its_pool() {
+    let node = Node::start();
+    node.promotion("pool").quantity(1).create();
+    let mut listener = node.subscribe();
+    listener.expect_event("active pool");
+    for id in ["A", "B"] {
+        node.promotion(id).pools(&["pool"]).create();
+        listener.expect_event(&format!("active {id}"));
+    }
+    node.grab("o-1", "alice").of("A", 1).granted();
+    let events: BTreeSet<_> = (0..3).filter_map(|_| listener.next_event()).collect();
+    assert_eq!(
+        Vec::from_iter(events),
+        ["sold_out A", "sold_out B", "sold_out pool"]
+    );
+}
+
+#[test]
 fn time_alone_starts_and_ends_a_promotion() {
     let node = Node::start();
     let mut listener = node.subscribe();

@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 use qiang_api::reply::availability_view::{AvailabilityJson, AvailabilityView, Disclosure};
 use qiang_api::reply::streamed::{Block, send_text};
 use qiang_api::reply::time::Time;
-use qiang_engine::promotion::Terms;
 use qiang_engine::{PromotionId, UnixMs};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
+use super::change_tracker::{ChangeTracker, Reader};
 use super::events::{CHUNK_PAUSE, modify_silently};
 use crate::frontend::event_feed::{EventFeed, MESSAGES_MAX};
 use crate::service::Service;
@@ -80,70 +80,29 @@ impl LastViews {
     }
 }
 
-/// What changes a promotion's availability, apart from a change of the promotion itself.
-#[derive(Default)]
-struct Causes {
-    /// The starts and ends.
-    times: BTreeSet<(UnixMs, Option<PromotionId>)>,
-    /// Each pool with each of its members.
-    members: BTreeSet<(PromotionId, Option<PromotionId>)>,
-}
-
-impl Causes {
-    fn set(&mut self, id: &PromotionId, terms: &Terms, is_followed: bool) {
-        fn set<T: Ord>(all: &mut BTreeSet<T>, item: T, is_present: bool) {
-            if is_present {
-                all.insert(item);
-            } else {
-                all.remove(&item);
-            }
-        }
-        for at in [terms.starts_at, terms.ends_at].into_iter().flatten() {
-            set(&mut self.times, (at, Some(id.clone())), is_followed);
-        }
-        for pool in &terms.pools {
-            set(
-                &mut self.members,
-                (pool.clone(), Some(id.clone())),
-                is_followed,
-            );
-        }
-    }
-
-    /// Adds the promotions that start or end between two times, and then the members of all.
-    fn add_affected(&self, ids: &mut BTreeSet<PromotionId>, one: UnixMs, other: UnixMs) {
-        let passed = (one.min(other), None)..(one.max(other).plus_ms(1), None);
-        ids.extend(self.times.range(passed).filter_map(|(_, id)| id.clone()));
-        for pool in ids.clone() {
-            let members = self.members.range((pool.clone(), None)..);
-            let members = members.take_while(|(own, _)| *own == pool);
-            ids.extend(members.filter_map(|(_, id)| id.clone()));
-        }
-    }
-}
-
 /// The state of the task that follows all open promotions.
 #[derive(Default)]
 struct Producer {
     views: LastViews,
-    causes: Causes,
     /// The promotions without a first event. They wait for the changes of the others, so that a
     /// large import does not delay a sell-out.
     unreported: BTreeSet<PromotionId>,
-    collected_at: UnixMs,
 }
 
 impl Producer {
     /// Reports the changes since the last round, and then new promotions until the round is over.
-    async fn round(&mut self, service: &Service, feed: &watch::Sender<EventFeed>) {
+    async fn round(
+        &mut self,
+        service: &Service,
+        tracker: &ChangeTracker,
+        feed: &watch::Sender<EventFeed>,
+    ) {
         let (started_at, replica) = (Instant::now(), service.read_view());
-        let mut ids = replica.take_changed().unwrap_or_else(|| {
+        let changed = tracker.take(service, Reader::Availability);
+        let ids = changed.unwrap_or_else(|| {
             let followed = self.views.0.keys().cloned();
             followed.chain(replica.open_ids_after(None)).collect()
         });
-        let before = std::mem::replace(&mut self.collected_at, service.now());
-        self.causes
-            .add_affected(&mut ids, before, self.collected_at);
         // A promotion that changes again while it waits is probably on sale.
         let is_urgent = |id: &_| self.views.0.contains_key(id) || self.unreported.contains(id);
         let (urgent, new): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_urgent);
@@ -182,15 +141,11 @@ impl Producer {
                 .read_view()
                 .with_promotion(id, |own| own.closed().is_none());
             let is_open = is_open == Some(true);
-            match self.views.0.get(id) {
-                Some((_, last)) => self.causes.set(id, last.terms(), false),
-                None if is_open => {}
-                None => continue,
+            if !is_open && !self.views.0.contains_key(id) {
+                continue;
             }
             events.extend(self.views.refresh(service, id).map(|data| (id, data)));
-            if let Some((_, view)) = self.views.0.get(id).filter(|_| is_open) {
-                self.causes.set(id, view.terms(), true);
-            } else {
+            if !is_open {
                 self.views.0.remove(id);
                 closed.push(id.clone());
             }
@@ -206,17 +161,24 @@ impl Producer {
 }
 
 /// Fills `feed` while it has subscribers.
-pub(super) async fn produce(service: &Service, feed: &watch::Sender<EventFeed>) {
+pub(super) async fn produce(
+    service: &Service,
+    tracker: &ChangeTracker,
+    feed: &watch::Sender<EventFeed>,
+) {
     let mut producer: Option<Producer> = None;
     loop {
         let started_at = Instant::now();
         if feed.receiver_count() == 0 {
             if producer.take().is_some() {
-                service.read_view().stop_tracking();
+                tracker.leave(service, Reader::Availability);
                 feed.send_modify(EventFeed::clear);
             }
         } else if is_recent(service) {
-            producer.get_or_insert_default().round(service, feed).await;
+            producer
+                .get_or_insert_default()
+                .round(service, tracker, feed)
+                .await;
         }
         sleep(INTERVAL.saturating_sub(started_at.elapsed())).await;
     }

@@ -1,7 +1,7 @@
 //! `GET /v1/events`: promotion state changes as server-sent events.
 //!
-//! While there are subscribers, a thread scans the replicated promotion states several times a
-//! second. This adds no work to grabs.
+//! While there are subscribers, a thread scans the changed promotions several times a second. It
+//! scans all of them only at first, or if the node has no replica.
 //!
 //! Invariant: the server never waits for a subscriber. A slow or reconnecting subscriber gets the
 //! latest change of each promotion.
@@ -15,14 +15,16 @@ use qiang_api::Problem;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::reply::streamed::{Block, STALL_TIMEOUT, send_text};
 use qiang_api::request::query::Query;
-use qiang_engine::{PromotionId, UnixMs};
+use qiang_engine::PromotionId;
+use qiang_engine::promotion::PromotionState;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until};
 
 use super::availability_events;
+use super::change_tracker::{ChangeTracker, Reader};
 use crate::frontend::connection::probes::Probes;
 use crate::frontend::event_feed::{
-    EventFeed, LastStates, MESSAGES_MAX, StateChange, remaining_message,
+    EventFeed, LastStates, MESSAGES_MAX, ScanResult, remaining_message,
 };
 use crate::frontend::{ApiRequest, Phase, ServerContext, wait_past_phase};
 use crate::service::Service;
@@ -30,8 +32,8 @@ use crate::service::Service;
 /// The minimum pause between scans. An event is usually delayed by at most this long.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause after a scan, as a multiple of the scan's duration. With very many promotions, this
-/// limits scanning to 5% of a core.
+/// The pause after a scan of another node's replica, as a multiple of the scan's duration. With very
+/// many promotions, this limits scanning to 5% of a core.
 const SCAN_PAUSE_FACTOR: u32 = 19;
 
 /// The maximum pause. Without it, a scan that had to wait for another node would cause a very long
@@ -178,21 +180,33 @@ async fn send_events(
 /// Scans promotions while there are subscribers, until the node stops.
 pub(crate) async fn run_scanner(context: Arc<ServerContext>) {
     let mut phase = context.phase.clone();
+    let (service, tracker) = (&context.service, &ChangeTracker::default());
     tokio::select! {
-        () = scan_loop(&context) => {}
-        () = availability_events::produce(&context.service, &context.availability_feed) => {}
+        () = scan_loop(&context, tracker) => {}
+        () = availability_events::produce(service, tracker, &context.availability_feed) => {}
         () = wait_past_phase(&mut phase, Phase::Serving) => {}
     }
 }
 
-async fn scan_loop(context: &ServerContext) {
-    let mut known = LastStates::default();
+async fn scan_loop(context: &ServerContext, tracker: &ChangeTracker) {
+    let (service, mut scanner) = (&context.service, Scanner::default());
     loop {
         let started_at = Instant::now();
-        let scanned = scan(context, &mut known).await;
-        let pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
-        if let Some((changes, closed, now)) = scanned {
-            let feed = &context.event_feed;
+        let has_replica = service.node().replica().read(|_| ()).is_some();
+        let found = if context.event_feed.receiver_count() == 0 {
+            None
+        } else if has_replica && let Some(ids) = tracker.take(service, Reader::States) {
+            Some(scanner.scan_changed(service, ids))
+        } else {
+            scanner.scan_all(service).await
+        };
+        let mut pause = Duration::ZERO;
+        if found.is_none() || !has_replica {
+            tracker.leave(service, Reader::States);
+            pause = PAUSE_MAX.min(SCAN_PAUSE_FACTOR * started_at.elapsed());
+        }
+        if let Some((changes, closed)) = found {
+            let (feed, now) = (&context.event_feed, service.now());
             for part in changes.chunks(MESSAGES_MAX) {
                 feed.send_modify(|feed| part.iter().for_each(|change| feed.add(change, now)));
                 pause_if_full(part).await;
@@ -210,20 +224,43 @@ async fn scan_loop(context: &ServerContext) {
     }
 }
 
-/// The state changes and the closed promotions since the last scan, and the time of this scan.
-/// `None` if there is no subscriber, or the states are not available.
-async fn scan(
-    context: &ServerContext,
-    known: &mut LastStates,
-) -> Option<(Vec<StateChange>, Vec<PromotionId>, UnixMs)> {
-    if context.event_feed.receiver_count() == 0 {
-        return None;
+/// Follows the states of the open promotions, and of the most recently closed ones.
+#[derive(Default)]
+struct Scanner {
+    known: LastStates,
+    closed_last: BTreeSet<PromotionId>,
+}
+
+impl Scanner {
+    /// `None` if the states are not available.
+    async fn scan_all(&mut self, service: &Service) -> Option<ScanResult> {
+        self.closed_last = BTreeSet::from_iter(service.read_view().closed_last_ids());
+        let states = service.node().replica().promotion_states().await?;
+        Some(self.known.scan(states, |id| state_of(service, id)))
     }
-    let states = context.service.node().replica().promotion_states().await?;
-    let now = context.service.now();
-    let state_of = |id: &_| Some(context.service.read_view().view(id)?.state(now));
-    let (changes, closed) = known.scan(states, state_of);
-    Some((changes, closed, now))
+
+    fn scan_changed(&mut self, service: &Service, mut ids: BTreeSet<PromotionId>) -> ScanResult {
+        let (replica, now) = (service.read_view(), service.now());
+        let mut views: Vec<_> = ids.iter().filter_map(|id| replica.view(id)).collect();
+        // Each promotion that closes may displace an older one.
+        if views.iter().any(|view| view.promotion.closed.is_some()) {
+            let latest = BTreeSet::from_iter(replica.closed_last_ids());
+            ids.extend(self.closed_last.difference(&latest).cloned());
+            views.retain(|view| {
+                view.promotion.closed.is_none() || latest.contains(&view.promotion.id)
+            });
+            self.closed_last = latest;
+        }
+        let states = views
+            .iter()
+            .map(|view| (view.promotion.id.clone(), view.state(now)));
+        self.known
+            .scan_among(&ids, states.collect(), |id| state_of(service, id))
+    }
+}
+
+fn state_of(service: &Service, id: &PromotionId) -> Option<PromotionState> {
+    Some(service.read_view().view(id)?.state(service.now()))
 }
 
 /// Pauses after a full chunk, because more may follow.

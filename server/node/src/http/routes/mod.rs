@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod availability;
 mod availability_events;
+mod change_tracker;
 pub(crate) mod changes;
 pub(crate) mod cluster;
 pub(crate) mod config;
