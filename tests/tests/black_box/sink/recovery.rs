@@ -134,12 +134,26 @@ fn rebuilds_the_state_at_its_cursor(database: &Database) {
     };
     import(&node, 100);
     assert_eq!(import(&node, 150)["outcome"], "updated");
+    let import_plan = |node: &Node| {
+        let line = json!({"promotion_id": "planned", "quantity": 5, "title": "Milk"}).to_string();
+        let result = node
+            .post_text("/v1/promotions/import?plan=weekly", &line)
+            .json();
+        json!([result["outcome"], result["adopts"]])
+    };
+    assert_eq!(import_plan(&node), json!(["created", null]));
     let rebuilt = assert_rebuilds_exactly(database, &node);
     SalesState::at(&node, u64::MAX).assert_is_served_by(&node, &[]);
     // The rebuilt node knows the corrected quantity, so the same row adds no stock again.
     assert_eq!(import(&rebuilt.node, 150)["outcome"], "exists");
     let view = rebuilt.node.promotion_by_id("imported").view();
     assert_eq!([&view["imported_quantity"], &view["remaining"]], [150, 150]);
+    // The tables have no plans. The import adopts again, and then keeps an edit by hand.
+    assert_eq!(import_plan(&rebuilt.node), json!(["exists", true]));
+    let planned = rebuilt.node.promotion_by_id("planned");
+    planned.patch(&json!({"title": "Fresh milk"})).expect(200);
+    assert_eq!(import_plan(&rebuilt.node), json!(["exists", null]));
+    assert_eq!(planned.view()["title"], "Fresh milk");
 }
 
 #[test]
