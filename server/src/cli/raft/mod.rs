@@ -160,12 +160,12 @@ fn done(out: &mut Output, revision: u64, message: &str) -> Result<(), Failure> {
     out.text(message)
 }
 
-/// Formats numbers as `1, 2 and 5`.
+/// Formats node ids as `nodes 1, 2 and 5`.
 fn listed(numbers: &[u64]) -> String {
     let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
     match texts.split_last() {
-        None => "none".to_owned(),
-        Some((only, [])) => only.clone(),
-        Some((last, rest)) => format!("{} and {last}", rest.join(", ")),
+        None => "no nodes".to_owned(),
+        Some((only, [])) => format!("node {only}"),
+        Some((last, rest)) => format!("nodes {} and {last}", rest.join(", ")),
     }
 }

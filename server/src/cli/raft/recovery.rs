@@ -89,7 +89,7 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
     let primary = recovery_note(view, dc).unwrap_or_default();
     format!(
-        "{outside}{primary}Continue with data centre {dc} alone? The lost nodes (nodes {}) are removed permanently, and \
+        "{outside}{primary}Continue with data centre {dc} alone? The lost nodes ({}) are removed permanently, and \
          must be wiped before they can be added again. {risk}",
         listed(&lost)
     )
@@ -132,8 +132,13 @@ pub(super) fn writable_groups(view: &ClusterView) -> Stage {
 }
 
 pub(super) fn summary(recovered: &Recovered) -> String {
+    let verb = if recovered.abandoned.len() == 1 {
+        "is"
+    } else {
+        "are"
+    };
     format!(
-        "the cluster continues with nodes {}; nodes {} are out of the cluster. This is incarnation {}",
+        "the cluster continues with {}; {} {verb} out of the cluster. This is incarnation {}",
         listed(&recovered.survivors),
         listed(&recovered.abandoned),
         recovered.incarnation

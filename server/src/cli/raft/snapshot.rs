@@ -340,11 +340,20 @@ impl NewNodeArgs {
     /// The command that starts the restored node. Without its settings file, the node would have no
     /// tokens, and no peers at which to look for the old cluster. Flags override that file, so the
     /// command has none for the addresses and the data centre.
+    ///
+    /// A copy must not have production's addresses, peers and tokens, so it gets no settings file.
     pub(crate) fn serve_command(&self, node_id: u64) -> String {
-        format!(
-            "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id {node_id}",
-            self.data_dir.display(),
-        )
+        let own = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
+        if !self.is_copy() {
+            return format!("qiang serve --config /etc/qiang/node.toml {own}");
+        }
+        let mut words = vec!["qiang serve", own.as_str()];
+        for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
+            if let Some(value) = value {
+                words.extend([flag, value.as_str()]);
+            }
+        }
+        words.join(" ")
     }
 }
 

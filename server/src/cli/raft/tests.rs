@@ -422,9 +422,9 @@ fn recovery_lists_excluded_nodes_before_and_after() {
 
 #[test]
 fn numbers_are_joined_with_commas_and_and() {
-    assert_eq!(listed(&[]), "none");
-    assert_eq!(listed(&[1]), "1");
-    assert_eq!(listed(&[1, 2, 5]), "1, 2 and 5");
+    assert_eq!(listed(&[]), "no nodes");
+    assert_eq!(listed(&[1]), "node 1");
+    assert_eq!(listed(&[1, 2, 5]), "nodes 1, 2 and 5");
 }
 
 #[test]

@@ -208,9 +208,9 @@ fn a_restore_warns_unless_it_has_one_of_replace_and_copy() {
             .concat(),
         )
     };
-    for flags in [&[][..], &["--replace"]] {
+    for flags in [&[][..], &["--replace"], &["--copy"]] {
         let run = restore(flags);
-        run.ok();
+        assert_eq!(run.ok().contains("node.toml"), flags != ["--copy"], "{run}");
         let warns = run.stderr.contains("neither --replace nor --copy");
         assert_eq!(warns, flags.is_empty(), "{run}");
     }
