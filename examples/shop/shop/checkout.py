@@ -38,6 +38,9 @@ class Checkout:
                 return refusal
             pay_by = None
             if sale_lines(cart):
+                # Until qiang has these cancels, their units count against the buyer's limits.
+                for cancelled in self.db.cancels_in_outbox(buyer):
+                    await self.qiang.cancel(cancelled, reason="user")
                 result = await self.reserve(order_id, buyer, ip, cart)
                 if not result.granted:
                     return result.code

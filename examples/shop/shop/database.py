@@ -182,6 +182,15 @@ class Database:
         """The orders to reconcile, each with the number of its entry."""
         return dict(self._sql.execute("SELECT order_id, entry FROM outbox").fetchall())
 
+    def cancels_in_outbox(self, buyer: str) -> list[str]:
+        """The unpaid orders that the buyer has cancelled, and that qiang may still hold."""
+        rows = self._sql.execute(
+            "SELECT order_id FROM orders JOIN outbox USING (order_id)"
+            " WHERE buyer = ? AND is_cancelled AND payment = 'none' AND NOT is_ordinary",
+            (buyer,),
+        )
+        return [row["order_id"] for row in rows]
+
     def remove_from_outbox(self, entry: int) -> None:
         """If the order has changed meanwhile, it has a newer entry, which stays."""
         with self._sql:

@@ -170,11 +170,12 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     page.sees("Your reservation has expired").sees(&left(2));
 
     page.press(on_sale).press("Check out");
-    page.press("Cancel the order");
+    page.sees("Reserved for you").press("Cancel the order");
     page.sees("Your order is cancelled").sees(&left(2));
 
     page.press(on_sale)
         .press("Check out")
+        .sees("Reserved for you")
         .press("Back to the cart")
         .reload();
     page.sees(&left(1)).press("Add for ¥29.00: Charging cable");
@@ -286,7 +287,12 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     ];
     assert_eq!(shop.buy("ann", 5, &cart)["total_cents"], 29_400);
     assert_eq!(shop.buy("bob", 1, &mug)["code"], "out_of_stock");
-    shop.call("ann", "POST", "orders/5/cancel");
+    // A cancel that is still in the outbox does not use up the buyer's limit.
+    for key in 5..10 {
+        shop.call("ann", "POST", &format!("orders/{key}/cancel"));
+        assert_eq!(shop.buy("ann", key + 1, &cart)["state"], "held");
+    }
+    shop.call("ann", "POST", "orders/10/cancel");
     shop.wait_for_order("ann", "returned", "none");
 
     // Without qiang, the page keeps its prices, and ordinary goods still sell.
