@@ -118,7 +118,7 @@ def python() -> Lines:
             yield f"@dataclasses.dataclass(frozen=True, slots=True)\nclass {name}({PYTHON_BASES.get(name, 'Model')}):"
             if released and schema in RESPONSES:
                 added = {key: not_compared(declaration) for key, declaration in added.items()}
-            # Only the released fields have a position.
+            # A new field is keyword-only.
             added = {"_": "dataclasses.KW_ONLY"} | added if added else {}
         for key, declaration in (released | added).items():
             yield from comment(fields[key].doc if key in fields else "", "    #: ")
