@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import re
 from collections.abc import Mapping
 from datetime import datetime
 from urllib.parse import quote, urlencode
@@ -12,6 +13,7 @@ from ._types import Draw
 
 # The limit of one request and of a whole batch. It is well below the node's limit of 1 MiB.
 REQUEST_BYTES_MAX = 256 * 1024
+UNRESERVED = re.compile("[A-Za-z0-9._~-]*")
 
 
 def _to_json(value: object) -> object:
@@ -56,5 +58,14 @@ def segment(resource_id: str) -> str:
 
 
 def query(**parameters: object) -> str:
-    values = {name: _to_json(value) if isinstance(value, datetime) else value for name, value in parameters.items()}
-    return urlencode(without_none(**values), doseq=True, quote_via=quote)
+    """A sequence repeats its parameter, and None leaves it out."""
+    pairs = []
+    for name, value in parameters.items():
+        # Most ids need no escaping, and `urlencode` would be a large part of the cost of a shared read.
+        if type(value) is str and UNRESERVED.fullmatch(value):
+            pairs.append(f"{name}={value}")
+        elif value is not None:
+            parameter = {name: _to_json(value) if isinstance(value, datetime) else value}
+            if encoded := urlencode(parameter, doseq=True, quote_via=quote):
+                pairs.append(encoded)
+    return "&".join(pairs)

@@ -1,8 +1,10 @@
 """The connections to the nodes, and the headers of each request."""
 
+import functools
 import json
+import os
+import random
 import re
-import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from ssl import SSLContext
@@ -46,8 +48,14 @@ def _checked(token: str) -> str:
     return token
 
 
+@functools.lru_cache(maxsize=1)
+def _id_source(_pid: int) -> random.Random:
+    """Each process seeds its own. Asking the system for each id would release the GIL, and so switch threads."""
+    return random.Random()
+
+
 def new_headers(token: str, traceparent: str | None = None, content_type: str = "application/json") -> dict[str, str]:
-    headers = {"content-type": content_type, "x-request-id": secrets.token_hex(16)}
+    headers = {"content-type": content_type, "x-request-id": f"{_id_source(os.getpid()).getrandbits(128):032x}"}
     if traceparent:
         headers["traceparent"] = traceparent
     if token:
@@ -60,7 +68,8 @@ class Http:
         self.closed = False
         self._token = _checked(token) if isinstance(token, str) else token or ""
         self._ssl = ssl
-        self._session: aiohttp.ClientSession | None = None
+        # Tracing is slow, so only DELETE uses the second session. aiohttp may repeat a GET, but no POST or PATCH.
+        self._sessions: tuple[aiohttp.ClientSession, ...] = ()
 
     def token(self) -> str:
         """The current token, or an empty string. Raises HttpError if the callback fails."""
@@ -73,7 +82,8 @@ class Http:
         if self.closed:
             raise HttpError("the client is closed", False)
         progress = SimpleNamespace(sent=False)
-        self._session = session = self._session or self._new_session()
+        self._sessions = plain, traced = self._sessions or self._new_sessions()
+        session = traced if method == "DELETE" else plain
         target = URL(url, encoded=True)
         try:
             async with session.request(
@@ -87,19 +97,21 @@ class Http:
 
     async def close(self) -> None:
         self.closed = True
-        if self._session:
-            await self._session.close()
+        for session in self._sessions:
+            await session.close()
 
-    def _new_session(self) -> aiohttp.ClientSession:
+    def _new_sessions(self) -> tuple[aiohttp.ClientSession, aiohttp.ClientSession]:
         tracing = aiohttp.TraceConfig()
         tracing.on_request_headers_sent.append(_on_headers_sent)
-        return aiohttp.ClientSession(
+        new_session = functools.partial(
+            aiohttp.ClientSession,
             # Reads and batches have their own limits, so that neither waits for the other.
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=self._ssl or True),
             headers={"user-agent": USER_AGENT},
             timeout=aiohttp.ClientTimeout(),
-            trace_configs=[tracing],
+            cookie_jar=aiohttp.CookieJar(),
         )
+        return new_session(), new_session(trace_configs=[tracing])
 
 
 def _parse_json(content: bytes) -> object:
