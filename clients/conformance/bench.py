@@ -1,7 +1,8 @@
 """Measures the CPU time of a rush through each client, beside Redis. `clients/check bench` calls it. It needs Linux.
 
-Each system has four servers. Each language has one program, with the arguments NODE_URLS REDIS_PORTS SCRIPT_SHA. For
-each line `SYSTEM LOAD SALE PROMOTIONS FIRST CALLERS SECONDS` on stdin, it prints `BUYERS GRANTED`.
+Each system has four servers. Each language has one program, with the arguments NODE_URLS REDIS_PORTS SCRIPT_SHA. It
+first prints the names of its Redis client and its bare HTTP client, separated by a comma. Then, for each line
+`SYSTEM LOAD SALE PROMOTIONS FIRST CALLERS SECONDS` on stdin, it prints `BUYERS GRANTED`.
 
 SYSTEM is "qiang", "redis", or "http" for the language's bare HTTP client. Buyers are numbered from FIRST, and buyer N
 wants the promotion `SALE-{N mod PROMOTIONS}`. A buyer of the load "read" reads once. In a "rush", a buyer reads three
@@ -19,7 +20,7 @@ import socket
 import statistics
 import subprocess
 import tempfile
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -32,12 +33,26 @@ from cluster import Cluster, demo, free_base_port, until
 SCRIPT = Path(__file__).parents[2] / "loadtest/peers/redis/q_min.lua"
 UNITS = 1000
 PROMOTIONS_MANY = 1000
-# The title, the load, the number of promotions, and the system beside qiang.
-COMPARISONS = [
-    ("A read of one hot promotion", "read", 1, "redis"),
-    ("A read that is not shared", "read", PROMOTIONS_MANY, "http"),
-    ("A buyer in a rush on one hot promotion", "rush", 1, "redis"),
-    (f"A buyer in a rush over {PROMOTIONS_MANY:,} promotions", "rush", PROMOTIONS_MANY, "redis"),
+# Only these clients have a JIT compiler, which needs a long warm-up.
+WARM_UP_S = {"Java": 72, "TypeScript": 16}
+# The kernel counts CPU time in steps of 10 ms.
+ROUND_MIN_S = 0.5
+
+
+@dataclass
+class Row:
+    title: str
+    load: str
+    promotions: int
+    # The system beside qiang.
+    peer: str
+
+
+ROWS = [
+    Row("A read of one hot promotion", "read", 1, "redis"),
+    Row("A read that is not shared", "read", PROMOTIONS_MANY, "http"),
+    Row("A buyer in a rush on one hot promotion", "rush", 1, "redis"),
+    Row(f"A buyer in a rush over {PROMOTIONS_MANY:,} promotions", "rush", PROMOTIONS_MANY, "redis"),
 ]
 
 
@@ -134,21 +149,35 @@ class Bench:
         client, servers = ((cpu_seconds(p) - start) * 1e6 / buyers for p, start in zip(groups, before, strict=True))
         return client, servers
 
+    async def round(self, program: asyncio.subprocess.Process, row: Row, many: Sale, seconds: float) -> list[float]:
+        """The costs of qiang's client and servers, and then those of the peer."""
+        sale = await self.new_sale(1) if row.promotions == 1 else many
+        ours = await self.measure(program, "qiang", row.load, sale, seconds)
+        return [*ours, *await self.measure(program, row.peer, row.load, sale, seconds)]
+
     async def compare(self, name: str, command: list[str], many: Sale) -> None:
+        options = self.arguments
+        rows = [row for row in ROWS if re.search(options.only, f"{name} | {row.title}")]
+        if not rows:
+            return
         program = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         try:
-            for title, load, promotions, peer in COMPARISONS:
-                if not re.search(self.arguments.only, f"{name} | {title}"):
-                    continue
-                rounds: dict[str, list[tuple[float, float]]] = defaultdict(list)
-                for seconds in [self.arguments.warm_up] + [self.arguments.seconds] * self.arguments.rounds:
-                    sale = await self.new_sale(1) if promotions == 1 else many
-                    for system in ("qiang", peer):
-                        rounds[system].append(await self.measure(program, system, load, sale, seconds))
-                ours, theirs = ([*map(statistics.median, zip(*each[1:], strict=True))] for each in rounds.values())
-                costs = [f"{client:.1f} + {servers:.1f}" for client, servers in (ours, theirs)]
+            assert program.stdout
+            names = (await program.stdout.readline()).decode().strip()
+            assert names, f"{command} has failed to start"
+            peers = dict(zip(("redis", "http"), names.split(","), strict=True))
+            # A new kind of load makes a JIT compiler start again, so all rows warm up before any is measured.
+            warm_up_s = (options.warm_up or WARM_UP_S.get(name, 0)) / (2 * len(rows))
+            for row in rows:
+                await self.round(program, row, many, max(warm_up_s, ROUND_MIN_S))
+            for row in rows:
+                seconds = options.seconds if row.load == "rush" else options.read_seconds
+                rounds = [await self.round(program, row, many, seconds) for _ in range(options.rounds)]
+                medians = [statistics.median(column) for column in zip(*rounds, strict=True)]
+                ours, theirs = medians[:2], medians[2:]
+                costs = [f"{client:.2f} + {servers:.2f}" for client, servers in (ours, theirs)]
                 ratios = f"{ours[0] / theirs[0]:.2f} | {sum(ours) / sum(theirs):.2f}"
-                print(f"| {name} | {title} | {costs[0]} | {peer} | {costs[1]} | {ratios} |", flush=True)
+                print(f"| {name} | {row.title} | {costs[0]} | {peers[row.peer]} | {costs[1]} | {ratios} |", flush=True)
         finally:
             with contextlib.suppress(ProcessLookupError):
                 program.kill()
@@ -175,13 +204,14 @@ def main() -> None:
     parser.add_argument("--qiang", required=True, help=argparse.SUPPRESS)
     parser.add_argument("--program", nargs=2, action="append", default=[], help=argparse.SUPPRESS)
     parser.add_argument("--callers", type=int, default=64, help="concurrent callers (default: 64)")
-    parser.add_argument("--warm-up", type=float, default=10, help="seconds before the first round (default: 10)")
-    parser.add_argument("--seconds", type=float, default=10, help="length of one round (default: 10)")
+    parser.add_argument("--warm-up", type=float, help="seconds for each client (default: depends on the language)")
+    parser.add_argument("--seconds", type=float, default=10, help="length of one round of a rush (default: 10)")
+    parser.add_argument("--read-seconds", type=float, default=3, help="length of one round of reads (default: 3)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds, of which the median counts (default: 3)")
     parser.add_argument("--only", default="", metavar="REGEX", help="measure only the rows that match")
     arguments = parser.parse_args()
-    if min(arguments.callers, arguments.rounds) < 1 or min(arguments.warm_up, arguments.seconds) < 0.5:
-        parser.error("it needs at least one caller, one round, and 0.5 seconds")
+    if min(arguments.callers, arguments.rounds) < 1 or min(arguments.read_seconds, arguments.seconds) < ROUND_MIN_S:
+        parser.error(f"it needs at least one caller and one round of {ROUND_MIN_S} seconds")
     server = next(filter(shutil.which, ("valkey-server", "redis-server")), None)
     if not server:
         parser.error("neither valkey-server nor redis-server is installed")

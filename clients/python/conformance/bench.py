@@ -98,6 +98,8 @@ def serve_blocking() -> None:
 
 
 if STYLE == "async":
+    print("redis-py,aiohttp", flush=True)
     asyncio.run(serve_async())
 else:
+    print("redis-py,http.client", flush=True)
     serve_blocking()

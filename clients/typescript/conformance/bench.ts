@@ -39,6 +39,7 @@ async function isGranted(system: string, id: string, promotion_id: string): Prom
   return (await client.grab({ order_id: id, pin: id, ip: IP, channel: "app", items })).granted;
 }
 
+console.log("ioredis,node:http");
 for await (const line of createInterface({ input: process.stdin })) {
   const [system = "", load, sale, ...numbers] = line.split(" ");
   const [promotions = 1, first = 0, callers = 1, seconds = 0] = numbers.map(Number);

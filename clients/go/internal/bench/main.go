@@ -1,5 +1,4 @@
-// Command bench has the buyers of clients/conformance/bench.py. The module has no dependencies, so
-// each caller speaks to Redis on its own sockets, without the pool of a Redis library.
+// Command bench has the buyers of clients/conformance/bench.py.
 package main
 
 import (
@@ -9,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"net"
 	"net/http"
 	"os"
 	"strconv"
@@ -35,31 +33,6 @@ func must[T any](value T, err error) T {
 		log.Fatal(err)
 	}
 	return value
-}
-
-type redis struct {
-	net.Conn
-	input *bufio.Reader
-}
-
-func dial(server int) redis {
-	connection := must(net.Dial("tcp", "127.0.0.1:"+ports[server]))
-	return redis{connection, bufio.NewReader(connection)}
-}
-
-// ask sends a command whose reply is a number.
-func (r redis) ask(words ...string) int {
-	out := strconv.AppendInt(append(make([]byte, 0, 256), '*'), int64(len(words)), 10)
-	for _, word := range words {
-		out = strconv.AppendInt(append(out, "\r\n$"...), int64(len(word)), 10)
-		out = append(append(out, "\r\n"...), word...)
-	}
-	must(r.Write(append(out, "\r\n"...)))
-	line := must(r.input.ReadString('\n'))
-	if line[0] == '$' && line[1] != '-' {
-		line = must(r.input.ReadString('\n'))
-	}
-	return must(strconv.Atoi(strings.Trim(line, ":\r\n")))
 }
 
 type round struct {
@@ -113,6 +86,7 @@ func (r *round) grab(master redis, id, promotion string) bool {
 }
 
 func main() {
+	fmt.Println(redisClient + ",net/http")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		r, callers, seconds := &round{}, 0, ""
 		must(fmt.Sscan(lines.Text(), &r.system, &r.load, &r.sale, &r.promotions, &r.first, &callers, &seconds))

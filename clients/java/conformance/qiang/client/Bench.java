@@ -39,6 +39,7 @@ final class Bench {
     public static void main(String[] arguments) throws IOException, InterruptedException, ExecutionException {
         System.setProperty("http.maxConnections", "1024");
         Bench bench = new Bench(arguments);
+        System.out.println("Redis over plain sockets,HttpURLConnection");
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             bench.run(line.split(" "));
