@@ -205,8 +205,7 @@ function preview({ rows, ids }, place) {
     [...bad, ...rows.filter(({ outcome }) => outcome !== "refused" && outcome !== "past")],
     place.after,
   );
-  const isOnlyPlanBehind =
-    good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
+  const isOnlyPlanBehind = good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
   return [
     mapping.offers(rows),
     otherPlans(bad, usePlan),
