@@ -71,6 +71,36 @@ async def test_a_node_that_is_ready_or_expects_to_recover_rules_out_an_outage(t:
         expect({"grabs": [await first, await second]}, grabs=[{"granted": True}] * 2)
 
 
+async def silent_node(t: Fixture) -> Mock:
+    mock = await t.mock()
+    mock.ready = None
+    return mock
+
+
+async def test_the_first_grabs_of_an_idle_client_are_refused_and_not_sent_to_a_silent_node(t: Fixture) -> None:
+    survivor, silent = await unready_node(t, outage=True), await silent_node(t)
+    c = await t.client(survivor, silent, timeout_ms=DEFAULT_TIMEOUT_MS, hedge_delay_ms=3000)
+    # An adapter's first call is slow, and a grab counts as new for only a second.
+    refuse, survivor.handler = survivor.handler, Request.succeed
+    await c.grab("before")
+    survivor.handler = refuse
+    first = c.grab("first")
+    await survivor.health_checks.get()
+    second = c.grab("second", op="reserve")
+    await c.grab("hasty", timeout_ms=50).fails("unavailable")
+    for grab in (first, second):
+        assert await grab.fails("unavailable") and await is_refused(grab)
+    assert len(survivor.requests) == 2 and not silent.requests
+
+
+async def test_a_grab_does_not_wait_for_the_probe_of_a_silent_node_if_another_has_no_outage(t: Fixture) -> None:
+    for ready in (200, 503):
+        cut_off, other = await unready_node(t, outage=True), await unready_node(t, outage=False)
+        other.ready, other.handler = ready, Request.succeed
+        c = await t.client(cut_off, other, await silent_node(t), timeout_ms=DEFAULT_TIMEOUT_MS)
+        expect(await c.grab("o"), granted=True)
+
+
 async def test_an_outage_that_no_node_reports_is_known_after_10_s_and_ends_with_a_probe(t: Fixture) -> None:
     mock = await unready_node(t, outage=None)
     mock.handler = lambda request: request.reject(503, "unavailable", retry_after="3600")

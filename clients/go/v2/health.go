@@ -53,6 +53,8 @@ type health struct {
 	reports map[*node]readiness
 	// failingSince is the first failure since a node was last known to be ready.
 	failingSince, neededAt time.Time
+	// firstProbes is closed and set to nil once they have shown whether there is an outage.
+	firstProbes chan struct{}
 }
 
 func newHealth(t *transport) *health {
@@ -82,6 +84,10 @@ func (h *health) failed(failed *node) {
 	}
 	h.failingSince = h.neededAt
 	clear(h.reports)
+	// If probes still run, a node was ready a moment ago.
+	if len(h.probed) == 0 {
+		h.firstProbes = make(chan struct{})
+	}
 	for _, target := range h.transport.nodes.all {
 		if !h.probed[target] {
 			h.probed[target] = true
@@ -97,6 +103,7 @@ func (h *health) reset() {
 		defer h.mu.Unlock()
 		h.isFailing.Store(false)
 		h.isOutage.Store(false)
+		h.endFirstProbes()
 	}
 }
 
@@ -119,6 +126,35 @@ func (h *health) refuses(refusableUntil time.Time) bool {
 	return true
 }
 
+// refusesAfterProbes is like refuses, but a new grab waits for the first probes. Sent to a silent
+// node, it could no longer be refused.
+func (h *health) refusesAfterProbes(ctx context.Context, deadline, refusableUntil time.Time) bool {
+	if !h.isFailing.Load() || !time.Now().Before(refusableUntil) {
+		return false
+	}
+	h.mu.Lock()
+	probes := h.firstProbes
+	h.mu.Unlock()
+	if probes == nil {
+		return h.refuses(refusableUntil)
+	}
+	select {
+	case <-probes:
+	case <-time.After(time.Until(deadline)):
+	case <-ctx.Done():
+	case <-h.transport.open.Done():
+	}
+	return h.isOutage.Load()
+}
+
+// endFirstProbes needs the mutex.
+func (h *health) endFirstProbes() {
+	if h.firstProbes != nil {
+		close(h.firstProbes)
+		h.firstProbes = nil
+	}
+}
+
 func (h *health) probe(target *node) {
 	for h.keepsProbing(target) {
 		nextAt := time.Now().Add(probeInterval)
@@ -130,7 +166,9 @@ func (h *health) probe(target *node) {
 func (h *health) keepsProbing(target *node) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.probed[target] = h.isFailing.Load() && h.transport.open.Err() == nil
+	if !h.isFailing.Load() || h.transport.open.Err() != nil {
+		delete(h.probed, target)
+	}
 	return h.probed[target]
 }
 
@@ -148,6 +186,9 @@ func (h *health) record(target *node, report readiness) {
 	isLong := slices.Contains(reports, readinessOutage) || time.Since(h.failingSince) >= outageAfter
 	isEverywhere := len(reports) == len(h.transport.nodes.all) && !slices.Contains(reports, readinessRecovering)
 	h.isOutage.Store(h.isFailing.Load() && isLong && isEverywhere)
+	if !h.isFailing.Load() || isEverywhere || report == readinessRecovering {
+		h.endFirstProbes()
+	}
 }
 
 func (h *health) readiness(target *node, timeout time.Duration) readiness {

@@ -77,7 +77,7 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 func (c *Client) sendGrab(ctx context.Context, deadline, newUntil time.Time, body []byte) (reply, error) {
 	uncertain := false
 	return c.transport.retry(ctx, deadline, "grab", idempotent, func() reply {
-		if !uncertain && c.transport.health.refuses(newUntil) {
+		if !uncertain && c.transport.health.refusesAfterProbes(ctx, deadline, newUntil) {
 			return outageRefusal()
 		}
 		result := c.batcher.send(ctx, deadline, body)

@@ -40,7 +40,9 @@ export class Batcher {
 
   /** Makes one attempt. Returns when the call expires at the latest. */
   async send(json: string, call: Call): Promise<Reply> {
-    if (this.transport.health.refuses(call)) return failure("the cluster has an outage: no node is ready", false);
+    const { health } = this.transport;
+    if (health.delays(call)) await health.waitForProbes(call);
+    if (health.refuses(call)) return failure("the cluster has an outage: no node is ready", false);
     let entry: Entry | undefined;
     const reply = await call.wait<Reply>((deliver) => {
       entry = { json, call, deliver, batchSizeMax: BATCH_REQUESTS_MAX, inFlight: false };

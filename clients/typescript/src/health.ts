@@ -17,6 +17,10 @@ const PROBE_IDLE_MS = 60_000;
 /** A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown". */
 type Readiness = "ready" | "outage" | "recovering" | "unknown";
 
+function isNewGrab(call: Call): boolean {
+  return !call.uncertain && performance.now() < call.refusableUntil;
+}
+
 /** Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage. */
 export class Health {
   readonly #checks = new Map<Node, { until: number; result: Promise<Readiness> }>();
@@ -26,6 +30,8 @@ export class Health {
   #failingSince: number | undefined;
   #neededAt = 0;
   #isOutage = false;
+  /** Resumes each waiting grab. Exists until the first probes have shown whether there is an outage. */
+  #waiters: (() => void)[] | undefined;
 
   constructor(readonly transport: Transport) {}
 
@@ -45,6 +51,8 @@ export class Health {
     this.transport.nodes.failed(node);
     this.#neededAt = performance.now();
     this.#failingSince ??= this.#neededAt;
+    // If probes still run, they have started earlier, or a node was ready a moment ago.
+    if (!this.#probed.size && !this.transport.closed) this.#waiters ??= [];
     for (const other of this.transport.nodes.all) if (!this.#probed.has(other)) void this.#probe(other);
   }
 
@@ -54,6 +62,7 @@ export class Health {
     this.#failingSince = undefined;
     this.#isOutage = false;
     this.#reports.clear();
+    this.#endFirstProbes();
   }
 
   beginGrab(call: Call): void {
@@ -62,11 +71,22 @@ export class Health {
 
   /** Whether the call is a new grab in a known outage. A refused call stays refused. */
   refuses(call: Call): boolean {
-    if (this.#isOutage && !call.uncertain && performance.now() < call.refusableUntil) {
+    if (this.#isOutage && isNewGrab(call)) {
       call.refused = true;
       this.#neededAt = performance.now();
     }
     return call.refused;
+  }
+
+  /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
+  delays(call: Call): boolean {
+    return this.#waiters !== undefined && isNewGrab(call);
+  }
+
+  /** Refuses a delayed call if they find an outage. Returns when the call expires at the latest. */
+  async waitForProbes(call: Call): Promise<void> {
+    await call.wait<void>((resume) => this.#waiters?.push(resume));
+    call.refused ||= this.#isOutage;
   }
 
   async #probe(node: Node): Promise<void> {
@@ -87,6 +107,12 @@ export class Health {
     const reports = [...this.#reports.set(node, readiness).values()];
     const isLong = reports.includes("outage") || performance.now() - this.#failingSince >= OUTAGE_MS;
     this.#isOutage = isLong && reports.length === nodes.all.length && !reports.includes("recovering");
+    if (readiness === "recovering" || reports.length === nodes.all.length) this.#endFirstProbes();
+  }
+
+  #endFirstProbes(): void {
+    for (const resume of this.#waiters ?? []) resume();
+    this.#waiters = undefined;
   }
 
   #readiness(node: Node, timeoutMs: number): Promise<Readiness> {

@@ -48,7 +48,10 @@ class Batcher:
 
     async def send(self, json: str, call: Call) -> Reply:
         """Makes one attempt, and returns at the call's deadline at the latest."""
-        if self._transport.health.refuses(call):
+        health = self._transport.health
+        if health.delays(call):
+            await health.wait_for_probes(call)
+        if health.refuses(call):
             return Reply.failure("the cluster has an outage: no node is ready", False)
         entry = _Entry(json, call, self._loop.create_future())
         self._queue.append(entry)

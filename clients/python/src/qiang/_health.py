@@ -1,6 +1,7 @@
 """Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage."""
 
 import asyncio
+import contextlib
 from time import monotonic
 from typing import Literal
 
@@ -22,6 +23,10 @@ PROBE_IDLE_S = 60.0
 Readiness = Literal["ready", "outage", "recovering", "unknown"]
 
 
+def _is_new_grab(call: Call) -> bool:
+    return not call.uncertain and monotonic() < call.refusable_until
+
+
 class Health:
     def __init__(self, nodes: Nodes, http: Http, hedge_delay_s: float) -> None:
         self._nodes = nodes
@@ -34,6 +39,8 @@ class Health:
         self._failing_since: float | None = None
         self._needed_at = 0.0
         self._is_outage = False
+        # Exists until the first probes have shown whether there is an outage.
+        self._first_probes: asyncio.Event | None = None
 
     async def is_ready(self, node: Node) -> bool:
         """All slow requests to a node share one check for each hedge delay."""
@@ -48,6 +55,9 @@ class Health:
         self._needed_at = monotonic()
         if self._failing_since is None and not self._http.closed:
             self._failing_since = self._needed_at
+            # If probes still run, a node was ready a moment ago.
+            if not self._probes:
+                self._first_probes = asyncio.Event()
             for other in self._nodes.all:
                 if other not in self._probes:
                     self._probes[other] = asyncio.create_task(self._probe(other))
@@ -56,6 +66,7 @@ class Health:
         """Ends the outage, or the suspicion of one."""
         self._failing_since, self._is_outage = None, False
         self._reports.clear()
+        self._end_first_probes()
 
     def begin_grab(self, call: Call, timeout_s: float) -> None:
         if timeout_s <= OUTAGE_S:
@@ -63,12 +74,25 @@ class Health:
 
     def refuses(self, call: Call) -> bool:
         """Whether the call is a new grab in a known outage. A refused call stays refused."""
-        if self._is_outage and not call.uncertain and monotonic() < call.refusable_until:
+        if self._is_outage and _is_new_grab(call):
             call.refused, self._needed_at = True, monotonic()
         return call.refused
 
+    def delays(self, call: Call) -> bool:
+        """A new grab waits for the first probes. Sent to a silent node, it could no longer be refused."""
+        return self._first_probes is not None and _is_new_grab(call)
+
+    async def wait_for_probes(self, call: Call) -> None:
+        """Refuses the call if they find an outage. Returns at its deadline at the latest."""
+        if self._first_probes:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(call.deadline):
+                    await self._first_probes.wait()
+        call.refused |= self._is_outage
+
     async def close(self) -> None:
         """The connections must be closed, which ends the checks."""
+        self._end_first_probes()
         for probe in self._probes.values():
             probe.cancel()
         tasks = [*self._probes.values(), *(check for _, check in self._checks.values())]
@@ -91,6 +115,13 @@ class Health:
             reports = self._reports.values()
             is_long = "outage" in reports or monotonic() - self._failing_since >= OUTAGE_S
             self._is_outage = is_long and len(reports) == len(self._nodes.all) and "recovering" not in reports
+            if readiness == "recovering" or len(reports) == len(self._nodes.all):
+                self._end_first_probes()
+
+    def _end_first_probes(self) -> None:
+        if self._first_probes:
+            self._first_probes.set()
+            self._first_probes = None
 
     async def _readiness(self, node: Node, timeout_s: float) -> Readiness:
         try:

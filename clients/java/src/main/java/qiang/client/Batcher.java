@@ -49,6 +49,12 @@ final class Batcher {
 
     /** Makes one attempt. Completes when the call expires at the latest. */
     CompletableFuture<Reply> send(String json, Call call) {
+        return transport.health.delays(call)
+                ? transport.health.waitForProbes(call).thenCompose(probed -> enqueue(json, call))
+                : enqueue(json, call);
+    }
+
+    private CompletableFuture<Reply> enqueue(String json, Call call) {
         if (transport.health.refuses(call)) {
             Reply refusal = Reply.failure("the cluster has an outage: no node is ready", false);
             return CompletableFuture.completedFuture(refusal);

@@ -1,8 +1,10 @@
 package qiang.client;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -42,6 +44,9 @@ final class Health {
     private long neededAt;
     private boolean isOutage;
 
+    /** One for each waiting grab. Null once the first probes have shown whether there is an outage. */
+    private List<CompletableFuture<Void>> waiters;
+
     Health(Transport transport) {
         this.transport = transport;
     }
@@ -62,6 +67,10 @@ final class Health {
         if (failingSince == null) {
             failingSince = neededAt;
             reports.clear();
+            // If probes still run, a node was ready a moment ago.
+            if (probed.isEmpty() && !transport.closed) {
+                waiters = new ArrayList<>();
+            }
             for (Nodes.Node other : transport.nodes.all) {
                 if (probed.add(other)) {
                     probe(other);
@@ -74,6 +83,7 @@ final class Health {
     void reset() {
         failingSince = null;
         isOutage = false;
+        endFirstProbes();
     }
 
     void beginGrab(Call call) {
@@ -85,11 +95,35 @@ final class Health {
 
     /** Whether the call is a new grab in a known outage. A refused call stays refused. */
     boolean refuses(Call call) {
-        if (isOutage && !call.uncertain && System.nanoTime() < call.refusableUntil) {
+        if (isOutage && isNewGrab(call)) {
             call.refused = true;
             neededAt = System.nanoTime();
         }
         return call.refused;
+    }
+
+    /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
+    boolean delays(Call call) {
+        return waiters != null && isNewGrab(call);
+    }
+
+    /** Refuses a delayed call if they find an outage. Completes when the call expires at the latest. */
+    CompletableFuture<Void> waitForProbes(Call call) {
+        CompletableFuture<Void> waiter = call.newWait();
+        waiters.add(waiter);
+        return waiter.thenRun(() -> call.refused |= isOutage);
+    }
+
+    private static boolean isNewGrab(Call call) {
+        return !call.uncertain && System.nanoTime() < call.refusableUntil;
+    }
+
+    private void endFirstProbes() {
+        List<CompletableFuture<Void>> resumed = waiters;
+        if (resumed != null) {
+            waiters = null;
+            resumed.forEach(waiter -> waiter.complete(null));
+        }
     }
 
     private void probe(Nodes.Node node) {
@@ -114,6 +148,9 @@ final class Health {
             isOutage = (reports.containsValue(Readiness.OUTAGE) || System.nanoTime() - failingSince >= OUTAGE_NANOS)
                     && reports.size() == transport.nodes.all.size()
                     && !reports.containsValue(Readiness.RECOVERING);
+            if (readiness == Readiness.RECOVERING || reports.size() == transport.nodes.all.size()) {
+                endFirstProbes();
+            }
         }
     }
 
