@@ -67,8 +67,15 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
 
 /// The number of plain bytes at the start of `text`.
 fn plain_bytes(text: &str) -> usize {
-    let is_special = |byte| !PLAIN[usize::from(byte)];
-    text.bytes().position(is_special).unwrap_or(text.len())
+    let is_special = |byte: &u8| !PLAIN[usize::from(*byte)];
+    // The compiler unrolls the search within a chunk.
+    let (chunks, rest) = text.as_bytes().as_chunks::<16>();
+    for (number, chunk) in chunks.iter().enumerate() {
+        if let Some(at) = chunk.iter().position(is_special) {
+            return number * chunk.len() + at;
+        }
+    }
+    text.len() - rest.len() + rest.iter().position(is_special).unwrap_or(rest.len())
 }
 
 /// A string is not a valid name for a node or a data centre.
@@ -128,6 +135,7 @@ macro_rules! text_id {
                 is_one.then(|| (Self(CompactString::new(id)), rest))
             }
 
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -312,5 +320,23 @@ impl UnixMs {
     /// Milliseconds from `earlier` to this time; 0 if it is not earlier.
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_special_byte_is_found_at_every_position() {
+        for length in 0..50 {
+            let plain = "a".repeat(length);
+            assert_eq!(plain_bytes(&plain), length);
+            for at in 0..=length {
+                let mut text = plain.clone();
+                text.insert(at, '抢');
+                assert_eq!(plain_bytes(&text), at);
+            }
+        }
     }
 }

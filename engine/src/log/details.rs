@@ -93,7 +93,7 @@ impl OrderDetails {
     ) -> Option<Self> {
         match answer {
             Answer::Granted(granted) if !granted.prices.is_empty() => Some(OrderDetails {
-                prices: granted.prices.clone(),
+                prices: Prices::from_slice(&granted.prices),
                 ..Self::default()
             }),
             Answer::Order(order) => {

@@ -135,7 +135,9 @@ impl Filters {
 
     /// The total number of keys, including those of purged orders.
     pub fn keys(&self) -> u64 {
-        self.all().map(|filter| filter.len()).sum()
+        // A filter of buyers has one inserter, which counts each key at once.
+        let counted = |filter: &Arc<KeyFilter>| filter.keys.load(Ordering::Relaxed);
+        self.orders.len() + self.buyers.iter().map(counted).sum::<u64>()
     }
 
     /// The highest number of levels in any filter.

@@ -150,6 +150,7 @@ impl Replica {
     ///
     /// # Panics
     /// If this replica does not have it.
+    #[inline]
     pub fn shard(&self, index: ShardIndex) -> &Shard {
         &self.actors[index.index() - self.first_shard()].shard
     }

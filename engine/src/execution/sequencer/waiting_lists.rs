@@ -144,11 +144,20 @@ impl<R> Sequencer<R> {
             return Ok(());
         }
         self.perform_draws()?;
+        self.visit_lists()?;
+        self.refresh_changed_waiting();
+        Ok(())
+    }
+
+    fn visit_lists(&mut self) -> Result<(), Fatal> {
         let now = self.batch.context.now;
         let shards = ShardSet::new(self.replica.shards());
         let rules = WaitingRules::of(&shards);
         let unfinished = self.lists_to_visit.take(rules, now);
         let (lists, candidates) = rules.lists_to_serve(unfinished, now);
+        if lists.is_empty() && candidates.is_empty() {
+            return Ok(());
+        }
         let starts = lists
             .iter()
             .filter_map(|list| rules.future_start(*list, now));
@@ -161,16 +170,14 @@ impl<R> Sequencer<R> {
             oldest.include(rules, *list, now);
         }
         let budget = self.serve_orders(oldest)?;
-        self.dismiss_orders(lists, budget)?;
-        self.refresh_changed_waiting();
-        Ok(())
+        self.dismiss_orders(lists, budget)
     }
 
     /// Updates the responses to changes of waiting orders. Such a change may have got its order
     /// served or dismissed in the same log entry.
     fn refresh_changed_waiting(&mut self) {
-        let shards = ShardSet::new(self.replica.shards());
         for (reply, position) in self.batch.changed_waiting.drain(..) {
+            let shards = ShardSet::new(self.replica.shards());
             if let Ok(Answer::Order(order)) = &mut self.batch.replies[reply].outcomes[position]
                 && let Some(current) = shards.current_order(order)
             {

@@ -47,6 +47,8 @@ pub(crate) struct Texts {
     class_texts_max: usize,
     /// Whether any class has allocated its last chunk.
     nearly_full: bool,
+    /// The sum of the widths of the stored strings.
+    bytes: usize,
 }
 
 impl TextAddress {
@@ -100,6 +102,7 @@ impl Texts {
             classes: vec![class; SHORT_CLASSES + LONG_TEXTS.len()],
             class_texts_max,
             nearly_full: false,
+            bytes: 0,
         }
     }
 
@@ -123,6 +126,7 @@ impl Texts {
         assert!(!bytes.is_empty(), "ids were checked when they were made");
         let number = class_of(bytes.len());
         let width = width_of(number);
+        self.bytes += width;
         let class = &mut self.classes[number];
         let index = class.free.pop().unwrap_or_else(|| {
             if class.used as usize == class.chunks.len() * CHUNK_TEXTS {
@@ -164,10 +168,7 @@ impl Texts {
 
     /// The memory of the texts that are kept.
     pub(crate) fn bytes(&self) -> usize {
-        let bytes = |(number, class): (usize, &Class)| {
-            (class.used as usize - class.free.len()) * width_of(number)
-        };
-        self.classes.iter().enumerate().map(bytes).sum()
+        self.bytes
     }
 
     /// The bytes at `text`.
@@ -189,6 +190,7 @@ impl Texts {
         let class = &mut self.classes[text.class()];
         class.chunks.free_slot(text.index() / CHUNK_TEXTS);
         class.free.push(index);
+        self.bytes -= width_of(text.class());
     }
 }
 
@@ -210,13 +212,14 @@ mod tests {
         for text in kept {
             texts.remove(text);
         }
-        assert_eq!(texts.len(), 0);
+        assert_eq!((texts.len(), texts.bytes()), (0, 0));
     }
 
     #[test]
     fn empty_chunks_are_freed_except_for_one_spare() {
         let mut texts = Texts::new();
         let kept: Vec<_> = (0..3 * CHUNK_TEXTS).map(|_| texts.insert(b"a")).collect();
+        assert_eq!(texts.bytes(), kept.len() * STEP);
         for text in kept {
             texts.remove(text);
         }

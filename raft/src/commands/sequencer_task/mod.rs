@@ -86,8 +86,8 @@ pub struct SequencerContext {
 pub struct SequencerTask {
     group: Arc<ShardGroup>,
     context: SequencerContext,
-    /// `None` after an error has stopped the shards.
-    sequencer: Option<Sequencer<ReplySender>>,
+    /// `None` after an error has stopped the shards. It is boxed because each iteration moves it.
+    sequencer: Option<Box<Sequencer<ReplySender>>>,
     /// The no-op entry that started this node's current leadership.
     leadership: Option<LogId>,
     /// When that entry was delivered. Its commit proves that there was a quorum.
@@ -168,7 +168,7 @@ impl SequencerTask {
     pub fn new(group: Arc<ShardGroup>, context: SequencerContext) -> Self {
         let now = Instant::now();
         SequencerTask {
-            sequencer: Some(new_sequencer(&group)),
+            sequencer: Some(Box::new(new_sequencer(&group))),
             group,
             context,
             leadership: None,
@@ -199,7 +199,7 @@ impl SequencerTask {
                 was_busy
             }
             Err(reason) => {
-                self.stop(sequencer, &reason.to_string()).await;
+                self.stop(*sequencer, &reason.to_string()).await;
                 true
             }
         }
@@ -394,7 +394,7 @@ impl SequencerTask {
         while let Some(event) = self.group.mailbox.take_log() {
             was_busy = true;
             if matches!(event, LogEvent::Reset) {
-                let mut sequencer = new_sequencer(&self.group);
+                let mut sequencer = Box::new(new_sequencer(&self.group));
                 self.reset(&mut sequencer).await;
                 self.sequencer = Some(sequencer);
                 return was_busy;
