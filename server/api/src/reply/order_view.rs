@@ -227,13 +227,17 @@ impl<'a> From<&'a Granted> for GrantedJson<'a> {
                 currency: currency_of(price),
             }
         };
+        let items = match granted.items.as_slice() {
+            [one] => SmallVec::from_buf([item((0, one))]),
+            several => several.iter().enumerate().map(item).collect(),
+        };
         let current = granted.current.0.as_deref();
         GrantedJson {
             order_id: granted.order_id.as_str().into(),
             outcome: "granted".into(),
             replayed: granted.replayed,
             pay_by: Time(granted.pay_by),
-            items: granted.items.iter().enumerate().map(item).collect(),
+            items,
             changed: current.is_some_and(|current| current.is_changed),
             order: current.map(|current| Box::new((&current.order).into())),
         }

@@ -94,10 +94,15 @@ fn of_stated_order(rejection: Rejection, order: Box<Order>) -> Problem {
 
 /// Prefixes the message `what` with the promotion id, unless that id is empty.
 fn detail_about(promotion: &str, what: &str) -> String {
-    match promotion {
-        "" => what.to_owned(),
-        _ => ["promotion ", promotion, ": ", what].concat(),
+    /// Enough for the words around the promotion, and for a number that the caller appends.
+    const EXTRA_BYTES: usize = 32;
+    let mut detail = String::with_capacity(promotion.len() + what.len() + EXTRA_BYTES);
+    if !promotion.is_empty() {
+        detail.push_str("promotion ");
+        detail.push_str(promotion);
+        detail.push_str(": ");
     }
+    detail + what
 }
 
 fn unknown_channel(channel: &Channel) -> Problem {
@@ -201,15 +206,8 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         Code::SoldOut { remaining } => {
             // This is the most common response in a traffic spike. `format!` would cost as much as
             // writing the rest of the document.
-            let mut digits = itoa::Buffer::new();
-            let (what, remaining) = (
-                "fewer units remain than asked for: ",
-                digits.format(remaining),
-            );
-            let detail = match promotion {
-                "" => [what, remaining].concat(),
-                _ => ["promotion ", promotion, ": ", what, remaining].concat(),
-            };
+            let mut detail = detail_about(promotion, "fewer units remain than asked for: ");
+            detail.push_str(itoa::Buffer::new().format(remaining));
             Problem::new(409, "sold_out", "Sold out", detail)
         }
         Code::OrderNotFound => Problem::new(

@@ -147,6 +147,10 @@ impl Reply {
         // Nearly all responses start with these bytes. Copying a constant needs no function call.
         if (self.status, self.media) == (200, Media::Json) {
             out.extend_from_slice(b"HTTP/1.1 200 OK\r\ncontent-type: application/json");
+        } else if (self.status, self.media) == (409, Media::Problem) {
+            out.extend_from_slice(
+                b"HTTP/1.1 409 Conflict\r\ncontent-type: application/problem+json",
+            );
         } else {
             self.write_status_and_type(out);
         }

@@ -129,9 +129,9 @@ pub fn parse_batch(
     body: &[u8],
     declared: &dyn DeclaredChannels,
 ) -> Result<Vec<SaleRequest>, Problem> {
-    if let Some(grabs) = plain::read_batch(body) {
-        let grabs = grabs.into_iter().map(|grab| grab_of(grab, declared));
-        return Ok(grabs.map(SaleRequest::grab).collect());
+    if let Some(grabs) = plain::read_batch(body, |grab| SaleRequest::grab(grab_of(grab, declared)))
+    {
+        return Ok(grabs);
     }
     // Each element is parsed separately, so an invalid element does not fail the others.
     let Object(batch) = parse::<Object<BatchBody<'_>>>(body)?;

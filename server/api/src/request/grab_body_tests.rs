@@ -282,8 +282,8 @@ fn the_fast_parser_agrees_with_the_full_parser() {
         assert!(read.is_some() && read == read_as_json(text), "{text}");
     }
     let batch = format!("{{\"grabs\": [{},{}] }}", plain[0], plain[1]);
-    let read = plain::read_batch(batch.as_bytes()).expect("it is plain");
-    assert!(read.into_iter().map(Some).eq(plain.map(read_as_json)));
+    let read = plain::read_batch(batch.as_bytes(), Some).expect("it is plain");
+    assert!(read.into_iter().eq(plain.map(read_as_json)));
 }
 
 #[test]
@@ -349,11 +349,11 @@ proptest! {
             prop_assert_eq!(Some(grab), read_as_json(&text), "{}", text);
         }
         let batch = format!("{{\"grabs\":[{text}]}}");
-        if let Some(grabs) = plain::read_batch(batch.as_bytes()) {
+        if let Some(grabs) = plain::read_batch(batch.as_bytes(), Some) {
             let read = serde_json::from_str::<Object<BatchBody<'_>>>(&batch);
             let read = read.map(|Object(batch)| batch.grabs.0).unwrap_or_default();
             let read: Vec<_> = read.into_iter().map(|grab| read_as_json(grab.get())).collect();
-            prop_assert_eq!(grabs.into_iter().map(Some).collect::<Vec<_>>(), read, "{}", text);
+            prop_assert_eq!(grabs, read, "{}", text);
         }
     }
 }

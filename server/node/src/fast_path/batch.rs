@@ -4,7 +4,7 @@
 //! Invariant: as with hyper, a batch is the only running request of its connection. So its order,
 //! admission and deadline are the same on both paths.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -44,7 +44,13 @@ impl<'a> RunningBatch<'a> {
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
-                    let served = batches::serve(context, Route::Batch, &trace, started_at, body);
+                    let served = pin!(batches::serve(
+                        context,
+                        Route::Batch,
+                        &trace,
+                        started_at,
+                        body
+                    ));
                     let handled = catch_async(served);
                     handled.instrument(trace.ids.span()).await.flatten()
                 }

@@ -18,7 +18,8 @@ pub(crate) fn catch<T>(handler: impl FnOnce() -> T) -> Result<T, Problem> {
     catch_unwind(AssertUnwindSafe(handler)).map_err(|_| problem())
 }
 
-/// Like [`catch`], for an async handler.
+/// Like [`catch`], for an async handler. Pass a large future as a pinned reference, because each
+/// wrapper copies it.
 ///
 /// # Errors
 /// 500 if it panics.

@@ -7,7 +7,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -182,9 +182,11 @@ async fn serve_requests(
             let is_fast = suits_fast_path(route, &request);
             let lacks_chunks =
                 request.version() == Version::HTTP_10 && request.method() != Method::HEAD;
+            // `select!` would copy this large future.
+            let responded = pin!(respond(context, request, tracker, token_cache));
             let mut response = tokio::select! {
                 biased;
-                response = respond(context, request, tracker, token_cache) => response,
+                response = responded => response,
                 never = socket.probe(), if may_wait => match never {},
             };
             // HTTP/1.0, which many proxies use, has no chunked encoding. A normal close tells the

@@ -4,6 +4,7 @@
 //! end at once. A write that has reached its handler is never interrupted. So a write that gets 401
 //! has had no effect.
 
+use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
@@ -85,7 +86,8 @@ pub(super) async fn respond(
                 trace: &trace,
                 started_at: started,
             };
-            let handled = catch_async(dispatch_until_revoked(context, route, request));
+            let dispatched = pin!(dispatch_until_revoked(context, route, request));
+            let handled = catch_async(dispatched);
             handled.instrument(trace.ids.span()).await.flatten()
         }
         Err(problem) => {
@@ -148,11 +150,13 @@ async fn dispatch_until_revoked(
             None => std::future::pending().await,
         }
     };
+    // `select!` would copy this large future.
+    let dispatched = pin!(dispatch(context, route, request));
     let mut reply = tokio::select! {
         // A revocation wins over a result that is ready at the same time.
         biased;
         denied = revoked => return Err(denied.into()),
-        outcome = dispatch(context, route, request) => outcome?,
+        outcome = dispatched => outcome?,
     };
     reply.streamed = reply.streamed.map(|body| match revocation() {
         Some(revoked) => abort_on(revoked, body),

@@ -25,15 +25,15 @@ pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
     Some(grab)
 }
 
-/// Parses `body` as a batch of grabs.
-pub(super) fn read_batch(body: &[u8]) -> Option<Vec<GrabBody>> {
+/// Parses `body` as a batch of grabs. `on_grab` converts each grab.
+pub(super) fn read_batch<T>(body: &[u8], on_grab: impl Fn(GrabBody) -> T) -> Option<Vec<T>> {
     let mut reader = Scanner::of(body)?;
     let mut grabs = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
     reader.take("{")?;
     reader.take("\"grabs\"")?;
     reader.take(":")?;
     reader.list(|reader| {
-        grabs.push(reader.grab()?);
+        grabs.push(on_grab(reader.grab()?));
         (grabs.len() <= BATCH_GRABS_MAX).then_some(())
     })?;
     reader.take("}")?;
@@ -308,9 +308,9 @@ impl<'a> Scanner<'a> {
     }
 
     fn skip_space(&mut self) {
-        let is_space = |byte: &u8| matches!(byte, b' ' | b'\n' | b'\r' | b'\t');
-        let spaces = self.rest.bytes().take_while(is_space).count();
-        self.rest = &self.rest[spaces..];
+        while let [b' ' | b'\n' | b'\r' | b'\t', ..] = self.rest.as_bytes() {
+            self.rest = &self.rest[1..];
+        }
     }
 
     /// Checks that only whitespace remains.
