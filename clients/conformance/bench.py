@@ -166,9 +166,10 @@ class Bench:
             names = (await program.stdout.readline()).decode().strip()
             assert names, f"{command} has failed to start"
             peers = dict(zip(("redis", "http"), names.split(","), strict=True))
-            # A new kind of load makes a JIT compiler start again, so all rows warm up before any is measured.
-            warm_up_s = (options.warm_up or WARM_UP_S.get(name, 0)) / (2 * len(rows))
-            for row in rows:
+            # A JIT compiler starts again at each new kind of load, and when compiled code first meets a new sale.
+            warm_up_rows = rows * 2 if name in WARM_UP_S else rows
+            warm_up_s = (options.warm_up or WARM_UP_S.get(name, 0)) / (2 * len(warm_up_rows))
+            for row in warm_up_rows:
                 await self.round(program, row, many, max(warm_up_s, ROUND_MIN_S))
             for row in rows:
                 seconds = options.seconds if row.load == "rush" else options.read_seconds
