@@ -307,9 +307,10 @@ impl<'a> Scanner<'a> {
         Some(())
     }
 
+    #[inline]
     fn skip_space(&mut self) {
-        while let [b' ' | b'\n' | b'\r' | b'\t', ..] = self.rest.as_bytes() {
-            self.rest = &self.rest[1..];
+        if let [..=b' ', ..] = self.rest.as_bytes() {
+            self.rest = after_space(self.rest);
         }
     }
 
@@ -327,4 +328,11 @@ fn set_once<T>(slot: &mut Option<T>, value: Option<T>) -> Option<()> {
     }
     *slot = value;
     slot.is_some().then_some(())
+}
+
+/// `text` without its leading whitespace. Most clients send none.
+#[inline(never)]
+fn after_space(text: &str) -> &str {
+    let is_space = |byte: &u8| matches!(byte, b' ' | b'\n' | b'\r' | b'\t');
+    &text[text.bytes().take_while(is_space).count()..]
 }
