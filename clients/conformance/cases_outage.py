@@ -78,16 +78,20 @@ async def silent_node(t: Fixture) -> Mock:
 
 
 async def test_the_first_grabs_of_an_idle_client_are_refused_and_not_sent_to_a_silent_node(t: Fixture) -> None:
-    survivor, silent = await unready_node(t, outage=True), await silent_node(t)
-    c = await t.client(survivor, silent, timeout_ms=DEFAULT_TIMEOUT_MS, hedge_delay_ms=3000)
-    # An adapter's first call is slow, and a grab counts as new for only a second.
-    refuse, survivor.handler = survivor.handler, Request.succeed
-    await c.grab("before")
-    survivor.handler = refuse
-    first = c.grab("first")
-    await survivor.health_checks.get()
-    second = c.grab("second", op="reserve")
-    await c.grab("hasty", timeout_ms=50).fails("unavailable")
+    # A grab counts as new for only a second. If the machine stalls for that long, the setup is repeated.
+    for _ in range(5):
+        survivor, silent = await unready_node(t, outage=True), await silent_node(t)
+        c = await t.client(survivor, silent, timeout_ms=DEFAULT_TIMEOUT_MS, hedge_delay_ms=3000)
+        # An adapter's first call is slow.
+        refuse, survivor.handler = survivor.handler, Request.succeed
+        await c.grab("before")
+        survivor.handler = refuse
+        start, first = time.monotonic(), c.grab("first")
+        await survivor.health_checks.get()
+        second = c.grab("second", op="reserve")
+        await c.grab("hasty", timeout_ms=50).fails("unavailable")
+        if time.monotonic() - start < 1:
+            break
     for grab in (first, second):
         assert await grab.fails("unavailable") and await is_refused(grab)
     assert len(survivor.requests) == 2 and not silent.requests

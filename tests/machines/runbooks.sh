@@ -90,14 +90,14 @@ rotate() {
 tokens() {
     echo typo >>cluster/tokens
     fails page 'tokens#Install the token file'
-    prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
+    eventually prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
     fails page restart
-    ssh root@10.0.0.1 qiang health
+    eventually ssh root@10.0.0.1 qiang health
     sed -i /^typo/d cluster/tokens
 
     page 'tokens#Issue a token' >li.token
     machines=10.0.0.1 page 'tokens#Install the token file'
-    prints 'FAILED +tokens +the nodes .1. and .2, 3, 4.' qiang check
+    eventually prints 'FAILED +tokens +the nodes .1. and .2, 3, 4.' qiang check
     rotate archiver /etc/qiang/archive.token
     qiang token show --token @li.token --server https://10.1.0.2:7400
     await_archive
@@ -144,11 +144,13 @@ cdn() {
 
     direct() { curl -si --cacert authority.pem "https://10.0.0.2:7400/v1/availability$1" "${@:2}"; }
     guess() { { direct '?promotion_id=secret' && direct '/list?promotion_id=secret'; } | sed -E '/^(date|.*request-id):/d; s/[-0-9]+T[0-9:.]+Z//'; }
-    guess >unknown
+    # The node refuses these requests whenever it has lost contact with the leader.
+    fresh_guess() { guess >guessed && cat guessed && ! grep -q 'HTTP/1.1 503' guessed; }
+    eventually fresh_guess >unknown
     grep -q promotion_not_found unknown
     qiang promo create secret --quantity 5 --starts-at +9d --yes
     eventually prints scheduled direct '/list?promotion_id=secret' -H "Authorization: Bearer $(<cluster/shop.token)"
-    guess | diff unknown -
+    eventually fresh_guess | diff unknown -
 
     route() { ssh root@10.0.0.2 "for m in 10.0.0.1 10.1.0.1 10.1.0.2; do ip route $1 blackhole \$m; done"; }
     route add

@@ -31,7 +31,8 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
         .sees("But these checks have failed")
         .does_not_see("All systems operational");
     let roles = "return front.innerText.match(/Healthy\\s+\\w+/g).map((own) => own.split(/\\s+/)[1]).join()";
-    assert_eq!(page.until(roles), "Leader,Follower,Follower,Follower");
+    // After an unplanned election, the leadership returns to node 1.
+    page.until(&format!("{roles} === 'Leader,Follower,Follower,Follower'"));
 
     cluster.node_mut(1).kill();
     page.sees("Sales are running, but the cluster needs attention.")
