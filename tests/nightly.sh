@@ -171,20 +171,22 @@ caught_by_audit() {
     : >"$data/log"
     MUTANT=$1 "$patched/debug/qiang" serve --bootstrap --data-dir "$data/node" --listen "$address" \
         --peer-listen 127.0.0.1:47500 >"$data/log" 2>&1 &
-    local server=$!
-    until grep -q 'serving;' "$data/log"; do
-        kill -0 "$server" || die "the node did not start: $(cat "$data/log")"
+    local server=$! deadline=$((SECONDS + 60))
+    # A node listens before it is ready, and qiang-load refuses a node that is not.
+    until grep -q 'serving;' "$data/log" && curl -fsS --noproxy '*' -o /dev/null "http://$address/readyz"; do
+        ((SECONDS < deadline)) || kill "$server" || true
+        kill -0 "$server" || die "the node did not become ready: $(cat "$data/log")"
         sleep 0.1
     done
     for workload in stampede spread; do
         status=0
         output=$("$patched/debug/qiang-load" run "$workload" --target "$address" --count 20000) || status=$?
-        if ((status == 6)); then break; fi
+        if ((status)); then break; fi
     done
     kill "$server"
     wait "$server" || true
     rm -r "$data"
-    ((status == 6)) || die "not caught by the audit"
+    ((status == 6)) || die "not caught by the audit: qiang-load exited with code $status"
     echo "$workload: $(grep -m 1 '^audit' <<<"$output")"
 }
 
