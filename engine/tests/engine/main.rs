@@ -11,6 +11,7 @@ mod audit;
 mod changes;
 mod channels;
 mod checkout;
+mod concurrent_filter;
 mod discards;
 mod draws;
 mod early_refusal;
