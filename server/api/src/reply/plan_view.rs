@@ -9,7 +9,7 @@ use super::time::Time;
 /// The state of a planned promotion that no longer exists.
 pub const DISCARDED: &str = "discarded";
 
-/// The start of the id of a year mark, which stores the year of a date that was written without one.
+/// The id prefix of a year mark, which stores the year of a date that was written without one.
 pub const YEAR_MARK_PREFIX: &str = "year:";
 
 #[derive(Debug, Default, Serialize, Deserialize)]

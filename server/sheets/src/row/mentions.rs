@@ -23,8 +23,8 @@ pub(crate) struct Mention {
     pub ids: Vec<String>,
     pub starts: Vec<Timestamp>,
     pub year_marks: Vec<String>,
-    /// Its start has no year, and is read as more than half a year ago. It may have been meant for a
-    /// coming date, so it counts as over even without an end.
+    /// Its start has no year, and is read as more than half a year ago. It may have been meant for
+    /// a coming date, so it counts as over even without an end.
     pub is_old: bool,
     pub is_over: bool,
     /// The row and its sale are over, and its id has no start. So the id may now be another row's.

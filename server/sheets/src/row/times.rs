@@ -209,8 +209,8 @@ impl RowReader<'_> {
     }
 
     /// Converts a written time to an instant. A date without a year means its next occurrence,
-    /// counted from `start` if that is given, and otherwise from `today`. But a year that the plan has
-    /// stored for it comes first.
+    /// counted from `start` if that is given, and otherwise from `today`. But a year that the plan
+    /// has stored for it comes first.
     pub(super) fn instant(
         &mut self,
         field: Field,

@@ -32,8 +32,8 @@ use crate::service::Service;
 /// The minimum pause between scans. An event is usually delayed by at most this long.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause after a scan of another node's replica, as a multiple of the scan's duration. With very
-/// many promotions, this limits scanning to 5% of a core.
+/// The pause after a scan of another node's replica, as a multiple of the scan's duration. With
+/// very many promotions, this limits scanning to 5% of a core.
 const SCAN_PAUSE_FACTOR: u32 = 19;
 
 /// The maximum pause. Without it, a scan that had to wait for another node would cause a very long
