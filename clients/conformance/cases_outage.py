@@ -1,5 +1,6 @@
 """Failing fast while no node is ready, against mocks."""
 
+import asyncio
 import time
 
 from adapters import Call, Client, unique
@@ -7,6 +8,8 @@ from fixture import Fixture, expect
 from mock_node import Mock, Request, problem
 
 DEFAULT_TIMEOUT_MS = 10_000
+# A little more than the time after which a client counts as idle.
+IDLE_S = 2.1
 
 
 async def unready_node(t: Fixture, outage: bool | None) -> Mock:
@@ -38,12 +41,12 @@ async def until_refused(c: Client) -> None:
 
 
 async def test_only_new_grabs_are_refused_in_an_outage_and_sales_resume_by_themselves(t: Fixture) -> None:
-    mock = await unready_node(t, outage=True)
+    mock = await unready_node(t, outage=False)
     refuse, mock.handler = mock.handler, None
     c = await t.client(mock, t.dead_node(), timeout_ms=DEFAULT_TIMEOUT_MS, hook="record")
     lost = c.grab("lost")
     (await mock.next()).drop()
-    mock.handler = refuse
+    mock.handler, mock.outage = refuse, True
     await until_refused(c)
     waiting = [lost, c("confirm", "a"), c("cancel", "b", reason="user"), c.grab("patient", timeout_ms=30_000)]
     # A grab does not even wait for an earlier call on its order.
@@ -77,16 +80,17 @@ async def silent_node(t: Fixture) -> Mock:
     return mock
 
 
-async def test_the_first_grabs_of_an_idle_client_are_refused_and_not_sent_to_a_silent_node(t: Fixture) -> None:
+async def test_the_first_grabs_after_a_failure_are_refused_and_not_sent_to_a_silent_node(t: Fixture) -> None:
     # A grab counts as new for only a second. If the machine stalls for that long, the setup is repeated.
     for _ in range(5):
         survivor, silent = await unready_node(t, outage=True), await silent_node(t)
+        start = time.monotonic()
         c = await t.client(survivor, silent, timeout_ms=DEFAULT_TIMEOUT_MS, hedge_delay_ms=3000)
         # An adapter's first call is slow.
         refuse, survivor.handler = survivor.handler, Request.succeed
-        await c.grab("before")
+        await c.grab("before", timeout_ms=30_000)
         survivor.handler = refuse
-        start, first = time.monotonic(), c.grab("first")
+        first = c.grab("first")
         await survivor.health_checks.get()
         second = c.grab("second", op="reserve")
         await c.grab("hasty", timeout_ms=50).fails("unavailable")
@@ -95,6 +99,51 @@ async def test_the_first_grabs_of_an_idle_client_are_refused_and_not_sent_to_a_s
     for grab in (first, second):
         assert await grab.fails("unavailable") and await is_refused(grab)
     assert len(survivor.requests) == 2 and not silent.requests
+
+
+async def test_an_idle_client_learns_of_an_outage_without_a_call(t: Fixture) -> None:
+    own, survivor = await t.mock(), await unready_node(t, outage=True)
+    own.handler = Request.succeed
+    c = await t.client(own, survivor, hedge_delay_ms=1000)
+    await asyncio.sleep(IDLE_S)
+    await c.grab("before")
+    await survivor.health_checks.get()
+    own.ready, own.handler = None, None
+    await probed(survivor, 2)
+    grab = c.grab("new", pin="refused", timeout_ms=DEFAULT_TIMEOUT_MS)
+    assert await grab.fails("unavailable") and await is_refused(grab)
+    assert not any(b"refused" in request.body for request in own.requests + survivor.requests)
+
+
+async def test_a_client_without_recent_checks_probes_before_it_sends_a_grab(t: Fixture) -> None:
+    silent, survivor = await silent_node(t), await unready_node(t, outage=True)
+    options = {"timeout_ms": DEFAULT_TIMEOUT_MS, "hedge_delay_ms": 3000}
+    plain, paying = await t.client(silent, survivor, **options), await t.client(silent, survivor, **options)
+    await asyncio.sleep(IDLE_S)
+    paying("confirm", "paid")
+    await silent.next()
+    for grab in (plain.grab("o", pin="refused"), paying.grab("o", pin="refused")):
+        assert await grab.fails("unavailable") and await is_refused(grab)
+    assert not any(b"refused" in request.body for request in silent.requests + survivor.requests)
+
+
+async def test_a_grab_does_not_spend_its_timeout_on_the_probes_of_an_idle_client(t: Fixture) -> None:
+    gateway = await silent_node(t)
+    gateway.handler = Request.succeed
+    c = await t.client(gateway, timeout_ms=DEFAULT_TIMEOUT_MS, hedge_delay_ms=2 * DEFAULT_TIMEOUT_MS)
+    await asyncio.sleep(IDLE_S)
+    expect(await c.grab("o"), granted=True)
+
+
+async def test_an_idle_client_keeps_selling_through_a_gateway_that_blocks_its_probes(t: Fixture) -> None:
+    gateway = await t.mock()
+    gateway.ready, gateway.handler = 503, Request.succeed
+    c = await t.client(gateway, timeout_ms=DEFAULT_TIMEOUT_MS)
+    await asyncio.sleep(IDLE_S)
+    expect(await c.grab("first"), granted=True)
+    # At four per second, these take longer than an outage needs to become known.
+    await probed(gateway, 46)
+    expect(await c.grab("second"), granted=True)
 
 
 async def test_a_grab_does_not_wait_for_the_probe_of_a_silent_node_if_another_has_no_outage(t: Fixture) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import ssl
+import time
 import tomllib
 from functools import partial
 from pathlib import Path
@@ -86,11 +87,15 @@ async def test_large_requests_and_responses_reuse_one_tls_connection(t: Fixture)
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(t.secure.certificate, t.secure.certificate.with_suffix(".key"))
         tls.maximum_version = version
-        mock = await t.mock(tls)
-        mock.handler = lambda request: request.respond(200, PROMOTION | json.loads(request.body))
-        c = await t.client(mock, ca=str(t.secure.authority))
-        for title in ("0123456789" * 10_000, "short"):
-            expect(await c("merge_promotion", "P", title=title), title=title)
+        # An idle client's probe may open another connection. So if the machine stalls, the setup is repeated.
+        for _ in range(5):
+            mock, start = await t.mock(tls), time.monotonic()
+            mock.handler = lambda request: request.respond(200, PROMOTION | json.loads(request.body))
+            c = await t.client(mock, ca=str(t.secure.authority))
+            for title in ("0123456789" * 10_000, "short"):
+                expect(await c("merge_promotion", "P", title=title), title=title)
+            if time.monotonic() - start < 2:
+                break
         assert mock.connections == 1
 
 

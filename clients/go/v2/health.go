@@ -40,25 +40,29 @@ type check struct {
 	result func() readiness
 }
 
-// health checks silent nodes. After a failure, it probes all nodes until one is ready, and so
+// health checks silent nodes. On suspicion, it probes all nodes until one is ready, and so
 // detects an outage.
 type health struct {
 	transport *transport
+	idleWatch *idleWatch
 	// The flags change under the mutex. Calls read them without it.
-	isFailing, isOutage atomic.Bool
+	isProbing, isOutage atomic.Bool
 
 	mu      sync.Mutex
 	checks  map[*node]check
 	probed  map[*node]bool
 	reports map[*node]readiness
-	// failingSince is the first failure since a node was last known to be ready.
+	// failingSince is the first failed call since the probes began, or zero. Failed probes alone
+	// prove no outage, because a gateway may block them, or a platform may pause an idle process.
 	failingSince, neededAt time.Time
 	// firstProbes is closed and set to nil once they have shown whether there is an outage.
 	firstProbes chan struct{}
 }
 
 func newHealth(t *transport) *health {
-	return &health{transport: t, checks: map[*node]check{}, probed: map[*node]bool{}, reports: map[*node]readiness{}}
+	h := &health{transport: t, checks: map[*node]check{}, probed: map[*node]bool{}, reports: map[*node]readiness{}}
+	h.idleWatch = newIdleWatch(t.open, h.checkCurrentNode)
+	return h
 }
 
 // isReady sends at most one check to a node for each hedge delay.
@@ -78,11 +82,30 @@ func (h *health) failed(failed *node) {
 	h.transport.nodes.failed(failed)
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.startProbesLocked()
 	h.neededAt = time.Now()
-	if h.isFailing.Swap(true) {
+	if h.failingSince.IsZero() {
+		h.failingSince = h.neededAt
+	}
+}
+
+func (h *health) checkCurrentNode() {
+	if !h.isReady(h.transport.nodes.pick(nil)) {
+		h.startProbes()
+	}
+}
+
+func (h *health) startProbes() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.startProbesLocked()
+}
+
+func (h *health) startProbesLocked() {
+	if h.isProbing.Swap(true) {
 		return
 	}
-	h.failingSince = h.neededAt
+	h.failingSince, h.neededAt = time.Time{}, time.Now()
 	clear(h.reports)
 	// If probes still run, a node was ready a moment ago.
 	if len(h.probed) == 0 {
@@ -98,21 +121,32 @@ func (h *health) failed(failed *node) {
 
 // reset ends the outage, or the suspicion of one.
 func (h *health) reset() {
-	if h.isFailing.Load() {
+	if h.isProbing.Load() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.isFailing.Store(false)
+		h.isProbing.Store(false)
 		h.isOutage.Store(false)
 		h.endFirstProbes()
 	}
 }
 
-// refusableUntil returns the time until which a known outage refuses a grab that starts now.
-func refusableUntil(deadline time.Time) time.Time {
-	if now := time.Now(); deadline.Sub(now) <= outageAfter {
-		return now.Add(newGrabFor)
+func (h *health) beginRequest() {
+	if h.idleWatch.isStale() {
+		h.startProbes()
 	}
-	return time.Time{}
+	h.idleWatch.recordRequest()
+}
+
+// beginGrab returns the time until which a known outage refuses a grab that starts now.
+func (h *health) beginGrab(deadline time.Time) time.Time {
+	now := time.Now()
+	if deadline.Sub(now) > outageAfter {
+		return time.Time{}
+	}
+	if h.idleWatch.isStale() {
+		h.startProbes()
+	}
+	return now.Add(newGrabFor)
 }
 
 // refuses reports whether a grab is new in a known outage.
@@ -129,13 +163,15 @@ func (h *health) refuses(refusableUntil time.Time) bool {
 // refusesAfterProbes is like refuses, but a new grab waits for the first probes. Sent to a silent
 // node, it could no longer be refused.
 func (h *health) refusesAfterProbes(ctx context.Context, deadline, refusableUntil time.Time) bool {
-	if !h.isFailing.Load() || !time.Now().Before(refusableUntil) {
+	if !h.isProbing.Load() || !time.Now().Before(refusableUntil) {
 		return false
 	}
 	h.mu.Lock()
 	probes := h.firstProbes
+	// Unless a call has failed, the probes may take at most half of the grab's time.
+	mayWait := !h.failingSince.IsZero() || time.Until(deadline)/2 >= h.probeTimeout()
 	h.mu.Unlock()
-	if probes == nil {
+	if probes == nil || !mayWait {
 		return h.refuses(refusableUntil)
 	}
 	select {
@@ -155,10 +191,14 @@ func (h *health) endFirstProbes() {
 	}
 }
 
+func (h *health) probeTimeout() time.Duration {
+	return max(h.transport.config.HedgeDelay, probeTimeout)
+}
+
 func (h *health) probe(target *node) {
 	for h.keepsProbing(target) {
 		nextAt := time.Now().Add(probeInterval)
-		h.record(target, h.readiness(target, max(h.transport.config.HedgeDelay, probeTimeout)))
+		h.record(target, h.readiness(target, h.probeTimeout()))
 		sleep(h.transport.open, time.Until(nextAt))
 	}
 }
@@ -166,7 +206,7 @@ func (h *health) probe(target *node) {
 func (h *health) keepsProbing(target *node) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.isFailing.Load() || h.transport.open.Err() != nil {
+	if !h.isProbing.Load() || h.transport.open.Err() != nil {
 		delete(h.probed, target)
 	}
 	return h.probed[target]
@@ -179,14 +219,15 @@ func (h *health) record(target *node, report readiness) {
 		h.transport.nodes.responded(target, "")
 	}
 	if report == readinessReady || time.Since(h.neededAt) > probeIdle {
-		h.isFailing.Store(false)
+		h.isProbing.Store(false)
 	}
 	h.reports[target] = report
 	reports := slices.Collect(maps.Values(h.reports))
-	isLong := slices.Contains(reports, readinessOutage) || time.Since(h.failingSince) >= outageAfter
+	hasFailedLong := !h.failingSince.IsZero() && time.Since(h.failingSince) >= outageAfter
+	isLong := slices.Contains(reports, readinessOutage) || hasFailedLong
 	isEverywhere := len(reports) == len(h.transport.nodes.all) && !slices.Contains(reports, readinessRecovering)
-	h.isOutage.Store(h.isFailing.Load() && isLong && isEverywhere)
-	if !h.isFailing.Load() || isEverywhere || report == readinessRecovering {
+	h.isOutage.Store(h.isProbing.Load() && isLong && isEverywhere)
+	if !h.isProbing.Load() || isEverywhere || report == readinessRecovering {
 		h.endFirstProbes()
 	}
 }

@@ -52,7 +52,7 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 		return GrabOrWaitResult{}, err
 	}
 	deadline := c.deadline(ctx)
-	newUntil := refusableUntil(deadline)
+	newUntil := c.transport.health.beginGrab(deadline)
 	if c.transport.health.refuses(newUntil) {
 		_, err := c.transport.retry(ctx, deadline, "grab", idempotent, outageRefusal)
 		return GrabOrWaitResult{GrabResult: GrabResult{OrderID: grab.OrderID}}, err

@@ -89,6 +89,7 @@ func (t *transport) exchangeAs(ctx context.Context, req request, token string) r
 	if deadline, ok := ctx.Deadline(); ctx.Err() != nil || (ok && !time.Now().Before(deadline)) {
 		return failure("the request was not sent", false)
 	}
+	t.health.beginRequest()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.open, cancel)()

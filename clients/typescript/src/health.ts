@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Call } from "./call.js";
 import { newHeaders } from "./http.js";
+import { IdleWatch } from "./idle-watch.js";
 import type { Node } from "./nodes.js";
 import type { Transport } from "./transport.js";
 
@@ -21,12 +22,17 @@ function isNewGrab(call: Call): boolean {
   return !call.uncertain && performance.now() < call.refusableUntil;
 }
 
-/** Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage. */
+/** Checks silent nodes. On suspicion, probes all nodes until one is ready, and so detects an outage. */
 export class Health {
   readonly #checks = new Map<Node, { until: number; result: Promise<Readiness> }>();
   readonly #probed = new Set<Node>();
   readonly #reports = new Map<Node, Readiness>();
-  /** The first failure since a node was last known to be ready. */
+  readonly idleWatch: IdleWatch = new IdleWatch(() => void this.#checkCurrentNode());
+  #isProbing = false;
+  /**
+   * The first failed call since a node was last known to be ready. Failed probes alone prove no outage, because a
+   * gateway may block them, or a platform may pause an idle process.
+   */
   #failingSince: number | undefined;
   #neededAt = 0;
   #isOutage = false;
@@ -51,22 +57,28 @@ export class Health {
     this.transport.nodes.failed(node);
     this.#neededAt = performance.now();
     this.#failingSince ??= this.#neededAt;
-    // If probes still run, they have started earlier, or a node was ready a moment ago.
-    if (!this.#probed.size && !this.transport.closed) this.#waiters ??= [];
-    for (const other of this.transport.nodes.all) if (!this.#probed.has(other)) void this.#probe(other);
+    this.#startProbes();
   }
 
   /** Ends the outage, or the suspicion of one. */
   reset(): void {
-    if (this.#failingSince === undefined) return;
+    if (!this.#isProbing) return;
+    this.#isProbing = false;
     this.#failingSince = undefined;
     this.#isOutage = false;
     this.#reports.clear();
     this.#endFirstProbes();
   }
 
+  beginRequest(): void {
+    if (this.idleWatch.isStale()) this.#startProbes();
+    this.idleWatch.recordRequest();
+  }
+
   beginGrab(call: Call): void {
-    if (call.timeoutMs <= OUTAGE_MS) call.refusableUntil = call.deadline - call.timeoutMs + NEW_GRAB_MS;
+    if (call.timeoutMs > OUTAGE_MS) return;
+    call.refusableUntil = call.deadline - call.timeoutMs + NEW_GRAB_MS;
+    if (this.idleWatch.isStale()) this.#startProbes();
   }
 
   /** Whether the call is a new grab in a known outage. A refused call stays refused. */
@@ -80,7 +92,9 @@ export class Health {
 
   /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
   delays(call: Call): boolean {
-    return this.#waiters !== undefined && isNewGrab(call);
+    if (!this.#waiters || !isNewGrab(call)) return false;
+    // Unless a call has failed, the probes may take at most half of the grab's time.
+    return this.#failingSince !== undefined || call.deadline - performance.now() >= 2 * this.#probeTimeoutMs();
   }
 
   /** Refuses a delayed call if they find an outage. Returns when the call expires at the latest. */
@@ -89,11 +103,28 @@ export class Health {
     call.refused ||= this.#isOutage;
   }
 
+  async #checkCurrentNode(): Promise<void> {
+    if (!(await this.isReady(this.transport.nodes.pick(undefined)))) this.#startProbes();
+  }
+
+  #startProbes(): void {
+    if (this.#isProbing || this.transport.closed) return;
+    this.#isProbing = true;
+    this.#neededAt = performance.now();
+    // If probes still run, a node was ready a moment ago.
+    if (!this.#probed.size) this.#waiters = [];
+    for (const node of this.transport.nodes.all) if (!this.#probed.has(node)) void this.#probe(node);
+  }
+
+  #probeTimeoutMs(): number {
+    return Math.max(this.transport.hedgeDelayMs, PROBE_TIMEOUT_MS);
+  }
+
   async #probe(node: Node): Promise<void> {
     this.#probed.add(node);
-    while (this.#failingSince !== undefined && !this.transport.closed) {
+    while (this.#isProbing && !this.transport.closed) {
       const interval = sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
-      this.#record(node, await this.#readiness(node, Math.max(this.transport.hedgeDelayMs, PROBE_TIMEOUT_MS)));
+      this.#record(node, await this.#readiness(node, this.#probeTimeoutMs()));
       await interval;
     }
     this.#probed.delete(node);
@@ -103,9 +134,10 @@ export class Health {
     const { nodes } = this.transport;
     if (readiness === "ready" && this.#isOutage) nodes.responded(node, undefined);
     if (readiness === "ready" || performance.now() - this.#neededAt > PROBE_IDLE_MS) this.reset();
-    if (this.#failingSince === undefined) return;
+    if (!this.#isProbing) return;
     const reports = [...this.#reports.set(node, readiness).values()];
-    const isLong = reports.includes("outage") || performance.now() - this.#failingSince >= OUTAGE_MS;
+    const failingMs = this.#failingSince === undefined ? 0 : performance.now() - this.#failingSince;
+    const isLong = reports.includes("outage") || failingMs >= OUTAGE_MS;
     this.#isOutage = isLong && reports.length === nodes.all.length && !reports.includes("recovering");
     if (readiness === "recovering" || reports.length === nodes.all.length) this.#endFirstProbes();
   }

@@ -63,6 +63,7 @@ export class Transport {
     if (this.closed) return failure("the client is closed", false);
     if (typeof token !== "string") return token;
     const headers = newHeaders(token, call.traceparent, request.contentType);
+    this.health.beginRequest();
     let exchange: Exchange | undefined;
     const first = await call.wait<Reply>((deliver) => {
       call.trace = trace;
@@ -90,6 +91,7 @@ export class Transport {
 
   close(): void {
     this.closed = true;
+    this.health.idleWatch.stop();
     this.http.close();
     for (const end of this.#pauses) end();
   }

@@ -1,4 +1,4 @@
-"""Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage."""
+"""Checks silent nodes. On suspicion, probes all nodes until one is ready, and so detects an outage."""
 
 import asyncio
 import contextlib
@@ -6,6 +6,7 @@ from time import monotonic
 from typing import Literal
 
 from ._http import Http, HttpError, new_headers
+from ._idle_watch import IdleWatch
 from ._nodes import Node, Nodes
 from ._reply import Call
 
@@ -32,10 +33,14 @@ class Health:
         self._nodes = nodes
         self._http = http
         self._hedge_delay_s = hedge_delay_s
+        self._probe_timeout_s = max(hedge_delay_s, PROBE_TIMEOUT_S)
         self._checks: dict[Node, tuple[float, asyncio.Task[Readiness]]] = {}
         self._probes: dict[Node, asyncio.Task[None]] = {}
         self._reports: dict[Node, Readiness] = {}
-        # The first failure since a node was last known to be ready.
+        self.idle_watch = IdleWatch(self._check_current_node)
+        self._is_probing = False
+        # The first failed call since a node was last known to be ready. Failed probes alone prove no outage, because a
+        # gateway may block them, or a platform may pause an idle process.
         self._failing_since: float | None = None
         self._needed_at = 0.0
         self._is_outage = False
@@ -44,33 +49,31 @@ class Health:
 
     async def is_ready(self, node: Node) -> bool:
         """All slow requests to a node share one check for each hedge delay."""
-        started_at, check = self._checks.get(node, (0.0, None))
-        if not check or (check.done() and monotonic() - started_at >= self._hedge_delay_s):
-            check = asyncio.create_task(self._readiness(node, self._hedge_delay_s))
-            self._checks[node] = monotonic(), check
-        return await asyncio.shield(check) == "ready"
+        return await asyncio.shield(self._shared_check(node)) == "ready"
 
     def failed(self, node: Node) -> None:
         self._nodes.failed(node)
         self._needed_at = monotonic()
-        if self._failing_since is None and not self._http.closed:
+        if self._failing_since is None:
             self._failing_since = self._needed_at
-            # If probes still run, a node was ready a moment ago.
-            if not self._probes:
-                self._first_probes = asyncio.Event()
-            for other in self._nodes.all:
-                if other not in self._probes:
-                    self._probes[other] = asyncio.create_task(self._probe(other))
+        self._start_probes()
 
     def reset(self) -> None:
         """Ends the outage, or the suspicion of one."""
-        self._failing_since, self._is_outage = None, False
+        self._is_probing, self._failing_since, self._is_outage = False, None, False
         self._reports.clear()
         self._end_first_probes()
+
+    def begin_request(self) -> None:
+        if self.idle_watch.is_stale():
+            self._start_probes()
+        self.idle_watch.record_request()
 
     def begin_grab(self, call: Call, timeout_s: float) -> None:
         if timeout_s <= OUTAGE_S:
             call.refusable_until = monotonic() + NEW_GRAB_S
+            if self.idle_watch.is_stale():
+                self._start_probes()
 
     def refuses(self, call: Call) -> bool:
         """Whether the call is a new grab in a known outage. A refused call stays refused."""
@@ -80,7 +83,11 @@ class Health:
 
     def delays(self, call: Call) -> bool:
         """A new grab waits for the first probes. Sent to a silent node, it could no longer be refused."""
-        return self._first_probes is not None and _is_new_grab(call)
+        if not self._first_probes or not _is_new_grab(call):
+            return False
+        # Unless a call has failed, the probes may take at most half of the grab's time.
+        remaining_s = call.deadline - asyncio.get_running_loop().time()
+        return self._failing_since is not None or remaining_s >= 2 * self._probe_timeout_s
 
     async def wait_for_probes(self, call: Call) -> None:
         """Refuses the call if they find an outage. Returns at its deadline at the latest."""
@@ -92,16 +99,42 @@ class Health:
 
     async def close(self) -> None:
         """The connections must be closed, which ends the checks."""
+        self.idle_watch.close()
         self._end_first_probes()
         for probe in self._probes.values():
             probe.cancel()
         tasks = [*self._probes.values(), *(check for _, check in self._checks.values())]
         await asyncio.gather(*(task for task in tasks if not task.done()), return_exceptions=True)
 
+    def _shared_check(self, node: Node) -> asyncio.Task[Readiness]:
+        started_at, check = self._checks.get(node, (0.0, None))
+        if not check or (check.done() and monotonic() - started_at >= self._hedge_delay_s):
+            check = asyncio.create_task(self._readiness(node, self._hedge_delay_s))
+            self._checks[node] = monotonic(), check
+        return check
+
+    def _check_current_node(self) -> None:
+        def on_checked(check: asyncio.Task[Readiness]) -> None:
+            if not check.cancelled() and check.result() != "ready":
+                self._start_probes()
+
+        self._shared_check(self._nodes.pick(None)).add_done_callback(on_checked)
+
+    def _start_probes(self) -> None:
+        if self._is_probing or self._http.closed:
+            return
+        self._is_probing, self._needed_at = True, monotonic()
+        # If probes still run, a node was ready a moment ago.
+        if not self._probes:
+            self._first_probes = asyncio.Event()
+        for node in self._nodes.all:
+            if node not in self._probes:
+                self._probes[node] = asyncio.create_task(self._probe(node))
+
     async def _probe(self, node: Node) -> None:
-        while self._failing_since is not None:
+        while self._is_probing:
             next_at = monotonic() + PROBE_INTERVAL_S
-            self._record(node, await self._readiness(node, max(self._hedge_delay_s, PROBE_TIMEOUT_S)))
+            self._record(node, await self._readiness(node, self._probe_timeout_s))
             await asyncio.sleep(next_at - monotonic())
         del self._probes[node]
 
@@ -110,10 +143,11 @@ class Health:
             self._nodes.responded(node, "")
         if readiness == "ready" or monotonic() - self._needed_at > PROBE_IDLE_S:
             self.reset()
-        elif self._failing_since is not None:
+        elif self._is_probing:
             self._reports[node] = readiness
             reports = self._reports.values()
-            is_long = "outage" in reports or monotonic() - self._failing_since >= OUTAGE_S
+            failing_s = 0 if self._failing_since is None else monotonic() - self._failing_since
+            is_long = "outage" in reports or failing_s >= OUTAGE_S
             self._is_outage = is_long and len(reports) == len(self._nodes.all) and "recovering" not in reports
             if readiness == "recovering" or len(reports) == len(self._nodes.all):
                 self._end_first_probes()

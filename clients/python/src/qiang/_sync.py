@@ -6,6 +6,7 @@ import contextvars
 import functools
 import os
 import threading
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from ssl import SSLContext
@@ -199,6 +200,7 @@ class Client:
             traceparent=traceparent,
         )
         self._new_client()  # Checks the arguments.
+        self._created_at = time.monotonic()
         # By process id. A child keeps its parent's worker, whose finalizers would close shared connections.
         self._workers: dict[int, _Worker] = {}
 
@@ -206,7 +208,9 @@ class Client:
         # No lock is used, because a fork could copy it while it is held.
         pid = os.getpid()
         if pid not in self._workers:
-            self._workers.setdefault(pid, _Worker(self._new_client()))
+            client = self._new_client()
+            client._transport.health.idle_watch.backdate(self._created_at)
+            self._workers.setdefault(pid, _Worker(client))
         return self._workers[pid]
 
     def __enter__(self) -> Self:

@@ -69,6 +69,7 @@ class Transport:
         except HttpError as error:
             return Reply.failure(str(error), False)
         call.trace, trace.request_id = trace, headers["x-request-id"]
+        self.health.begin_request()
         exchange = _Exchange(self, request, headers, trace, loop, call.deadline)
         try:
             return await exchange.first

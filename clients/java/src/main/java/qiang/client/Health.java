@@ -10,7 +10,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Checks silent nodes. After a failure, probes all nodes until one is ready, and so detects an outage. Used on the
+ * Checks silent nodes. On suspicion, probes all nodes until one is ready, and so detects an outage. Used on the
  * event loop.
  */
 final class Health {
@@ -33,12 +33,17 @@ final class Health {
 
     private record Check(long startedAt, CompletableFuture<Readiness> result) {}
 
+    private final IdleWatch idleWatch;
     private final Transport transport;
     private final Map<Nodes.Node, Check> checks = new HashMap<>();
     private final Set<Nodes.Node> probed = new HashSet<>();
     private final Map<Nodes.Node, Readiness> reports = new HashMap<>();
+    private boolean isProbing;
 
-    /** The first failure since a node was last known to be ready, or null. */
+    /**
+     * The first failed call since a node was last known to be ready, or null. Failed probes alone prove no outage,
+     * because a gateway may block them, or a platform may pause an idle process.
+     */
     private Long failingSince;
 
     private long neededAt;
@@ -49,6 +54,7 @@ final class Health {
 
     Health(Transport transport) {
         this.transport = transport;
+        idleWatch = new IdleWatch(transport, this::checkCurrentNode);
     }
 
     /** All slow requests to a node share one check for each hedge delay. */
@@ -66,30 +72,32 @@ final class Health {
         neededAt = System.nanoTime();
         if (failingSince == null) {
             failingSince = neededAt;
-            reports.clear();
-            // If probes still run, a node was ready a moment ago.
-            if (probed.isEmpty() && !transport.closed) {
-                waiters = new ArrayList<>();
-            }
-            for (Nodes.Node other : transport.nodes.all) {
-                if (probed.add(other)) {
-                    probe(other);
-                }
-            }
         }
+        startProbes();
     }
 
     /** Ends the outage, or the suspicion of one. */
     void reset() {
+        isProbing = false;
         failingSince = null;
         isOutage = false;
         endFirstProbes();
+    }
+
+    void beginRequest() {
+        if (idleWatch.isStale()) {
+            startProbes();
+        }
+        idleWatch.recordRequest();
     }
 
     void beginGrab(Call call) {
         long now = System.nanoTime();
         if (call.deadline - now <= OUTAGE_NANOS) {
             call.refusableUntil = now + NEW_GRAB_NANOS;
+            if (idleWatch.isStale()) {
+                startProbes();
+            }
         }
     }
 
@@ -104,7 +112,11 @@ final class Health {
 
     /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
     boolean delays(Call call) {
-        return waiters != null && isNewGrab(call);
+        if (waiters == null || !isNewGrab(call)) {
+            return false;
+        }
+        // Unless a call has failed, the probes may take at most half of the grab's time.
+        return failingSince != null || (call.deadline - System.nanoTime()) / 2 >= probeTimeoutNanos();
     }
 
     /** Refuses a delayed call if they find an outage. Completes when the call expires at the latest. */
@@ -126,13 +138,43 @@ final class Health {
         }
     }
 
+    private void checkCurrentNode() {
+        isReady(transport.nodes.pick(null)).thenAccept(isReady -> {
+            if (!isReady) {
+                startProbes();
+            }
+        });
+    }
+
+    private void startProbes() {
+        if (isProbing || transport.closed) {
+            return;
+        }
+        isProbing = true;
+        neededAt = System.nanoTime();
+        reports.clear();
+        // If probes still run, a node was ready a moment ago.
+        if (probed.isEmpty()) {
+            waiters = new ArrayList<>();
+        }
+        for (Nodes.Node node : transport.nodes.all) {
+            if (probed.add(node)) {
+                probe(node);
+            }
+        }
+    }
+
+    private long probeTimeoutNanos() {
+        return Math.max(transport.hedgeDelayNanos, PROBE_TIMEOUT_NANOS);
+    }
+
     private void probe(Nodes.Node node) {
-        if (failingSince == null || transport.closed) {
+        if (!isProbing || transport.closed) {
             probed.remove(node);
             return;
         }
         CompletableFuture<Void> interval = transport.pause(new CompletableFuture<>(), PROBE_INTERVAL_NANOS);
-        readiness(node, Math.max(transport.hedgeDelayNanos, PROBE_TIMEOUT_NANOS))
+        readiness(node, probeTimeoutNanos())
                 .thenAccept(readiness -> onProbed(node, readiness))
                 .runAfterBoth(interval, () -> probe(node));
     }
@@ -143,9 +185,10 @@ final class Health {
         }
         if (readiness == Readiness.READY || System.nanoTime() - neededAt > PROBE_IDLE_NANOS) {
             reset();
-        } else if (failingSince != null) {
+        } else if (isProbing) {
             reports.put(node, readiness);
-            isOutage = (reports.containsValue(Readiness.OUTAGE) || System.nanoTime() - failingSince >= OUTAGE_NANOS)
+            long failingNanos = failingSince == null ? 0 : System.nanoTime() - failingSince;
+            isOutage = (reports.containsValue(Readiness.OUTAGE) || failingNanos >= OUTAGE_NANOS)
                     && reports.size() == transport.nodes.all.size()
                     && !reports.containsValue(Readiness.RECOVERING);
             if (readiness == Readiness.RECOVERING || reports.size() == transport.nodes.all.size()) {

@@ -77,6 +77,7 @@ final class Transport {
             return CompletableFuture.completedFuture(Reply.failure(detail, false));
         }
         call.trace = trace;
+        health.beginRequest();
         Exchange exchange = new Exchange(request, token, call, trace);
         exchange.sendCopy();
         return exchange.first.thenApply(reply -> {
