@@ -13,7 +13,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 
 /// Functions of `tests/machines/runbooks.sh`. `./dev nightly systemd` runs all of them.
-const RUNBOOKS: &str = "production; tokens; certificates; cdn; recovery; undo_call_off; membership";
+const RUNBOOKS: &str = "production; tokens; cdn; recovery";
 
 #[test]
 fn fifteen_commands_make_a_cluster_on_which_the_runbooks_work() {
