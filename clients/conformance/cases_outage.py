@@ -109,8 +109,9 @@ async def test_an_idle_client_learns_of_an_outage_without_a_call(t: Fixture) -> 
     await c.grab("before")
     await survivor.health_checks.get()
     own.ready, own.handler = None, None
-    await probed(survivor, 2)
-    grab = c.grab("new", pin="refused", timeout_ms=DEFAULT_TIMEOUT_MS)
+    # These outlast the probe of the silent node. With its short timeout, the grab waits for no probe.
+    await probed(survivor, 8)
+    grab = c.grab("new", pin="refused", timeout_ms=1900)
     assert await grab.fails("unavailable") and await is_refused(grab)
     assert not any(b"refused" in request.body for request in own.requests + survivor.requests)
 

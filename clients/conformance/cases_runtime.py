@@ -1,5 +1,9 @@
 """What concerns the runtime of one language. `run.py` selects the adapters for each case."""
 
+import asyncio
+import socket
+from pathlib import Path
+
 from fixture import Fixture, expect
 from mock_node import Request
 
@@ -56,3 +60,22 @@ async def test_a_supplied_fetch_sends_the_requests(t: Fixture) -> None:
     c = await t.client(t.dead_node(), frozen, mock, own_fetch=True, hedge_delay_ms=100)
     expect(await c.grab("o"), granted=True)
     expect(mock.requests[0].query, own="fetch")
+
+
+async def test_probes_do_not_keep_a_process_alive(t: Fixture) -> None:
+    # With a full accept queue, the kernel drops connection attempts, as if the machine had no power.
+    listener = socket.create_server(("127.0.0.1", 0), backlog=0)
+    t.sockets += [listener, socket.create_connection(listener.getsockname())]
+    library = Path(__file__).resolve().parents[1] / "typescript/dist/src/index.js"
+    program = f"""
+        import {{ Client }} from "{library.as_uri()}";
+        const client = new Client(["http://127.0.0.1:{listener.getsockname()[1]}"], {{ timeoutMs: 500 }});
+        await client.getPromotion("P").catch(() => {{}});
+    """
+    process = await asyncio.create_subprocess_exec("node", "--input-type=module", "--eval", program)
+    try:
+        # The probes continue for a minute.
+        assert await asyncio.wait_for(process.wait(), 30) == 0
+    finally:
+        if process.returncode is None:
+            process.kill()

@@ -129,7 +129,8 @@ async def test_no_call_joins_a_read_that_may_be_stuck(t: Fixture) -> None:
     c = await t.client(mock, hedge_delay_ms=1000)
     c("availability", "P")
     await mock.next()
-    await mock.health_checks.get()
+    # Longer than the hedge delay.
+    await asyncio.sleep(1.1)
     mock.handler = respond
     await c("availability", "P")
     assert len({request.headers["x-request-id"] for request in mock.requests}) == 2

@@ -56,6 +56,7 @@ ONLY_FOR: dict[Case, str] = {
     cases_runtime.test_a_call_from_another_event_loop_fails_before_it_sends_anything: "python_async",
     cases_runtime.test_the_blocking_client_runs_no_event_loop_on_a_gevent_worker: "python_blocking",
     cases_runtime.test_a_supplied_fetch_sends_the_requests: "typescript",
+    cases_runtime.test_probes_do_not_keep_a_process_alive: "typescript",
     # The results of the others are immutable.
     cases_storefront.test_each_caller_of_a_shared_read_gets_its_own_copy: "go typescript",
 }

@@ -196,7 +196,7 @@ func (h *health) probeTimeout() time.Duration {
 }
 
 func (h *health) probe(target *node) {
-	for h.keepsProbing(target) {
+	for isNeeded := true; isNeeded; isNeeded = h.keepsProbing(target) {
 		nextAt := time.Now().Add(probeInterval)
 		h.record(target, h.readiness(target, h.probeTimeout()))
 		sleep(h.transport.open, time.Until(nextAt))

@@ -10,6 +10,8 @@ const OUTAGE_MS = 10_000;
 /** A grab counts as new for this long, because its own failure may be what starts the probes. */
 const NEW_GRAB_MS = 1000;
 const PROBE_INTERVAL_MS = 250;
+/** A connection attempt keeps the process alive. This gap after each probe lets it exit. */
+const PROBE_GAP_MS = 50;
 /** Enough for a handshake with a distant node. */
 const PROBE_TIMEOUT_MS = 1000;
 /** The probes stop after this long without a failure or a refused grab, because the client may never be closed. */
@@ -71,6 +73,7 @@ export class Health {
   }
 
   beginRequest(): void {
+    if (!this.transport.http.supportsBackground) return;
     if (this.idleWatch.isStale()) this.#startProbes();
     this.idleWatch.recordRequest();
   }
@@ -78,7 +81,7 @@ export class Health {
   beginGrab(call: Call): void {
     if (call.timeoutMs > OUTAGE_MS) return;
     call.refusableUntil = call.deadline - call.timeoutMs + NEW_GRAB_MS;
-    if (this.idleWatch.isStale()) this.#startProbes();
+    if (this.transport.http.supportsBackground && this.idleWatch.isStale()) this.#startProbes();
   }
 
   /** Whether the call is a new grab in a known outage. A refused call stays refused. */
@@ -125,6 +128,7 @@ export class Health {
     while (this.#isProbing && !this.transport.closed) {
       const interval = sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
       this.#record(node, await this.#readiness(node, this.#probeTimeoutMs()));
+      await sleep(PROBE_GAP_MS, undefined, { ref: false });
       await interval;
     }
     this.#probed.delete(node);

@@ -37,6 +37,8 @@ export interface NoResponse {
 type Deliver = (outcome: Response | NoResponse) => void;
 
 export interface Http {
+  /** Whether it honours `background`. `fetch` may keep the process alive even after an abort. */
+  readonly supportsBackground: boolean;
   /** Returns a function that aborts the request. Calls `deliver` later, and only its first call counts. */
   send(node: Node, message: Message, headers: Headers, deliver: Deliver): () => void;
   close(): void;
@@ -56,6 +58,7 @@ export function newHeaders(token: string, traceparent?: string, contentType = "a
 }
 
 class NodeHttp implements Http {
+  readonly supportsBackground = true;
   // Reads and batches have their own limits, so that neither waits for the other.
   readonly #plain = new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS });
   readonly #secure = new https.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS });
@@ -87,6 +90,7 @@ class NodeHttp implements Http {
 }
 
 class FetchHttp implements Http {
+  readonly supportsBackground = false;
   readonly #open = new Set<AbortController>();
 
   constructor(readonly fetcher: typeof fetch) {}

@@ -1,6 +1,3 @@
-// In some runtimes, a global timer is a number, and would keep the process alive.
-import { clearInterval, setInterval } from "node:timers";
-
 /** A client is idle after this long without a request. This is also the interval between its checks. */
 const IDLE_MS = 2000;
 /** The checks stop after this long without a request, because the client may never be closed. */
@@ -19,6 +16,7 @@ export class IdleWatch {
     // A program may create a client for each call. Checks would keep the connections of all those clients open.
     if (this.#timer || this.#usedAt - this.#createdAt < IDLE_MS) return;
     this.#timer = setInterval(() => this.#onTimer(), IDLE_MS);
+    // Some test environments replace timers with numbers.
     this.#timer.unref?.();
   }
 
