@@ -66,7 +66,7 @@ async def test_probes_do_not_keep_a_process_alive(t: Fixture) -> None:
     # With a full accept queue, the kernel drops connection attempts, as if the machine had no power.
     listener = socket.create_server(("127.0.0.1", 0), backlog=0)
     t.sockets += [listener, socket.create_connection(listener.getsockname())]
-    library = Path(__file__).resolve().parents[1] / "typescript/dist/src/index.js"
+    library = Path(__file__).parents[1] / "typescript/dist/src/index.js"
     program = f"""
         import {{ Client }} from "{library.as_uri()}";
         const client = new Client(["http://127.0.0.1:{listener.getsockname()[1]}"], {{ timeoutMs: 500 }});
