@@ -8,7 +8,7 @@
 pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 17;
+pub const NEWEST: u16 = 18;
 
 // Each of the following is the first protocol with one feature.
 

@@ -199,17 +199,17 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
         ),
         (
             Hello {
-                protocol: 18,
+                protocol: 19,
                 ..own()
             },
-            "protocol 17, not 18",
+            "protocol 18, not 19",
         ),
         (
             Hello {
                 protocol: 11,
                 ..own()
             },
-            "protocol 17, not 11",
+            "protocol 18, not 11",
         ),
         (
             Hello {

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
-const PROTOCOL: u64 = 17;
+const PROTOCOL: u64 = 18;
 
 fn protocol(node: &Node) -> u64 {
     let shown = node.get("/v1/cluster?local=true").expect(200);
