@@ -1,5 +1,5 @@
 # Four qiang nodes, MariaDB with the sink, Prometheus and Grafana, on one machine. Run `docker compose up` in this
-# folder. docs/operations/compose.md lists the addresses and shows how to get a token.
+# folder. docs/operations/container.md lists the addresses and shows how to get a token.
 #
 # This is for evaluation and development: the nodes share one machine and one disk.
 name: qiang

@@ -1,4 +1,4 @@
-"""The disaster procedures of docs/operations/kubernetes-repair.md and kubernetes-restore.md, step by step."""
+"""The disaster procedures of docs/operations/kubernetes.md, step by step."""
 
 from __future__ import annotations
 
