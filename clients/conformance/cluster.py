@@ -114,7 +114,7 @@ def self_signed(folder: Path, name: str) -> tuple[Path, Path]:
 
 def certificates_as_documented(folder: Path) -> None:
     """Runs the commands of the security guide, which create authority.pem, node.pem and node.key."""
-    guide = (Path(__file__).parents[2] / "docs/reference/manual-security.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/reference/manual-setup.md").read_text()
     (commands,) = (block for block in re.findall(r"```sh\n(.*?)```", guide, re.S) if "-out authority.pem" in block)
     subprocess.run(
         ["sh", "-ec", commands.replace("10.0.0.1", "127.0.0.1")], cwd=folder, check=True, capture_output=True

@@ -196,9 +196,9 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
     let sections = [
         "operations/install.md#Other systems",
         "reference/manual-setup.md#A single node",
-        "reference/manual-security.md#Create a certificate",
-        "reference/manual-security.md#Open a node to the network",
-        "reference/manual-security.md#Connect the command line",
+        "reference/manual-setup.md#Create a certificate",
+        "reference/manual-setup.md#Open a node to the network",
+        "reference/manual-setup.md#Connect the command line",
         "operations/backup.md#Single backup",
     ];
     let commands: String = sections
