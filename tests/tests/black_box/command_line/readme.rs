@@ -70,7 +70,7 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
         "pools",
         "purchase-limits",
         "product-pages",
-        "waiting-room",
+        "fair-sales",
     ] {
         let page = format!("docs/guides/{guide}.md");
         reader.walk(&page, &DocExamples::parse(&read(&page)).blocks);
