@@ -95,7 +95,7 @@ const goOn = ({ promotion_id: id, remaining }) =>
 const callOff = ({ promotion_id: id, held, confirmed }) =>
   openDialog({
     title: t("call_off.title", { id }),
-    about: [t("call_off.about", { held, confirmed })],
+    about: [t("call_off.about", { held, confirmed }), t("call_off.shop")],
     fields: [{ name: "refund", label: t("call_off.refund"), type: "checkbox" }],
     action: t("call_off.action"),
     danger: true,

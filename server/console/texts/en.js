@@ -307,7 +307,9 @@ export const en = {
   "call_off.title": "Cancel the sale of {id}?",
   "call_off.about":
     "This ends the sale and releases {held|reserved unit|reserved units}. {confirmed|unit has|units have} been paid for.",
-  "call_off.refund": "Also cancel paid orders (refund them in your payment system)",
+  "call_off.shop":
+    "qiang moves no money and stops no shipment. Unless your shop reads qiang's change feed, cancel the paid orders in the shop.",
+  "call_off.refund": "Also cancel paid orders",
   "call_off.action": "Cancel sale",
   "call_off.progress": "Releasing units: {left} left…",
   "call_off.again": "{id} still has {left|unit|units} to release. Cancel the sale again to continue.",
@@ -649,7 +651,8 @@ export const en = {
   "cancel.done": "Order {id} cancelled.",
   "refund.button": "Refund",
   "refund.title": "Refund order {id}?",
-  "refund.about": "This order is paid. Issue any refund in your payment system.",
+  "refund.about":
+    "qiang moves no money and stops no shipment. Unless your shop reads qiang's change feed, cancel or change this order in the shop.",
   "refund.action": "Refund and restock",
   "refund.amount": "Amount to refund: {amount}",
   "refund.done": "Order {id} refunded.",

@@ -206,7 +206,8 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
         .sees("Limit per customer 4 Limit per order No limit Limit per IP address 7");
 
     page.press("Cancel sale")
-        .press("Also cancel paid orders (refund them in your payment system)");
+        .sees("qiang moves no money and stops no shipment")
+        .press("Also cancel paid orders");
     page.press("Cancel sale").sees("Remaining 13 of 13");
     page.press("Reopen").press("Reopen").sees("Delete On sale");
 }

@@ -182,6 +182,7 @@ fn orders_show_their_amounts_and_how_they_ended() {
     page.open(&node, "orders?order=o-2")
         .press("Refund")
         .sees("Amount to refund: CN¥15.00")
+        .sees("qiang moves no money and stops no shipment")
         .press("Refund and restock")
         .sees("o-2 Refunded");
     page.open(&node, "orders?sort=amount")
