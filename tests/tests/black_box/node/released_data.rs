@@ -29,7 +29,7 @@ fn json_lines(release: &Path, file: &str) -> Vec<Value> {
 }
 
 /// Version 0.2.0 showed an exchange as a refund and a payment. The change feed and the audit trail
-/// correct that, as `docs/reference/old-data.md` describes.
+/// correct that, as `docs/internals/formats.md` describes.
 fn correct_exchanges(line: &mut Value) {
     let is_exchanged = |event: &Value| {
         event["order_id"]
