@@ -46,6 +46,14 @@ sell() {
     qiang order update "$1-reduced" --keep "$1-tea:1" --refund
     qiang order update "$1-exchanged" --keep "$1-tea:0" --take "$1-seat:1" --key card=c-2 --refund
     qiang erase "buyer-$1-erased"
+    grab "$1-replaced" "$1-seat:1" --key card=c-3 --replace
+    grab "$1-replaced" "$1-seat:2" "$1-tea:1" --key card=c-3 --replace
+    qiang order confirm "$1-replaced"
+    grab "$1-emptied" "$1-tea:1" --replace
+    grab "$1-emptied" --replace
+    printf 'id,quantity,price\n%s-planned,7,19.90\n' "$1" >sheet.csv
+    qiang promo import sheet.csv --plan "$1-plan"
+    rm sheet.csv
     qiang promo stop "$1-seat"
 }
 
@@ -65,8 +73,8 @@ end=$(get /v1/changes | jq -r .end)
 wait_until compgen -G "archive/*/log/*0$((10#$end >> 16))-*.segment"
 stop $archiver
 
-for path in /v1/config /v1/audit /v1/promotions/{a,b}-{hall,seat,tea,rare} \
-    /v1/orders/{a,b}-{cart,paid,refunded,reduced,exchanged,erased,cancelled,first,served,waiting}; do
+for path in /v1/config /v1/audit /v1/promotions/{a,b}-{hall,seat,tea,rare,planned} \
+    /v1/orders/{a,b}-{cart,paid,refunded,reduced,exchanged,erased,cancelled,first,served,waiting,replaced,emptied}; do
     get "$path" | jq -c --arg path "$path" '{$path, body: .}'
 done >responses.ndjson
 get '/v1/changes?after=0&limit=1000' | jq -c '.changes[]' >changes.ndjson
