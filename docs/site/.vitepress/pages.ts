@@ -15,17 +15,23 @@ export function address(page: string): string {
   return page === INDEX ? "/index.md" : `/${page}`;
 }
 
+/** Pages for contributors are on the site, but not in its navigation or its search. */
+export function isInternal(page: string): boolean {
+  return /^(docs\/internals\/|loadtest\/|tests\/|clients\/README|ARCHITECTURE|CONTRIBUTING)/.test(page);
+}
+
 /** One group for each section of the index, with the pages that its list names. */
 export function sidebar(): DefaultTheme.SidebarItem[] {
   const [, ...sections] = read(INDEX).split(/^## /m);
-  return sections.map((section) => ({
+  const groups = sections.map((section) => ({
     text: section.slice(0, section.indexOf("\n")),
     collapsed: true,
-    items: [...section.matchAll(/\]\(([^)#]+\.md)\)/g)].map(([, link]) => {
-      const page = join(dirname(INDEX), link);
-      return { text: title(page), link: address(page) };
-    }),
+    items: [...section.matchAll(/\]\(([^)#]+\.md)\)/g)]
+      .map(([, link]) => join(dirname(INDEX), link))
+      .filter((page) => !isInternal(page))
+      .map((page) => ({ text: title(page), link: address(page) })),
   }));
+  return groups.filter((group) => group.items.length > 0);
 }
 
 function title(page: string): string {

@@ -2,6 +2,7 @@
 // self-contained.
 
 import type { DefaultTheme } from "vitepress";
+import { isInternal } from "./pages";
 
 /** Chinese has no spaces, so each pair of characters is a term. A name such as `per_pin` also counts as its words. */
 function tokenize(text: string): string[] {
@@ -14,17 +15,15 @@ function processTerm(term: string): string {
   return term.toLowerCase().replace(/(?<=^[a-z]{4,})(ies|ied|ings?|ed|es?|y)$|(?<=^[a-z]{3,})(?<!s)s$/, "");
 }
 
-/** Pages for contributors, pages on old versions and the list of commands come after the rest of the manual. */
+/** The changelog comes after the manual. */
 function boostDocument(address: string): number {
-  return /\/(internals\/|loadtest\/|clients\/README|commands\.|old-data|upgrade-from|ARCHITECTURE|CONTRIBUTING|CHANGELOG)/.test(
-    address,
-  )
-    ? 0.3
-    : 1;
+  return address.includes("/CHANGELOG") ? 0.3 : 1;
 }
 
 export const search: DefaultTheme.LocalSearchOptions = {
   detailedView: true,
+  // This function runs only during the build.
+  _render: (source, env, markdown) => (isInternal(env.relativePath) ? "" : markdown.render(source, env)),
   miniSearch: {
     options: { tokenize, processTerm },
     searchOptions: {
