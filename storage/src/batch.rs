@@ -44,6 +44,8 @@ pub(crate) struct BatchSummary {
     pub(crate) bytes: u64,
     /// Whether a caller waits for the batch to be durable.
     pub(crate) awaited: bool,
+    /// Whether a test of the disk needs a sync, even if the batch does not.
+    pub(crate) tests_disk: bool,
 }
 
 /// How a batch was written.
@@ -124,6 +126,7 @@ impl Batcher {
                 }
             }
             WriteOperation::Wake => {}
+            WriteOperation::TestDisk(_) => summary.tests_disk = self.sync,
         }
     }
 

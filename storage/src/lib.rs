@@ -55,7 +55,7 @@ pub use identity::{FIRST_INCARNATION, FIRST_START_FORMAT, FORMAT_VERSION, IDENTI
 pub use legacy::{OldLog, OldLogs};
 pub use log::GroupLog;
 pub use node_id::{new_node_id, node_number};
-pub use operation::WriteCallback;
+pub use operation::{TestCallback, WriteCallback};
 pub use options::Options;
 pub use recovery::salvage::Damage;
 pub use reserve::{Reserve, SpaceClaim};

@@ -15,6 +15,10 @@ use crate::log::tail::SharedValues;
 /// it, so it must be short and must not wait for the store.
 pub type WriteCallback = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
+/// Called once with whether a test of the disk has passed. It must be short, like a
+/// [`WriteCallback`].
+pub type TestCallback = Box<dyn FnOnce(bool) + Send>;
+
 /// A change other than an append.
 pub(crate) enum LogEdit {
     /// Stores a metadata value.
@@ -57,6 +61,8 @@ pub(crate) enum WriteOperation {
     },
     /// Wakes the writer, because there are committed indexes to write.
     Wake,
+    /// Waits for a sync, and changes nothing.
+    TestDisk(TestCallback),
 }
 
 impl WriteOperation {
@@ -87,6 +93,15 @@ impl WriteOperation {
                 }
             }
             Self::Wake => {}
+            Self::TestDisk(done) => done(result.is_ok()),
+        }
+    }
+
+    /// Like [`Self::finish`]. A test of the disk also fails unless `is_disk_tested`.
+    pub(crate) fn finish_tested(self, result: Result<(), WriteError>, is_disk_tested: bool) {
+        match self {
+            Self::TestDisk(done) if !is_disk_tested => done(false),
+            other => other.finish(result),
         }
     }
 }

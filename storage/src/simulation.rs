@@ -134,7 +134,7 @@ impl Store {
     /// nothing if the process has ended or the store is not simulated.
     pub fn simulated_sync(&self, written: &WrittenBatch) {
         if let Some(simulation) = &self.inner.simulation {
-            simulation.sync(written);
+            simulation.sync(written, true);
         }
     }
 
@@ -167,21 +167,23 @@ impl StoreHandle {
         }
     }
 
-    /// In a simulation, writes and syncs all queued operations.
+    /// In a simulation, writes and syncs all queued operations. That bypasses the simulated latency,
+    /// so the tests of the disk among them do not pass.
     pub(crate) fn run_simulation(&self) {
         let Some(simulation) = &self.simulation else {
             return;
         };
         while let Some(written) = simulation.write() {
-            simulation.sync(&written);
+            simulation.sync(&written, false);
         }
         // Also sync the batches that the simulation wrote earlier and has not synced yet.
         let number = simulation.state().built;
-        simulation.sync(&WrittenBatch {
+        let written = WrittenBatch {
             process_number: simulation.memory().process_number(),
             number,
             awaits_sync: false,
-        });
+        };
+        simulation.sync(&written, false);
     }
 }
 
@@ -205,7 +207,7 @@ impl SimulatedWriter {
         }
         state.built += 1;
         let number = state.built;
-        let awaits_sync = status == Ok(WriteStatus::Synced);
+        let awaits_sync = status == Ok(WriteStatus::Synced) || summary.tests_disk;
         state.pending.push_back(PendingBatch {
             number,
             operations,
@@ -221,7 +223,7 @@ impl SimulatedWriter {
         })
     }
 
-    fn sync(&self, written: &WrittenBatch) {
+    fn sync(&self, written: &WrittenBatch, is_disk_tested: bool) {
         if written.process_number != self.memory().process_number() {
             return;
         }
@@ -232,7 +234,7 @@ impl SimulatedWriter {
         {
             let result = self.sync_one(&pending);
             for operation in pending.operations {
-                operation.finish(result.clone());
+                operation.finish_tested(result.clone(), is_disk_tested);
             }
         }
     }

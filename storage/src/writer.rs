@@ -136,9 +136,11 @@ impl WriterThread {
                 .stats
                 .on_sync(begun.elapsed(), summary.entries, summary.bytes);
         }
+        let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
+        let is_disk_tested = !needs_test || self.core.test_disk();
         let result = status.map(|_| ());
         for operation in self.taken.drain(..) {
-            operation.finish(result.clone());
+            operation.finish_tested(result.clone(), is_disk_tested);
         }
     }
 }

@@ -5,9 +5,9 @@
 //! this looks like a crash, so it recovers without an error. To detect that loss, the writer
 //! updates the watermark several times per second.
 //!
-//! The watermark itself is not synced. An update always survives a process crash. It survives a
-//! power failure once the kernel has written the page, which takes up to about half a minute. An
-//! outdated watermark is safe, but detects fewer losses.
+//! An update is not synced. It always survives a process crash. It survives a power failure once
+//! the kernel has written the page, which takes up to about half a minute. An outdated watermark is
+//! safe, but detects fewer losses. An idle node syncs this file to test its disk.
 //!
 //! Updates alternate between two slots, so a torn write leaves the previous value intact. Each slot
 //! holds a checksum u32 (CRC-32C of the owner and the number) and the number u64, in little-endian.
@@ -39,6 +39,8 @@ pub(crate) struct SyncWatermark {
     /// The checksum of the owner, which seeds each slot's checksum.
     owner: u32,
     updates: AtomicU64,
+    /// The number that was written last.
+    change: AtomicU64,
     failed: AtomicBool,
 }
 
@@ -58,6 +60,7 @@ impl SyncWatermark {
                 path: path.clone(),
                 owner: owner(identity),
                 updates: AtomicU64::new(0),
+                change: AtomicU64::new(change),
                 failed: AtomicBool::new(false),
             };
             for _ in 0..SLOTS {
@@ -72,7 +75,20 @@ impl SyncWatermark {
 
     /// Records that everything up to `change` is durable. This does not wait for the disk.
     pub(crate) fn advance(&self, change: u64) {
-        if let Err(error) = self.write(change)
+        self.change.store(change, Ordering::Relaxed);
+        self.warn_once(&self.write(change));
+    }
+
+    /// Writes the last number again, and waits for the disk. Returns whether that worked.
+    pub(crate) fn sync(&self) -> bool {
+        let written = self.write(self.change.load(Ordering::Relaxed));
+        let synced = written.and_then(|()| self.file.sync_data());
+        self.warn_once(&synced);
+        synced.is_ok()
+    }
+
+    fn warn_once(&self, result: &io::Result<()>) {
+        if let Err(error) = result
             && !self.failed.swap(true, Ordering::Relaxed)
         {
             let path = self.path.display();

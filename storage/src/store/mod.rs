@@ -13,11 +13,14 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use crossbeam::channel::TrySendError;
+
 use crate::log::reader;
 use crate::log::state::GroupState;
+use crate::operation::{TestCallback, WriteOperation};
 use crate::recovery::salvage;
 use crate::reserve::flush::{flush_bytes, open_bytes};
-use crate::{GROUPS_MAX, GroupId, GroupLog, ReadError, Reserve, SnapshotDir, Stats};
+use crate::{GROUPS_MAX, GroupId, GroupLog, ReadError, Reserve, SnapshotDir, Stats, WriteError};
 
 pub(crate) use self::handle::StoreHandle;
 pub(crate) use self::shared::StoreCore;
@@ -93,6 +96,24 @@ impl Store {
             );
             why.into()
         });
+    }
+
+    /// Tests the disk with one sync, after the queued writes. If those need a sync, the test shares
+    /// it. No log changes, and the statistics do not count the test. This never blocks: the test
+    /// fails at once if the writer's queue is full.
+    pub fn test_disk(&self, done: TestCallback) {
+        let test = WriteOperation::TestDisk(done);
+        let queue = self.inner.queue.read();
+        let queue = queue.unwrap_or_else(PoisonError::into_inner);
+        let refused = match queue.as_ref() {
+            Some(queue) => queue.try_send(test).err().map(TrySendError::into_inner),
+            None => Some(test),
+        };
+        drop(queue);
+        match refused {
+            Some(test) => test.finish(Err(WriteError::Closed)),
+            None => self.inner.on_queued(),
+        }
     }
 
     /// The write statistics since the store was opened.

@@ -79,6 +79,11 @@ impl StoreCore {
         }
     }
 
+    /// Writes and syncs the sync watermark, which needs no free space. Returns whether that worked.
+    pub(crate) fn test_disk(&self) -> bool {
+        self.watermark.as_ref().is_none_or(SyncWatermark::sync)
+    }
+
     /// Returns an error if the store has faulted.
     pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
         match self.fault.get() {

@@ -657,3 +657,35 @@ fn groups_are_those_with_entries_a_floor_or_a_committed_index() {
     assert_eq!(store.groups().unwrap(), held.map(GroupId));
     assert_eq!(log(&store, 4).tombstone(), Some(Bytes::from("left")));
 }
+
+#[test]
+fn a_test_of_the_disk_changes_nothing_and_fails_on_a_closed_store() {
+    let passes = |store: &Store| {
+        let (sender, result) = std::sync::mpsc::channel();
+        store.test_disk(Box::new(move |passed| sender.send(passed).unwrap()));
+        result.recv_timeout(Duration::from_secs(30)).unwrap()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    append(&log(&store, 0), 0..5).unwrap();
+    store.close();
+
+    let store = open(dir.path());
+    let before = crate::common::content(dir.path());
+    // The watermark has two slots, and each test writes one.
+    assert!(passes(&store) && passes(&store));
+    let watermark = |files: Vec<(std::path::PathBuf, Vec<u8>)>| {
+        let found = files.into_iter().find(|(path, _)| path.ends_with("synced"));
+        found.unwrap().1
+    };
+    assert_eq!(
+        watermark(crate::common::content(dir.path())),
+        watermark(before)
+    );
+    assert_eq!(
+        (store.stats().syncs, log(&store, 0).last_index()),
+        (0, Some(4))
+    );
+    store.clone().close();
+    assert!(!passes(&store));
+}
