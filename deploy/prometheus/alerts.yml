@@ -7,14 +7,21 @@ groups:
     interval: 5s
     rules:
       # Only the leader accepts writes, so the other nodes report 0. A failover takes about a second.
+      # A leader that has a cause for not selling counts as 0 too. Older versions report no causes.
       - alert: QiangNotSelling
         expr: |
-          min by (job) (max by (job, shard) (qiang_shard_deciding{shard!="meta"} * qiang_shard_has_quorum)) == 0
+          min by (job) (max by (job, shard) (
+            (qiang_shard_deciding{shard!="meta"} * qiang_shard_has_quorum unless on (job, instance) qiang_not_selling == 1)
+            or qiang_shard_deciding{shard!="meta"} * 0
+          )) == 0
           or max by (job) (up{job=~"qiang.*"}) == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} is not selling: no reachable node is a leader with a quorum"
+          summary: >-
+            {{ $labels.job }} is not selling:
+            {{- range printf "count by (cause) (qiang_not_selling{job=%q} == 1)" $labels.job | query | sortByLabel "cause" }}
+            {{ .Labels.cause }}{{ else }} no reachable node is a leader with a quorum{{ end }}
 
       - alert: QiangSecondLife
         expr: >
@@ -178,6 +185,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a damaged log, and may not start again"
+
+      # A sync that never ends adds nothing to the histogram of the next rule.
+      - alert: QiangDiskStalled
+        expr: qiang_storage_stalled == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "a sync on {{ $labels.instance }} has waited 10 seconds, so another failure may stop sales"
 
       # Every grab waits for an fsync.
       - alert: QiangDiskSlow

@@ -26,6 +26,32 @@ tests:
             exp_annotations: {summary: "qiang is not selling: no reachable node is a leader with a quorum"}
       - {eval_time: 2m, alertname: QiangNodeCutOff}
 
+  - name: a leader that keeps its quorum on a hanging disk does not sell, and a cut-off follower is no outage
+    interval: 5s
+    input_series:
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n1", shard="0"}', values: 1x20}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n1", shard="0"}', values: 1x20}
+      - {series: 'qiang_not_selling{job="qiang", instance="n1", cause="disk_stalled"}', values: 0x9 1x10}
+      - {series: 'qiang_not_selling{job="qiang", instance="n1", cause="no_leader"}', values: 0x20}
+      - {series: 'qiang_storage_stalled{job="qiang", instance="n1"}', values: 0x11 1x8}
+      - {series: 'qiang_shard_deciding{job="qiang", instance="n2", shard="0"}', values: 0x20}
+      - {series: 'qiang_shard_has_quorum{job="qiang", instance="n2", shard="0"}', values: 0x9 1x10}
+      - {series: 'qiang_not_selling{job="qiang", instance="n2", cause="no_leader"}', values: 1x9 0x10}
+      - {series: 'qiang_storage_stalled{job="qiang", instance="n2"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 45s, alertname: QiangNotSelling}
+      - {eval_time: 55s, alertname: QiangDiskStalled}
+      - eval_time: 60s
+        alertname: QiangNotSelling
+        exp_alerts:
+          - exp_labels: {severity: critical, job: qiang}
+            exp_annotations: {summary: "qiang is not selling: disk_stalled"}
+      - eval_time: 60s
+        alertname: QiangDiskStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang, instance: n1}
+            exp_annotations: {summary: "a sync on n1 has waited 10 seconds, so another failure may stop sales"}
+
   - name: one node dies, then the last
     interval: 5s
     input_series:

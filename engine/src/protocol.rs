@@ -77,6 +77,9 @@ pub const READINESS_CHECKS: u16 = 16;
 /// A node's report has the field `self_check`.
 pub const SELF_CHECKS: u16 = 17;
 
+/// Reports and heartbeats have the field `health`: stalled disks, and why a node does not sell.
+pub const NODE_HEALTH: u16 = 18;
+
 /// Heartbeats say when the cluster last served, and every node obeys a hold of expiry.
 pub const EXPIRY_HOLD: u16 = 16;
 

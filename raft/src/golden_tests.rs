@@ -29,6 +29,7 @@ use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::discovery::{AcceptorState, Ballot, Founding};
+use crate::health::{Cause, CommitBlock, DiskHealth, NodeHealth, NotSelling, PeerHealth};
 use crate::lease::liveness::{NodeHeartbeat, SourceMember};
 use crate::lineage::card::Card;
 use crate::lineage::knowledge::Knowledge;
@@ -229,6 +230,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         sites: codec::Since(None),
         sink_lags_ms: codec::Since(None),
         self_check: codec::Since(None),
+        health: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -329,6 +331,7 @@ fn a_heartbeat_keeps_its_encoding_unless_the_memory_is_full() {
         source_member: codec::Since(None),
         uptime: codec::Since(None),
         is_disk_full: codec::Since(None),
+        health: codec::Since(None),
     };
     assert_eq!(codec::encode(&heartbeat(None)), codec::encode(&200_u64));
     golden_value("heartbeat_memory_full", &heartbeat(Some(true)));
@@ -346,6 +349,7 @@ fn a_heartbeat_with_an_uptime_record_or_a_full_disk_keeps_its_encoding() {
         source_member: codec::Since(None),
         uptime: codec::Since(Some(record)),
         is_disk_full: codec::Since(None),
+        health: codec::Since(None),
     };
     golden_value("heartbeat_uptime", &heartbeat);
     let is_disk_full = codec::Since(Some(true));
@@ -354,6 +358,37 @@ fn a_heartbeat_with_an_uptime_record_or_a_full_disk_keeps_its_encoding() {
         ..heartbeat
     };
     golden_value("heartbeat_disk_full", &heartbeat);
+}
+
+#[test]
+fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
+    let disk = DiskHealth {
+        is_slow: false,
+        is_blocked: true,
+        is_stalled: true,
+    };
+    let heartbeat = NodeHeartbeat {
+        lease_ms: 200,
+        is_memory_full: codec::Since(None),
+        source_member: codec::Since(None),
+        uptime: codec::Since(None),
+        is_disk_full: codec::Since(None),
+        health: codec::Since(Some(PeerHealth {
+            disk,
+            has_stopped_shards: false,
+            commit_block: Some(CommitBlock::OtherDc),
+        })),
+    };
+    golden_value("heartbeat_health", &heartbeat);
+    let health = |cause: Cause| NodeHealth {
+        disk,
+        silent_nodes: vec![3, 4],
+        not_selling: Some(NotSelling {
+            cause,
+            detail: cause.as_str().to_owned(),
+        }),
+    };
+    golden_value("node_health", &Cause::ALL.map(health).to_vec());
 }
 
 #[test]
@@ -375,6 +410,7 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
         source_member: codec::Since(Some(SourceMember { identity, address })),
         uptime: codec::Since(None),
         is_disk_full: codec::Since(None),
+        health: codec::Since(None),
     };
     golden_value("heartbeat_source_member", &heartbeat);
 }

@@ -19,6 +19,7 @@ mod flows;
 #[cfg(test)]
 mod golden_tests;
 mod group;
+mod health;
 mod lease;
 mod legacy;
 mod lineage;
@@ -72,6 +73,7 @@ pub use flows::reader::{FlowQuery, ScanLimit};
 pub use group::divergence_state::divergence_in;
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
+pub use health::{Cause, DiskHealth, NodeHealth, NotSelling};
 pub use lineage::{LineageStatus, OtherGeneration, Standing};
 pub use mailbox::command_list::{CommandResult, PerCommand, only_result, own_shard};
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
@@ -84,5 +86,6 @@ pub use options::{
 };
 pub use qiang_engine::Flow;
 pub use status::Reporter;
+pub use status::health::NotReady;
 pub use status::readers::KnownReaders;
 pub use status::redundancy::Redundancy;

@@ -19,6 +19,7 @@ use crate::disk::DiskStatus;
 use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
+use crate::health::NodeHealth;
 use crate::log::types::LogId;
 use crate::memory::MemoryStatus;
 use crate::peer::Exclusion;
@@ -189,6 +190,7 @@ pub struct NodeReport {
     /// The lag that each of its `sinks` reported last.
     pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
     pub self_check: Since<17, SelfCheck>,
+    pub health: Since<18, NodeHealth>,
 }
 
 /// Faults that leave a node ready, but would fail a sale, a restart or a restore.

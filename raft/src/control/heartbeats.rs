@@ -13,6 +13,7 @@ use crate::clock::uptime::Uptime;
 use crate::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
 use crate::control::witness::{Leaderless, campaign_if_leaderless};
 use crate::group::groups::Groups;
+use crate::health::PeerHealth;
 use crate::lease::liveness::NodeHeartbeat;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};
@@ -78,12 +79,16 @@ impl Heartbeats {
         let reports_full_disk = self.groups.protocol_version() >= protocol::DISK_FULL
             && self.groups.shards.disk.is_full();
         let reports_uptime = self.groups.protocol_version() >= protocol::EXPIRY_HOLD;
+        let health = self.groups.health_of(self.groups.node_id);
+        let reports_health = self.groups.protocol_version() >= protocol::NODE_HEALTH
+            && health != PeerHealth::default();
         NodeHeartbeat {
             lease_ms: self.groups.timing.election_ms_min,
             is_memory_full: Since(reports_full.then_some(true)),
             source_member: Since(None),
             uptime: Since(self.uptime.record().filter(|_| reports_uptime)),
             is_disk_full: Since(reports_full_disk.then_some(true)),
+            health: Since(reports_health.then_some(health)),
         }
     }
 
@@ -109,7 +114,7 @@ impl Heartbeats {
     }
 
     /// Requests the clock of one other node, in rotation. Also requests every clock that has no
-    /// reading yet.
+    /// reading yet. Unlike heartbeats, these requests test each link in both directions.
     fn compare_clocks(&self, heartbeat: usize) {
         let clock = &self.clock;
         clock.compare();
@@ -122,13 +127,16 @@ impl Heartbeats {
                 continue;
             }
             let (clock, requested_at) = (clock.clone(), Instant::now());
-            let peers = &self.groups.peers;
+            let groups = self.groups.clone();
+            groups.liveness.record_request(other);
+            let peers = &groups.peers;
             let call = peers.call(other, TrafficClass::Control, MessageKind::Clock as u8, &[]);
             spawn(async move {
                 if let Ok(reported) =
                     rpc::decode_response::<UnixMs>(call.with_timeout(CLOCK_TIMEOUT).await)
                 {
                     clock.record(other, reported, requested_at);
+                    groups.liveness.record_response(other);
                 }
             });
         }

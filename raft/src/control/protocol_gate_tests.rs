@@ -115,6 +115,19 @@ async fn a_report_has_a_self_check_only_from_protocol_17() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn health_is_reported_only_from_protocol_18() {
+    for (newest, is_sent) in [(17, false), (18, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start_node(&dir, newest).await;
+        node.stop().await;
+        node.groups().shards.set_stopped(Some("a bug".to_owned()));
+        let in_heartbeat = heartbeat_of(&node).health.0.is_some();
+        let in_report = node.status().report_in(newest).health.0.is_some();
+        assert_eq!([in_heartbeat, in_report], [is_sent; 2], "protocol {newest}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_has_an_uptime_record_only_from_protocol_16() {
     for (newest, is_sent) in [(15, false), (16, true)] {
         let dir = tempfile::tempdir().unwrap();

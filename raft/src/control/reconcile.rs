@@ -24,6 +24,8 @@ use crate::control::meta_leader::MetaLeader;
 use crate::control::upgrade::Upgrade;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
+use crate::group::status::members;
+use crate::lease::leadership::Leadership;
 use crate::log::group_id::{GROUPS, META_GROUP, name};
 use crate::messages::MetaResponse;
 use crate::runtime::spawn;
@@ -311,7 +313,13 @@ impl Reconciler {
         };
         let leaves = !cluster.voters().contains(&own);
         let goes = leaves || !leads(own);
-        if is_planned(own) && !goes {
+        let is_stalled = self.groups.disk_test.health().is_stalled;
+        let stays = if is_stalled {
+            !self.can_elect_successor(raft)
+        } else {
+            is_planned(own)
+        };
+        if stays && !goes {
             return Vec::new();
         }
         let votes = |id: u64| {
@@ -328,11 +336,41 @@ impl Reconciler {
         };
         // If this node must not lead, any eligible node may take over, not just the planned one. If
         // this node leaves the group, any voter may take over.
-        let takes = |id: &u64| is_planned(*id) || goes && leads(*id) || leaves;
+        let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
+        let relieves = |id: u64| {
+            let is_slow = self.groups.health_of(id).disk.is_slow;
+            leads(id) && !is_slow && primary.is_none_or(|it| dc(id) == Some(it))
+        };
+        let takes = |id: &u64| {
+            if is_stalled && !goes {
+                return relieves(*id);
+            }
+            is_planned(*id) || goes && leads(*id) || leaves
+        };
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
-        found.sort_by_key(|id| (!is_planned(*id), !leads(*id), *id));
+        let is_away = |id: u64| dc(id) != Some(&cluster.preferred_dc);
+        found.sort_by_key(|id| (!is_planned(*id), !leads(*id), is_away(*id), *id));
         found
+    }
+
+    /// Whether this leader has a quorum, and a majority of the voters can sync a vote. Otherwise a
+    /// transfer would leave the group without any leader.
+    fn can_elect_successor(&self, raft: &GroupRaft) -> bool {
+        let groups = &self.groups;
+        let (has_quorum, (voters, _)) = raft.with_metrics(|metrics| {
+            let timeout = groups.timing.quorum_timeout();
+            (
+                Leadership(metrics).has_recent_quorum(timeout),
+                members(metrics),
+            )
+        });
+        let can_vote = |id: &&u64| {
+            let health = groups.health_of(**id);
+            let is_well = !health.disk.is_blocked && !health.disk.is_slow;
+            groups.reaches(**id) && is_well && !health.has_stopped_shards
+        };
+        has_quorum && 2 * voters.iter().filter(can_vote).count() > voters.len()
     }
 
     /// Announces this node's addresses if they differ from those in the desired state.

@@ -20,6 +20,7 @@ use crate::cluster::member::{NodeInfo, WITNESS_DC};
 use crate::cluster::state::MetaState;
 use crate::group::backup_slot::BackupSlot;
 use crate::group::catch_up::ReplicationLags;
+use crate::group::disk_test::DiskTest;
 use crate::group::divergence_state::DivergenceState;
 use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
@@ -48,6 +49,7 @@ pub struct Groups {
     pub liveness: Liveness,
     pub backups: BackupSlot,
     pub sync_progress: SyncProgress,
+    pub disk_test: DiskTest,
     pub(super) lags: ReplicationLags,
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
@@ -122,6 +124,7 @@ impl Groups {
             liveness: Liveness::new(lease),
             backups: BackupSlot::default(),
             sync_progress: SyncProgress::default(),
+            disk_test: DiskTest::new(timing),
             lags: ReplicationLags::default(),
             sales_divergence: DivergenceState::default(),
             meta_divergence: DivergenceState::default(),

@@ -7,6 +7,7 @@ use qiang_storage::GroupId;
 use super::groups::Groups;
 use crate::cluster::desired_state::Cluster;
 use crate::group::raft::GroupRaft;
+use crate::health::PeerHealth;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 
@@ -31,12 +32,37 @@ impl Groups {
         self.peers.credentials().active_protocol()
     }
 
+    /// How long a node may be silent before it counts as lost.
+    pub fn lost_after(&self) -> Duration {
+        VOTER_LOST_AFTER.max(2 * self.timing.quorum_timeout())
+    }
+
+    /// Whether this node has recently had a heartbeat of `node`, or is that node.
+    pub fn reaches(&self, node: u64) -> bool {
+        node == self.node_id || self.liveness.silent_for(node) < self.lost_after()
+    }
+
     /// Whether this node has recently been in contact with more than half of these voters.
     pub fn reaches_majority_of(&self, voters: &[u64]) -> bool {
-        let timeout = VOTER_LOST_AFTER.max(2 * self.timing.quorum_timeout());
-        let is_reached =
-            |voter: &&u64| **voter == self.node_id || self.liveness.silent_for(**voter) < timeout;
-        2 * voters.iter().filter(is_reached).count() > voters.len()
+        2 * voters.iter().filter(|id| self.reaches(**id)).count() > voters.len()
+    }
+
+    /// Whether `node` does not respond to this node's requests. Its heartbeats may still arrive,
+    /// if the link has failed in one direction.
+    pub fn is_silent(&self, node: u64) -> bool {
+        self.liveness.unanswered_for(node) >= 2 * self.lost_after()
+    }
+
+    /// The health of this node, or what another node's recent heartbeats report.
+    pub fn health_of(&self, node: u64) -> PeerHealth {
+        if node != self.node_id {
+            return self.liveness.health_of(node, self.lost_after());
+        }
+        PeerHealth {
+            disk: self.disk_test.health(),
+            has_stopped_shards: self.shards.stopped().is_some(),
+            commit_block: self.shards.commit_block().map(|(block, _)| block),
+        }
     }
 
     /// Whether readers may use this node's sales log. False if the node is excluded, superseded or
@@ -66,8 +92,10 @@ impl Groups {
         self.raft(META_GROUP).as_ref().is_some_and(leads)
     }
 
-    /// On the leader of `group`: whether a node is alive and has caught up.
+    /// On the leader of `group`: whether a node is alive, has caught up and has a working disk.
     pub fn is_healthy(&self, group: GroupId, node: u64) -> bool {
-        self.liveness.is_alive(node) && self.is_follower_current(group, node)
+        self.liveness.is_alive(node)
+            && self.is_follower_current(group, node)
+            && !self.health_of(node).disk.is_failing()
     }
 }

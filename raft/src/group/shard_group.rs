@@ -23,6 +23,7 @@ use crate::group::raft::GroupRaft;
 use crate::group::sales_permit::SalesPermit;
 use crate::group::site_gate::SiteGate;
 use crate::group::status::{GroupStatus, raft_status};
+use crate::health::CommitBlock;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::ReplySender;
@@ -87,6 +88,8 @@ pub struct ShardGroup {
     /// When the sequencer last stopped accepting writes.
     write_session_ended_at: Mutex<Option<Instant>>,
     pub pending: AtomicUsize,
+    /// On the leader: why no grab can be acknowledged, and since when that is known.
+    commit_block: Mutex<Option<(CommitBlock, Instant)>>,
     /// The term in which the sequencer accepts writes, or 0 if it accepts none. On a new leader, it
     /// stays 0 until the read view has all earlier commits.
     leader_term: AtomicU64,
@@ -152,6 +155,7 @@ impl ShardGroup {
             deciding: AtomicBool::new(false),
             write_session_ended_at: Mutex::default(),
             pending: AtomicUsize::new(0),
+            commit_block: Mutex::default(),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
             client_changes: AtomicU64::new(0),
@@ -264,6 +268,20 @@ impl ShardGroup {
             Some(why) => stopped.take().or(Some(why)),
             None => None,
         };
+    }
+
+    /// On the leader: why no grab can be acknowledged, and since when that is known.
+    pub fn commit_block(&self) -> Option<(CommitBlock, Instant)> {
+        let block = self.commit_block.lock();
+        *block.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_commit_block(&self, block: Option<CommitBlock>) {
+        let known = self.commit_block.lock();
+        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        if known.map(|(known, _)| known) != block {
+            *known = block.map(|block| (block, Instant::now()));
+        }
     }
 
     /// Records which shards a log event affects, so that their flow readers can be notified later.

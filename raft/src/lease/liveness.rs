@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::clock::uptime::UptimeRecord;
+use crate::health::PeerHealth;
 use crate::options::Timing;
 use crate::peer::PeerIdentity;
 
@@ -35,6 +36,8 @@ pub struct NodeHeartbeat {
     pub uptime: Since<16, UptimeRecord>,
     /// Whether the sender has no disk space for more orders.
     pub is_disk_full: Since<16, bool>,
+    /// What is wrong with the sender, if anything.
+    pub health: Since<18, PeerHealth>,
 }
 
 /// A node of the cluster from which the sender's was restored.
@@ -91,12 +94,15 @@ pub struct Liveness {
     timing: Timing,
     lease: Lease,
     last_seen: Mutex<BTreeMap<u64, LastHeartbeat>>,
+    /// For each node, when this node sent its first request after the last response.
+    unanswered_since: Mutex<BTreeMap<u64, Instant>>,
 }
 
 struct LastHeartbeat {
     lease_ms: u64,
     is_memory_full: bool,
     is_disk_full: bool,
+    health: PeerHealth,
     at: Instant,
 }
 
@@ -107,6 +113,7 @@ impl Liveness {
             timing: lease.timing(),
             lease,
             last_seen: Mutex::default(),
+            unanswered_since: Mutex::default(),
         }
     }
 
@@ -118,6 +125,7 @@ impl Liveness {
     /// Drops the nodes that are no longer members.
     pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.lock().retain(|node, _| is_member(*node));
+        self.unanswered().retain(|node, _| is_member(*node));
     }
 
     /// Records a heartbeat that shows that `node` was alive at `at` or later.
@@ -126,6 +134,7 @@ impl Liveness {
             lease_ms: heartbeat.lease_ms,
             is_memory_full: heartbeat.is_memory_full.0 == Some(true),
             is_disk_full: heartbeat.is_disk_full.0 == Some(true),
+            health: heartbeat.health.0.unwrap_or_default(),
             at,
         };
         let mut last_seen = self.lock();
@@ -133,6 +142,34 @@ impl Liveness {
         let others = last_seen.values().map(|last_seen| last_seen.lease_ms);
         let least = others.fold(self.timing.election_ms_min, u64::min);
         self.lease.set(least);
+    }
+
+    /// Records a periodic request to `node`.
+    pub fn record_request(&self, node: u64) {
+        self.unanswered().entry(node).or_insert_with(Instant::now);
+    }
+
+    /// Records the response to such a request.
+    pub fn record_response(&self, node: u64) {
+        self.unanswered().remove(&node);
+    }
+
+    /// For how long `node` has responded to none of these requests.
+    pub fn unanswered_for(&self, node: u64) -> Duration {
+        let since = self.unanswered().get(&node).copied();
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn unanswered(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+        let unanswered = self.unanswered_since.lock();
+        unanswered.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The health in the node's last heartbeat, if that is younger than `age_max`.
+    pub fn health_of(&self, node: u64, age_max: Duration) -> PeerHealth {
+        let last_seen = self.lock();
+        let last = last_seen.get(&node).filter(|it| it.at.elapsed() < age_max);
+        last.map(|last| last.health).unwrap_or_default()
     }
 
     /// Whether the node's last heartbeat is within the liveness timeout.
@@ -216,6 +253,7 @@ mod tests {
                 source_member: Since(None),
                 uptime: Since(None),
                 is_disk_full: Since(None),
+                health: Since(None),
             };
             liveness.record(2, &heartbeat, Instant::now());
             lease.get().as_millis()
@@ -233,6 +271,7 @@ mod tests {
                 source_member: Since(None),
                 uptime: Since(None),
                 is_disk_full: Since(None),
+                health: Since(None),
             };
             liveness.record(node, &heartbeat, Instant::now());
             liveness.nodes_with_full_memory()

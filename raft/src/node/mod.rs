@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::{Command, UnixMs};
 use qiang_storage::{Store, node_number};
@@ -35,10 +36,11 @@ use crate::control::upgrade::Upgrade;
 use crate::flows::compactor::disk_need;
 use crate::group::groups::Groups;
 use crate::group::shard_group::ShardLoad;
+use crate::mailbox::LogEvent;
 use crate::mailbox::command_list::{CommandResult, PerCommand};
 use crate::options::{NodeOptions, Policy, PolicyCell};
 use crate::peer::Tls;
-use crate::runtime::watch;
+use crate::runtime::{is_simulated, watch};
 use crate::status::Reporter;
 
 /// A running node. Clones share it.
@@ -282,6 +284,18 @@ impl Node {
 
     pub fn store(&self) -> &Store {
         &self.inner.groups.store
+    }
+
+    /// In a simulation: stops the shards, as a damaged log entry does.
+    ///
+    /// # Panics
+    /// Outside a simulation.
+    pub fn stop_simulated_shards(&self) {
+        assert!(is_simulated(), "only a simulation injects faults");
+        let shards = &self.groups().shards;
+        let (index, bytes) = (*shards.applied.borrow() + 1, Bytes::new());
+        let damaged = LogEvent::ChangeSet { index, bytes };
+        shards.mailbox.push_log(damaged);
     }
 
     /// Starts a graceful shutdown: reports the node as draining and transfers its leaderships.

@@ -48,6 +48,7 @@ use crate::discovery::{Founding, MemberDiscovery};
 use crate::flows::compactor::run_compactor;
 use crate::flows::reader::FlowReader;
 use crate::group::catch_up::{run_lag_sampler, wait_for_current_config};
+use crate::group::commit_watch::run_health_monitor;
 use crate::group::deleted_flows::DeletedFlows;
 use crate::group::groups::{Groups, group_error};
 use crate::group::shard_group::ShardGroup;
@@ -246,6 +247,7 @@ impl Node {
         let uptime = self.inner.uptime.clone();
         self.add_task(spawn(uptime.run_saver(self.store().dir().to_owned())));
         self.add_task(spawn(run_lag_sampler(self.groups().clone())));
+        self.add_task(spawn(run_health_monitor(self.groups().clone())));
         self.add_task(spawn(wait_for_current_config(self.groups().clone())));
         // A simulated disk has no size.
         if !is_simulated() {

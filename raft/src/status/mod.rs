@@ -1,5 +1,6 @@
 //! A node's status: what it reports about itself, and what it learns from the reports of others.
 
+pub mod health;
 pub mod readers;
 pub mod redundancy;
 mod report;
@@ -8,10 +9,11 @@ pub mod sites;
 pub mod survey;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use qiang_engine::UnixMs;
 use qiang_storage::GroupLog;
+use tokio::time::Instant;
 
 use self::readers::KnownReaders;
 use self::redundancy::CertificateSource;
@@ -33,6 +35,8 @@ pub struct Reporter {
     version: String,
     started_at: UnixMs,
     draining: AtomicBool,
+    /// When the leader last answered a probe of this node.
+    leader_probed_at: Mutex<Option<Instant>>,
     certificates: OnceLock<CertificateSource>,
     sinks: KnownReaders,
     archivers: KnownReaders,
@@ -58,6 +62,7 @@ impl Reporter {
             sales_log,
             version,
             draining: AtomicBool::new(false),
+            leader_probed_at: Mutex::default(),
             certificates: OnceLock::new(),
             sinks: KnownReaders::default(),
             archivers: KnownReaders::default(),

@@ -8,6 +8,7 @@ use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
 use super::Reporter;
+use super::health::DISK_FAILS;
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::leadership::Leadership;
@@ -41,14 +42,6 @@ impl Reporter {
             status.has_quorum &= self.groups.reaches_majority_of(&status.voters);
         }
         statuses
-    }
-
-    /// Whether this node is a leader that accepts writes, or follows a leader with a quorum.
-    pub fn is_ready_for_sales(&self) -> bool {
-        let sales = &self.readiness_statuses()[0];
-        let awaits_other_dc = self.site_status().is_some_and(|it| it.awaits_other_dc());
-        let serves = sales.has_quorum && (sales.deciding || !sales.leads);
-        serves && !awaits_other_dc && self.groups.is_log_readable()
     }
 
     /// The group statuses, treating a quorum's acknowledgement as valid for `lease`.
@@ -112,12 +105,19 @@ impl Reporter {
             sites: Since(self.site_status()),
             sink_lags_ms: Since(self.sinks.lags_ms()),
             self_check: Since(Some(self.self_check())),
+            health: Since(Some(self.health())),
         }
     }
 
     /// This node's status report, without the fields that `protocol` lacks.
     pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
         let mut report = self.report();
+        if protocol < protocol::NODE_HEALTH {
+            if report.has_failing_disk() {
+                report.catching_up = Since(Some(DISK_FAILS.to_owned()));
+            }
+            report.health = Since(None);
+        }
         if protocol < protocol::CATCHING_UP {
             report.catching_up = Since(None);
         }
@@ -142,7 +142,7 @@ impl Reporter {
     }
 
     /// Why this node cannot yet replace another voter in a quorum. `None` if it can.
-    fn catching_up(&self) -> Option<String> {
+    pub(super) fn catching_up(&self) -> Option<String> {
         let (groups, own) = (&self.groups, self.groups.node_id);
         if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
             let group = name(behind);

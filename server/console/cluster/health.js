@@ -39,11 +39,11 @@ export function groupNames(groups) {
 
 /** @type {(cluster: Cluster, unready: string | null) => Child} */
 export function health(cluster, unready) {
-  const { nodes, second_life, disk_full } = cluster;
+  const { nodes, second_life, disk_full, not_selling } = cluster;
   const idle = groupsOf(cluster).filter((group) => !group.has_quorum || group.stopped);
   const unwell = nodes.filter(({ state }) => !["ready", "draining", "removed"].includes(state));
-  const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged }) =>
-    [stateName(state), fault, fenced, diverged].filter(Boolean).join(": "),
+  const alike = Map.groupBy(unwell, ({ state, fault, fenced, diverged, disk_stalled }) =>
+    [stateName(state), fault, fenced, diverged, disk_stalled && t("health.disk_stalled")].filter(Boolean).join(": "),
   );
   const full = nodes.filter(({ memory_full }) => memory_full);
   const wrong = [
@@ -61,7 +61,7 @@ export function health(cluster, unready) {
   ].filter(Boolean);
   if (wrong.length === 0) return checkSummary();
   const isFenced = nodes.some(({ id, fenced }) => id === cluster.told_by && fenced);
-  const isRefusing = isFenced || full.length > 0 || disk_full || isWaiting(cluster);
+  const isRefusing = isFenced || Boolean(not_selling) || full.length > 0 || disk_full || isWaiting(cluster);
   const sells = !isRefusing && idle.every(({ shard }) => shard === undefined);
   const first = lacksQuorum(cluster) ? t("quorum.lost") : sells && t("health.sells");
   return [

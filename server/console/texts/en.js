@@ -706,6 +706,7 @@ export const en = {
   "health.idle": "Not serving: {groups}",
   "health.nodes": "Node {nodes}: {state}",
   "health.memory_full": "Node {id} is out of memory. New orders are being declined.",
+  "health.disk_stalled": "the disk is stalled",
   "health.disks_full": "Too few nodes have disk space. New orders are being declined.",
   "health.disk_full": "The disk of node {id} is full. Enlarge it, or shorten the change feed retention.",
   "health.clock_ahead": "The clock of node {id} is {seconds} s ahead.",

@@ -688,6 +688,7 @@ export const zh = {
   "health.idle": "无法服务：{groups}",
   "health.nodes": "节点 {nodes}：{state}",
   "health.memory_full": "节点 {id} 的内存已满，新的抢购会被拒绝。",
+  "health.disk_stalled": "磁盘已卡住",
   "health.disks_full": "磁盘有余量的节点太少，新的抢购会被拒绝。",
   "health.disk_full": "节点 {id} 的磁盘已满，请扩容或缩短流水保留时间。",
   "health.clock_ahead": "节点 {id} 的时钟快了 {seconds} 秒。",

@@ -31,4 +31,5 @@ mod striped;
 mod timeline;
 
 pub use frontend::Workers;
+pub use http::cluster_health;
 pub use process::stderr;

@@ -135,6 +135,10 @@ impl SequencerTask {
             Instant::now().checked_sub(silence)
         });
         let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
+        // Hanging disks stop commits without ending the quorum, with or without a pending entry.
+        let blocked_since = self.group.commit_block().map(|(_, since)| since);
+        let waits = [blocked_since, self.pacer.oldest_proposed_at()];
+        let quorum_at = waits.into_iter().flatten().fold(quorum_at, Ord::min);
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,

@@ -32,6 +32,7 @@ use crate::control::group_changes::GroupChanges;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::group::status::is_changing;
+use crate::health::CommitBlock;
 use crate::lease::leadership::Leadership;
 use crate::lease::liveness::LivenessReport;
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
@@ -239,10 +240,16 @@ impl SiteSwitcher {
         let can_store = |id: &u64| is_alive(id) && (is_primary_full || !is_full(id));
         let lacks_room = far.iter().any(is_full) && !far.iter().any(can_store);
         let lacked_room_for = self.lacks_room.observe(lacks_room);
-        let keeps_up = |id: &u64| can_store(id) && groups.is_follower_current(SALES_GROUP, *id);
+        let keeps_up = |id: &u64| {
+            let is_blocked = groups.health_of(*id).disk.is_blocked;
+            can_store(id) && !is_blocked && groups.is_follower_current(SALES_GROUP, *id)
+        };
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
-        let held_since = groups.shards.sites.held_since();
-        let has_waited = held_since.is_some_and(|since| since.elapsed() >= timeout);
+        // In an idle cluster, no entry waits for a site whose disks hang or whose shards have stopped.
+        let block = groups.shards.commit_block();
+        let block = block.filter(|(block, _)| *block == CommitBlock::OtherDc);
+        let waits = [groups.shards.sites.held_since(), block.map(|(_, at)| at)];
+        let has_waited = waits.iter().flatten().any(|at| at.elapsed() >= timeout);
         if has_waited || lacked_room_for >= timeout || far.iter().all(is_silent) {
             OtherSite::Overdue
         } else if kept_up_for >= STEADY_AFTER {

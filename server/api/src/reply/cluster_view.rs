@@ -47,6 +47,23 @@ pub struct ClusterView {
     /// Whether new grabs are refused because too few nodes have disk space.
     #[serde(default)]
     pub disk_full: bool,
+    /// Set while the cluster grants no new grabs, as far as the responding node can tell.
+    pub not_selling: Option<NotSellingView>,
+}
+
+/// Why the cluster grants no new grabs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NotSellingView {
+    /// A name such as `no_leader` or `disk_stalled`.
+    pub cause: String,
+    pub detail: String,
+}
+
+impl NotSellingView {
+    /// Whether the cluster commits everything except new grabs, because it lacks room for them.
+    pub fn is_full(&self) -> bool {
+        matches!(self.cause.as_str(), "memory_full" | "disk_full")
+    }
 }
 
 /// The primary data centre, and where grabs are stored.
@@ -157,6 +174,13 @@ pub struct NodeView {
     pub memory_needed_bytes: Option<u64>,
     pub memory_budget_bytes: Option<u64>,
     pub certificate: Option<CertificateView>,
+    /// What is wrong with the node, other than that it is catching up.
+    pub problem: Option<String>,
+    pub disk_stalled: Option<bool>,
+    /// Whether its syncs take too long for an election.
+    pub disk_slow: Option<bool>,
+    /// The members that do not respond to this node.
+    pub silent_nodes: Vec<u64>,
 }
 
 /// A shard, or the meta group.
@@ -262,6 +286,19 @@ impl ClusterView {
         self.nodes.iter().find(|node| node.id == id)
     }
 
+    /// The pairs of nodes that both run, although the second does not respond to the first.
+    pub fn broken_links(&self) -> impl Iterator<Item = (u64, u64)> {
+        let runs = |id: &u64| {
+            self.node(*id)
+                .is_some_and(|it| it.version.is_some() && !it.is_absent())
+        };
+        let links = self.nodes.iter().flat_map(|node| {
+            let silent = node.silent_nodes.iter();
+            silent.map(|other| (node.id, *other))
+        });
+        links.filter(move |(from, to)| runs(from) && runs(to))
+    }
+
     /// Returns a warning message if node `id` is unavailable, because it cannot become leader then.
     pub fn absence_of_leader(&self, id: u64) -> Option<String> {
         let node = self.node(id).filter(|node| node.is_absent())?;
@@ -303,6 +340,12 @@ impl CertificateView {
 }
 
 impl NodeView {
+    /// Whether an operator has drained the node, and nothing is wrong with it.
+    pub fn is_only_drained(&self) -> bool {
+        let is_drained = self.state == "draining" && self.duty.as_deref() == Some("drained");
+        is_drained && self.problem.is_none()
+    }
+
     /// Whether the node is unable to take part in any group.
     pub fn is_absent(&self) -> bool {
         matches!(

@@ -27,6 +27,7 @@ pub mod problem;
 pub mod promotion_view;
 mod refusals;
 pub mod response;
+pub mod restart_safety;
 pub mod snapshot_lines;
 pub mod streamed;
 pub mod time;

@@ -22,4 +22,5 @@ mod socket;
 mod waiting;
 
 pub(crate) use listener::{serve, serve_by_hyper};
+pub use routes::cluster::cluster_health;
 pub(crate) use waiting::serve_waiting;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use qiang_raft::{GroupStatus, LineageStatus};
+use qiang_raft::{Cause, GroupStatus, LineageStatus};
 use tokio::sync::Semaphore;
 
 use super::encode_histogram;
@@ -123,6 +123,13 @@ impl NodeCollector {
         page.gauge("diverged", help, status.divergence().is_some())?;
         let help = "1 until this node has caught up with the leader, and votes if it should";
         page.gauge("catching_up", help, status.catching_up.0.is_some())?;
+        let health = status.health.0.unwrap_or_default();
+        let help = "1 for the cause for which this node grants no new grabs";
+        let found = health.not_selling.map(|stop| stop.cause);
+        let sample = |cause: Cause| ([("cause", cause.as_str())], u64::from(Some(cause) == found));
+        page.gauges("not_selling", help, Cause::ALL.into_iter().map(sample))?;
+        let help = "1 once a sync has waited 10 seconds, until none has for 30 seconds";
+        page.gauge("storage_stalled", help, health.disk.is_stalled)?;
         let help = "1 if a storage fault has stopped all writes";
         page.gauge("storage_faulted", help, status.fault.is_some())
     }

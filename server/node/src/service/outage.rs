@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use qiang_engine::{Command, PromotionId, Refusal};
-use qiang_raft::own_shard;
+use qiang_raft::{Cause, own_shard};
 use tokio::time::{Instant, sleep};
 
 use super::Service;
@@ -57,18 +57,26 @@ impl Service {
         KNOWN_AFTER.max(Duration::from_millis(primary_ms) + SWITCH_MARGIN)
     }
 
-    /// A node that is not ready may still reach the leader through another node. So it sends a
-    /// read, which only a leader that may sell can answer.
+    /// A node without a leader may still reach one through another node. So it sends a read, which
+    /// only a leader that may sell can answer. A leader answers reads even if its disks hang, so the
+    /// verdict has the last word.
     async fn can_sell(&self) -> bool {
-        if self.node.status().is_ready_for_sales() {
+        let status = self.node.status();
+        if status.is_ready_for_sales() {
             return true;
         }
         let promotion_id = PromotionId::new("qiang-probe").expect("a valid id");
         let probe = Command::GetPromotion { promotion_id };
         let result = self.execute(own_shard(&probe), probe, Instant::now() + PROBE_TIMEOUT);
-        !matches!(
+        if matches!(
             result.await,
             Err(Refusal::Unavailable | Refusal::OutcomeUnknown)
-        )
+        ) {
+            return false;
+        }
+        status.record_leader_probe();
+        status
+            .why_not_selling()
+            .is_none_or(|stop| stop.cause != Cause::DiskStalled)
     }
 }

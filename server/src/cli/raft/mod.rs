@@ -12,6 +12,7 @@ mod primary;
 mod readiness;
 mod recovery;
 mod redundancy;
+mod sales;
 mod snapshot;
 mod status;
 #[cfg(test)]

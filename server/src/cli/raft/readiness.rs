@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use qiang_api::reply::cluster_view::{ClusterView, GroupView, PrimaryState};
+use qiang_api::reply::restart_safety::obstacle;
 use qiang_programs::client::Client;
 use qiang_programs::program::terminal::printable;
 use qiang_programs::program::{Failure, durations};
@@ -66,30 +66,4 @@ async fn poll(client: &Client, nodes_min: usize, missing: &mut String) -> Result
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Why no node should be stopped now. `earlier` is the view of the previous poll.
-fn obstacle(view: &ClusterView, earlier: &ClusterView) -> Option<String> {
-    for node in &view.nodes {
-        // The state of a drained node does not show whether it has caught up.
-        let has_caught_up = |(now, before): (&GroupView, &GroupView)| {
-            let own = now.replicas.iter().find(|it| it.node == node.id);
-            own.is_some_and(|own| own.applied_index >= before.committed_index)
-        };
-        let is_drained = node.state == "draining" && node.duty.as_deref() == Some("drained");
-        let is_ready = node.state == "ready"
-            || is_drained && view.groups().zip(earlier.groups()).all(has_caught_up);
-        if !is_ready {
-            return Some(format!(
-                "node {} ({}) is {}",
-                node.id, node.http_address, node.state
-            ));
-        }
-    }
-    if !view.groups().all(GroupView::votes_as_planned) {
-        return Some("the voters are not the planned ones".to_owned());
-    }
-    let state = view.primary.as_ref()?.state;
-    matches!(state, PrimaryState::Alone | PrimaryState::Waiting)
-        .then(|| "grabs are not stored in both data centres".to_owned())
 }

@@ -9,7 +9,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
 
 use super::generations::{check_split_brain, notices};
-use super::{primary, redundancy, upgrade};
+use super::{primary, redundancy, sales, upgrade};
 use crate::cli::Session;
 use crate::cli::cells::local_time;
 use crate::cli::output::table;
@@ -50,6 +50,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     } else {
         out.text(&rows(&view))?;
         let lines = node_problems(&view).into_iter().chain(hold_notice(&view));
+        let lines = lines.chain(sales::lines(&view));
         let lines = lines.chain(notices(&view));
         let lines = lines.chain(primary::status_line(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
@@ -70,8 +71,10 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     // either, and the quorum error would hide the real cause.
     check_split_brain(&view)?;
     check_not_diverged(&view)?;
+    sales::check_disks(&view)?;
     check_quorum(&view)?;
-    primary::check_not_waiting(&view)
+    primary::check_not_waiting(&view)?;
+    sales::check_selling(&view)
 }
 
 /// Formats the table of nodes.

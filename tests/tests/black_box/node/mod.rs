@@ -9,3 +9,4 @@ mod legacy_format;
 mod log;
 mod memory;
 mod released_data;
+mod stalled_disk;

@@ -20,8 +20,9 @@ mod view;
 mod view_tests;
 
 use qiang_api::Problem;
+use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::cluster_view::{
-    LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
+    ClusterView, LeaderChangeJson, MoveJson, MovesJson, RevisionJson, UpgradeView,
 };
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
@@ -94,11 +95,20 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
-    Ok(Reply::json(200, &status(context, local).await.to_json()))
+    Ok(Reply::json(
+        200,
+        &status(context.service.node(), local).await.to_json(),
+    ))
 }
 
-async fn status(context: &ServerContext, local: bool) -> ClusterReport {
-    let node = context.service.node();
+/// The response to `GET /v1/cluster`, and the check `nodes` of it, for a simulation without HTTP.
+pub async fn cluster_health(node: &Node) -> (ClusterView, CheckView) {
+    let view = status(node, false).await.to_json();
+    let check = checks::health(&view);
+    (view, check)
+}
+
+async fn status(node: &Node, local: bool) -> ClusterReport {
     let mut known = if local {
         ClusterReport::from_local_node(&node.cluster(), node.status().report())
     } else {

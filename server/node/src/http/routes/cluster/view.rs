@@ -10,19 +10,22 @@
 use std::collections::BTreeMap;
 
 use qiang_api::reply::cluster_view::{
-    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, ReaderView, UpgradeView,
+    CertificateView, ClusterView, ExpiryHoldView, GroupView, NodeView, NotSellingView, ReaderView,
+    UpgradeView,
 };
 use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
-use qiang_raft::{Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport, SelfCheck};
+use qiang_raft::{
+    Cause, Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport, SelfCheck,
+};
 use qiang_storage::node_number;
 
 use super::generation_view::{generation_view, other_view, second_life};
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
 use super::primary;
-use crate::http::routes::health::{META, readiness};
+use crate::http::routes::health::META;
 
 /// The result of querying a node.
 #[derive(Debug)]
@@ -131,6 +134,7 @@ impl ClusterReport {
             told_by: self.told_by,
             nodes: nodes.collect(),
             removed: self.cluster.removed.iter().copied().collect(),
+            not_selling: shards.first().and_then(|sales| self.not_selling(sales)),
             shards,
             meta,
             sinks: latest_progress(
@@ -162,6 +166,27 @@ impl ClusterReport {
             .collect()
     }
 
+    /// The leader knows best whether the cluster sells. Without one, the responding node explains.
+    fn not_selling(&self, sales: &GroupView) -> Option<NotSellingView> {
+        let leader = sales.leader.and_then(|id| self.nodes.get(&id)?.1.report());
+        let report = leader.or(self.own_report())?;
+        match report
+            .health
+            .0
+            .as_ref()
+            .and_then(|it| it.not_selling.as_ref())
+        {
+            Some(stop) => Some(NotSellingView {
+                cause: stop.cause.as_str().to_owned(),
+                detail: stop.detail.clone(),
+            }),
+            None => (sales.has_quorum == Some(false)).then(|| NotSellingView {
+                cause: Cause::NoLeader.as_str().to_owned(),
+                detail: "no leader with a quorum responds".to_owned(),
+            }),
+        }
+    }
+
     fn own_report(&self) -> Option<&NodeReport> {
         self.nodes.get(&self.told_by)?.1.report()
     }
@@ -187,6 +212,7 @@ impl ClusterReport {
         };
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
         let disk = report.and_then(|report| report.disk.0);
+        let health = report.and_then(|report| report.health.0.as_ref());
         NodeView {
             id,
             name: info.name.clone(),
@@ -222,6 +248,10 @@ impl ClusterReport {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
             }),
+            problem: report.and_then(NodeReport::problem),
+            disk_stalled: health.map(|it| it.disk.is_stalled),
+            disk_slow: health.map(|it| it.disk.is_slow || it.disk.is_blocked),
+            silent_nodes: health.map_or(Vec::new(), |it| it.silent_nodes.clone()),
         }
     }
 
@@ -259,7 +289,7 @@ impl ClusterReport {
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
             _ if !hears(META) => "joining",
-            _ if lacks_quorum || readiness(report).is_err() => "degraded",
+            _ if lacks_quorum || report.problem().is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ if report.catching_up.0.is_some() => "catching_up",
             _ => "ready",

@@ -88,6 +88,7 @@ fn report(id: u64) -> NodeReport {
         sites: qiang_engine::codec::Since(None),
         sink_lags_ms: qiang_engine::codec::Since(None),
         self_check: qiang_engine::codec::Since(None),
+        health: qiang_engine::codec::Since(None),
     }
 }
 

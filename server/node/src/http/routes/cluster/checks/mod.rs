@@ -15,6 +15,7 @@ use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::query::Query;
 
+pub(super) use self::nodes::health;
 use super::bodies::check_dc;
 use super::status;
 use crate::frontend::ServerContext;
@@ -28,7 +29,7 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
     let service = &context.service;
     let (promotions, retention) = (promotions::check(service), retention::check(service));
     let (cluster, promotions, retention) =
-        tokio::join!(status(context, false), promotions, retention);
+        tokio::join!(status(service.node(), false), promotions, retention);
     let (view, reports) = (cluster.to_json(), cluster.self_checks());
     let now = Time(service.now()).timestamp();
     let checks = vec![

@@ -24,7 +24,7 @@ fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
     view.nodes.iter().filter(|node| !node.is_absent())
 }
 
-pub(super) fn health(view: &ClusterView) -> CheckView {
+pub(crate) fn health(view: &ClusterView) -> CheckView {
     let mut found = Findings::default();
     let others = &view.other_generations;
     if let Some(winner) = others.iter().find(|other| other.stops_sales()) {
@@ -53,24 +53,44 @@ pub(super) fn health(view: &ClusterView) -> CheckView {
             );
         }
     }
-    if !view.shards.iter().all(|shard| shard.deciding) {
+    if let Some(stop) = &view.not_selling {
+        found.fail(format!("sales have stopped: {}", stop.detail), SEE_STATUS);
+    } else if !view.shards.iter().all(|shard| shard.deciding) {
         found.fail("no leader accepts writes", SEE_STATUS);
     }
+    for node in &view.nodes {
+        check_node(node, &mut found);
+    }
+    for (from, to) in view.broken_links() {
+        let detail = format!("node {to} does not respond to node {from}");
+        found.fail(detail, "Repair the network between them");
+    }
+    let count = view.nodes.len();
+    found.into_check("nodes", format!("{count} of {count} ready"))
+}
+
+fn check_node(node: &NodeView, found: &mut Findings) {
+    let id = node.id;
+    if node.disk_stalled == Some(true) {
+        let remedy = "Repair or replace that disk, and restart no other node meanwhile";
+        return found.fail(format!("the disk of node {id} is stalled"), remedy);
+    }
+    if node.disk_slow == Some(true) {
+        found.warn(
+            format!("the disk of node {id} is too slow for a failover"),
+            "Use a faster disk, or raise peer.election_timeout_ms",
+        );
+    }
     // `switches` reports a drained node.
-    let is_well = |node: &&NodeView| {
-        node.state == "ready" || node.state == "draining" && node.duty.as_deref() == Some("drained")
-    };
-    for node in view.nodes.iter().filter(|node| !is_well(node)) {
-        let detail = format!("node {} ({}) is {}", node.id, node.http_address, node.state);
-        let remedy = if node.fenced.is_some() {
+    if node.state != "ready" && !node.is_only_drained() {
+        let detail = format!("node {id} ({}) is {}", node.http_address, node.state);
+        let remedy = if node.problem.is_some() {
             SEE_STATUS
         } else {
             "Start it, wait until it has caught up, or remove it"
         };
         found.fail(detail, remedy);
     }
-    let count = view.nodes.len();
-    found.into_check("nodes", format!("{count} of {count} ready"))
 }
 
 pub(super) fn redundancy(view: &ClusterView) -> CheckView {

@@ -124,6 +124,32 @@ fn each_fault_fails_its_own_check() {
 }
 
 #[test]
+fn sick_nodes_and_stopped_sales_are_named() {
+    let found = |change: fn(&mut Value)| {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let check = problems(cluster).remove(0);
+        format!("{:?}: {}", check.status, check.detail)
+    };
+    assert_eq!(
+        found(|it| it["nodes"][2]["disk_stalled"] = true.into()),
+        "Failed: the disk of node 3 is stalled"
+    );
+    assert_eq!(
+        found(|it| it["nodes"][2]["disk_slow"] = true.into()),
+        "Warning: the disk of node 3 is too slow for a failover"
+    );
+    assert_eq!(
+        found(|it| it["nodes"][2]["silent_nodes"] = json!([2])),
+        "Failed: node 2 does not respond to node 3"
+    );
+    assert_eq!(
+        found(|it| it["not_selling"] = json!({"cause": "no_commit", "detail": "why"})),
+        "Failed: sales have stopped: why"
+    );
+}
+
+#[test]
 fn a_reader_that_is_quiet_for_one_to_five_minutes_is_a_warning() {
     for at in ["2029-12-31T23:58:59Z", "2029-12-31T23:55:01Z"] {
         let mut cluster = healthy();

@@ -1,0 +1,182 @@
+//! The verdict on a node of four, for each kind of fault.
+
+use super::*;
+
+const STALLED: DiskHealth = DiskHealth {
+    is_slow: false,
+    is_blocked: true,
+    is_stalled: true,
+};
+
+/// The groups of node 1, which leads them.
+fn groups() -> Vec<GroupStatus> {
+    let names = (0..SHARDS).map(|shard| shard.to_string());
+    let group = |group| GroupStatus {
+        group,
+        hosted: true,
+        voters: vec![1, 2, 3, 4],
+        leader: Some(1),
+        has_quorum: true,
+        deciding: true,
+        leads: true,
+        ..GroupStatus::unknown()
+    };
+    names.chain([META.to_owned()]).map(group).collect()
+}
+
+fn without_quorum() -> Vec<GroupStatus> {
+    let mut groups = groups();
+    for group in &mut groups {
+        group.has_quorum = false;
+    }
+    groups
+}
+
+/// The facts of node 1, if the disks of `stalled` are stalled and the nodes `down` are down.
+fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Facts<'a> {
+    let disk = |id| {
+        if stalled.contains(&id) {
+            STALLED
+        } else {
+            DiskHealth::default()
+        }
+    };
+    let member = |id| MemberFacts {
+        id,
+        is_reached: !down.contains(&id),
+        health: PeerHealth {
+            disk: disk(id),
+            ..PeerHealth::default()
+        },
+    };
+    let is_alone = stalled.len() + down.len() == 4;
+    Facts {
+        node_id: 1,
+        groups,
+        disk: disk(1),
+        members: (1..=4).map(member).collect(),
+        others: if is_alone {
+            Others::Failing
+        } else {
+            Others::Healthy
+        },
+        ..Facts::default()
+    }
+}
+
+/// The cause for not selling, and the reason for not being ready or an empty string.
+fn judge(facts: &Facts<'_>) -> (Option<Cause>, String) {
+    let verdict = facts.verdict();
+    let not_ready = verdict.not_ready.map(|it| it.detail).unwrap_or_default();
+    (verdict.not_selling.map(|it| it.cause), not_ready)
+}
+
+#[test]
+fn a_leader_and_a_follower_sell_and_are_ready_while_another_node_fails() {
+    let mut groups = groups();
+    assert_eq!(judge(&facts(&groups, &[2], &[])), (None, String::new()));
+    for group in &mut groups {
+        (group.leader, group.leads, group.deciding) = (Some(2), false, false);
+    }
+    assert_eq!(judge(&facts(&groups, &[], &[3])), (None, String::new()));
+}
+
+#[test]
+fn a_node_outside_its_cluster_says_why() {
+    let check = |facts: Facts<'_>, cause, part: &str| {
+        let (found, reason) = judge(&facts);
+        assert!(found == Some(cause) && reason.contains(part), "{reason}");
+    };
+    let mut groups = groups();
+    let well = || facts(&groups, &[], &[]);
+    let (fault, fenced) = (Some("no space".to_owned()), Some("lost".to_owned()));
+    check(Facts { fault, ..well() }, Cause::StorageFault, "no space");
+    check(
+        Facts { fenced, ..well() },
+        Cause::OutOfCluster,
+        "out of the cluster",
+    );
+    let is_removed = true;
+    check(
+        Facts {
+            is_removed,
+            ..well()
+        },
+        Cause::OutOfCluster,
+        "was removed",
+    );
+    groups[usize::from(SHARDS)].hosted = false;
+    check(facts(&groups, &[], &[]), Cause::OutOfCluster, "add-node 1");
+}
+
+#[test]
+fn a_node_that_drains_or_catches_up_sells_but_is_not_ready() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[], &[]);
+    facts.catching_up = Some("it is behind".to_owned());
+    let behind = "this node is catching up: it is behind".to_owned();
+    assert_eq!(judge(&facts), (None, behind));
+    facts.is_draining = true;
+    let draining = "draining: the node is about to stop".to_owned();
+    assert_eq!(judge(&facts), (None, draining));
+}
+
+#[test]
+fn shards_are_summarised_and_listed() {
+    let mut groups = groups();
+    groups[3].stopped = Some("digest differs".to_owned());
+    groups[5].deciding = false;
+    let not_ready = facts(&groups, &[], &[]).verdict().not_ready.unwrap();
+    assert_eq!(
+        not_ready.detail,
+        "1 of 2 groups do not serve; sales, shard 3: stopped: digest differs"
+    );
+    let reasons = [
+        ("3", "stopped: digest differs"),
+        ("5", "its new leader has not applied everything yet"),
+    ];
+    let reasons = reasons.map(|(shard, reason)| (shard.to_owned(), reason.to_owned()));
+    assert_eq!(not_ready.groups, reasons);
+
+    let verdict = facts(&without_quorum(), &[], &[3, 4]).verdict();
+    let not_ready = verdict.not_ready.unwrap();
+    assert_eq!(
+        not_ready.detail,
+        "2 of 2 groups do not serve; sales: no quorum; meta: no quorum"
+    );
+    assert_eq!(not_ready.groups.len(), 17);
+    assert_eq!(
+        verdict.not_selling.unwrap().detail,
+        "no leader with a quorum accepts writes: nodes 3 and 4 cannot be reached"
+    );
+}
+
+#[test]
+fn a_stalled_node_is_unready_only_beside_a_healthy_one() {
+    let stalled = (None, DISK_FAILS.to_owned());
+    assert_eq!(judge(&facts(&groups(), &[1], &[])), stalled);
+    let all_stalled = judge(&facts(&without_quorum(), &[1, 2, 3, 4], &[]));
+    assert_eq!(all_stalled, (Some(Cause::DiskStalled), String::new()));
+    let (cause, cut_off) = judge(&facts(&without_quorum(), &[1], &[2, 3, 4]));
+    assert!(cause == Some(Cause::NoLeader) && cut_off.contains("no quorum"));
+}
+
+#[test]
+fn a_leader_with_a_quorum_that_cannot_commit_names_the_nodes() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[2], &[4]);
+    facts.commit_block = Some(CommitBlock::Disks);
+    let reason =
+        "too few disks complete their writes: syncs hang on node 2, and node 4 cannot be reached";
+    assert_eq!(judge(&facts), (Some(Cause::DiskStalled), reason.to_owned()));
+}
+
+#[test]
+fn a_waiting_primary_and_a_full_cluster_do_not_sell_but_stay_ready() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[], &[]);
+    facts.full = Some(Cause::MemoryFull);
+    assert_eq!(judge(&facts), (Some(Cause::MemoryFull), String::new()));
+    facts.commit_block = Some(CommitBlock::OtherDc);
+    assert_eq!(judge(&facts), (Some(Cause::OtherDc), String::new()));
+}

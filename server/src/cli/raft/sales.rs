@@ -1,0 +1,62 @@
+//! What `qiang raft status` says about sick nodes, and about sales that have stopped.
+
+use qiang_api::reply::cluster_view::{ClusterView, NodeView, NotSellingView};
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::printable;
+use qiang_raft::{Cause, divergence_in};
+
+/// One line for each sick node and each broken link, and the reason why there is no leader.
+pub(super) fn lines(view: &ClusterView) -> Vec<String> {
+    let nodes = view.nodes.iter().filter_map(|node| {
+        let fault = disk_fault(node).or_else(|| stopped_shards(view, node))?;
+        Some(format!("node {}: {fault}", node.id))
+    });
+    let links = view.broken_links().map(|(from, to)| {
+        format!("node {from}: node {to} does not respond to it: repair the network between them")
+    });
+    // The other causes are in the error, or have their own lines.
+    let stop = stop_for(view, &[Cause::NoLeader]).map(message);
+    nodes.chain(links).chain(stop).collect()
+}
+
+fn disk_fault(node: &NodeView) -> Option<String> {
+    let fault = if node.disk_stalled == Some(true) {
+        "its disk is stalled: repair or replace it, and restart no other node meanwhile"
+    } else if node.disk_slow == Some(true) {
+        "its disk is too slow for a failover: repair it, or raise peer.election_timeout_ms"
+    } else {
+        return None;
+    };
+    Some(fault.to_owned())
+}
+
+fn stopped_shards(view: &ClusterView, node: &NodeView) -> Option<String> {
+    let mut replicas = view.shards.first()?.replicas.iter();
+    let why = replicas.find(|it| it.node == node.id)?.stopped.as_deref()?;
+    let is_explained = node.fault.is_some() || divergence_in(why).is_some();
+    (!is_explained).then(|| format!("its shards have stopped ({}): restart it", printable(why)))
+}
+
+/// Fails if hanging disks have stopped sales. They can cost the quorum too, and the advice for a
+/// lost quorum would then mislead.
+pub(super) fn check_disks(view: &ClusterView) -> Result<(), Failure> {
+    fail_for(view, &[Cause::DiskStalled])
+}
+
+/// Fails if a leader with a quorum acknowledges nothing.
+pub(super) fn check_selling(view: &ClusterView) -> Result<(), Failure> {
+    fail_for(view, &[Cause::OtherDc, Cause::NoCommit])
+}
+
+fn fail_for(view: &ClusterView, causes: &[Cause]) -> Result<(), Failure> {
+    stop_for(view, causes).map_or(Ok(()), |stop| Err(Failure::Check(message(stop))))
+}
+
+fn stop_for<'a>(view: &'a ClusterView, causes: &[Cause]) -> Option<&'a NotSellingView> {
+    let stop = view.not_selling.as_ref();
+    stop.filter(|stop| causes.iter().any(|cause| cause.as_str() == stop.cause))
+}
+
+fn message(stop: &NotSellingView) -> String {
+    format!("sales have stopped: {}", printable(&stop.detail))
+}
