@@ -353,6 +353,7 @@ check_seeds() {
         check "seeds-$from+$count" simulate_seeds --from "$from" --seeds "$count"
         check "founding-$from+$count" simulate_seeds --from "$from" --seeds "$count" --founding
         check "generations-$from+$count" simulate_seeds --from "$from" --seeds "$count" --generations
+        check "health-$from+$count" simulate_seeds --from "$from" --seeds "$count" --health
         check "primary-$from+$count" simulate_seeds --from "$from" --seeds "$count" --primary
         check "uplink-$from+$count" simulate_seeds --from "$from" --seeds "$count" --uplink
     done

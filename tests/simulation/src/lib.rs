@@ -15,6 +15,7 @@
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
+//! | `health` | a separate random run, in which sick nodes must not be called healthy |
 //! | `primary` | a separate random run, in which a cluster with a primary data centre loses sites |
 //! | `uplink` | a separate random run, in which a running site is cut off, in every layout |
 //!
@@ -24,6 +25,7 @@ mod checks;
 mod environment;
 mod faults;
 mod founding;
+mod health;
 mod primary;
 mod scenario;
 mod schedule;
@@ -82,6 +84,14 @@ pub fn run_founding(seed: u64) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_generations(seed: u64) -> Result<Trace, Trace> {
     verdict(simulated(seed, founding::generations::play(seed)))
+}
+
+/// Runs one seed in which the status must tell the truth about sick nodes.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_health(seed: u64) -> Result<Trace, Trace> {
+    verdict(simulated(seed, health::play(seed)))
 }
 
 /// Runs one seed of a cluster with a primary data centre.

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use qiang_simulation::{RunConfig, run, run_founding, run_generations, run_primary, run_uplink};
+use qiang_simulation::{
+    RunConfig, run, run_founding, run_generations, run_health, run_primary, run_uplink,
+};
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
 /// invariants.
@@ -24,6 +26,9 @@ struct Arguments {
     /// Simulate a running site that loses its uplink; 12 consecutive seeds cover all cases
     #[arg(long, conflicts_with_all = ["founding", "generations", "primary"])]
     uplink: bool,
+    /// Simulate sick nodes, and check the status and `raft wait`; 8 consecutive seeds cover all layouts
+    #[arg(long, conflicts_with_all = ["founding", "generations", "primary", "uplink"])]
+    health: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -74,6 +79,8 @@ fn main() -> ExitCode {
             run_founding(seed)
         } else if arguments.generations {
             run_generations(seed)
+        } else if arguments.health {
+            run_health(seed)
         } else if arguments.primary {
             run_primary(seed)
         } else if arguments.uplink {

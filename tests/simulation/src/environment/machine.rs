@@ -40,6 +40,9 @@ const SYNC_US: (u64, u64) = (80, 4_000);
 const SLOW_SYNC_ONE_IN: u32 = 400;
 const SLOW_SYNC_US_MAX: u64 = 400_000;
 
+/// How often a hanging disk checks whether it has been repaired.
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The range of monotonic clock speeds, in thousandths of true time. The fastest runs 1.35 times as
 /// fast as the slowest. That is safe, because followers wait 1.5 times as long as a leader's lease.
 pub const SLOWEST: u64 = 850;
@@ -269,7 +272,7 @@ impl Machine {
         Ok(StartResult::Runs)
     }
 
-    /// Adds this delay to every later sync.
+    /// Adds this delay to every later sync. With `Duration::MAX`, syncs hang until the next call.
     pub fn stall_disk(&self, by: Duration) {
         let by_us = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
         self.stall_us.store(by_us, Ordering::Relaxed);
@@ -351,6 +354,9 @@ pub async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
         work.notified().await;
         while let Some(written) = store.simulated_write() {
             if written.awaits_sync() {
+                while stall_us.load(Ordering::Relaxed) == u64::MAX {
+                    sleep(HANG_POLL_INTERVAL).await;
+                }
                 let stall = Duration::from_micros(stall_us.load(Ordering::Relaxed));
                 sleep(sync_time() + stall).await;
             }

@@ -1,0 +1,306 @@
+//! A random run in which nodes are sick rather than dead: disks hang or are slow, links fail in one
+//! direction, and shards stop. After 15 s, an `operator` looks at the cluster.
+//!
+//! Invariants:
+//! - If grabs cannot be granted for 15 s, the status, `check` and the metrics say so, with the
+//!   cause. They do not say so while grabs are granted promptly.
+//! - If `raft wait` calls a restart safe, stopping any one node costs at most a failover, or the
+//!   primary's timeout.
+//! - A stalled node says so, gives up the leadership, and is unready beside a healthy node.
+//! - Expiry is held if sales have stopped, and not merely because a disk is stalled.
+
+mod buyers;
+mod case;
+mod operator;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use qiang_engine::sites::SiteMode;
+use qiang_raft::runtime::Random;
+use qiang_raft::{ClusterChange, WITNESS_DC};
+use rand::RngExt;
+use rand::seq::SliceRandom;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::buyers::Buyers;
+use self::case::{Case, Fault, Layout};
+use self::operator::Sight;
+use crate::checks::invariants::InvariantChecker;
+use crate::environment::machine::{Process, any_speed};
+use crate::environment::retention::Retention;
+use crate::scenario::{create_offers, form, grow, home, join, settle};
+use crate::sim::Sim;
+use crate::trace::Trace;
+
+const WITNESS: u64 = 5;
+
+/// The age of a fault at which both invariants hold.
+const KNOWN_AFTER: Duration = Duration::from_secs(15);
+
+/// The most that a failover costs. It allows for split votes, and for a witness that leads first.
+const FAILOVER: Duration = Duration::from_secs(4);
+
+/// A grab is prompt if it is granted within this time.
+const PROMPT: Duration = Duration::from_millis(600);
+
+/// A repaired disk stays stalled for 30 s. This is a little less.
+const STILL_STALLED: Duration = Duration::from_secs(28);
+
+/// The timeout of everything that a healthy cluster does by itself.
+const DONE_WITHIN: Duration = Duration::from_secs(45);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+struct Run {
+    sim: Arc<Sim>,
+    case: Case,
+    buyers: Arc<Buyers>,
+}
+
+/// Runs one seed to completion.
+pub async fn play(seed: u64) -> Trace {
+    play_case(seed, Case::of(seed)).await
+}
+
+async fn play_case(seed: u64, case: Case) -> Trace {
+    let home = home();
+    let trace = Trace::new(seed, home.path());
+    let sim = Sim::new(trace, home.path(), Retention::long(), |_| any_speed());
+    sim.trace.note(format_args!("{case:?}"));
+    let run = Run {
+        buyers: Buyers::new(&sim),
+        sim: sim.clone(),
+        case,
+    };
+    if let Err(why) = run.play().await {
+        sim.trace.violate(why);
+    }
+    sim.crash_all();
+    sim.trace.clone()
+}
+
+impl Run {
+    async fn play(&self) -> Result<(), String> {
+        self.set_up().await?;
+        if self.case.is_loaded {
+            tokio::spawn(self.buyers.clone().run());
+        }
+        // The faults begin at any point between two tests of a disk.
+        sleep(Duration::from_millis(Random.random_range(0..2_000))).await;
+        for fault in &self.case.faults {
+            fault.inject(&self.sim);
+        }
+        self.sim.trace.note("the faults begin");
+        sleep(KNOWN_AFTER).await;
+        let sight = self.look().await;
+        if sight.is_restart_safe() {
+            self.restart_each_node().await?;
+        }
+        let has_stopped = self.check_stop_is_reported(&sight).await?;
+        self.check_stalled_nodes(&sight, has_stopped)?;
+        if self.case.repairs {
+            self.repair(has_stopped).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_up(&self) -> Result<(), String> {
+        let sim = &self.sim;
+        if self.case.layout == Layout::Three {
+            sim.start(1, true).await;
+            join(sim, 1, (3, "b")).await?;
+        } else {
+            form(sim).await?;
+        }
+        if self.case.layout.nodes().contains(&WITNESS) {
+            grow(sim, 1, [(WITNESS, WITNESS_DC)]).await?;
+        }
+        settle(sim, &mut InvariantChecker::default()).await?;
+        create_offers(sim).await?;
+        let Process { life, node, .. } = sim.process(1).ok_or("node 1 does not run")?;
+        if let Layout::Primary { timeout_ms } = self.case.layout {
+            let (node, dc) = (node.clone(), Some("a".to_owned()));
+            let set = async move { node.admin().set_primary(dc, Some(timeout_ms)).await };
+            let set = life.spawn(set).await.expect("it is not killed");
+            set.map_err(|why| format!("no primary was set: {why:?}"))?;
+        }
+        if self.case.drains {
+            let (node_id, drain) = (self.case.faults[0].node(), true);
+            let drain = ClusterChange::Drain { node_id, drain };
+            let drain = async move { node.admin().change_cluster(drain).await };
+            let drained = life.spawn(drain).await.expect("it is not killed");
+            drained.map_err(|why| format!("no node was drained: {why:?}"))?;
+        }
+        sleep(2 * POLL_INTERVAL).await;
+        self.wait_until_safe().await?;
+        // An outage holds expiry only if there is an unpaid order.
+        self.expect_sale(DONE_WITHIN, "in a healthy cluster").await
+    }
+
+    async fn look(&self) -> Sight {
+        let sight = Sight::of(&self.sim).await;
+        for answer in &sight.0 {
+            let (id, stop) = (answer.id, &answer.view.not_selling);
+            let note = format_args!("{id} is ready: {}; its status: {stop:?}", answer.is_ready);
+            self.sim.trace.note(note);
+        }
+        sight
+    }
+
+    async fn expect_sale(&self, within: Duration, when: &str) -> Result<(), String> {
+        let is_sold = self.buyers.buy_within(within).await;
+        let late = || format!("no grab was granted within {within:?} {when}");
+        is_sold.then_some(()).ok_or_else(late)
+    }
+
+    async fn wait_until_safe(&self) -> Result<(), String> {
+        let until = Instant::now() + DONE_WITHIN;
+        while !Sight::of(&self.sim).await.is_restart_safe() {
+            if Instant::now() >= until {
+                return Err("a restart of a healthy cluster is never called safe".to_owned());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Stops the nodes in a random order, for as long as that is called safe.
+    async fn restart_each_node(&self) -> Result<(), String> {
+        let mut nodes = self.case.layout.nodes().to_vec();
+        nodes.shuffle(&mut Random);
+        // The restart of a faulty node could repair it.
+        nodes.sort_by_key(|id| self.case.faults.iter().any(|fault| fault.node() == *id));
+        for id in nodes {
+            self.sim
+                .trace
+                .note(format_args!("a restart is safe, so {id} stops"));
+            self.sim.crash(id);
+            let when = format!("after node {id} has stopped, which was called safe");
+            self.expect_sale(FAILOVER + self.case.layout.timeout(), &when)
+                .await?;
+            self.expect_sale(2 * PROMPT, &when).await?;
+            self.sim.start(id, false).await;
+            for fault in self.case.faults.iter().filter(|fault| fault.node() == id) {
+                fault.inject(&self.sim);
+            }
+            sleep(FAILOVER).await;
+            if !Sight::of(&self.sim).await.is_restart_safe() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds out whether `sight` had to report a stop, and returns that. An idle cluster shows only
+    /// now whether it could grant a grab. The faults have not changed meanwhile.
+    async fn check_stop_is_reported(&self, sight: &Sight) -> Result<bool, String> {
+        let is_alerting = sight.selling_leader().is_none();
+        let was_refusing = self.buyers.granted_at().elapsed() >= KNOWN_AFTER;
+        if self.buyers.buy_within(PROMPT).await {
+            if is_alerting && Sight::of(&self.sim).await.selling_leader().is_none() {
+                return Err("the alert fires, although grabs are granted".to_owned());
+            }
+            return Ok(false);
+        }
+        let is_sold = !(self.case.is_loaded && was_refusing) && self.buy_within_limit().await;
+        if is_sold {
+            return Ok(false);
+        }
+        self.sim.trace.note("sales have stopped");
+        let unreported = |why| format!("no grab was granted for 15 s, but {why}");
+        let stopped = if was_refusing {
+            sight
+        } else {
+            &self.look().await
+        };
+        stopped.check_reports_stop(&self.case).map_err(unreported)?;
+        Ok(true)
+    }
+
+    /// Whether a grant arrives before there has been none for 15 s of trying.
+    async fn buy_within_limit(&self) -> bool {
+        let before = self.buyers.granted_at();
+        self.buyers.buy_within(KNOWN_AFTER).await || self.buyers.granted_at() > before
+    }
+
+    fn check_stalled_nodes(&self, sight: &Sight, has_stopped: bool) -> Result<(), String> {
+        let (case, hanging) = (&self.case, self.case.hanging());
+        for id in &hanging {
+            sight.check_reports_stall(*id)?;
+        }
+        if !case.has_only_hanging_disks() {
+            return Ok(());
+        }
+        let mut serving = case.layout.nodes().iter().filter(|id| **id != WITNESS);
+        let has_healthy_node = serving.any(|id| !hanging.contains(id));
+        for answer in sight.0.iter().filter(|it| hanging.contains(&it.id)) {
+            if answer.is_ready == has_healthy_node {
+                let (id, is_ready) = (answer.id, answer.is_ready);
+                return Err(format!("the stalled node {id} is ready: {is_ready}"));
+            }
+        }
+        if hanging.len() == 1 && !case.drains {
+            if has_stopped {
+                return Err("one hanging disk stops sales".to_owned());
+            }
+            self.check_leader(sight)?;
+            if let Some(id) = self.expiry_holder() {
+                return Err(format!(
+                    "node {id} holds expiry, although sales never stopped"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// With one stalled disk, another node leads. It is no witness, and it is in the primary.
+    fn check_leader(&self, sight: &Sight) -> Result<(), String> {
+        let leader = sight.selling_leader().ok_or("no node leads")?;
+        let has_primary = matches!(self.case.layout, Layout::Primary { .. });
+        if self.case.hanging() == [leader] || leader == WITNESS || has_primary && leader > 2 {
+            return Err(format!("node {leader} leads"));
+        }
+        Ok(())
+    }
+
+    fn expiry_holder(&self) -> Option<u64> {
+        let mut processes = self.sim.processes().into_iter();
+        processes.find_map(|(id, process)| process.node.expiry_hold().map(|_| id))
+    }
+
+    /// Repairs the faults, and checks the way back to a healthy cluster.
+    async fn repair(&self, has_stopped: bool) -> Result<(), String> {
+        let stopped_for = self.buyers.granted_at().elapsed();
+        for fault in &self.case.faults {
+            fault.repair(&self.sim).await;
+        }
+        self.sim.trace.note("the faults are repaired");
+        let repaired_at = Instant::now();
+        let is_alone = |(_, it): &(u64, Process)| {
+            let sites = it.node.status().site_status();
+            sites.is_some_and(|sites| matches!(sites.mode, SiteMode::Alone(_)))
+        };
+        let was_alone = self.sim.processes().iter().any(is_alone);
+        self.expect_sale(DONE_WITHIN, "after the repair").await?;
+        // An idle cluster notices a hanging disk within five seconds.
+        let is_long = stopped_for >= KNOWN_AFTER && repaired_at.elapsed() < KNOWN_AFTER;
+        if has_stopped && is_long && !was_alone && self.expiry_holder().is_none() {
+            return Err("expiry is not held after the outage".to_owned());
+        }
+        let hanging = self.case.hanging();
+        if !hanging.is_empty() {
+            sleep_until(repaired_at + STILL_STALLED).await;
+            let sight = self.look().await;
+            for id in &hanging {
+                sight.check_reports_stall(*id)?;
+            }
+            if self.case.faults == [Fault::Hangs(hanging[0])] && !self.case.drains {
+                self.check_leader(&sight)?;
+            }
+        }
+        self.wait_until_safe().await
+    }
+}
