@@ -19,6 +19,7 @@ CHANGE_TYPES: list[str] = SCHEMAS["Change"]["properties"]["type"]["enum"]
 
 # The fields that no client exposes: those of other routes, and those that a method sets or consumes.
 OMITTED = {
+    "AvailabilityList": "next",
     "Grab": "wait replace",
     "Order": "status",
     "Promotion": "done stale",

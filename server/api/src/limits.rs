@@ -19,7 +19,7 @@ mod tests {
     use qiang_engine::limits as engine;
 
     use super::*;
-    use crate::request::availability_query::LIST_PARAMETERS_MAX;
+    use crate::request::availability_query::{LIST_PARAMETERS_MAX, PAGE_PROMOTIONS_MAX};
     use crate::request::route::SINK_NAME_CHARS_MAX;
 
     /// The first number in the last cell of the manual's row that has `label`.
@@ -45,6 +45,7 @@ mod tests {
             ("Pools of a promotion", engine::POOLS_MAX),
             ("Orders of a promotion that", engine::ORDERS_INDEXED_MAX),
             ("SKU ids and promotion ids", LIST_PARAMETERS_MAX),
+            ("Promotions on a page of [all", PAGE_PROMOTIONS_MAX),
             ("Characters of the name in a", SINK_NAME_CHARS_MAX),
             ("Lines in an import", IMPORT_LINES_MAX),
             ("Declared sales channels", engine::DECLARED_CHANNELS_MAX),

@@ -17,6 +17,9 @@ use crate::Problem;
 /// The most promotion ids and SKUs in one request, together.
 pub const LIST_PARAMETERS_MAX: usize = 100;
 
+/// The most promotions on one page of the list with `all=true`: about 450 KB of JSON.
+pub const PAGE_PROMOTIONS_MAX: usize = 1_000;
+
 /// The bytes that are valid anywhere in an id, and stand for themselves in a query.
 const LITERAL: [bool; 256] = {
     let mut literal = [false; 256];
@@ -36,6 +39,10 @@ pub struct AvailabilityQuery<'a> {
     pub channel: Option<Channel>,
     /// Whether a SKU adds only the next of its coming sales.
     pub is_current: bool,
+    /// Whether it asks for the sales of all SKUs, page by page. It then has no ids.
+    pub is_all: bool,
+    /// The `next` of the previous page.
+    pub after: Option<PromotionId>,
 }
 
 impl<'a> AvailabilityQuery<'a> {
@@ -83,6 +90,13 @@ impl<'a> AvailabilityQuery<'a> {
                 return Err(too_many(list.sku_ids.len() > sku_count));
             }
         }
+        if list.is_all && !(list.sku_ids.is_empty() && list.promotion_ids.is_empty()) {
+            let what = "cannot be combined with sku_id or promotion_id";
+            return Err(Problem::invalid("all", what));
+        }
+        if list.after.is_some() && !list.is_all {
+            return Err(Problem::invalid("after", "needs all=true"));
+        }
         Ok(list)
     }
 
@@ -99,7 +113,13 @@ impl<'a> AvailabilityQuery<'a> {
         {
             return Err(Problem::invalid("channel", "is given twice"));
         }
+        if let Some(after) = query.take_id("after")?
+            && self.after.replace(after).is_some()
+        {
+            return Err(Problem::invalid("after", "is given twice"));
+        }
         self.is_current |= query.take_flag("current")?;
+        self.is_all |= query.take_flag("all")?;
         query.finish()
     }
 }
@@ -170,6 +190,11 @@ mod tests {
             ("channel=".to_owned(), "channel"),
             ("channel=web&channel=app".to_owned(), "channel"),
             ("current=1".to_owned(), "current"),
+            ("all=true&sku_id=a".to_owned(), "all"),
+            ("promotion_id=a&all=true".to_owned(), "all"),
+            ("after=a".to_owned(), "after"),
+            ("all=true&after=".to_owned(), "after"),
+            ("all=true&after=a&after=b".to_owned(), "after"),
         ] {
             let problem = AvailabilityQuery::parse_list(Some(&query), &Vec::new()).unwrap_err();
             assert_eq!(problem.field(), field, "{query}");

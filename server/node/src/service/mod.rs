@@ -1,6 +1,7 @@
 //! The operations of a node, independent of any protocol. Commands are routed to their shard, and
 //! every call ends by its deadline.
 
+mod all_sales;
 pub(crate) mod audit;
 mod call_off;
 mod erasure;
@@ -38,6 +39,7 @@ use self::recent_reads::RecentReads;
 use self::redis_nodes::RedisNodes;
 use self::storefront::LeaderReadLimit;
 
+pub(crate) use all_sales::SalesPage;
 pub use call_off::CalledOff;
 pub use erasure::Erasure;
 pub(crate) use promotion_search::PromotionFilter;

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::Service;
 
 /// The most running promotions that one SKU adds to a list, and the most coming ones.
-const PROMOTIONS_PER_SKU_MAX: usize = 10;
+pub(super) const PROMOTIONS_PER_SKU_MAX: usize = 10;
 
 /// Maximum number of reads that wait for the leader at a time. These reads may be public, and they
 /// must not fill the queue that grabs use.

@@ -133,6 +133,89 @@ fn a_sku_gives_its_ten_latest_running_and_its_ten_next_promotions() {
 }
 
 #[test]
+fn the_list_of_all_sales_equals_the_list_that_names_every_sku() {
+    let node = Node::start();
+    sell_tea(&node);
+    let tea = |id: &str| node.promotion(id).with("sku_ids", json!(["tea"]));
+    tea("app").channels(&["app"]).create();
+    let pooled = tea("pooled").pools(&["app"]);
+    pooled.starts_in_ms(HOUR_MS / 2).create();
+    tea("over").create().call_off(false).expect(200);
+    node.promotion("without-skus").create();
+    let entries = |query: &str| {
+        let mut entries = list(&node, query).expect(200)["promotions"].take();
+        let entries = entries.as_array_mut().expect("promotions");
+        entries.sort_by_key(|entry| entry["promotion_id"].to_string());
+        for entry in &mut *entries {
+            entry["server_time"].take();
+        }
+        entries.clone()
+    };
+    let every_sku = "sku_id=tea&sku_id=now&sku_id=soon&sku_id=tomorrow";
+    for channel in ["", "&channel=web", "&channel=app"] {
+        for current in [false, true] {
+            let options = format!("{channel}&current={current}");
+            let named = entries(&format!("{every_sku}{options}"));
+            assert_eq!(entries(&format!("all=true{options}")), named, "{options}");
+        }
+    }
+    let current = list(&node, "all=true&channel=web&current=true");
+    assert_eq!(
+        shown(&current, &["promotion_id", "sku_ids"]),
+        json!([
+            ["now", ["tea", "now"]],
+            ["soon", ["tea", "soon"]],
+            ["tomorrow", ["tomorrow"]]
+        ])
+    );
+    assert_eq!(current.json().get("next"), Some(&Value::Null));
+}
+
+#[test]
+fn a_page_of_all_sales_is_bounded_and_continues_after_a_sale_that_has_ended() {
+    let node = Node::start();
+    for number in 10..22 {
+        let skus: Vec<_> = (0..1_000).map(|sku| format!("{number}-{sku}")).collect();
+        let sale = node.promotion(&format!("p{number}"));
+        sale.with("sku_ids", json!(skus)).create();
+    }
+    let first = list(&node, "all=true").expect(200);
+    assert_eq!((ids_in(&first).len(), &first["next"]), (10, &json!("p19")));
+    for id in ["p10", "p19"] {
+        node.promotion_by_id(id).call_off(false).expect(200);
+    }
+    let second = list(&node, "all=true&after=p19").expect(200);
+    assert_eq!(ids_in(&second), ["p20", "p21"]);
+    assert_eq!(second["next"], Value::Null);
+    // A full last page has no successor.
+    assert_eq!(list(&node, "all=true").expect(200)["next"], Value::Null);
+}
+
+#[test]
+fn a_page_of_all_sales_is_not_sent_again_until_it_changes() {
+    let node = Node::start();
+    sell_tea(&node);
+    let path = "/v1/availability/list?all=true";
+    for change in [json!({"add_quantity": 1}), json!({"sku_ids": ["cup"]})] {
+        let page = node.get(path);
+        let tag = page.header("etag").expect("a tag");
+        let header = format!("if-none-match: {tag}");
+        let again = || send(&node, &format!("GET {path}"), &header, "");
+        assert_eq!(again().status, 304);
+        assert!(again().header("qiang-server-time").is_some());
+        node.patch("/v1/promotions/now", &change).expect(200);
+        assert_eq!(ids_in(&again().expect(200)).len(), 3);
+    }
+}
+
+#[test]
+fn the_public_cannot_list_all_sales() {
+    let node = public_node(&[("PREVIEW_MS", "0")]);
+    list(&node, "all=true").refused(401, "unauthorised");
+    assert_eq!(ids(&node.with_token(ADMIN), "all=true").len(), 3);
+}
+
+#[test]
 fn the_etag_of_a_list_changes_with_its_entries_and_their_skus() {
     let node = Node::start();
     let query = "sku_id=a&sku_id=b";
@@ -358,11 +441,13 @@ fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_withou
         response.map_err(|error| error.to_string())
     });
     before_joining.refused(503, "unavailable");
+    list(&learner, "all=true").refused(503, "unavailable");
     let body = json!({"node_id": 2, "address": learner.peer_address(), "dc": "a", "learner": true});
     cluster.node(1).post("/v1/cluster/nodes", &body).expect(200);
     learner.wait_ready();
 
     assert_eq!(leader_reads_for_misses(&learner), 0);
+    wait_for_list(&learner, "all=true", false, &["now", "soon", "tomorrow"]);
     let before = leader_reads(&learner);
 
     // The learner receives no more entries or heartbeats, but still reaches the leader.
@@ -392,6 +477,11 @@ fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_withou
         json!([[true, false, "unavailable", 500]])
     );
     wait_for_list(&learner, "sku_id=none", true, &[]);
+    let page = wait_for_list(&learner, "all=true", true, &["now", "soon", "tomorrow"]);
+    assert_eq!(
+        shown(&page, &["buyable", "reason", "current_price_cents"])[0],
+        json!([false, "unavailable", 500])
+    );
 }
 
 /// Creates, edits, ends or deletes a random promotion. Refusals are part of the test.

@@ -8,6 +8,7 @@
 //! - Only a response that shows no more than the public may see is allowed in a shared cache.
 
 mod encoded;
+mod page;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
@@ -23,8 +24,8 @@ use smallvec::SmallVec;
 
 use self::encoded::{Encoded, Fingerprint};
 use super::ServerContext;
-use crate::auth::{Auth, Caller, ClientIdentity};
-use crate::service::{AvailabilityList, Storefront};
+use crate::auth::{Auth, Caller, ClientIdentity, Permission};
+use crate::service::{AvailabilityList, SalesPage, Service, Storefront};
 
 /// The header that repeats `server_time`. After a 304, a cache keeps its old body but updates its
 /// headers, so only this header has the current time.
@@ -44,6 +45,7 @@ const CACHE_PRIVATE: &str = "private, max-age=1";
 enum Target<'a> {
     One(PromotionId),
     List(AvailabilityQuery<'a>),
+    All(&'a Service, AvailabilityQuery<'a>),
 }
 
 /// A valid request to either route.
@@ -60,7 +62,8 @@ impl<'a> AvailabilityRequest<'a> {
     /// Parses a request. The caller has already authorized its route.
     ///
     /// # Errors
-    /// 400, naming the parameter; 401 for a list with an unknown token.
+    /// 400, naming the parameter; 401 for a list with an unknown token; 401 or 403 for `all=true`
+    /// without a token that may read promotions.
     pub(crate) fn parse(
         context: &'a ServerContext,
         identity: &ClientIdentity,
@@ -78,7 +81,15 @@ impl<'a> AvailabilityRequest<'a> {
         } else {
             let query = AvailabilityQuery::parse_list(query, &context.service)?;
             let channel = query.channel;
-            (Target::List(query), channel)
+            if !query.is_all {
+                (Target::List(query), channel)
+            } else if gets_public_view(&context.auth, identity) {
+                return Err(Problem::no_token());
+            } else {
+                // On a public route, nothing has checked the token's roles yet.
+                identity.check(Permission::ReadPromotions)?;
+                (Target::All(&context.service, query), channel)
+            }
         };
         let is_public = gets_public_view(&context.auth, identity);
         let disclosure = context.auth.availability_public.filter(|_| is_public);
@@ -95,11 +106,12 @@ impl<'a> AvailabilityRequest<'a> {
     }
 
     /// Responds from the replica, and writes the body to `body`, which must be empty. Returns
-    /// `None` if the request must wait for another node.
+    /// `None` if the request must wait for another node, or would hold up the grabs of its thread.
     pub(crate) fn try_reply(&self, body: &mut Vec<u8>) -> Option<Reply> {
         Some(match &self.target {
             Target::One(id) => self.reply_one(&self.storefront.try_one(id)?, body),
             Target::List(query) => self.reply_list(query, &self.storefront.try_list(query)?, body),
+            Target::All(..) => return None,
         })
     }
 
@@ -117,6 +129,9 @@ impl<'a> AvailabilityRequest<'a> {
             }
             Target::List(query) => {
                 self.reply_list(query, &self.storefront.list(query).await?, &mut body)
+            }
+            Target::All(service, query) => {
+                self.reply_page(&service.sales_page(query).await?, &mut body)
             }
         };
         let body = body.into();
@@ -169,6 +184,15 @@ impl<'a> AvailabilityRequest<'a> {
         write_json(&list.is_stale, body);
         end_object(&time, body);
         self.head(fingerprint.entity_tag(), &time, body)
+    }
+
+    fn reply_page(&self, page: &SalesPage, body: &mut Vec<u8>) -> Reply {
+        let time = write_time(page.now);
+        let reply = self.head(page::fingerprint(page).entity_tag(), &time, body);
+        if reply.status == 200 {
+            page::write(page, &time, body);
+        }
+        reply
     }
 
     /// The status and the headers. If the client already has the body, it is dropped.
