@@ -5,7 +5,8 @@ from ._codes import Code
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
 from ._results import Attempt, FeedPosition, Granted, GrantedItem, Line, OrderUpdated, Refusal, Settlement, Waiting
-from ._sync import ChangeFeed, Client
+from ._sales_view import AsyncSalesView
+from ._sync import ChangeFeed, Client, SalesView
 from ._types import (
     AddedUnits,
     Amount,
@@ -37,6 +38,7 @@ __all__ = [
     "ApiError",
     "AsyncChangeFeed",
     "AsyncClient",
+    "AsyncSalesView",
     "Attempt",
     "Availability",
     "AvailabilityList",
@@ -68,6 +70,7 @@ __all__ = [
     "Refund",
     "Refusal",
     "Revenue",
+    "SalesView",
     "Settlement",
     "UnavailableError",
     "Waiting",

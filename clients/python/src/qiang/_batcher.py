@@ -1,4 +1,4 @@
-"""Combines concurrent grabs, confirms and cancels into requests to `POST /v1/batch`."""
+"""Combines concurrent grabs, settles, confirms and cancels into requests to `POST /v1/batch`."""
 
 import asyncio
 import functools
@@ -52,7 +52,7 @@ class Batcher:
         if health.delays(call):
             await health.wait_for_probes(call)
         if health.refuses(call):
-            return Reply.failure("the cluster has an outage: no node is ready", False)
+            return Reply.failure(health.refusal(), False)
         entry = _Entry(json, call, self._loop.create_future())
         self._queue.append(entry)
         self._start_sender()
@@ -126,7 +126,7 @@ class Batcher:
         for entry, json in zip(batch, results, strict=True):
             status = json.get("status") if isinstance(json, dict) else None
             result = Reply.of(status if isinstance(status, int) else 0, json)
-            if status != 200 and trace.node and result.is_node_failure:
+            if status != 200 and trace.node and result.is_node_failure and not result.needs_upgrade:
                 self._transport.health.failed(trace.node)
             result.uncertain |= reply.uncertain
             result.retry_after_s = reply.retry_after_s

@@ -4,7 +4,7 @@ import dataclasses
 import time
 from collections.abc import Iterable, Mapping
 
-from ._base import Json
+from ._base import Json, decode
 from ._codes import Code
 from ._errors import ApiError, OutcomeUnknownError, invalid_request
 from ._results import Line, OrderUpdated, Refusal, Settlement
@@ -30,12 +30,24 @@ def to_lines(items: Lines) -> list[Line]:
     return [Line(*item) for item in items.items()] if isinstance(items, Mapping) else list(items)
 
 
-class Payment:
-    """Confirms as much of the paid lines as possible, and cancels the order if that is nothing."""
+def settlement_of(json: Json, request_id: str | None) -> Settlement:
+    """Decodes the response to a `settle`. A missing list must not read as nothing to refund."""
+    try:
+        sold, unsold = (tuple(decode(Line, line) for line in json[name]) for name in ("sold", "unsold"))
+        return Settlement(Order.from_json(json["order"]), sold, unsold)
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise OutcomeUnknownError("the response is malformed", request_id=request_id) from error
 
-    def __init__(self, order_id: str, items: Lines) -> None:
+
+class Payment:
+    """Settles with confirms and a cancel, for a cluster that lacks the request `settle`.
+
+    It confirms as much of the paid lines as possible, and cancels the order if that is nothing.
+    """
+
+    def __init__(self, order_id: str, paid: dict[str, Line]) -> None:
         self._order_id = order_id
-        self._paid = _summed(to_lines(items))
+        self._paid = paid
         self._wanted = dict(self._paid)
         self._steps_left = STEPS_PER_LINE * len(self._paid) + STEPS_SPARE
 
@@ -76,7 +88,8 @@ class Payment:
         elif refusal.code == Code.SOLD_OUT:
             quantity = refusal.remaining or 0
         if 0 < quantity < line.quantity:
-            self._wanted[name] = _part(line, quantity)
+            # The whole total stays, because the remaining units may cost more than their share.
+            self._wanted[name] = dataclasses.replace(line, quantity=quantity)
         elif total is not None and refusal.currency == line.currency and total < (line.total_cents or 0):
             self._wanted[name] = dataclasses.replace(line, total_cents=total)
         else:
@@ -96,7 +109,7 @@ class Payment:
         return Settlement(order, tuple(sold), tuple(unsold))
 
 
-def _summed(lines: list[Line]) -> dict[str, Line]:
+def summed(lines: list[Line]) -> dict[str, Line]:
     if not lines or any(line.quantity < 1 for line in lines):
         raise invalid_request("a payment needs at least one item, and each item at least one unit")
     sums: dict[str, Line] = {}

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import logging
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
@@ -11,7 +12,7 @@ from typing import Any, Self, TypeVar, Unpack
 
 from ._base import Json, Model
 from ._batcher import Batcher
-from ._checkout import Lines, Payment, next_revision, to_lines
+from ._checkout import Lines, Payment, next_revision, settlement_of, summed, to_lines
 from ._encoding import encode, encode_items, query, segment, without_none
 from ._errors import ApiError, OutcomeUnknownError, QiangError, UnavailableError
 from ._feed import AsyncChangeFeed
@@ -22,6 +23,8 @@ from ._reads import LEADER_READS_MAX, PAGE_READS_MAX, Reads
 from ._reply import Call, Reply, Trace
 from ._results import Attempt, FeedPosition, Granted, OrderUpdated, Refusal, Settlement, Waiting
 from ._retry import Effect, Retrier
+from ._sales_pages import SalesPages
+from ._sales_view import AsyncSalesView, BaseSalesView
 from ._transport import Request, Transport
 from ._types import Availability, AvailabilityList, Order, Problem, Promotion, PromotionTerms
 
@@ -80,6 +83,7 @@ class AsyncClient:
         self._cancel_abandoned = cancel_abandoned
         self._traceparent = traceparent
         self._cancels: set[asyncio.Task[None]] = set()
+        self._polls: dict[asyncio.Task[None], BaseSalesView] = {}
         self._closing = False
 
     async def __aenter__(self) -> Self:
@@ -89,10 +93,13 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
+        """Closes the views, and rejects new calls. Waits up to the timeout for calls on orders and for cancels."""
         if self._loop and not self._loop.is_closed():
             self._bind(asyncio.get_running_loop())
         self._closing = True
+        for poll, view in self._polls.items():
+            view._closed = True
+            poll.cancel()
         try:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._orders.drained(), self._timeout)
@@ -100,6 +107,7 @@ class AsyncClient:
             await self._transport.close()
         # The remaining cancels fail at their next attempt, and log their orders.
         await asyncio.gather(*self._cancels)
+        await asyncio.gather(*self._polls, return_exceptions=True)
 
     async def reserve(
         self,
@@ -122,15 +130,28 @@ class AsyncClient:
         grab |= {"replace": True, "revision": next_revision() if revision is None else revision}
         return _decided(await self._grab(grab, keys, timeout))
 
-    async def settle(self, order_id: str, items: Lines, *, timeout: float | None = None) -> Settlement:
+    async def settle(
+        self, order_id: str, items: Lines, *, keys: Mapping[str, str] | None = None, timeout: float | None = None
+    ) -> Settlement:
         """Reports a payment, and makes the order final. Repeating it is safe.
 
         It confirms as much of the paid lines as possible, and cancels the order if that is nothing. It never cancels
         a confirmed order. An error, also `order_not_found`, is no reason for a refund.
+
+        `keys` are those that paid, such as `{"card": fingerprint}`.
         """
-        payment = Payment(order_id, items)
+        paid = summed(to_lines(items))
+        json = encode({"settle": without_none(order_id=order_id, items=list(paid.values()), keys=keys or None)})
 
         async def until_final(call: Call) -> Settlement:
+            reply = await self._batched("settle", json, call)
+            if not reply.lacks_settle:
+                return settlement_of(_body(reply), call.request_id)
+            if keys:
+                # A confirm cannot carry keys, so the steps below would sell units beyond their limit.
+                error = OutcomeUnknownError if call.uncertain else UnavailableError
+                raise error("settle with keys needs qiang 0.5.0 on every node", request_id=call.request_id)
+            payment = Payment(order_id, paid)
             while True:
                 kind, body = payment.request()
                 if settlement := payment.advance(_result(await self._batched(kind, encode({kind: body}), call))):
@@ -413,6 +434,24 @@ class AsyncClient:
                     break
                 result = _shared(AvailabilityList, await self._execute(request, call))
         return result
+
+    def sales_view(self, channel: str) -> AsyncSalesView:
+        """Keeps the running and next sales of a channel in memory, and polls them every second.
+
+        Create one view for each channel, inside the client's event loop. It does not wait for the first load.
+        """
+        return AsyncSalesView(lambda view: self._start_polling(view, channel))
+
+    def _start_polling(self, view: BaseSalesView, channel: str) -> asyncio.Task[None]:
+        if self._closing:
+            raise UnavailableError("the request was not executed: the client is closed")
+        self._bind(asyncio.get_running_loop())
+        pages = SalesPages(self._transport, self._retrier, self._timeout, channel)
+        # The polls outlive the caller's request, so they do not inherit its context.
+        poll = asyncio.create_task(view._poll(pages), context=contextvars.Context())
+        self._polls[poll] = view
+        poll.add_done_callback(self._polls.pop)
+        return poll
 
     async def erase(self, pin: str, *, timeout: float | None = None) -> int:
         """Removes a buyer's account from its orders, and returns their number. It cannot be undone.

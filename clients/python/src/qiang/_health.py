@@ -2,8 +2,9 @@
 
 import asyncio
 import contextlib
+import functools
 from time import monotonic
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from ._http import Http, HttpError, new_headers
 from ._idle_watch import IdleWatch
@@ -24,6 +25,12 @@ PROBE_IDLE_S = 60.0
 Readiness = Literal["ready", "outage", "recovering", "unknown"]
 
 
+class _Report(NamedTuple):
+    readiness: Readiness
+    # Why the node sent no response, or empty.
+    cause: str = ""
+
+
 def _is_new_grab(call: Call) -> bool:
     return not call.uncertain and monotonic() < call.refusable_until
 
@@ -34,9 +41,9 @@ class Health:
         self._http = http
         self._hedge_delay_s = hedge_delay_s
         self._probe_timeout_s = max(hedge_delay_s, PROBE_TIMEOUT_S)
-        self._checks: dict[Node, tuple[float, asyncio.Task[Readiness]]] = {}
+        self._checks: dict[Node, tuple[float, asyncio.Task[_Report]]] = {}
         self._probes: dict[Node, asyncio.Task[None]] = {}
-        self._reports: dict[Node, Readiness] = {}
+        self._reports: dict[Node, _Report] = {}
         self.idle_watch = IdleWatch(self._check_current_node)
         self._is_probing = False
         # The first failed call since a node was last known to be ready. Failed probes alone prove no outage, because a
@@ -49,7 +56,7 @@ class Health:
 
     async def is_ready(self, node: Node) -> bool:
         """All slow requests to a node share one check for each hedge delay."""
-        return await asyncio.shield(self._shared_check(node)) == "ready"
+        return (await asyncio.shield(self._shared_check(node, self._hedge_delay_s))).readiness == "ready"
 
     def failed(self, node: Node) -> None:
         self._nodes.failed(node)
@@ -65,6 +72,8 @@ class Health:
         self._end_first_probes()
 
     def begin_request(self) -> None:
+        for node in self._nodes.take_due(self._probe_timeout_s):
+            self._shared_check(node, self._probe_timeout_s).add_done_callback(functools.partial(self._readmit, node))
         if self.idle_watch.is_stale():
             self._start_probes()
         self.idle_watch.record_request()
@@ -80,6 +89,13 @@ class Health:
         if self._is_outage and _is_new_grab(call):
             call.refused, self._needed_at = True, monotonic()
         return call.refused
+
+    def refusal(self) -> str:
+        """Why new grabs are refused. If no node responds, the fault may be in the client's settings."""
+        causes = [report.cause for report in self._reports.values()]
+        if causes and all(causes):
+            return "no node is reachable: " + "; ".join(causes)
+        return "the cluster has an outage: no node is ready"
 
     def delays(self, call: Call) -> bool:
         """A new grab waits for the first probes. Sent to a silent node, it could no longer be refused."""
@@ -106,19 +122,23 @@ class Health:
         tasks = [*self._probes.values(), *(check for _, check in self._checks.values())]
         await asyncio.gather(*(task for task in tasks if not task.done()), return_exceptions=True)
 
-    def _shared_check(self, node: Node) -> asyncio.Task[Readiness]:
+    def _shared_check(self, node: Node, timeout_s: float) -> asyncio.Task[_Report]:
         started_at, check = self._checks.get(node, (0.0, None))
         if not check or (check.done() and monotonic() - started_at >= self._hedge_delay_s):
-            check = asyncio.create_task(self._readiness(node, self._hedge_delay_s))
+            check = asyncio.create_task(self._readiness(node, timeout_s))
             self._checks[node] = monotonic(), check
         return check
 
+    def _readmit(self, node: Node, check: asyncio.Task[_Report]) -> None:
+        if not check.cancelled() and check.result().readiness == "ready":
+            self._nodes.recovered(node)
+
     def _check_current_node(self) -> None:
-        def on_checked(check: asyncio.Task[Readiness]) -> None:
-            if not check.cancelled() and check.result() != "ready":
+        def on_checked(check: asyncio.Task[_Report]) -> None:
+            if not check.cancelled() and check.result().readiness != "ready":
                 self._start_probes()
 
-        self._shared_check(self._nodes.pick(None)).add_done_callback(on_checked)
+        self._shared_check(self._nodes.pick(None), self._hedge_delay_s).add_done_callback(on_checked)
 
     def _start_probes(self) -> None:
         if self._is_probing or self._http.closed:
@@ -138,14 +158,15 @@ class Health:
             await asyncio.sleep(next_at - monotonic())
         del self._probes[node]
 
-    def _record(self, node: Node, readiness: Readiness) -> None:
+    def _record(self, node: Node, report: _Report) -> None:
+        readiness = report.readiness
         if readiness == "ready" and self._is_outage:
             self._nodes.responded(node, "")
         if readiness == "ready" or monotonic() - self._needed_at > PROBE_IDLE_S:
             self.reset()
         elif self._is_probing:
-            self._reports[node] = readiness
-            reports = self._reports.values()
+            self._reports[node] = report
+            reports = [one.readiness for one in self._reports.values()]
             failing_s = 0 if self._failing_since is None else monotonic() - self._failing_since
             is_long = "outage" in reports or failing_s >= OUTAGE_S
             self._is_outage = is_long and len(reports) == len(self._nodes.all) and "recovering" not in reports
@@ -157,13 +178,15 @@ class Health:
             self._first_probes.set()
             self._first_probes = None
 
-    async def _readiness(self, node: Node, timeout_s: float) -> Readiness:
+    async def _readiness(self, node: Node, timeout_s: float) -> _Report:
         try:
             async with asyncio.timeout(timeout_s):
                 response = await self._http.fetch("GET", node.url + "/readyz", new_headers(self._http.token()))
-        except (HttpError, TimeoutError):
-            return "unknown"
+        except HttpError as error:
+            return _Report("unknown", f"{node.url}: {error}")
+        except TimeoutError:
+            return _Report("unknown", f"{node.url} did not respond")
         if response.status < 500:
-            return "ready"
+            return _Report("ready")
         outage = response.json.get("outage") if isinstance(response.json, dict) else None
-        return "outage" if outage is True else "recovering" if outage is False else "unknown"
+        return _Report("outage" if outage is True else "recovering" if outage is False else "unknown")

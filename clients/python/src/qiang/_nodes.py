@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from time import monotonic
 from urllib.parse import urlsplit
 
-# How long a node is skipped after a failure, even if it is named as the leader.
+# A failed node is skipped for at least this long, even if it is named as the leader. Then a probe must find it ready.
 AVOID_S = 10.0
 # A node is near if its latency is at most this factor of the lowest one, plus the margin.
 NEAR_FACTOR = 1.5
@@ -27,6 +27,7 @@ class Node:
         default_port = "" if parts.port else ":443" if parts.scheme == "https" else ":80"
         # `host:port`, as in the `qiang-leader` header.
         self.address = parts.netloc.lower() + default_port
+        # Zero unless the node has failed. Then it is the time of its next probe.
         self.avoid_until = 0.0
         self.latency_s = math.inf
 
@@ -41,12 +42,12 @@ class Nodes:
         self._turn = random.randrange(len(self.all))
 
     def pick(self, wanted: Node | None) -> Node:
-        """The wanted or the preferred node, unless it failed recently. Otherwise the one with the oldest failure."""
+        """The wanted or the preferred node, unless it has failed. Otherwise the one with the oldest failure."""
         node = wanted or self._preferred
-        return node if node.avoid_until <= monotonic() else min(self.all, key=lambda other: other.avoid_until)
+        return min(self.all, key=lambda other: other.avoid_until) if node.avoid_until else node
 
     def pick_near(self) -> Node:
-        """Mostly a random near node. If all nodes have failed recently, the one with the oldest failure."""
+        """Mostly a random near node. If all nodes have failed, the one with the oldest failure."""
         healthy = self.healthy() or [self.pick(None)]
         self._reads += 1
         if self._reads <= FIRST_SAMPLES * len(self.all) or self._reads % SAMPLE_EVERY == 0:
@@ -56,8 +57,18 @@ class Nodes:
         return random.choice([node for node in healthy if node.latency_s <= limit_s])
 
     def healthy(self) -> list[Node]:
+        return [node for node in self.all if not node.avoid_until]
+
+    def take_due(self, interval_s: float) -> list[Node]:
+        """The failed nodes whose probe is due. Their next one is due after the interval."""
         now = monotonic()
-        return [node for node in self.all if node.avoid_until <= now]
+        due = [node for node in self.all if 0 < node.avoid_until <= now]
+        for node in due:
+            node.avoid_until = now + interval_s
+        return due
+
+    def recovered(self, node: Node) -> None:
+        node.avoid_until = 0.0
 
     def served(self, node: Node, duration_s: float) -> None:
         """Records a response from the node's own replica."""

@@ -9,7 +9,9 @@ from ._nodes import Node
 # The start of the `type` of every error that a node writes.
 PROBLEM_TYPE = "urn:problem-type:qiang:"
 # Every successful response of a node has one of these fields.
-SUCCESS_FIELDS = frozenset(("results", "order_id", "promotion_id", "orders", "promotions", "changes", "erased_orders"))
+SUCCESS_FIELDS = frozenset(
+    ("results", "order_id", "sold", "promotion_id", "orders", "promotions", "changes", "erased_orders")
+)
 
 
 @dataclass(slots=True)
@@ -53,6 +55,11 @@ class Reply:
     retry_after_s: float | None = None
     # The body as an immutable value, so that the calls of a shared read decode it once.
     decoded: object = None
+    # The request had an `etag`, and the response is 304.
+    is_unchanged: bool = False
+    # The headers of a read from any node.
+    etag: str | None = None
+    server_time: str | None = None
 
     @classmethod
     def failure(cls, detail: str, uncertain: bool) -> Self:
@@ -72,7 +79,17 @@ class Reply:
 
     @property
     def is_success(self) -> bool:
-        return 200 <= self.status < 300
+        return 200 <= self.status < 300 or self.is_unchanged
+
+    @property
+    def needs_upgrade(self) -> bool:
+        """Whether the node is healthy, but the request needs a newer version on all nodes."""
+        return self.status == 503 and "required_protocol" in self.body
+
+    @property
+    def lacks_settle(self) -> bool:
+        """Whether the cluster is too old for the `settle` that this reply belongs to."""
+        return self.needs_upgrade or (self.status == 400 and self.body.get("field") == "settle")
 
     @property
     def is_node_failure(self) -> bool:

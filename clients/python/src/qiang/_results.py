@@ -64,7 +64,7 @@ class Line:
 class Settlement:
     """The final result of a payment. `sold` and `unsold` each have at most one line for a promotion.
 
-    You owe the buyer the totals of `unsold`, minus your earlier refunds. A line without units is an overpayment.
+    Store the first result, and refund the totals of `unsold` once. A line without units is an overpayment.
     """
 
     order: Order
@@ -115,8 +115,9 @@ class Refusal(Problem):
 class Attempt:
     """One attempt of a call.
 
-    `operation` is "grab", "confirm", "cancel", or a route such as "GET /v1/orders/{id}". `node` and `request_id` are
-    None if no node was tried. `status` is 0 without a usable response, and `code` is that of a node's error.
+    `operation` is "grab", "settle", "confirm", "cancel", or a route such as "GET /v1/orders/{id}". `node` and
+    `request_id` are None if no node was tried. `status` is 0 without a usable response, and `code` is that of a
+    node's error.
     """
 
     operation: str

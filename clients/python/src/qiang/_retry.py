@@ -32,7 +32,7 @@ class Retrier:
     async def run(
         self, operation: str | Request, call: Call, effect: Effect, attempt: Callable[[], Awaitable[Reply]]
     ) -> Reply:
-        attempts = 0
+        attempts, earlier = 0, None
         while True:
             reply = await (
                 self._observed(operation, call, attempt, self._on_attempt) if self._on_attempt else attempt()
@@ -47,13 +47,16 @@ class Retrier:
             reply.body["request_id"] = call.request_id
             # A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
             inconclusive = call.uncertain and reply.is_inconclusive
-            if not (inconclusive or reply.is_retryable):
+            if not (inconclusive or reply.is_retryable) or (operation == "settle" and reply.lacks_settle):
                 return reply
 
             delay_s = _backoff_s(reply, attempts, len(self._transport.nodes.all))
             forbidden = inconclusive or self._transport.closed or (call.uncertain and effect == "once")
-            if forbidden or call.refused or asyncio.get_running_loop().time() + delay_s >= call.deadline:
-                _give_up(call, Problem.from_json(reply.status, reply.body))
+            remaining_s = call.deadline - asyncio.get_running_loop().time()
+            if forbidden or call.refused or delay_s >= remaining_s:
+                # An attempt that the deadline has cut off does not show why the call failed.
+                _give_up(call, reply, earlier if remaining_s <= 0 and not reply.status else None)
+            earlier = reply
             await self._transport.pause(delay_s)
 
     @staticmethod
@@ -76,8 +79,10 @@ class Retrier:
                 _log.exception("on_attempt failed")
 
 
-def _give_up(call: Call, last: Problem) -> NoReturn:
-    cause = ApiError(last) if last.status else None
+def _give_up(call: Call, reply: Reply, earlier: Reply | None) -> NoReturn:
+    problem = Problem.from_json(reply.status, reply.body)
+    cause = ApiError(problem) if problem.status else None
+    last = f"{problem}, after {Problem.from_json(earlier.status, earlier.body)}" if earlier else str(problem)
     if call.uncertain:
         message = f"the request may or may not have taken effect: {last}"
         raise OutcomeUnknownError(message, request_id=call.request_id) from cause

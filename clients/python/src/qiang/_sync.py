@@ -16,6 +16,7 @@ from ._client import AsyncClient
 from ._errors import UnavailableError
 from ._feed import AsyncChangeFeed
 from ._results import Attempt, FeedPosition
+from ._sales_view import WAIT_STEP_S, BaseSalesView, Snapshot
 from ._threads import new_loop, new_signal, start_thread
 from ._types import Change
 
@@ -147,6 +148,52 @@ class ChangeFeed:
         return self._worker.next(self._feed)
 
 
+class SalesView(BaseSalesView):
+    """The running and next sales of one channel. Share it among all threads.
+
+    After a fork, the child has its parent's sales, and starts its own polls when it first uses the view.
+    """
+
+    def __init__(self, worker: Callable[[], _Worker], channel: str) -> None:
+        super().__init__()
+        self._worker = worker
+        self._channel = channel
+        self._pid = os.getpid()
+        # By process id. Only the thread of that process's worker changes it.
+        self._polls: dict[int, asyncio.Task[None]] = {}
+        worker().run(self._start(worker().client))
+
+    async def _start(self, client: AsyncClient) -> None:
+        if os.getpid() not in self._polls:
+            self._polls[os.getpid()] = client._start_polling(self, self._channel)
+
+    async def _stop(self) -> None:
+        if poll := self._polls.get(os.getpid()):
+            poll.cancel()
+
+    def _current(self) -> Snapshot:
+        if self._pid != os.getpid() and not self._closed:
+            with contextlib.suppress(UnavailableError):
+                self._worker().run(self._start(self._worker().client))
+            self._pid = os.getpid()
+        return self._snapshot
+
+    def wait_until_fresh(self, seconds: float) -> bool:
+        """Returns False if the view is still stale after that time."""
+        deadline = time.monotonic() + seconds
+        while self.stale:
+            if self._closed or time.monotonic() >= deadline:
+                return False
+            time.sleep(WAIT_STEP_S)
+        return True
+
+    def close(self) -> None:
+        """Stops the polls. Closing the client does so too."""
+        self._closed = True
+        with contextlib.suppress(UnavailableError):
+            self._worker().run(self._stop())
+
+
 def _blocking(
     method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate["Client", P], T]:
@@ -220,7 +267,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Rejects new calls, and waits up to the timeout for calls on orders and for background cancels."""
+        """Closes the views, and rejects new calls. Waits up to the timeout for calls on orders and for cancels."""
         self._worker().close()
 
     reserve = _blocking(AsyncClient.reserve)
@@ -245,6 +292,13 @@ class Client:
     availability = _blocking(AsyncClient.availability)
     availability_list = _blocking(AsyncClient.availability_list)
     erase = _blocking(AsyncClient.erase)
+
+    def sales_view(self, channel: str) -> SalesView:
+        """Keeps the running and next sales of a channel in memory, and polls them every second.
+
+        Create one view for each channel. It does not wait for the first load.
+        """
+        return SalesView(self._worker, channel)
 
     def changes(
         self,

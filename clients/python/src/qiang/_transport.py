@@ -34,6 +34,8 @@ class Request:
     content_type: str = "application/json"
     # Every node answers it from its own replica, so it goes to a near node, and calls may share it.
     any_node: bool = False
+    # The node sends no body if it still has this tag. Such a request must not be shared.
+    etag: str | None = None
 
     @property
     def route(self) -> str:
@@ -68,6 +70,8 @@ class Transport:
             headers = new_headers(self.http.token() if token is None else token, call.traceparent, request.content_type)
         except HttpError as error:
             return Reply.failure(str(error), False)
+        if request.etag:
+            headers["if-none-match"] = request.etag
         call.trace, trace.request_id = trace, headers["x-request-id"]
         self.health.begin_request()
         exchange = _Exchange(self, request, headers, trace, loop, call.deadline)
@@ -114,7 +118,8 @@ class _Exchange:
 
     def _send_copy(self) -> None:
         nodes, request = self._transport.nodes, self._request
-        self._trace.node = self._node = nodes.pick_near() if request.any_node else nodes.pick(request.node)
+        is_free = request.any_node and not request.node
+        self._trace.node = self._node = nodes.pick_near() if is_free else nodes.pick(request.node)
         self._stalled_at = monotonic() + request.wait_s + STALL_DELAYS * self._transport.hedge_delay_s
         self._copies.append(self._loop.create_task(self._send(self._node)))
 
@@ -126,7 +131,10 @@ class _Exchange:
         except HttpError as error:
             reply = Reply.failure(f"{node.url}: {error}", error.sent)
         else:
-            reply = Reply.of(response.status, response.json)
+            is_unchanged = response.status == 304 and request.etag
+            reply = Reply(304, {}, is_unchanged=True) if is_unchanged else Reply.of(response.status, response.json)
+            if request.any_node:
+                reply.etag, reply.server_time = response.headers.get("etag"), response.headers.get("qiang-server-time")
             if (retry_after := response.headers.get("retry-after")) and re.fullmatch("[0-9]{1,9}", retry_after):
                 reply.retry_after_s = float(retry_after)
             leader = response.headers.get("qiang-leader", "")
