@@ -13,15 +13,23 @@ from shop.catalogue import PRODUCTS
 class Buyer(ABC):
     """A buyer with one cart. A method that returns a string returns the reason for a refusal."""
 
-    # Each settled order's buyer, id and money after refunds.
+    # The stored position in the change feed. Empty if the shop does not read it.
+    FEED: ClassVar[str]
+    # Each paid order's buyer, id and money after refunds.
     ORDERS: ClassVar[str]
     # Each settled line's buyer, SKU, promotion, units to ship and unit price.
     LINES: ClassVar[str]
-    # Each SKU's free stock.
+    # Each SKU's unsold stock.
     STOCK: ClassVar[str]
+    # Each message for a person, with its order's id.
+    ALERTS: ClassVar[str]
+    # The jobs that are not done.
+    JOBS: ClassVar[str]
+    # The write with which the shop records that the provider has refunded.
+    REFUND_COMMIT: ClassVar[str]
 
     def __init__(self, name: str, url: str) -> None:
-        self.name = name
+        self.name, self.url = name, url
         jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
         self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
 
@@ -39,24 +47,39 @@ class Buyer(ABC):
     async def check_out(self) -> str | None: ...
 
     @abstractmethod
-    async def pay(self, card: str = "good") -> str | None: ...
+    async def pay(self, card: str = "") -> str | None: ...
 
     @abstractmethod
     async def cancel(self) -> None:
         """Cancels the order after its checkout."""
 
     @abstractmethod
-    async def get_refund(self, sku: str) -> None: ...
+    async def get_refund(self, sku: str) -> None:
+        """The shop's staff press its refund button for this product."""
+
+    @abstractmethod
+    async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
+        """The shop's staff add or exchange one unit: from this sale if qiang agrees, and else from ordinary stock."""
+
+    @abstractmethod
+    async def sign_in(self) -> None:
+        """The guest signs in to an account with another name."""
 
 
 class ShopBuyer(Buyer):
     """Keeps the cart as static/shop.js does."""
 
-    ORDERS = """SELECT buyer, order_id, total_cents - refunded_cents FROM orders
-        WHERE state = 'confirmed' OR payment = 'refunded'"""
-    LINES = """SELECT buyer, sku, promotion_id, allocated, price_cents FROM orders JOIN lines USING (order_id)
+    FEED = "SELECT cursor FROM feed"
+    ORDERS = "SELECT buyer, order_id, total_cents - refunded_cents FROM orders WHERE payment != 'none'"
+    LINES = """SELECT buyer, sku, promotion_id, kept, price_cents FROM orders JOIN lines USING (order_id)
         WHERE state = 'confirmed'"""
-    STOCK = "SELECT sku, units FROM stock"
+    # An unpaid order keeps its stock until the deadline that the shop knows.
+    STOCK = """SELECT sku, units + (SELECT total(kept) FROM lines JOIN orders USING (order_id)
+            WHERE sku = stock.sku AND state = 'held' AND payment = 'none' AND julianday(pay_by) > julianday())
+        FROM stock"""
+    ALERTS = "SELECT order_id, message FROM alerts"
+    JOBS = "SELECT order_id FROM jobs UNION ALL SELECT order_id FROM refunds"
+    REFUND_COMMIT = "DELETE ON refunds"
 
     def __init__(self, name: str, url: str) -> None:
         super().__init__(name, url)
@@ -90,7 +113,7 @@ class ShopBuyer(Buyer):
                 line.update(await self._product(sku))
         return refusal
 
-    async def pay(self, card: str = "good") -> str | None:
+    async def pay(self, card: str = "") -> str | None:
         return await self._act("POST", f"/pay?card={card}")
 
     async def cancel(self) -> None:
@@ -99,22 +122,42 @@ class ShopBuyer(Buyer):
     async def get_refund(self, sku: str) -> None:
         assert await self._act("POST", f"/refund/{sku}") is None
 
+    async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
+        path, line = f"/lines?instead_of={instead_of or ''}", await self._product(sku) | {"quantity": 1}
+        if await self._act("POST", path, line | {"promotion_id": sale}):
+            ordinary = {"promotion_id": None, "price_cents": line["usual_cents"]}
+            assert await self._act("POST", path, line | ordinary) is None
+
+    async def sign_in(self) -> None:
+        await self.http.post(f"/api/sign-in/account{self.name}", raise_for_status=True)
+
 
 class OscarBuyer(Buyer):
     """A guest who fills in Oscar's forms."""
 
-    ORDERS = """SELECT replace(guest_email, '@example.com', ''), number, round(100 * (amount_debited - amount_refunded))
-        FROM order_order o JOIN payment_source ON order_id = o.id WHERE status != 'Paid'"""
-    LINES = """SELECT replace(guest_email, '@example.com', ''), upc, promotion_id, num_allocated,
+    FEED = ""
+    # An address such as b1+account@example.com belongs to the buyer b1.
+    _ORDERS = """WITH o AS (
+        SELECT o.*, rtrim(coalesce(email, guest_email), '+account@example.com') AS buyer
+        FROM order_order o LEFT JOIN auth_user u ON u.id = user_id)"""
+    ORDERS = f"""{_ORDERS} SELECT buyer, number, round(100 * (amount_debited - amount_refunded))
+        FROM o JOIN payment_source ON order_id = o.id"""
+    LINES = f"""{_ORDERS} SELECT buyer, upc, json_extract(quotes, '$.' || upc || '[0]'), num_allocated,
             round(100 * unit_price_incl_tax)
-        FROM order_order o JOIN order_line l ON order_id = o.id
-        LEFT JOIN store_quote q ON q.basket_id = o.basket_id AND q.product_id = l.product_id WHERE o.status != 'Paid'"""
+        FROM o JOIN order_line l ON l.order_id = o.id LEFT JOIN store_saleorder s ON s.order_id = o.id
+        WHERE o.status != 'Unsettled'"""
     STOCK = "SELECT partner_sku, num_in_stock - coalesce(num_allocated, 0) FROM partner_stockrecord"
+    ALERTS = """SELECT number, message FROM order_ordernote JOIN order_order o ON o.id = order_id
+        WHERE message LIKE '%qiang%'"""
+    JOBS = "SELECT order_id FROM store_saleorder WHERE pending"
+    REFUND_COMMIT = "UPDATE ON payment_source"
 
     def __init__(self, name: str, url: str) -> None:
         super().__init__(name, url)
-        self._url, self._number = url, ""
         self._cart: dict[str, int] = {}
+        # The number of the last order, and the order and the position of each product that she has paid.
+        self._number = ""
+        self._paid: dict[str, tuple[str, int]] = {}
 
     async def _get(self, path: str) -> str:
         async with self.http.get(path, raise_for_status=True) as response:
@@ -151,23 +194,39 @@ class OscarBuyer(Buyer):
         page = await self._get("/checkout/preview/")
         return None if 'value="place_order"' in page else find(r"your sale goods \((\w+)\)", page)
 
-    async def pay(self, card: str = "good") -> str | None:
-        page = await self._post("/checkout/preview/", {"action": "place_order", "card": card})
+    async def pay(self, card: str = "") -> str | None:
+        page = await self._post("/checkout/preview/", {"action": "place_order", "card": card or self.name})
         if "card was declined" in page:
             return "declined"
-        self._number = find(r"Order (\d+-\d+)", page)
+        if "your sale goods (" in page:
+            return find(r"your sale goods \((\w+)\)", page)
+        self._number = find(r"Order (\d+)", page)
+        self._paid |= {sku: (self._number, position) for position, sku in enumerate(self._cart)}
+        self._cart = {}
         return None
 
     async def cancel(self) -> None:
         # Oscar has an order only once it is paid.
         await self.pay()
-        await self._cancel_in_dashboard(None)
+        await self._cancel_in_dashboard(self._number, None)
 
     async def get_refund(self, sku: str) -> None:
-        await self._cancel_in_dashboard(list(self._cart).index(sku))
+        await self._cancel_in_dashboard(*self._paid[sku])
 
-    async def _cancel_in_dashboard(self, position: int | None) -> None:
-        staff, path = OscarBuyer("staff", self._url), f"/dashboard/orders/{self._number}/"
+    async def get_more(self, sku: str, sale: str, instead_of: str | None = None) -> None:
+        # Oscar's staff cannot edit an order's lines, so a further unit is a new order.
+        await self.choose(**{sku: 1})
+        assert await self.check_out() is None
+        assert await self.pay() is None
+        if instead_of:
+            await self.get_refund(instead_of)
+
+    async def sign_in(self) -> None:
+        form = {"email": f"{self.name}+account@example.com", "password1": "a-long-one", "password2": "a-long-one"}
+        assert "Logout" in await self._post("/accounts/register/", form)
+
+    async def _cancel_in_dashboard(self, number: str, position: int | None) -> None:
+        staff, path = OscarBuyer("staff", self.url), f"/dashboard/orders/{number}/"
         async with staff.http:
             await staff._get("/dashboard/login/")
             login = {"username": "staff@example.com", "password": "example"}

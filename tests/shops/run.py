@@ -10,13 +10,14 @@ import json
 import os
 import random
 import tempfile
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
 from qiang import AsyncClient
 
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from network import Network
-from scenarios import QUICK_SCENARIOS, SCENARIOS
+from scenarios import NEED_FEED, QUICK_SCENARIOS, RETENTION_MS, RETENTION_SCENARIOS, SCENARIOS, Scenario
 from stage import WITHIN_S, Stage, eventually
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -25,12 +26,16 @@ BUYERS: dict[str, type[Buyer]] = {"shop": ShopBuyer, "oscar": OscarBuyer}
 SCENARIOS_PER_KILL = 6
 
 
-async def play(stage: Stage, leader: int, arguments: argparse.Namespace) -> None:
-    scenarios = (QUICK_SCENARIOS if arguments.quick else SCENARIOS) * arguments.rounds
+def chosen(scenarios: Iterable[Scenario], arguments: argparse.Namespace) -> list[Scenario]:
+    possible = [it for it in scenarios if BUYERS[arguments.shop].FEED or it not in NEED_FEED]
+    return [it for it in possible if arguments.only in it.__name__]
+
+
+async def play(stage: Stage, leader: int, scenarios: list[Scenario], arguments: argparse.Namespace) -> None:
     chance = random.Random(arguments.seed)
     chance.shuffle(scenarios)
     # A fault waits for the next payment, so none is planned for the last scenarios.
-    early = range(len(scenarios) * 2 // 3)
+    early = range(len(scenarios) * 2 // 3 or 1)
     shop_kills, leader_kill = chance.sample(early, len(scenarios) // SCENARIOS_PER_KILL), chance.choice(early)
     await stage.start_shop()
     assert "Charging cable" in await stage.visitor.catalogue()
@@ -45,23 +50,49 @@ async def play(stage: Stage, leader: int, arguments: argparse.Namespace) -> None
     print(f"the books agree after {len(scenarios)} scenarios with seed {arguments.seed}")
 
 
-async def main(arguments: argparse.Namespace) -> None:
-    print(f"seed {arguments.seed}")
+@contextlib.asynccontextmanager
+async def staged(shop: str, port: int, size: int, config: str | None = None) -> AsyncIterator[tuple[Stage, int]]:
+    """Starts a cluster of this size. Yields its stage, and the process id of its leader."""
     async with contextlib.AsyncExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory())
-        command = [os.environ["QIANG_BINARY"], "demo", f"--base-port={arguments.port}", "-o", "json"]
+        folder, binary = stack.enter_context(tempfile.TemporaryDirectory()), os.environ["QIANG_BINARY"]
+        command = [binary, "demo", f"--nodes={size}", f"--base-port={port}", "-o", "json"]
         demo = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
         stack.push_async_callback(demo.wait)
         stack.callback(demo.terminate)
         assert demo.stdout
         nodes = json.loads(await demo.stdout.readline())["nodes"]
+        if config:
+            command = [binary, "config", "set", config, "--yes", f"--server={nodes[0]['http']}"]
+            setter = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.DEVNULL)
+            assert await setter.wait() == 0
         urls, network = [f"http://{node['http']}" for node in nodes], Network()
         qiang = await stack.enter_async_context(AsyncClient(urls, timeout=WITHIN_S))
-        command = [f"{EXAMPLES}/{arguments.shop}/run", *[f"--qiang={await network.route_to(url)}" for url in urls]]
-        stage = Stage(command, BUYERS[arguments.shop], arguments.port + len(nodes), folder, qiang, network)
+        command = [f"{EXAMPLES}/{shop}/run", *[f"--qiang={await network.route_to(url)}" for url in urls]]
+        stage = Stage(command, BUYERS[shop], port + size, folder, qiang, network)
         stack.push_async_callback(stage.close)
         # Node 1 leads a demo cluster.
-        await play(stage, nodes[0]["pid"], arguments)
+        yield stage, nodes[0]["pid"]
+
+
+async def play_alone(scenario: Scenario, shop: str, port: int) -> None:
+    async with staged(shop, port, 1, f"{RETENTION_SCENARIOS[scenario]}={RETENTION_MS}") as (stage, _):
+        await stage.start_shop()
+        await scenario(stage)
+        print(f"{scenario.__name__} has passed", flush=True)
+
+
+async def main(arguments: argparse.Namespace) -> None:
+    print(f"seed {arguments.seed}")
+    shuffled = chosen(QUICK_SCENARIOS if arguments.quick else SCENARIOS, arguments) * arguments.rounds
+    alone = [] if arguments.quick else chosen(RETENTION_SCENARIOS, arguments)
+    assert shuffled or alone, f"no scenario of this shop has {arguments.only!r} in its name"
+    if shuffled:
+        async with staged(arguments.shop, arguments.port, 4) as (stage, leader):
+            await play(stage, leader, shuffled, arguments)
+    # These mostly wait, so they run side by side, each on two ports.
+    async with asyncio.TaskGroup() as tasks:
+        for number, scenario in enumerate(alone):
+            tasks.create_task(play_alone(scenario, arguments.shop, arguments.port + 2 * number))
 
 
 if __name__ == "__main__":
@@ -70,5 +101,6 @@ if __name__ == "__main__":
     parser.add_argument("--seed", type=int, default=os.environ.get("TEST_SEED", "1"))
     parser.add_argument("--rounds", type=int, default=1, help="how often each scenario runs")
     parser.add_argument("--quick", action="store_true", help="run only a few scenarios")
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only the scenarios with this in their names")
     parser.add_argument("--port", type=int, default=27600, help="the first of five ports; peers use 100 more")
     asyncio.run(main(parser.parse_args()))

@@ -2,22 +2,33 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
 
-from qiang import Limits
+from qiang import ApiError, FeedPosition, Limits
 
 from shop.catalogue import PRODUCTS
-from stage import SALE, Stage
+from stage import SALE, Stage, eventually
 
 MUG, CABLE = PRODUCTS["mug"].usual_cents, PRODUCTS["cable"].usual_cents
 # The default timeout of a call of the client library.
 CLIENT_TIMEOUT_S = 10
+# The shortest retention of orders and flows, and how long qiang may take to delete them.
+RETENTION_MS = 60_000
+DELETES_WITHIN_S = 300
 
 Scenario = Callable[[Stage], Awaitable[None]]
 SCENARIOS: list[Scenario] = []
+# These scenarios start in qiang's console, so a shop without the change feed skips them.
+NEED_FEED: set[Scenario] = set()
 
 
 def scenario(function: Scenario) -> Scenario:
     SCENARIOS.append(function)
+    return function
+
+
+def needs_feed(function: Scenario) -> Scenario:
+    NEED_FEED.add(function)
     return function
 
 
@@ -35,7 +46,7 @@ async def twenty_buyers_compete_for_five_units(s: Stage) -> None:
     buyers = [s.buyer() for _ in range(20)]
     for buyer in buyers:
         await buyer.choose(mug=1)
-    refusals = await asyncio.gather(*(buyer.check_out() for buyer in buyers))
+    refusals = await asyncio.gather(*(s.checks_out(buyer) for buyer in buyers))
     assert (refusals.count(None), refusals.count("sold_out")) == (5, 15), refusals
     for buyer, refusal in zip(buyers, refusals, strict=True):
         if not refusal:
@@ -69,7 +80,7 @@ async def the_price_changes_before_the_checkout(s: Stage) -> None:
     await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
     await s.shows("mug", 1_500)
     for buyer in (ann, bob):
-        assert await buyer.check_out() == "price_changed"
+        assert await s.checks_out(buyer) == "price_changed"
         await s.pays(await s.reserves(buyer), 3_000, mug=2)
     await s.pays(await s.reserves(cai), SALE, mug=1)
 
@@ -108,6 +119,7 @@ async def the_shop_refunds_the_only_sale_line_of_a_mixed_order(s: Stage) -> None
 
 
 @scenario
+@needs_feed
 async def support_refunds_in_qiang(s: Stage) -> None:
     sale = await s.sale("mug", 2)
     await s.pays(ann := await s.reserves(mug=2, cable=1), 2 * SALE + CABLE, mug=2, cable=1)
@@ -146,7 +158,7 @@ async def one_of_two_sales_is_called_off(s: Stage) -> None:
 async def a_buyer_returns_after_support_has_cancelled_her_order(s: Stage) -> None:
     sale, ann = await s.sale("mug", 5), await s.reserves(mug=1)
     assert await s.qiang.cancel(await s.order_id(sale), reason="user")
-    assert await ann.check_out() == "order_returned"
+    assert await s.checks_out(ann) == "order_returned"
     await s.pays(await s.reserves(ann), SALE, mug=1)
 
 
@@ -166,7 +178,7 @@ async def a_buyer_goes_back_to_the_cart_with_the_last_unit(s: Stage) -> None:
     ann = await s.reserves(mug=1)
     await s.shows("mug", MUG)
     await ann.choose(cable=1)
-    assert await rival.check_out() == "sold_out"
+    assert await s.checks_out(rival) == "sold_out"
     await s.pays(await s.reserves(ann), SALE + CABLE, mug=1, cable=1)
 
 
@@ -198,23 +210,269 @@ async def a_payment_arrives_while_qiang_is_down(s: Stage) -> None:
 @scenario
 async def twelve_buyers_check_out_while_qiang_is_down(s: Stage) -> None:
     await s.sale("mug", 50)
-    first, *others = buyers = [s.buyer() for _ in range(13)]
+    buyers = [s.buyer() for _ in range(12)]
     for buyer in buyers:
         await buyer.choose(mug=1)
     s.network.cut()
-    assert await first.check_out() == "unavailable"
-    await asyncio.sleep(1)
-    crowd = asyncio.gather(*(buyer.check_out() for buyer in others))
-    await asyncio.sleep(0.1)
-    # The outage is known by now. A page behind checkouts that wait for qiang would exceed this deadline.
+    # The client does not know of the outage yet, so each checkout waits for its own timeout.
     async with asyncio.timeout(CLIENT_TIMEOUT_S - 1):
-        assert await s.visitor.price("cable") == CABLE
-    assert await crowd == ["unavailable"] * 12
+        crowd = asyncio.gather(*(buyer.check_out() for buyer in buyers))
+        await asyncio.sleep(0.1)
+        async with asyncio.timeout(CLIENT_TIMEOUT_S / 2):
+            assert await s.visitor.price("cable") == CABLE
+        assert await crowd == ["unavailable"] * 12
     ann = await s.reserves(cable=1)
     assert await ann.pay() is None
     await s.gets(ann, CABLE, cable=1)
     s.network.is_down = False
 
+
+@scenario
+async def the_shop_starts_and_refunds_while_qiang_is_down(s: Stage) -> None:
+    await s.sale("mug", 1)
+    await s.pays(ann := await s.reserves(mug=1, cable=1), SALE + CABLE, mug=1, cable=1)
+    s.network.cut()
+    await s.kill_shop()
+    await s.start_shop()
+    await ann.get_refund("mug")
+    s.expect(ann, CABLE, cable=1)
+    await s.has_money_right()
+    s.network.is_down = False
+    await s.gets(ann, CABLE, cable=1)
+
+
+@scenario
+async def the_shop_exchanges_a_size_and_everything_comes_back(s: Stage) -> None:
+    _, large = await asyncio.gather(s.sale("mug", 1), s.sale("lamp", 1))
+    await s.pays(ann := await s.reserves(mug=1, cable=1), SALE + CABLE, mug=1, cable=1)
+    await ann.get_more("lamp", large, instead_of="mug")
+    await s.gets(ann, SALE + CABLE, lamp=1, cable=1)
+    assert (await s.qiang.get_promotion(large)).confirmed == 1
+    for sku in ("lamp", "cable"):
+        await ann.get_refund(sku)
+    await s.gets(ann, 0)
+
+
+@scenario
+@needs_feed
+async def support_exchanges_a_size_in_qiang_and_everything_comes_back(s: Stage) -> None:
+    for keeps_price in (True, False):
+        medium, large = await asyncio.gather(s.sale("mug", 1), s.sale("lamp", 1))
+        await s.qiang.merge_promotion(large, price={"promotion_cents": SALE - 200})
+        await s.pays(ann := await s.reserves(mug=1, cable=1), SALE + CABLE, mug=1, cable=1)
+        order_id = await s.order_id(medium)
+        assert await s.qiang.change_order(
+            order_id, items={medium: 0}, take={large: 1}, keep_price=keeps_price, refund=not keeps_price
+        )
+        await s.alerts(order_id, "exchanged")
+        await s.has_money_right()
+        for sku in ("mug", "cable"):
+            await ann.get_refund(sku)
+        s.expect(ann, 0)
+        await s.has_money_right()
+        # The person who was told releases the other size.
+        assert await s.qiang.cancel(order_id, reason="user", refund=True)
+        await s.gets(ann, 0)
+        await s.end_scenario()
+
+
+@scenario
+@needs_feed
+async def a_person_repeats_an_exchange_of_the_console_in_the_shop(s: Stage) -> None:
+    medium, large = await asyncio.gather(s.sale("mug", 1), s.sale("lamp", 1))
+    await s.pays(ann := await s.reserves(mug=1), SALE, mug=1)
+    order_id = await s.order_id(medium)
+    assert await s.qiang.change_order(order_id, items={medium: 0}, take={large: 1}, keep_price=True)
+    await s.alerts(order_id, "exchanged")
+    await ann.get_more("lamp", large, instead_of="mug")
+    await s.gets(ann, SALE, lamp=1)
+    assert await s.qiang.cancel(order_id, reason="user", refund=True)
+    await s.gets(ann, 0)
+
+
+@scenario
+async def the_shop_adds_sale_units_until_the_sale_is_sold_out(s: Stage) -> None:
+    sale = await s.sale("mug", 2)
+    await s.pays(ann := await s.reserves(mug=1), SALE, mug=1)
+    await ann.get_more("mug", sale)
+    await s.gets(ann, 2 * SALE, mug=2)
+    await s.shows("mug", MUG)
+    await ann.get_more("mug", sale)
+    await s.gets(ann, 2 * SALE + MUG, mug=3)
+
+
+@scenario
+async def staff_release_a_unit_in_qiang_and_press_the_refund_button(s: Stage) -> None:
+    # They press it at once, or after the shop has read the change.
+    for waits in {False, s.reads_feed}:
+        sale = await s.sale("mug", 2)
+        await s.pays(ann := await s.reserves(mug=2, cable=1), 2 * SALE + CABLE, mug=2, cable=1)
+        assert await s.qiang.change_order(await s.order_id(sale), items={sale: 1}, refund=True)
+        if waits:
+            await s.gets(ann, SALE + CABLE, mug=1, cable=1)
+        await ann.get_refund("mug")
+        await s.gets(ann, CABLE, cable=1)
+        await s.end_scenario()
+
+
+@scenario
+async def the_shop_dies_between_a_refund_and_its_commit(s: Stage) -> None:
+    sale, _ = await asyncio.gather(s.sale("mug", 1), s.sale("lamp", 1))
+    ann = await s.reserves(mug=1, lamp=1, cable=1)
+    await s.qiang.call_off_promotion(sale)
+    async with s.dies_after_the_next_refund():
+        assert await ann.pay() is None
+    await s.gets(ann, SALE + CABLE, lamp=1, cable=1)
+    async with s.dies_after_the_next_refund():
+        await ann.get_refund("lamp")
+    await ann.get_refund("lamp")
+    await s.gets(ann, CABLE, cable=1)
+
+
+@scenario
+async def a_page_is_still_open_after_the_expiry_and_the_sell_out(s: Stage) -> None:
+    sale, bob = await s.sale("mug", 1, payment_timeout_ms=1_000), s.buyer()
+    await bob.choose(mug=1)
+    ann = await s.reserves(mug=1, cable=1)
+    await s.holds(sale, 0)
+    await s.qiang.merge_promotion(sale, payment_timeout_ms=600_000)
+    await s.pays(await s.reserves(bob), SALE, mug=1)
+    assert await ann.pay() == "sold_out"
+    await s.gets(ann, 0)
+
+
+@scenario
+async def a_page_is_still_open_after_the_expiry_and_the_unit_is_free(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, payment_timeout_ms=1_000), await s.reserves(mug=1)
+    await s.holds(sale, 0)
+    await s.pays(ann, SALE, mug=1)
+
+
+@scenario
+async def a_bank_transfer_arrives_after_the_usual_deadline(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, payment_timeout_ms=5_000), await s.reserves(mug=1)
+    assert await s.qiang.change_order(await s.order_id(sale), pay_by=datetime.now(UTC) + timedelta(days=7))
+    await asyncio.sleep(7)
+    await s.holds(sale, 1)
+    await s.pays(ann, SALE, mug=1)
+
+
+@scenario
+async def a_guest_signs_in_while_she_holds_the_last_unit(s: Stage) -> None:
+    await s.sale("mug", 1)
+    ann = await s.reserves(mug=1)
+    await s.shows("mug", MUG)
+    await ann.sign_in()
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
+@scenario
+async def the_limit_counts_the_card_that_pays(s: Stage) -> None:
+    await s.sale("mug", 9, limits=Limits(per_key={"card": 1}))
+    for units in (1, 0, 0):
+        buyer = await s.reserves(mug=1)
+        assert await buyer.pay("declined") == "declined"
+        assert await (await s.reserves(buyer)).pay("shared") is None
+        await s.gets(buyer, units * SALE, mug=units)
+    await s.pays(await s.reserves(mug=1), SALE, mug=1)
+
+
+@scenario
+async def two_sizes_share_a_promotion_whose_price_changes(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9, sku_ids=["mug", "lamp"]), s.buyer()
+    await ann.choose(mug=1, lamp=1)
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
+    await s.shows("mug", 1_500)
+    assert await s.checks_out(ann) == "price_changed"
+    await s.pays(await s.reserves(ann), 3_000, mug=1, lamp=1)
+
+
+@scenario
+async def two_sizes_share_a_promotion_and_a_late_payment_finds_one_unit(s: Stage) -> None:
+    sale, bob = await s.sale("mug", 2, sku_ids=["mug", "lamp"]), s.buyer()
+    await bob.choose(mug=1)
+    ann = await s.reserves(mug=1, lamp=1)
+    await s.expire(sale)
+    await s.pays(await s.reserves(bob), SALE, mug=1)
+    await s.pays(ann, SALE, mug=1)
+
+
+@scenario
+async def two_held_lines_grow_after_their_prices_have_changed(s: Stage) -> None:
+    sales = await asyncio.gather(s.sale("mug", 9), s.sale("cable", 9))
+    ann = await s.reserves(mug=1, cable=1)
+    for sale, sku in zip(sales, ("mug", "cable"), strict=True):
+        await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
+        await s.shows(sku, 1_500)
+    await ann.choose(mug=2, cable=2)
+    assert await s.checks_out(ann) == "price_changed"
+    await s.pays(await s.reserves(ann), 6_000, mug=2, cable=2)
+
+
+async def purges(s: Stage, order_id: str) -> None:
+    async def check() -> None:
+        try:
+            order = await s.qiang.get_order(order_id)
+        except ApiError as error:
+            assert error.code == "order_not_found", error
+        else:
+            raise AssertionError(order)
+
+    await eventually(check, DELETES_WITHIN_S)
+
+
+async def goods_come_back_after_the_purge(s: Stage) -> None:
+    """Meanwhile, another buyer's payment waits in the queue until qiang no longer knows her order."""
+    anns, bobs = await asyncio.gather(s.sale("mug", 1), s.sale("lamp", 1))
+    await s.pays(ann := await s.reserves(mug=1, cable=1), SALE + CABLE, mug=1, cable=1)
+    bob = await s.reserves(lamp=1)
+    orders = [await s.order_id(sale) for sale in (anns, bobs)]
+    s.network.cut()
+    assert await bob.pay() is None
+    assert await s.qiang.cancel(orders[1], reason="user")
+    for sale in (anns, bobs):
+        await s.qiang.delete_promotion(sale)
+    await asyncio.gather(*(purges(s, order_id) for order_id in orders))
+    s.network.is_down = False
+    await s.alerts(orders[1], "order_not_found")
+    s.expect(bob, SALE)
+    await s.has_money_right()
+    for sku in ("mug", "cable"):
+        await ann.get_refund(sku)
+    s.expect(ann, 0)
+    await s.has_money_right()
+    await s.is_idle(but=1)
+
+
+@needs_feed
+async def the_shop_restarts_after_its_place_in_the_feed_was_deleted(s: Stage) -> None:
+    sale = await s.sale("mug", 2)
+    await s.pays(ann := await s.reserves(mug=2), 2 * SALE, mug=2)
+    feed = s.qiang.changes(after=FeedPosition("now"), follow=False)
+    assert not [change async for change in feed]
+    # No change has matched the shop's filter so far.
+    await s.has_read(feed.position.cursor)
+    await s.kill_shop()
+    assert await s.qiang.change_order(await s.order_id(sale), items={sale: 1}, refund=True)
+
+    async def is_deleted() -> None:
+        try:
+            left = [change async for change in s.qiang.changes(after=feed.position, follow=False)]
+        except ApiError as error:
+            assert error.code == "flows_forgotten", error
+        else:
+            raise AssertionError(left)
+
+    await eventually(is_deleted, DELETES_WITHIN_S)
+    await s.start_shop()
+    await s.gets(ann, SALE, mug=1)
+
+
+# Each of these has its own shop and its own node, on which a minute stands for this setting's weeks.
+RETENTION_SCENARIOS: dict[Scenario, str] = {
+    goods_come_back_after_the_purge: "order_retention_ms",
+    the_shop_restarts_after_its_place_in_the_feed_was_deleted: "flow_retention_ms",
+}
 
 QUICK_SCENARIOS = [
     the_cart_is_edited,

@@ -2,16 +2,18 @@
 
 import asyncio
 import contextlib
+import functools
 import os
 import random
 import signal
 import sqlite3
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import aiohttp
 from qiang import ApiError, AsyncClient, Price
 
 from buyers import Buyer
@@ -22,10 +24,11 @@ WITHIN_S = 60
 STOCK = 10_000
 # The price of a sale, unless a scenario changes it.
 SALE = 1_000
+MONEY = "SELECT reference, cents FROM charges UNION ALL SELECT reference, -cents FROM refunds"
 
 
-async def eventually(check: Callable[[], Awaitable[None]]) -> None:
-    deadline, pause_s = time.monotonic() + WITHIN_S, 0.05
+async def eventually(check: Callable[[], Awaitable[None]], within_s: float = WITHIN_S) -> None:
+    deadline, pause_s = time.monotonic() + within_s, 0.05
     while time.monotonic() < deadline:
         with contextlib.suppress(AssertionError):
             return await check()
@@ -42,7 +45,7 @@ class Stage:
     def __init__(
         self, command: list[str], buyer: type[Buyer], port: int, folder: str, qiang: AsyncClient, network: Network
     ) -> None:
-        self.qiang, self.network = qiang, network
+        self.qiang, self.network, self.reads_feed = qiang, network, bool(buyer.FEED)
         self._database, self._url, self._buyer_class = f"{folder}/shop.db", f"http://127.0.0.1:{port}", buyer
         self._command = [*command, f"--port={port}", f"--database={self._database}", f"--stock={STOCK}"]
         self._process: asyncio.subprocess.Process | None = None
@@ -50,6 +53,7 @@ class Stage:
         self._sales: list[str] = []
         self._open_sales: list[str] = []
         self._expected: dict[str, tuple[int, Counter[str]]] = {}
+        self._alerted: set[str] = set()
         self.visitor = self.buyer()
         # The faults that follow the next payment.
         self.kills_shop = False
@@ -62,7 +66,8 @@ class Stage:
 
     async def kill_shop(self) -> None:
         if self._process and self._process.returncode is None:
-            self._process.kill()
+            with contextlib.suppress(ProcessLookupError):
+                self._process.kill()
             await self._process.wait()
 
     async def close(self) -> None:
@@ -75,11 +80,12 @@ class Stage:
         return self._buyers[-1]
 
     async def sale(self, sku: str, units: int, *, is_shown: bool = True, currency: str = CURRENCY, **terms: Any) -> str:
+        terms = {"sku_ids": [sku], **terms}
         sale = f"sale-{len(self._sales)}"
         self._sales.append(sale)
         self._open_sales.append(sale)
         price = Price(original_cents=PRODUCTS[sku].usual_cents, promotion_cents=SALE, currency=currency)
-        await self.qiang.create_promotion(sale, quantity=units, sku_ids=[sku], price=price, **terms)
+        await self.qiang.create_promotion(sale, quantity=units, price=price, **terms)
         if is_shown:
             await self.shows(sku, SALE)
         return sale
@@ -99,8 +105,19 @@ class Stage:
     async def reserves(self, buyer: Buyer | None = None, /, **units: int) -> Buyer:
         buyer = buyer or self.buyer()
         await buyer.choose(**units)
-        assert (refusal := await buyer.check_out()) is None, refusal
+        assert (refusal := await self.checks_out(buyer)) is None, refusal
         return buyer
+
+    async def checks_out(self, buyer: Buyer) -> str | None:
+        """A shop waits only briefly for qiang, so on a busy machine the buyer may have to try again."""
+        refusals: list[str | None] = []
+
+        async def check() -> None:
+            refusals.append(await buyer.check_out())
+            assert refusals[-1] != "unavailable", refusals
+
+        await eventually(check)
+        return refusals[-1]
 
     async def order_id(self, sale: str) -> str:
         (order,) = [order async for order in self.qiang.list_orders(promotion_id=sale)]
@@ -132,13 +149,63 @@ class Stage:
         await self.gets(buyer, cents, **units)
 
     async def gets(self, buyer: Buyer, cents: int, **units: int) -> None:
-        self._expected[buyer.name] = (cents, Counter(units))
+        self.expect(buyer, cents, **units)
         await eventually(lambda: self.compare_books(self._open_sales))
+
+    def expect(self, buyer: Buyer, cents: int, **units: int) -> None:
+        self._expected[buyer.name] = (cents, Counter(units))
+
+    async def has_money_right(self) -> None:
+        """Compares the shop with its provider, and leaves qiang out."""
+        await eventually(lambda: self.compare_books([]))
+
+    async def is_idle(self, but: int = 0) -> None:
+        """Waits until the shop has finished its jobs, except for this many."""
+
+        async def check() -> None:
+            assert len(jobs := query(self._database, self._buyer_class.JOBS)) == but, jobs
+
+        await eventually(check)
+
+    async def has_read(self, cursor: str) -> None:
+        async def check() -> None:
+            stored = query(self._database, self._buyer_class.FEED)
+            assert stored and stored[0][0] >= cursor, f"{stored} is before {cursor}"
+
+        await eventually(check)
+
+    async def alerts(self, order_id: str, word: str) -> None:
+        async def check() -> None:
+            alerts = query(self._database, self._buyer_class.ALERTS)
+            assert any(order == order_id and word in message for order, message in alerts), alerts
+
+        await eventually(check)
+        self._alerted.add(order_id)
+
+    @contextlib.asynccontextmanager
+    async def dies_after_the_next_refund(self) -> AsyncIterator[None]:
+        """The provider refunds, but the shop's commit fails, and the shop is killed."""
+        refunds = functools.partial(query, f"{self._database}.payments", "SELECT * FROM refunds")
+        before, commit = refunds(), self._buyer_class.REFUND_COMMIT
+
+        async def check() -> None:
+            assert refunds() != before, "the provider has refunded nothing"
+
+        query(self._database, f"CREATE TRIGGER crash BEFORE {commit} BEGIN SELECT raise(ABORT, 'planned crash'); END")
+        with contextlib.suppress(aiohttp.ClientError):
+            yield
+        await eventually(check)
+        await self.kill_shop()
+        query(self._database, "DROP TRIGGER crash")
+        await self.start_shop()
 
     async def compare_books(self, sales: list[str]) -> None:
         orders, lines = (query(self._database, it) for it in (self._buyer_class.ORDERS, self._buyer_class.LINES))
-        payments = query(f"{self._database}.payments", "SELECT order_id, paid_cents - refunded_cents FROM payments")
-        differences = {(order_id, cents) for _, order_id, cents in orders} ^ set(payments)
+        payments = Counter[str]()
+        for reference, cents in query(f"{self._database}.payments", MONEY):
+            # A further charge of the order o-1 has a reference such as o-1+2.
+            payments[reference.partition("+")[0]] += cents
+        differences = {(order_id, cents) for _, order_id, cents in orders} ^ set(payments.items())
         assert not differences, f"the shop and the provider differ: {differences}"
         for name in (buyer.name for buyer in self._buyers):
             goods = Counter(sku for buyer, sku, _, units, _ in lines if buyer == name for _ in range(units))
@@ -152,6 +219,7 @@ class Stage:
             assert in_shop == (promotion.confirmed, revenue), f"the shop has {in_shop} of {promotion}"
 
     async def end_scenario(self) -> None:
+        await self.is_idle()
         skus = set()
         while self._open_sales:
             await self.holds(sale := self._open_sales.pop(), 0)
@@ -161,6 +229,8 @@ class Stage:
 
     async def compare_everything(self) -> None:
         await self.compare_books(self._sales)
+        alerts = query(self._database, self._buyer_class.ALERTS)
+        assert {order_id for order_id, _ in alerts} == self._alerted, alerts
         sold = sum((units for _, units in self._expected.values()), Counter[str]())
         stock = dict(query(self._database, self._buyer_class.STOCK))
         assert stock == {sku: STOCK - sold[sku] for sku in PRODUCTS}, f"{stock} is left after selling {sold}"

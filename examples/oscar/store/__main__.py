@@ -1,8 +1,9 @@
-"""Creates the shop's database, and runs its web server and the glue's background jobs."""
+"""Creates the shop's database, and runs its web server and the glue's job."""
 
 import argparse
 import asyncio
-import contextlib
+import logging
+import shutil
 import threading
 import time
 import warnings
@@ -12,9 +13,10 @@ from decimal import Decimal
 import waitress
 from django.apps import apps
 from django.conf import settings
+from django.contrib.staticfiles import finders
 from django.core.management import call_command
 from django.core.wsgi import get_wsgi_application
-from qiang import AsyncClient, OutcomeUnknownError, UnavailableError
+from qiang import AsyncClient, QiangError
 
 from shop import launch
 from shop.catalogue import PRODUCTS
@@ -22,6 +24,8 @@ from shop.catalogue import PRODUCTS
 from .settings import configure
 
 JOB_INTERVAL_S = 0.25
+# While qiang is down, a checkout keeps its thread until its timeout. The other threads serve the ordinary pages.
+WEB_THREADS = 32
 STAFF_EMAIL, STAFF_PASSWORD = "staff@example.com", "example"
 
 
@@ -29,7 +33,9 @@ def create_database(stock: int) -> None:
     # Creating the tables directly is much quicker than running Oscar's migrations.
     settings.MIGRATION_MODULES = {app.label: None for app in apps.get_app_configs()}
     call_command("migrate", run_syncdb=True, skip_checks=True, verbosity=0)
+    # Otherwise the first page puts this image there, and a concurrent page fails.
     settings.MEDIA_ROOT.mkdir(exist_ok=True)
+    shutil.copy(finders.find(f"oscar/img/{settings.OSCAR_MISSING_IMAGE_URL}"), settings.MEDIA_ROOT)
     partner, is_new = apps.get_model("partner.Partner").objects.get_or_create(name="Warehouse")
     if is_new:
         apps.get_model("auth.User").objects.create_superuser("staff", STAFF_EMAIL, STAFF_PASSWORD)
@@ -43,8 +49,10 @@ def create_database(stock: int) -> None:
 
 def repeat(job: Callable[[], None]) -> None:
     while True:
-        with contextlib.suppress(UnavailableError, OutcomeUnknownError):
+        try:
             job()
+        except QiangError as error:
+            logging.warning("a job has failed, and will run again: %s", error)
         time.sleep(JOB_INTERVAL_S)
 
 
@@ -56,19 +64,17 @@ async def serve(_: AsyncClient, arguments: argparse.Namespace) -> None:
     # Models can be imported only after Django is set up.
     from . import glue
 
-    glue.refresh_sales(list(PRODUCTS))
-    server = waitress.create_server(application, host="127.0.0.1", port=arguments.port)
-    jobs = [server.run, lambda: glue.refresh_sales(list(PRODUCTS)), glue.follow_changes, glue.work_through_outbox]
-    threads = [threading.Thread(target=repeat, args=[job], daemon=True) for job in jobs]
+    await asyncio.to_thread(glue.sales.wait_until_fresh, launch.FIRST_PRICES_S)
+    server = waitress.create_server(application, host="127.0.0.1", port=arguments.port, threads=WEB_THREADS)
+    threads = [threading.Thread(target=repeat, args=[job], daemon=True) for job in (server.run, glue.run_jobs)]
     for thread in threads:
         thread.start()
     print(f"Sign in to /dashboard/ as {STAFF_EMAIL}, with the password {STAFF_PASSWORD}")
     launch.announce(server.effective_port, arguments)
     while True:
         await asyncio.sleep(JOB_INTERVAL_S)
-        # If a job fails, for example after the cluster was restored from a backup, the shop must stop selling.
         if not all(thread.is_alive() for thread in threads):
-            raise launch.StartError("a background job has failed")
+            raise launch.StartError("the web server or the job has failed")
 
 
 if __name__ == "__main__":

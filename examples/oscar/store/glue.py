@@ -1,4 +1,4 @@
-"""Connects Oscar to qiang, by the three rules of docs/guides/checkout.md."""
+"""Connects Oscar to qiang, as docs/guides/checkout.md describes."""
 
 import logging
 from collections import Counter
@@ -7,168 +7,152 @@ from typing import Any
 
 from django.conf import settings
 from django.contrib import messages
-from django.db import transaction
+from django.db import connection, transaction
+from django.db.models import F
 from django.db.models.signals import post_save
 from django.shortcuts import redirect
-from django.utils.crypto import salted_hmac
+from django.utils import crypto, timezone
+from oscar.apps.basket.middleware import BasketMiddleware
 from oscar.apps.order.models import Order
 from oscar.apps.partner import prices, strategy
-from qiang import Client, FeedPosition, Line, QiangError
+from qiang import ApiError, Client, Line, QiangError
 
-from .models import Outbox, Position, Quote
-from .payment import CardPaymentView, refund_up_to
+from .models import SaleOrder
+from .payment import CardPaymentView, keep_only
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
 qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN)
-log = logging.getLogger("shop")
-
-# The price and the promotion of each SKU that is on sale. Pages read this cache, and never wait for qiang.
-sales: dict[str, tuple[int, str]] = {}
+sales = qiang.sales_view("web")
 
 
-def refresh_sales(skus: list[str]) -> None:
-    global sales
-    offers = qiang.availability_list(sku_ids=skus, channel="web", current=True).promotions
-    running = [offer for offer in offers if offer.price_state == "promotion" and offer.currency == CURRENCY]
-    found = [(it.current_price_cents or 0, it.promotion_id, sku) for it in running for sku in it.sku_ids]
-    sales = {sku: (cents, sale) for cents, sale, sku in sorted(found, reverse=True)}
+def cart_of(basket: Any) -> Any:
+    """A request reads the cart once, so it reserves, charges and stores the same prices."""
+    basket.cart = getattr(basket, "cart", None) or basket.carts.last() or basket.carts.create()
+    return basket.cart
 
 
-def price_of(cents: int) -> Any:
+def sale_lines(quotes: dict[str, Any], lines: Any) -> list[Line]:
+    found = [(line.quantity, *quotes[line.product.upc]) for line in lines if line.product.upc in quotes]
+    return [Line(sale, units, units * cents, CURRENCY) for units, sale, cents in found]
+
+
+def price_of(cents: Any) -> Any:
     return prices.FixedPrice(CURRENCY, Decimal(cents) / 100, tax=Decimal(0))
 
 
 class SalePrices(strategy.Default):
     def pricing_policy(self, product: Any, stockrecord: Any) -> Any:
-        sale = sales.get(product.upc)
-        return price_of(sale[0]) if sale else super().pricing_policy(product, stockrecord)
+        offer = sales.best_offer(product.upc, CURRENCY)
+        return price_of(offer.current_price_cents) if offer else super().pricing_policy(product, stockrecord)
 
     def fetch_for_line(self, line: Any, stockrecord: Any = None) -> Any:
         """A line of a basket keeps its sale and its price until qiang refuses them."""
+        cart, sku, usual = cart_of(line.basket), line.product.upc, strategy.Default().fetch_for_line(line)
         # "Place order" is a POST, and must charge the prices of the preview.
-        if self.request and self.request.method == "GET" and (sale := sales.get(line.product.upc)):
-            line.basket.quotes.get_or_create(product=line.product, defaults={"cents": sale[0], "promotion_id": sale[1]})
-        usual = strategy.Default().fetch_for_line(line)
-        quote = line.basket.quotes.filter(product=line.product).first()
-        return usual._replace(price=price_of(quote.cents)) if quote else usual
+        is_shown = self.request and self.request.method == "GET"
+        if is_shown and sku not in cart.quotes and (offer := sales.best_offer(sku, CURRENCY)):
+            cart.quotes[sku] = [offer.promotion_id, offer.current_price_cents]
+            cart.save(update_fields=["quotes"])
+        return usual._replace(price=price_of(cart.quotes[sku][1])) if sku in cart.quotes else usual
 
 
-def sale_lines(basket_id: int, lines: Any) -> dict[Any, Line]:
-    """The sale lines of a basket or of its order, each with its form for qiang."""
-    quotes = {quote.product_id: quote for quote in Quote.objects.filter(basket_id=basket_id)}
-    pairs = [(line, quotes[line.product_id]) for line in lines if line.product_id in quotes]
-    return {line: Line(it.promotion_id, line.quantity, line.quantity * it.cents, CURRENCY) for line, it in pairs}
+class Baskets(BasketMiddleware):
+    def merge_baskets(self, master: Any, slave: Any) -> None:
+        """A guest who signs in keeps her order number, her pin and her prices."""
+        slave.carts.update(basket=master)
+        super().merge_baskets(master, slave)
 
 
 class PreviewView(CardPaymentView):
-    """Rule 1: reserve at each checkout."""
-
     def generate_order_number(self, basket: Any) -> str:
-        return f"{super().generate_order_number(basket)}-{self.request.session.get('attempt', 1)}"
+        return str(100_000 + cart_of(basket).pk)
 
     def items(self) -> list[Line]:
-        return list(sale_lines(self.request.basket.id, self.request.basket.all_lines()).values())
-
-    def statement(self, items: list[Line]) -> str | None:
-        return repr((self.generate_order_number(self.request.basket), items)) if items else None
+        return sale_lines(cart_of(self.request.basket).quotes, self.request.basket.all_lines())
 
     def get(self, request: Any, *args: Any, **kwargs: Any) -> Any:
-        items, refusal = self.items(), None
-        if request.session.pop("reserved", None) or items:
-            try:
-                refusal = self.reserve(items)
-            except QiangError:
-                refusal = "unavailable"
-        if refusal and items:
-            messages.error(request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
-            return redirect("basket:summary")
-        request.session["reserved"] = self.statement(items)
-        return super().get(request, *args, **kwargs)
+        return self.reserve_or_redirect() or super().get(request, *args, **kwargs)
+
+    def handle_place_order_submission(self, request: Any) -> Any:
+        # The deadline may have passed, or another tab may have changed the basket.
+        cart, items = cart_of(request.basket), self.items()
+        is_outdated = items and (cart.reserved != repr(items) or cart.pay_by <= timezone.now())
+        return (is_outdated and self.reserve_or_redirect()) or super().handle_place_order_submission(request)
+
+    def reserve_or_redirect(self) -> Any:
+        items = self.items()
+        try:
+            refusal = self.reserve(items)
+        except QiangError:
+            refusal = "unavailable"
+        if not (refusal and items):
+            return None
+        messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
+        return redirect("basket:summary")
 
     def reserve(self, items: list[Line]) -> str | None:
-        request = self.request
-        number, ip = self.generate_order_number(request.basket), request.META["REMOTE_ADDR"]
-        email = (getattr(request.user, "email", "") or self.checkout_session.get_guest_email()).lower()
-        pin = salted_hmac("qiang pin", email, algorithm="sha256").hexdigest()[:32]
-        result = qiang.reserve(order_id=number, pin=pin, ip=ip, channel="web", items=items)
+        basket, ip = self.request.basket, self.request.META["REMOTE_ADDR"]
+        cart, number = cart_of(basket), self.generate_order_number(basket)
+        email = getattr(self.request.user, "email", "") or self.checkout_session.get_guest_email()
+        cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
+        cart.save(update_fields=["pin", "reserved"])
+        connection.close()
+        keys = {"card": number}
+        result = qiang.reserve(order_id=number, pin=cart.pin, ip=ip, channel="web", items=items, keys=keys, timeout=2)
         if result.granted:
+            basket.carts.filter(pk=cart.pk).update(reserved=repr(items), pay_by=result.pay_by)
             return None
-        held = [it.promotion_id for it in result.order.items if result.order.state == "held"] if result.order else []
-        if result.code == "order_mismatch":
-            qiang.cancel(number, reason="user")
-        if result.code in ("order_returned", "order_mismatch"):
-            request.session["attempt"] = request.session.get("attempt", 1) + 1
+        held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.
             held.remove(result.promotion_id)
             self.reserve([item for item in items if item.promotion_id != result.promotion_id])
-        request.basket.quotes.exclude(promotion_id__in=held).delete()
+        cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held}
+        cart.save(update_fields=["quotes"])
+        if result.code in ("order_returned", "order_confirmed", "order_mismatch"):
+            basket.carts.all().delete()
         return result.code
 
-    def handle_place_order_submission(self, request: Any) -> Any:
-        # Another tab may have changed the basket since it was reserved.
-        if request.session.get("reserved") != self.statement(self.items()):
-            return redirect("checkout:preview")
-        return super().handle_place_order_submission(request)
-
-    def handle_order_placement(self, *args: Any, **kwargs: Any) -> Any:
-        self.request.session.pop("reserved", None)
+    def place_order(self, **details: Any) -> Any:
         with transaction.atomic():
-            return super().handle_order_placement(*args, **kwargs)
+            order = super().place_order(**details, status="Unsettled" if self.items() else "Paid")
+            if self.items():
+                SaleOrder.objects.create(order=order, quotes=cart_of(self.request.basket).quotes)
+            return order
 
 
-def on_line_saved(instance: Any, **kwargs: Any) -> None:
-    """Rule 2: a payment goes through the outbox. So do the cancels of the dashboard."""
-    Outbox.objects.create(number=instance.order.number)
+def queue_job(instance: Any, **kwargs: Any) -> None:
+    """Runs in the transaction of each refund."""
+    SaleOrder.objects.filter(order=instance.order).update(pending=F("pending") + 1)
 
 
-post_save.connect(on_line_saved, "order.Line")
+post_save.connect(queue_job, "payment.Source")
 
 
-def follow_changes() -> None:
-    """Rule 3: after any change, compare the order again."""
-    position, _ = Position.objects.get_or_create()
-    for change in (feed := qiang.changes(after=FeedPosition(position.cursor, position.history), types=["order.*"])):
-        with transaction.atomic():
-            Outbox.objects.create(number=change.order_id)
-            Position.objects.update(cursor=feed.position.cursor, history=feed.position.history)
-
-
-def work_through_outbox() -> None:
-    for entry in Outbox.objects.all():
+def run_jobs() -> None:
+    for sale in SaleOrder.objects.filter(pending__gt=0):
         try:
-            # Oscar has an order only once it is paid.
-            if order := Order.objects.filter(number=entry.number).first():
-                settle(order)
-            entry.delete()
-        except QiangError as error:
-            log.warning("cannot settle order %s, and will try again: %s", entry.number, error)
+            settle_and_resell(sale, sale.order)
+        except ApiError as error:
+            if sale.sold is None or error.code != "order_not_found":
+                if sale.order.notes.get_or_create(message=f"qiang rejects the order's job with {error.code}")[1]:
+                    logging.error("order %s needs a person: %s", sale.order.number, error)
+                continue
+        SaleOrder.objects.filter(pk=sale.pk).update(pending=F("pending") - sale.pending)
 
 
-def settle(order: Any) -> None:
-    lines = list(order.lines.all())
-    paid, owed, sold = sale_lines(order.basket_id, lines), 0, Counter[str]()
-    if paid:
-        result = qiang.settle(order.number, paid.values())
-        sold = Counter({it.promotion_id: it.quantity for it in result.sold})
-        if result.order.state == "confirmed" and any(it.quantity > sold[it.promotion_id] for it in result.order.items):
-            log.warning("order %s was exchanged in qiang; update it by hand", order.number)
-            return
-        owed = sum(it.total_cents or 0 for it in result.unsold)
-    surplus = sold.copy()
-    with transaction.atomic():
-        for line in lines:
-            units = 0 if line.status == "Cancelled" else line.quantity
-            if item := paid.get(line):
-                units = min(units, surplus[item.promotion_id])
-                surplus[item.promotion_id] -= units
-            elif not units:
-                owed += int(line.line_price_incl_tax * 100)
-            if line.num_allocated > units:
-                line.stockrecord.cancel_allocation(line.num_allocated - units)
-                order.lines.filter(pk=line.pk).update(num_allocated=units)
-        Order.objects.filter(pk=order.pk, status="Paid").update(status="Settled")
-    refund_up_to(order, owed)
-    if keep := {sale: sold[sale] - units for sale, units in surplus.items() if units}:
-        # The shop has cancelled these units. The feed reports this change, and the next run refunds them.
-        qiang.change_order(order.number, items=keep, refund=True)
+def settle_and_resell(sale: SaleOrder, order: Any) -> None:
+    lines = order.lines.filter(upc__in=sale.quotes)
+    if sale.sold is None:
+        result = qiang.settle(order.number, sale_lines(sale.quotes, lines), keys={"card": order.sources.get().label})
+        sale.sold = {it.promotion_id: it.quantity for it in result.sold}
+        sale.save(update_fields=["sold"])
+    sold, kept = Counter(sale.sold), Counter[str]()
+    for line in lines:
+        promotion = sale.quotes[line.upc][0]
+        kept[promotion] += keep_only(line, sold[promotion] - kept[promotion])
+    Order.objects.filter(pk=order.pk, status="Unsettled").update(status="Paid")
+    if returned := sold - kept:
+        paid = Counter({it.promotion_id: it.quantity for it in qiang.get_order(order.number).items})
+        if fewer := {promotion: kept[promotion] for promotion in returned if kept[promotion] < paid[promotion]}:
+            qiang.change_order(order.number, items=fewer, refund=True)

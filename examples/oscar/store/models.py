@@ -1,28 +1,26 @@
-"""The three tables of the glue."""
+"""The two tables of the glue."""
 
 from django.db import models
 
 
-class Quote(models.Model):
-    """The sale and the price at which a basket has a product. It stays when the basket becomes an order."""
+class Cart(models.Model):
+    """What qiang adds to a basket. The row's id is the order number."""
 
-    basket = models.ForeignKey("basket.Basket", models.CASCADE, related_name="quotes")
-    product = models.ForeignKey("catalogue.Product", models.CASCADE)
-    promotion_id = models.CharField(max_length=128)
-    cents = models.PositiveIntegerField()
-
-    class Meta:
-        unique_together = ("basket", "product")
-
-
-class Outbox(models.Model):
-    """An order to compare with qiang's."""
-
-    number = models.CharField(max_length=128)
+    basket = models.ForeignKey("basket.Basket", models.CASCADE, related_name="carts")
+    pin = models.CharField(max_length=64)
+    # The promotion and the price in cents of each SKU, as they were shown.
+    quotes = models.JSONField(default=dict)
+    # The sale lines that qiang last granted, and their deadline.
+    reserved = models.TextField()
+    pay_by = models.DateTimeField(null=True)
 
 
-class Position(models.Model):
-    """The one row with the position in the change feed."""
+class SaleOrder(models.Model):
+    """What qiang adds to a paid order with sale lines."""
 
-    cursor = models.CharField(max_length=32, default="0")
-    history = models.CharField(max_length=32, null=True)
+    order = models.OneToOneField("order.Order", models.CASCADE)
+    quotes = models.JSONField()
+    # The first result of `settle`: the sold units of each promotion.
+    sold = models.JSONField(null=True)
+    # The job queue: how many payments and refunds the job has not seen yet.
+    pending = models.PositiveIntegerField(default=1, db_index=True)

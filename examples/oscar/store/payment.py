@@ -1,30 +1,53 @@
-"""Card payments through the mock provider. An Oscar shop has such a module with or without qiang."""
+"""Card payments and refunds through the mock provider. An Oscar shop has such a module with or without qiang."""
 
-from decimal import Decimal
 from typing import Any
 
 from django.conf import settings
+from django.db import transaction
+from django.db.models.signals import pre_save
 from oscar.apps.checkout.views import PaymentDetailsView
+from oscar.apps.order.models import PaymentEventType
 from oscar.apps.payment.exceptions import UnableToTakePayment
 from oscar.apps.payment.models import Source, SourceType
 
-from shop.provider import Provider
+from shop.provider import DeclinedError, Provider
 
 provider = Provider(settings.PAYMENTS_FILE)
 
 
 class CardPaymentView(PaymentDetailsView):
     def handle_payment(self, order_number: str, total: Any, **kwargs: Any) -> None:
-        if self.request.POST.get("card") == "declined":
-            raise UnableToTakePayment("Your card was declined.")
-        provider.charge(order_number, int(total.incl_tax * 100))
-        card, _ = SourceType.objects.get_or_create(name="Card")
-        self.add_payment_source(Source(source_type=card, currency=total.currency, amount_debited=total.incl_tax))
+        try:
+            card = provider.charge(order_number, int(total.incl_tax * 100), self.request.POST.get("card", "good"))
+        except DeclinedError:
+            raise UnableToTakePayment("Your card was declined.") from None
+        kind, _ = SourceType.objects.get_or_create(name="Card")
+        source = Source(source_type=kind, label=card, currency=total.currency, amount_debited=total.incl_tax)
+        self.add_payment_source(source)
 
 
-def refund_up_to(order: Any, cents: int) -> None:
-    """Refunds the difference between `cents` and the order's earlier refunds."""
-    provider.refund_up_to(order.number, cents)
-    source = order.sources.get()
-    if (amount := Decimal(cents) / 100 - source.amount_refunded) > 0:
-        source.refund(amount)
+def keep_only(line: Any, units: int) -> int:
+    """Refunds a line's units beyond this number, and restores their stock. Returns the units that the buyer keeps."""
+    order, price = line.order, line.unit_price_incl_tax
+    with transaction.atomic():
+        refunded, _ = PaymentEventType.objects.get_or_create(name="Refunded")
+        kept: int = line.quantity - line.payment_event_quantity(refunded)
+        if kept > units:
+            # Each unit has its own idempotency key, so it is refunded once, even if this transaction is lost.
+            for unit in range(units, kept):
+                provider.refund(order.number, int(price * 100), idempotency_key=f"{order.number}/{line.pk}/{unit}")
+            event = order.payment_events.create(event_type=refunded, amount=(kept - units) * price)
+            event.line_quantities.create(line=line, quantity=kept - units)
+            order.sources.get().refund(event.amount)
+            line.refresh_from_db(fields=["num_allocated"])
+            line.cancel_allocation(kept - units)
+    return min(kept, units)
+
+
+def refund_cancelled_line(instance: Any, **kwargs: Any) -> None:
+    """The dashboard's status "Cancelled" is this shop's refund button."""
+    if instance.status == "Cancelled":
+        keep_only(instance, 0)
+
+
+pre_save.connect(refund_cancelled_line, "order.Line")

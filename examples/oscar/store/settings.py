@@ -14,9 +14,8 @@ OSCAR = {name: value for name, value in vars(defaults).items() if name.isupper()
     "OSCAR_SHOP_NAME": "Oscar with qiang",
     "OSCAR_DEFAULT_CURRENCY": CURRENCY,
     "OSCAR_ALLOW_ANON_CHECKOUT": True,
-    # Ship only settled orders, and only the allocated units of their lines.
-    "OSCAR_INITIAL_ORDER_STATUS": "Paid",
-    "OSCAR_ORDER_STATUS_PIPELINE": {"Paid": ("Cancelled",), "Settled": ("Cancelled",), "Cancelled": ()},
+    # Ship only orders that are "Paid", and only the allocated units of their lines.
+    "OSCAR_ORDER_STATUS_PIPELINE": {"Unsettled": ("Cancelled",), "Paid": ("Cancelled",), "Cancelled": ()},
     "OSCAR_ORDER_STATUS_CASCADE": {"Cancelled": "Cancelled"},
     "OSCAR_INITIAL_LINE_STATUS": "Paid",
     "OSCAR_LINE_STATUS_PIPELINE": {"Paid": ("Cancelled",), "Cancelled": ()},
@@ -26,7 +25,7 @@ MIDDLEWARE = [
     "django.middleware.csrf.CsrfViewMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
     "django.contrib.messages.middleware.MessageMiddleware",
-    "oscar.apps.basket.middleware.BasketMiddleware",
+    "store.glue.Baskets",
 ]
 CONTEXT = [
     "django.template.context_processors.request",

@@ -7,10 +7,10 @@ import sqlite3
 from aiohttp import web
 from qiang import AsyncClient
 
-from . import launch
+from . import jobs, launch
 from .checkout import Checkout
 from .database import Database
-from .offers import Offers
+from .feed import Feed
 from .provider import Provider
 from .web import create_app
 
@@ -21,18 +21,19 @@ async def serve(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
         db.fill_warehouse(arguments.stock)
     except sqlite3.Error as error:
         raise launch.StartError(f"cannot open the database {arguments.database}: {error}") from None
-    checkout, offers = Checkout(qiang, db, provider), Offers(qiang)
-    await offers.refresh()
-    runner = web.AppRunner(create_app(checkout, offers), access_log=None)
+    checkout, view = Checkout(qiang, db, provider), qiang.sales_view("web")
+    feed = Feed(checkout, db)
+    await view.wait_until_fresh(launch.FIRST_PRICES_S)
+    runner = web.AppRunner(create_app(checkout, view), access_log=None)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", arguments.port).start()
         launch.announce(runner.addresses[0][1], arguments)
         # If a task fails, for example after the cluster was restored from a backup, the shop must stop selling.
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(offers.keep_fresh())
-            tasks.create_task(checkout.work_through_outbox())
-            tasks.create_task(checkout.follow_changes())
+            tasks.create_task(jobs.run_jobs(checkout, feed, db))
+            tasks.create_task(jobs.pay_refunds_and_expire_orders(db, provider))
+            tasks.create_task(feed.follow())
     finally:
         await runner.cleanup()
 

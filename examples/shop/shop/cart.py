@@ -26,13 +26,13 @@ class Line:
 
 def parse_cart(body: object) -> list[Line]:
     """Raises ValueError unless the body is a list of lines with different products."""
-    lines = [_parse_line(line) for line in body] if isinstance(body, list) else []
+    lines = [parse_line(line) for line in body] if isinstance(body, list) else []
     if not lines or len({line.sku for line in lines}) < len(lines):
         raise ValueError("a cart needs one line for each of its products")
     return lines
 
 
-def _parse_line(line: object) -> Line:
+def parse_line(line: object) -> Line:
     match line:
         case {
             "sku": str(sku),
@@ -45,13 +45,13 @@ def _parse_line(line: object) -> Line:
     raise ValueError(f"not a line of a cart: {line}")
 
 
-def is_offered(line: Line, offers: qiang.AvailabilityList, reserved: list[Line]) -> bool:
+def is_offered(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> bool:
     """Whether the line has its product's usual price, or names one of that product's sales."""
     if line.promotion_id is None:
         return line.price_cents == PRODUCTS[line.sku].usual_cents
     # A buyer keeps reserved units after their sale has ended.
     own = [other.promotion_id for other in reserved if other.sku == line.sku]
-    return line.promotion_id in own + [offer.promotion_id for offer in offers_of(line.sku, offers)]
+    return line.promotion_id in own + [offer.promotion_id for offer in offers_of(line.sku, view)]
 
 
 def sale_lines(cart: list[Line]) -> list[qiang.Line]:

@@ -1,67 +1,80 @@
-"""The shop's own data in SQLite: the real stock, the orders, the outbox, and the position in the change feed.
+"""The shop's own data in SQLite: the real stock, the orders, their jobs and refunds, and the position in the feed.
 
-Invariant: each method is one transaction. A change that qiang must learn of puts its order in the outbox.
+Invariant: each public method is one transaction. A unit leaves a paid order only together with its refund or exchange.
 """
 
+import logging
 import sqlite3
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Literal, TypedDict, cast
 
-from qiang import FeedPosition
+import qiang
 
-from .cart import Line
+from .cart import Line, sale_lines, sale_units
 from .catalogue import PRODUCTS
 
-# How long an order without sale goods waits for its payment. qiang sets the deadline of all other orders.
-ORDINARY_PAY_WITHIN = timedelta(minutes=15)
+# The time to pay if qiang gives no deadline, or holds expiry.
+PAY_WITHIN = timedelta(minutes=15)
+# If qiang still grants an order this long after its deadline, it holds expiry.
+EXPIRES_WITHIN = timedelta(seconds=5)
 
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 CREATE TABLE IF NOT EXISTS stock (sku TEXT PRIMARY KEY, units INTEGER NOT NULL CHECK (units >= 0));
-CREATE TABLE IF NOT EXISTS feed (id INTEGER PRIMARY KEY, cursor TEXT NOT NULL, history TEXT);
-INSERT OR IGNORE INTO feed VALUES (1, '0', NULL);
+CREATE TABLE IF NOT EXISTS carts (order_id TEXT PRIMARY KEY, pin TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS orders (
     order_id TEXT PRIMARY KEY,
     buyer TEXT NOT NULL,
     state TEXT NOT NULL,
     payment TEXT NOT NULL DEFAULT 'none',
-    is_ordinary INTEGER NOT NULL DEFAULT FALSE,
-    is_cancelled INTEGER NOT NULL DEFAULT FALSE,
+    card TEXT,
     total_cents INTEGER NOT NULL,
     refunded_cents INTEGER NOT NULL DEFAULT 0,
     pay_by TEXT NOT NULL,
     reason TEXT
 );
+CREATE INDEX IF NOT EXISTS orders_by_buyer ON orders (buyer);
+CREATE INDEX IF NOT EXISTS unpaid_orders ON orders (pay_by) WHERE state = 'held' AND payment = 'none';
 CREATE TABLE IF NOT EXISTS lines (
     order_id TEXT NOT NULL,
     sku TEXT NOT NULL,
     quantity INTEGER NOT NULL,
     price_cents INTEGER NOT NULL,
     promotion_id TEXT,
-    -- The units that are taken from the stock. In a confirmed order, these are shipped.
-    allocated INTEGER NOT NULL DEFAULT 0,
-    PRIMARY KEY (order_id, sku)
+    -- The provider's reference of the payment.
+    charge TEXT NOT NULL,
+    -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
+    kept INTEGER NOT NULL DEFAULT 0
 );
-CREATE INDEX IF NOT EXISTS ordinary_open ON orders (order_id) WHERE is_ordinary AND state = 'held';
-CREATE INDEX IF NOT EXISTS orders_by_buyer ON orders (buyer);
-CREATE TABLE IF NOT EXISTS outbox (entry INTEGER PRIMARY KEY AUTOINCREMENT, order_id TEXT NOT NULL UNIQUE);
+CREATE INDEX IF NOT EXISTS lines_by_order ON lines (order_id);
+CREATE TABLE IF NOT EXISTS sold (order_id TEXT, promotion_id TEXT, units INTEGER, PRIMARY KEY (order_id, promotion_id));
+CREATE TABLE IF NOT EXISTS jobs (job INTEGER PRIMARY KEY AUTOINCREMENT, order_id TEXT NOT NULL UNIQUE);
+CREATE TABLE IF NOT EXISTS refunds (
+    number INTEGER PRIMARY KEY AUTOINCREMENT,
+    order_id TEXT NOT NULL,
+    charge TEXT NOT NULL,
+    cents INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS alerts (order_id TEXT, message TEXT, PRIMARY KEY (order_id, message));
+CREATE TABLE IF NOT EXISTS feed (id INTEGER PRIMARY KEY, cursor TEXT NOT NULL, history TEXT);
 """
+
+log = logging.getLogger("shop")
 
 
 class Order(TypedDict):
     order_id: str
     buyer: str
+    # A paid order stays "held" until it is settled.
     state: Literal["held", "confirmed", "returned"]
     payment: Literal["none", "paid", "refunded"]
-    # The order has no sale goods, so qiang does not know it.
-    is_ordinary: int
-    is_cancelled: int
+    card: str | None
     total_cents: int
     refunded_cents: int
     pay_by: str
-    reason: str | None
+    reason: Literal["expired", "user"] | None
 
 
 class Database:
@@ -85,20 +98,22 @@ class Database:
         """The lines that the buyer pays for."""
         return [Line(it["sku"], it["quantity"], it["price_cents"], it["promotion_id"]) for it in self._lines(order_id)]
 
-    def wanted(self, order_id: str) -> list[Line]:
-        """The lines without the units that the shop lacks or has taken back."""
-        return [Line(it["sku"], it["allocated"], it["price_cents"], it["promotion_id"]) for it in self._lines(order_id)]
+    # Until the payment
 
-    def owed_for_ordinary_goods(self, order_id: str) -> int:
-        lines = [line for line in self._lines(order_id) if not line["promotion_id"]]
-        return sum((line["quantity"] - line["allocated"]) * line["price_cents"] for line in lines)
+    def open_cart(self, order_id: str, pin: str) -> None:
+        """A cart keeps its first pin."""
+        with self._sql:
+            self._sql.execute("INSERT OR IGNORE INTO carts VALUES (?, ?)", (order_id, pin))
+
+    def pin(self, order_id: str) -> str:
+        return str(self._sql.execute("SELECT pin FROM carts WHERE order_id = ?", (order_id,)).fetchone()[0])
 
     def why_final(self, order_id: str) -> str | None:
         """The reason why the order's cart can no longer change, or None."""
         order = self.order(order_id)
         if order and order["payment"] != "none":
             return "order_confirmed"
-        return "order_returned" if order and order["is_cancelled"] else None
+        return "order_returned" if order and order["reason"] == "user" else None
 
     def save_cart(self, order_id: str, buyer: str, cart: list[Line], pay_by: datetime | None) -> list[Line]:
         """Returns the lines that the warehouse lacks, and then changes nothing. `pay_by` comes from qiang."""
@@ -109,31 +124,24 @@ class Database:
             if lacking := [line for line in cart if self._stock(line.sku) < line.quantity]:
                 self._sql.rollback()
                 return lacking
-            total_cents = sum(line.quantity * line.price_cents for line in cart)
-            deadline = pay_by or datetime.now(UTC) + ORDINARY_PAY_WITHIN
+            total_cents, now = sum(line.quantity * line.price_cents for line in cart), datetime.now(UTC)
+            deadline = pay_by if pay_by and pay_by > now - EXPIRES_WITHIN else now + PAY_WITHIN
             self._sql.execute(
-                "REPLACE INTO orders (order_id, buyer, state, is_ordinary, total_cents, pay_by)"
-                " VALUES (?, ?, 'held', ?, ?, ?)",
-                (order_id, buyer, pay_by is None, total_cents, deadline.isoformat()),
+                "REPLACE INTO orders (order_id, buyer, state, total_cents, pay_by) VALUES (?, ?, 'held', ?, ?)",
+                (order_id, buyer, total_cents, deadline.isoformat()),
             )
             self._sql.execute("DELETE FROM lines WHERE order_id = ?", (order_id,))
-            rows = [(order_id, line.sku, line.quantity, line.price_cents, line.promotion_id) for line in cart]
-            self._sql.executemany("INSERT INTO lines VALUES (?, ?, ?, ?, ?, 0)", rows)
-            self._take_stock(order_id)
+            for line in cart:
+                self._add_line(order_id, line, charge=order_id)
             return []
 
-    def end_reservation(self, order_id: str, reason: str, missing: Collection[str] = ()) -> None:
-        """Restores the stock of an unpaid order, except for the promotions whose units are `missing`."""
+    def expire_unpaid_orders(self) -> None:
+        """Restores their stock. This is no cancel: the buyer can check out again."""
+        due = "SELECT order_id FROM orders WHERE state = 'held' AND payment = 'none' AND pay_by <= ?"
         with self._sql:
-            if not self.why_final(order_id):
-                self._release(order_id, missing)
-                self._update(order_id, state="returned", reason=reason)
-
-    def expire_ordinary_orders(self) -> None:
-        """Expires the orders without sale goods, as qiang does for the others."""
-        for order in self._sql.execute("SELECT * FROM orders WHERE is_ordinary AND state = 'held'").fetchall():
-            if datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC):
-                self.end_reservation(order["order_id"], "expired")
+            for (order_id,) in self._sql.execute(due, (datetime.now(UTC).isoformat(),)).fetchall():
+                self._release(order_id)
+                self._update(order_id, state="returned", reason="expired")
 
     def cancel(self, order_id: str) -> bool:
         """Returns False if the order is paid."""
@@ -141,96 +149,196 @@ class Database:
             if self.why_final(order_id) == "order_confirmed":
                 return False
             self._release(order_id)
-            self._update(order_id, state="returned", reason="user", is_cancelled=True)
-            self._put_in_outbox(order_id)
+            self._update(order_id, state="returned", reason="user")
             return True
 
-    def record_payment(self, order_id: str) -> None:
+    def record_payment(self, order_id: str, card: str) -> None:
         with self._sql:
-            order = self.order(order_id)
-            if order and order["payment"] == "none":
-                if not order["is_cancelled"]:
-                    # A late payment needs the real stock again.
-                    self._take_stock(order_id)
-                self._update(order_id, payment="paid")
-                self._put_in_outbox(order_id)
+            self._update(order_id, payment="paid", card=card)
+            self._queue(order_id)
+
+    # The result of a payment
+
+    def paid_lines(self, order_id: str) -> list[qiang.Line]:
+        return sale_lines(self.cart(order_id))
+
+    def card(self, order_id: str) -> str:
+        return str(self._sql.execute("SELECT card FROM orders WHERE order_id = ?", (order_id,)).fetchone()[0])
+
+    def is_settled(self, order_id: str) -> bool:
+        order = self.order(order_id)
+        return bool(order and order["payment"] != "none" and order["state"] != "held")
+
+    def record_result(self, order_id: str, sold: Counter[str]) -> None:
+        with self._sql:
+            self._set_sold(order_id, sold)
+            self._keep_only(order_id, sold)
+
+    # After the result
+
+    def sold(self, order_id: str) -> Counter[str]:
+        """The paid units that qiang has, as far as the shop knows."""
+        rows = self._sql.execute("SELECT promotion_id, units FROM sold WHERE order_id = ?", (order_id,))
+        return Counter(dict(rows.fetchall()))
+
+    def record_sold(self, order_id: str, sold: Counter[str]) -> None:
+        with self._sql:
+            self._set_sold(order_id, sold)
+
+    def kept(self, order_id: str) -> Counter[str]:
+        """The sale units that the buyer keeps."""
+        return sale_units([Line(it["sku"], it["kept"], 0, it["promotion_id"]) for it in self._lines(order_id)])
+
+    def keep_only(self, order_id: str, units: Counter[str]) -> None:
+        """Takes back the sale units beyond these."""
+        with self._sql:
+            self._keep_only(order_id, units)
 
     def take_back(self, order_id: str, sku: str) -> None:
-        """Starts the refund of a paid line."""
+        """Takes back all units of a product."""
         with self._sql:
             for line in self._lines(order_id):
-                if line["sku"] == sku and self.why_final(order_id) == "order_confirmed":
-                    self._allocate(line, 0)
-                    self._put_in_outbox(order_id)
+                if line["sku"] == sku:
+                    self._refund_beyond(line, 0)
+            self._update_state(order_id)
+            self._queue(order_id)
 
-    def record_settlement(
-        self, order_id: str, sold: Counter[str], refunded: int, missing: Collection[str] = ()
-    ) -> None:
-        """Reduces the sale lines to the units that qiang has sold. The ordinary goods stay."""
+    def why_not_given(self, order_id: str, line: Line, instead_of: str | None) -> str | None:
+        if not self.is_settled(order_id):
+            return "not_settled"
+        if instead_of and not self._line_with(order_id, instead_of, line.quantity):
+            return "not_in_order"
+        return "out_of_stock" if self._stock(line.sku) < line.quantity else None
+
+    def exchanged_units(self, order_id: str, quantity: int, sku: str | None) -> Counter[str]:
+        """The sale units that an exchange of this SKU would release."""
+        old = self._line_with(order_id, sku, quantity) if sku else None
+        return sale_units([Line(old["sku"], quantity, 0, old["promotion_id"])] if old else [])
+
+    def record_exchange(self, order_id: str, line: Line, instead_of: str) -> None:
+        """The new units have the price that was paid for the old ones."""
         with self._sql:
-            left = sold.copy()
-            for line in self._lines(order_id):
-                if sale := line["promotion_id"]:
-                    units = min(line["allocated"], left[sale])
-                    left[sale] -= units
-                    self._allocate(line, units, missing)
-            has_goods = any(line["allocated"] for line in self._lines(order_id))
-            state, payment = ("confirmed", "paid") if has_goods else ("returned", "refunded")
-            self._update(order_id, state=state, payment=payment, refunded_cents=refunded, reason=None)
+            if old := self._line_with(order_id, instead_of, line.quantity):
+                self._allocate(old, old["kept"] - line.quantity)
+                new = Line(line.sku, line.quantity, old["price_cents"], line.promotion_id)
+                self._add_line(order_id, new, old["charge"])
 
-    def outbox(self) -> dict[str, int]:
-        """The orders to reconcile, each with the number of its entry."""
-        return dict(self._sql.execute("SELECT order_id, entry FROM outbox").fetchall())
-
-    def cancels_in_outbox(self, buyer: str) -> list[str]:
-        """The unpaid orders that the buyer has cancelled, and that qiang may still hold."""
-        rows = self._sql.execute(
-            "SELECT order_id FROM orders JOIN outbox USING (order_id)"
-            " WHERE buyer = ? AND is_cancelled AND payment = 'none' AND NOT is_ordinary",
-            (buyer,),
-        )
-        return [row["order_id"] for row in rows]
-
-    def remove_from_outbox(self, entry: int) -> None:
-        """If the order has changed meanwhile, it has a newer entry, which stays."""
+    def record_addition(self, order_id: str, line: Line, charge: str) -> None:
         with self._sql:
-            self._sql.execute("DELETE FROM outbox WHERE entry = ?", (entry,))
+            self._add_line(order_id, line, charge)
+            self._sql.execute(
+                "UPDATE orders SET total_cents = total_cents + ? WHERE order_id = ?",
+                (line.quantity * line.price_cents, order_id),
+            )
+            self._update_state(order_id)
 
-    def feed_position(self) -> FeedPosition:
-        return FeedPosition(*self._sql.execute("SELECT cursor, history FROM feed").fetchone())
+    def due_refunds(self) -> list[tuple[int, str, int]]:
+        return [(it["number"], it["charge"], it["cents"]) for it in self._sql.execute("SELECT * FROM refunds")]
 
-    def record_change(self, order_id: str, position: FeedPosition) -> None:
+    def record_refund(self, number: int) -> None:
         with self._sql:
-            self._put_in_outbox(order_id)
-            self._sql.execute("UPDATE feed SET cursor = ?, history = ?", (position.cursor, position.history))
+            order_id, cents = self._sql.execute(
+                "SELECT order_id, cents FROM refunds WHERE number = ?", (number,)
+            ).fetchone()
+            self._sql.execute("DELETE FROM refunds WHERE number = ?", (number,))
+            self._sql.execute(
+                "UPDATE orders SET refunded_cents = refunded_cents + ? WHERE order_id = ?", (cents, order_id)
+            )
+            self._update_state(order_id)
 
-    def _put_in_outbox(self, order_id: str) -> None:
-        self._sql.execute("REPLACE INTO outbox (order_id) VALUES (?)", (order_id,))
+    # Jobs, alerts and the feed
+
+    def queue_job(self, order_id: str) -> None:
+        with self._sql:
+            self._queue(order_id)
+
+    def jobs(self) -> dict[str, int]:
+        return dict(self._sql.execute("SELECT order_id, job FROM jobs").fetchall())
+
+    def finish_job(self, job: int) -> None:
+        """If the order has changed meanwhile, it has a newer job, which stays."""
+        with self._sql:
+            self._sql.execute("DELETE FROM jobs WHERE job = ?", (job,))
+
+    def alert(self, order_id: str, message: str) -> None:
+        """Stands in for a ticket that a person must handle."""
+        with self._sql:
+            if self._sql.execute("INSERT OR IGNORE INTO alerts VALUES (?, ?)", (order_id, message)).rowcount:
+                log.error("order %s needs a person: %s", order_id, message)
+
+    def feed_position(self) -> qiang.FeedPosition | None:
+        row = self._sql.execute("SELECT cursor, history FROM feed").fetchone()
+        return qiang.FeedPosition(*row) if row else None
+
+    def forget_feed_position(self) -> None:
+        with self._sql:
+            self._sql.execute("DELETE FROM feed")
+
+    def orders_with_sale_units(self) -> set[str]:
+        return {order_id for (order_id,) in self._sql.execute("SELECT order_id FROM sold")}
+
+    def record_changes(self, order_ids: Iterable[str], position: qiang.FeedPosition) -> None:
+        with self._sql:
+            for order_id in order_ids:
+                if self.why_final(order_id) == "order_confirmed":
+                    self._queue(order_id)
+            self._sql.execute("REPLACE INTO feed VALUES (1, ?, ?)", (position.cursor, position.history))
+
+    def _queue(self, order_id: str) -> None:
+        self._sql.execute("REPLACE INTO jobs (order_id) VALUES (?)", (order_id,))
+
+    def _set_sold(self, order_id: str, sold: Counter[str]) -> None:
+        self._sql.execute("DELETE FROM sold WHERE order_id = ?", (order_id,))
+        self._sql.executemany("INSERT INTO sold VALUES (?, ?, ?)", [(order_id, *item) for item in sold.items()])
+
+    def _keep_only(self, order_id: str, units: Counter[str]) -> None:
+        """If several lines share a promotion, the last ones lose their units."""
+        left = units.copy()
+        for line in self._lines(order_id):
+            if sale := line["promotion_id"]:
+                kept = min(line["kept"], left[sale])
+                left[sale] -= kept
+                self._refund_beyond(line, kept)
+        self._update_state(order_id)
+
+    def _refund_beyond(self, line: sqlite3.Row, kept: int) -> None:
+        if cents := (line["kept"] - kept) * line["price_cents"]:
+            refund = (line["order_id"], line["charge"], cents)
+            self._sql.execute("INSERT INTO refunds (order_id, charge, cents) VALUES (?, ?, ?)", refund)
+        self._allocate(line, kept)
+
+    def _update_state(self, order_id: str) -> None:
+        """Derives the state of a settled order."""
+        has_goods = any(line["kept"] for line in self._lines(order_id))
+        is_owed = self._sql.execute("SELECT 1 FROM refunds WHERE order_id = ?", (order_id,)).fetchone()
+        payment = "paid" if has_goods or is_owed else "refunded"
+        self._update(order_id, state="confirmed" if has_goods else "returned", payment=payment)
 
     def _update(self, order_id: str, **values: object) -> None:
         columns = ", ".join(f"{name} = ?" for name in values)
         self._sql.execute(f"UPDATE orders SET {columns} WHERE order_id = ?", (*values.values(), order_id))
 
     def _lines(self, order_id: str) -> list[sqlite3.Row]:
-        return self._sql.execute("SELECT rowid, * FROM lines WHERE order_id = ?", (order_id,)).fetchall()
+        return self._sql.execute("SELECT rowid, * FROM lines WHERE order_id = ? ORDER BY rowid", (order_id,)).fetchall()
+
+    def _line_with(self, order_id: str, sku: str, units: int) -> sqlite3.Row | None:
+        return next((line for line in self._lines(order_id) if line["sku"] == sku and line["kept"] >= units), None)
+
+    def _add_line(self, order_id: str, line: Line, charge: str) -> None:
+        row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, charge)
+        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, 0)", row)
+        self._allocate(self._lines(order_id)[-1], line.quantity)
 
     def _stock(self, sku: str) -> int:
         return int(self._sql.execute("SELECT units FROM stock WHERE sku = ?", (sku,)).fetchone()[0])
 
-    def _take_stock(self, order_id: str) -> None:
+    def _release(self, order_id: str) -> None:
         for line in self._lines(order_id):
-            self._allocate(line, min(line["quantity"], line["allocated"] + self._stock(line["sku"])))
+            self._allocate(line, 0)
 
-    def _release(self, order_id: str, missing: Collection[str] = ()) -> None:
-        for line in self._lines(order_id):
-            self._allocate(line, 0, missing)
-
-    def _allocate(self, line: sqlite3.Row, units: int, missing: Collection[str] = ()) -> None:
-        self._sql.execute("UPDATE lines SET allocated = ? WHERE rowid = ?", (units, line["rowid"]))
-        if line["promotion_id"] not in missing:
-            self._sql.execute(
-                "UPDATE stock SET units = units + ? WHERE sku = ?", (line["allocated"] - units, line["sku"])
-            )
+    def _allocate(self, line: sqlite3.Row, units: int) -> None:
+        self._sql.execute("UPDATE lines SET kept = ? WHERE rowid = ?", (units, line["rowid"]))
+        self._sql.execute("UPDATE stock SET units = units + ? WHERE sku = ?", (line["kept"] - units, line["sku"]))
 
 
 def _order(cursor: sqlite3.Cursor) -> Order | None:

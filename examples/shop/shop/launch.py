@@ -13,13 +13,15 @@ import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 
-from qiang import ApiError, AsyncClient, Limits, Price, QiangError
+from qiang import ApiError, AsyncClient, Limits, Price, QiangError, UnavailableError
 
 from .catalogue import CURRENCY, PRODUCTS
 
 SLOT_LENGTH = timedelta(hours=2)
 # The sale price of each product, for each time slot.
 SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900}]
+# How long a starting shop waits for the sales. Without them, it opens with its usual prices.
+FIRST_PRICES_S = 5.0
 
 Serve = Callable[[AsyncClient, argparse.Namespace], Awaitable[None]]
 
@@ -119,7 +121,10 @@ async def prepare_and_serve(serve: Serve, arguments: argparse.Namespace) -> None
         arguments.qiang = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
         arguments.database = arguments.database or f"{stack.enter_context(tempfile.TemporaryDirectory())}/shop.db"
         qiang = await stack.enter_async_context(AsyncClient(arguments.qiang, token=os.environ.get("QIANG_TOKEN")))
-        await plan_sales(qiang, arguments)
+        try:
+            await plan_sales(qiang, arguments)
+        except UnavailableError as error:
+            logging.warning("cannot create the promotions, and starts without qiang: %s", error)
         await serve(qiang, arguments)
 
 

@@ -11,13 +11,14 @@ from pathlib import Path
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from qiang import Availability, QiangError
+from qiang import AsyncSalesView, Availability, QiangError
 
-from .cart import is_offered, parse_cart
+from .cart import is_offered, parse_cart, parse_line
 from .catalogue import CURRENCY, PRODUCTS, Product
 from .checkout import Checkout
 from .database import Order
-from .offers import Offers, best_offer
+from .offers import shown_offer
+from .provider import DeclinedError
 
 STATIC = Path(__file__).parent.parent / "static"
 
@@ -27,7 +28,7 @@ ID = "[0-9a-z]{1,32}"
 log = logging.getLogger("shop")
 
 
-def create_app(checkout: Checkout, offers: Offers) -> web.Application:
+def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
     db = checkout.db
     routes = web.RouteTableDef()
     order_path = f"/api/orders/{{key:{ID}}}"
@@ -47,22 +48,29 @@ def create_app(checkout: Checkout, offers: Offers) -> web.Application:
 
     @routes.post("/api/sign-in")
     async def sign_in(_: web.Request) -> web.Response:
-        """Stands in for a login: the caller becomes a new buyer."""
+        """Stands in for a new browser: the caller becomes a new guest."""
         response = web.json_response({})
         response.set_cookie("buyer", secrets.token_hex(8), httponly=True, samesite="Strict")
+        response.del_cookie("account")
+        return response
+
+    @routes.post(f"/api/sign-in/{{account:{ID}}}")
+    async def sign_in_to_account(request: web.Request) -> web.Response:
+        """Stands in for a login. The guest keeps her cart and her orders."""
+        response = web.json_response({})
+        response.set_cookie("account", request.match_info["account"], httponly=True, samesite="Strict")
         return response
 
     @routes.get("/api/page")
     async def page(request: web.Request) -> web.Response:
         """The page polls this route."""
         buyer = buyer_of(request)
-        current = offers.current()
         body = {
             "buyer": buyer,
-            "now": current.server_time.isoformat(),
+            "now": view.server_time.isoformat(),
             "currency": CURRENCY,
-            "stale": current.stale,
-            "products": [shown(product, best_offer(sku, current)) for sku, product in PRODUCTS.items()],
+            "stale": view.stale,
+            "products": [shown(product, shown_offer(sku, view)) for sku, product in PRODUCTS.items()],
             "order": with_lines(db.latest_order(buyer)),
         }
         return web.json_response(body)
@@ -74,34 +82,48 @@ def create_app(checkout: Checkout, offers: Offers) -> web.Application:
             cart = parse_cart(await request.json())
         except ValueError as error:
             return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
-        current = offers.current()
-        if not all(is_offered(line, current, db.cart(order_id)) for line in cart):
-            return order_response(order_id, "unavailable" if current.stale else "price_changed")
+        if not all(is_offered(line, view, db.cart(order_id)) for line in cart):
+            return order_response(order_id, "unavailable" if view.stale else "price_changed")
+        account = request.cookies.get("account", "")
+        db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
         # Behind a proxy, take the address from the header that your proxy sets.
         return order_response(order_id, await checkout.check_out(order_id, buyer, str(request.remote), cart))
 
     @routes.post(f"{order_path}/pay")
     async def pay(request: web.Request) -> web.Response:
         """Stands in for the payment provider's page, and for its notification that the buyer has paid."""
-        order_id = order_id_of(request)
-        if request.query.get("card") == "declined":
+        order_id, card = order_id_of(request), request.query.get("card") or buyer_of(request)
+        try:
+            return order_response(order_id, await checkout.pay(order_id, str(request.remote), card))
+        except DeclinedError:
             return order_response(order_id, "declined")
-        if order := db.order(order_id):
-            checkout.provider.charge(order_id, order["total_cents"])
-            db.record_payment(order_id)
-        return order_response(order_id)
 
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:
         order_id = order_id_of(request)
-        return order_response(order_id, None if db.cancel(order_id) else "order_confirmed")
+        if not db.cancel(order_id):
+            return order_response(order_id, "order_confirmed")
+        await checkout.cancel(order_id, "user")
+        return order_response(order_id)
 
     @routes.post(f"{order_path}/refund/{{sku}}")
     async def refund(request: web.Request) -> web.Response:
-        """Stands in for the shop's customer service, which takes back one line of a paid order."""
+        """Stands in for the refund button of the shop's staff. It takes back one product, and does not call qiang."""
         order_id = order_id_of(request)
+        if not db.is_settled(order_id):
+            return order_response(order_id, "not_settled")
         db.take_back(order_id, request.match_info["sku"])
         return order_response(order_id)
+
+    @routes.post(f"{order_path}/lines")
+    async def give(request: web.Request) -> web.Response:
+        """Stands in for the shop's staff, who add a line to a paid order, or exchange the SKU `instead_of` for it."""
+        order_id = order_id_of(request)
+        try:
+            line = parse_line(await request.json())
+        except ValueError as error:
+            return web.json_response({"code": "invalid_line", "detail": str(error)}, status=400)
+        return order_response(order_id, await checkout.give(order_id, line, request.query.get("instead_of")))
 
     routes.static("/static", STATIC)
     app = web.Application(middlewares=[report_outage])

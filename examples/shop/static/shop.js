@@ -110,7 +110,6 @@ function statusOf({ state, payment, reason, refunded_cents }, currency) {
   if (state === "confirmed") return "Thank you! Your order is confirmed.";
   if (payment === "paid") return "We have received your payment, and are checking your order.";
   if (state === "held") return "";
-  if (reason === "changed") return "Some goods are no longer reserved. Please order again.";
   return reason === "expired" ? "Your reservation has expired." : "Your order is cancelled.";
 }
 

@@ -3,7 +3,7 @@
 use super::{ROOT, STARTS_WITHIN, WITHIN, blocks, python, read};
 use qiang_tests::{
     Browser, Client, ClusterPermit, Node, assert_no_panic_in_logs, binary, comes_true,
-    free_port_range, has_python_venv, rfc3339, run, run_within, skip_missing, wait_until,
+    free_port_range, has_python_venv, run, run_within, skip_missing, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
@@ -75,9 +75,14 @@ impl Shop {
         self.send(buyer, method, path, &Value::Null)
     }
 
-    /// Submits a cart as the order `BUYER-KEY`.
+    /// Submits a cart as the order `BUYER-KEY`, and again if qiang was too slow for the shop.
     fn buy(&self, buyer: &str, key: u32, cart: &[Value]) -> Value {
-        self.send(buyer, "PUT", &format!("orders/{key}"), &json!(cart))
+        wait_until(WITHIN, "the checkout has a result", || {
+            let result = self.send(buyer, "PUT", &format!("orders/{key}"), &json!(cart));
+            (result["code"] != "unavailable")
+                .then_some(result)
+                .ok_or_else(|| self.log())
+        })
     }
 
     fn send(&self, buyer: &str, method: &str, path: &str, body: &Value) -> Value {
@@ -123,17 +128,14 @@ fn line(sku: &str, price_cents: u64, promotion_id: Option<&str>) -> Value {
     json!({"sku": sku, "quantity": 1, "price_cents": price_cents, "promotion_id": promotion_id})
 }
 
-/// Moves the deadline of the only held order to the near future, so that qiang expires the order.
-fn expire_held_order(qiang: &Client) {
-    let path = "/v1/orders?promotion_id=earbuds-sale&state=held";
-    let held = qiang.get(path).expect(200);
-    let id = held["orders"][0]["order_id"].as_str().expect("an order");
-    wait_until(WITHIN, "the deadline is moved", || {
-        let response = qiang.order(id).change(&json!({"pay_by": rfc3339(500)}));
-        (response.status == 200)
-            .then_some(())
-            .ok_or_else(|| response.to_string())
-    });
+/// Presses "Check out" until the page shows `result`. The shop waits only briefly for qiang, so on
+/// a busy machine the buyer may have to try again.
+fn check_out(page: &Browser, result: &str) {
+    page.press("Check out").until(&format!(
+        "if (front.innerText.includes('We could not complete')) find('button', 'Check out').click();
+        return front.innerText.includes({})",
+        json!(result)
+    ));
 }
 
 #[test]
@@ -164,28 +166,26 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     }
     page.sees("Ends in").sees("Smartwatch ¥999.00 ¥1,299.00");
 
-    page.press(on_sale).press("Check out");
-    page.sees("Reserved for you").sees(&left(1));
-    expire_held_order(&qiang);
-    page.sees("Your reservation has expired").sees(&left(2));
+    let pay_within = |ms: u32| earbuds.patch(&json!({"payment_timeout_ms": ms}));
+    pay_within(1000).expect(200);
+    check_out(page.press(on_sale), "Your reservation has expired");
+    page.sees(&left(2));
+    pay_within(600_000).expect(200);
 
-    page.press(on_sale).press("Check out");
-    page.sees("Reserved for you").press("Cancel the order");
+    check_out(page.press(on_sale), "Reserved for you");
+    page.sees(&left(1)).press("Cancel the order");
     page.sees("Your order is cancelled").sees(&left(2));
 
-    page.press(on_sale)
-        .press("Check out")
-        .sees("Reserved for you")
-        .press("Back to the cart")
-        .reload();
+    check_out(page.press(on_sale), "Reserved for you");
+    page.press("Back to the cart").reload();
     page.sees(&left(1)).press("Add for ¥29.00: Charging cable");
-    page.press("Check out").sees("Reserved for you").reload();
+    check_out(&page, "Reserved for you");
+    page.reload();
     let leader = shop.printed("node 1 has pid").parse().ok();
     let leader = leader.and_then(Pid::from_raw).expect("a process id");
     kill_process(leader, Signal::KILL).expect("a signal reaches the node");
     page.press("Pay ¥228.00").sees("Your order is confirmed");
-    page.press(on_sale).press("Check out");
-    page.sees("reached the limit per buyer");
+    check_out(page.press(on_sale), "reached the limit per buyer");
 
     qiang
         .grab("o-1", "bob")
@@ -287,7 +287,7 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     ];
     assert_eq!(shop.buy("ann", 5, &cart)["total_cents"], 29_400);
     assert_eq!(shop.buy("bob", 1, &mug)["code"], "out_of_stock");
-    // A cancel that is still in the outbox does not use up the buyer's limit.
+    // A cancelled order does not use up the buyer's limit.
     for key in 5..10 {
         shop.call("ann", "POST", &format!("orders/{key}/cancel"));
         assert_eq!(shop.buy("ann", key + 1, &cart)["state"], "held");
@@ -332,21 +332,26 @@ fn the_books_agree_after_scenarios_with_kills_of_the_shop_and_the_leader() {
 }
 
 #[test]
-fn the_guides_show_the_code_of_the_shop() {
-    let code = ["checkout", "offers"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
+fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
+    let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
     let code = code.concat();
     for (page, blocks_min) in [
         ("docs/guides/checkout.md", 3),
         ("docs/zh-CN/checkout.md", 3),
-        ("docs/guides/product-pages.md", 2),
+        ("docs/guides/checkout-feed.md", 2),
     ] {
-        let blocks = blocks(page, "python");
+        let (text, blocks) = (read(page), blocks(page, "python"));
         assert!(blocks.len() >= blocks_min, "{page}");
         for block in blocks {
             assert!(
                 code.contains(&block),
                 "the shop lacks this of {page}:\n{block}"
             );
+            for call in block.split("self.db.").skip(1) {
+                let (method, _) = call.split_once('(').expect("a call");
+                let name = format!("`db.{method}`");
+                assert!(text.contains(&name), "{page} does not explain {name}");
+            }
         }
     }
 }
