@@ -20,8 +20,9 @@ dataCentres:
     replicas: 2
     nodeSelector: {}
 
-# A fifth voter in a third zone. With it, the cluster survives the loss of a data centre.
-# It stores all data, like any node. It takes the same keys as a data centre, except replicas.
+# A voter in a third zone. Enable it if you have three zones: the cluster then survives the loss of
+# any one. Give both data centres one replica for three nodes, or two for five.
+# It stores all data, so it needs the full size. It takes the same keys as a data centre, except replicas.
 witness:
   enabled: false
   nodeSelector: {}

@@ -34,6 +34,7 @@ check_that_no_node_has_data
 if [[ -d $backup ]]; then
     restore=(qiang restore)
 else
+    # After a rollback, the image may be too old for `qiang restore` with a file.
     restore=(qiang raft snapshot restore)
 fi
 # A drill passes --copy. After a rollback, the image may be too old to know --replace.

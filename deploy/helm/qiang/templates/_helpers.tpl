@@ -139,7 +139,7 @@ resources:
 {{- define "qiang.checkLayout" -}}
 {{- $names := keys .Values.dataCentres | sortAlpha -}}
 {{- if gt (len $names) 2 -}}
-{{- fail (printf "a cluster has at most two data centres, but dataCentres has %s; set an entry to null to remove it, and use witness for a third zone" (join ", " $names)) -}}
+{{- fail (printf "a cluster has at most two data centres, but dataCentres has %s; set an entry to null to remove it. For a third zone, pass --set witness.enabled=true, as in values-three-zones.yaml" (join ", " $names)) -}}
 {{- end -}}
 {{- $count := include "qiang.nodeCount" . | int -}}
 {{- if gt $count 64 }}{{ fail (printf "a cluster has at most 64 nodes, but the replicas add up to %d" $count) }}{{ end -}}
