@@ -100,6 +100,9 @@ pub const GENERATIONS: u16 = 16;
 /// Change set ids count client changes, and a generation records the ones that it replaces.
 pub const REPLACEMENTS: u16 = 17;
 
+/// A replacement records a take-over before it has met the generations that it replaces.
+pub const EARLY_TAKE_OVER: u16 = 18;
+
 /// A promotion without orders can be discarded.
 pub const DISCARDS: u16 = 16;
 

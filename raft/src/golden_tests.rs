@@ -423,6 +423,7 @@ fn generations_and_verdicts_keep_their_encoding() {
         generation: Some(new.clone()),
         verdicts: vec![verdict(1, &new, &old)],
         replaced: codec::Since(None),
+        taken_over: codec::Since(None),
     };
     let command = MetaCommand::Lineage(change.clone());
     golden_value("lineage_command", &command);
@@ -471,6 +472,38 @@ fn a_replacement_keeps_its_encoding() {
     golden_value("card_with_stake", &card);
     knowledge.meet(&card);
     golden("lineage_file_with_stake", &codec::encode(&knowledge));
+}
+
+#[test]
+fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
+    let new = child("93f8", 1_000);
+    let mut state = MetaState::default();
+    state.execute(MetaCommand::Lineage(LineageRecord {
+        replaced: codec::Since(Some(Replaced::default())),
+        ..new.clone().into()
+    }));
+    let command = MetaCommand::Lineage(LineageRecord {
+        taken_over: codec::Since(Some(new.id.clone())),
+        ..LineageRecord::default()
+    });
+    golden_value("lineage_command_take_over", &command);
+    let mut audited = state.clone();
+    for _ in 0..2 {
+        audited.execute(MetaCommand::Audited(Box::new(AuditedMetaCommand {
+            requester: Requester { by: None },
+            at: UnixMs(1),
+            request: None,
+            command: command.clone(),
+        })));
+    }
+    assert_eq!(audited.audit.last_seq(), 1);
+    state.execute(command);
+    golden("state_with_take_over", &state.encode());
+    assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+    let mut knowledge = Knowledge::default();
+    knowledge.adopt(&new);
+    knowledge.adopt_replaced(&state.lineage);
+    golden_value("lineage_file_with_take_over", &knowledge);
 }
 
 #[test]

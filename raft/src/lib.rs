@@ -74,7 +74,7 @@ pub use group::divergence_state::divergence_in;
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
 pub use health::{Cause, DiskHealth, NodeHealth, NotSelling};
-pub use lineage::{LineageStatus, OtherGeneration, Standing};
+pub use lineage::{LineageStatus, OtherGeneration, Replacement, Standing};
 pub use mailbox::command_list::{CommandResult, PerCommand, only_result, own_shard};
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};
 pub use messages::{

@@ -288,7 +288,7 @@ split_brain() {
     page 'restore#From a single backup'
     units start 10.1.0.2
     eventually prints 'has lost to it' qiang health --server https://10.1.0.2:7400
-    eventually page 'split-brain#Reverse a verdict' 's/$/ --yes/'
+    eventually page 'split-brain#Take over' 's/$/ --yes/'
     eventually prints 'has lost to it' qiang health --server https://10.0.0.1:7400
     sell
     page 'split-brain#What the loser does'

@@ -11,7 +11,7 @@ use qiang_engine::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::generation::Verdict;
+use crate::cluster::generation::{LineageRecord, Verdict};
 use crate::cluster::member::Member;
 use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
 
@@ -59,11 +59,11 @@ pub enum MetaChange {
         /// The new state, without the nodes that did not change.
         after: Box<Cluster>,
     },
-    /// An operator reversed the verdicts against this generation. Since protocol 16.
+    /// An operator decided that this generation sells. Since protocol 16.
     TakeOver {
         /// The id of this generation.
         winner: String,
-        /// The ids of the generations that must stop selling.
+        /// The ids of the generations that must stop selling, as far as this one has met them.
         losers: Vec<String>,
     },
     /// An operator finalized an upgrade. Since protocol 16.
@@ -80,7 +80,7 @@ impl MetaState {
     pub(super) fn execute_audited(&mut self, audited: AuditedMetaCommand) -> EntryOutcome {
         let (config, cluster) = (self.document(), self.cluster.clone());
         let protocol = self.protocol;
-        let verdicts = self.lineage.verdicts.clone();
+        let lineage = self.lineage.clone();
         let outcome = self.execute(audited.command.clone());
         if !matches!(outcome, EntryOutcome::Done(_)) {
             return outcome;
@@ -91,7 +91,7 @@ impl MetaState {
                 before: without_common_nodes(&cluster, &self.cluster),
                 after: without_common_nodes(&self.cluster, &cluster),
             }),
-            (None, MetaCommand::Lineage(_)) => take_over(&verdicts, &self.lineage.verdicts),
+            (None, MetaCommand::Lineage(_)) => take_over(&lineage, &self.lineage),
             (None, MetaCommand::SetProtocol { .. }) => {
                 (self.protocol > protocol).then_some(MetaChange::Upgrade {
                     before: protocol,
@@ -123,11 +123,15 @@ impl MetaState {
     }
 }
 
-/// The take-over that changed the verdicts from `before` to `after`. `None` if no verdict is new.
-fn take_over(before: &[Verdict], after: &[Verdict]) -> Option<MetaChange> {
-    let new: Vec<&Verdict> = after.iter().filter(|it| !before.contains(it)).collect();
+/// The take-over that changed the record from `before` to `after`. `None` if nothing is new.
+fn take_over(before: &LineageRecord, after: &LineageRecord) -> Option<MetaChange> {
+    let is_new = |verdict: &&Verdict| !before.verdicts.contains(verdict);
+    let new: Vec<&Verdict> = after.verdicts.iter().filter(is_new).collect();
+    let early = after.taken_over.0.as_ref();
+    let early = early.filter(|_| before.taken_over.0.is_none());
+    let winner = new.first().map(|it| it.winner.id()).or(early)?;
     Some(MetaChange::TakeOver {
-        winner: new.first()?.winner.id().to_string(),
+        winner: winner.to_string(),
         losers: new.iter().map(|it| it.loser.id().to_string()).collect(),
     })
 }

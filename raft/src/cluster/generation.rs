@@ -137,6 +137,21 @@ pub struct Replaced {
     pub rebuilt_from: Option<TablesEnd>,
 }
 
+impl Replaced {
+    /// Whether `other` is one of these generations, if it is older than the replacement.
+    pub fn includes(&self, other: &Side) -> bool {
+        let is_source = |end: &TablesEnd| end.history == other.history;
+        self.nonces.contains(&other.id().nonce) || self.rebuilt_from.as_ref().is_some_and(is_source)
+    }
+
+    /// Whether `sides` has every one of these generations.
+    pub fn are_all_among(&self, sides: &[&Side]) -> bool {
+        let has_nonce = |nonce: &u64| sides.iter().any(|side| side.id().nonce == *nonce);
+        let has_source = |end: &TablesEnd| sides.iter().any(|side| side.history == end.history);
+        self.nonces.iter().all(has_nonce) && self.rebuilt_from.as_ref().is_none_or(has_source)
+    }
+}
+
 /// The last log entry that SQL tables include.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablesEnd {
@@ -172,7 +187,7 @@ impl Side {
 /// Which of two generations may sell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// 0 if the rule has decided. Each reversal by an operator starts the next round.
+    /// 0 if the rule has decided. Each take-over by an operator starts the next round.
     pub round: u32,
     pub winner: Side,
     pub loser: Side,
@@ -202,6 +217,9 @@ pub struct LineageRecord {
     pub verdicts: Vec<Verdict>,
     /// Set if the generation is a replacement. After a restore, it already describes the child.
     pub replaced: Since<17, Replaced>,
+    /// The generation's own id, once an operator has decided that it beats those that it replaces.
+    /// A successor does not inherit this: the decision may have been reversed since its backup.
+    pub taken_over: Since<18, GenerationId>,
 }
 
 impl LineageRecord {
@@ -239,8 +257,15 @@ impl LineageRecord {
             match &self.generation {
                 Some(known) if next.updates(known) => self.generation = Some(next),
                 Some(known) if known.id.incarnation >= next.id.incarnation => {}
-                _ => (self.generation, self.replaced) = (Some(next), change.replaced),
+                _ => {
+                    (self.generation, self.replaced) = (Some(next), change.replaced);
+                    self.taken_over = Since(None);
+                }
             }
+        }
+        let own = self.generation.as_ref().map(|own| &own.id);
+        if self.replaced.0.is_some() && own.is_some() && change.taken_over.0.as_ref() == own {
+            self.taken_over = change.taken_over;
         }
         for verdict in change.verdicts {
             self.put(verdict, |next, known| next.round > known.round);
@@ -366,6 +391,30 @@ pub(crate) mod tests {
         }
         assert_eq!(record.verdicts.len(), VERDICTS_MAX);
         assert!(record.verdicts.contains(&defeat));
+    }
+
+    #[test]
+    fn a_take_over_holds_only_for_the_generation_that_it_names() {
+        let first = child("a", 100);
+        let mut recovered = child("a", 200);
+        recovered.id.incarnation = 2;
+        let create = |generation: &Generation| LineageRecord {
+            replaced: Since(Some(Replaced::default())),
+            ..generation.clone().into()
+        };
+        let take_over = LineageRecord {
+            taken_over: Since(Some(first.id.clone())),
+            ..LineageRecord::default()
+        };
+        let mut record = LineageRecord::default();
+        record.apply(create(&first));
+        record.apply(take_over.clone());
+        record.apply(first.begun(UnixMs(150)).into());
+        assert_eq!(record.taken_over.0, Some(first.id.clone()));
+        assert_eq!(record.restored(None).taken_over.0, None);
+        record.apply(create(&recovered));
+        record.apply(take_over);
+        assert_eq!(record.taken_over.0, None);
     }
 
     #[test]

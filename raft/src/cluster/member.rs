@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// The data centre name that marks a witness. A witness votes but should not lead. It provides the
-/// fifth vote that makes failover automatic.
+/// vote at a third site that makes failover automatic.
 pub const WITNESS_DC: &str = "witness";
 
 /// Maximum number of data centres with voters, not counting witnesses. The layout of two voters in
@@ -97,8 +97,8 @@ pub enum DcError {
         source: qiang_engine::ids::NameError,
     },
     #[error(
-        "the data centre {dc:?} would be a third one: this cluster has {known:?}, and {WITNESS_DC:?} for nodes that \
-         only vote; use one of these"
+        "the data centre {dc:?} would be a third one: this cluster has {known:?}. Start a node at a third site \
+         with `qiang serve --dc {WITNESS_DC}`, or with dc = {WITNESS_DC:?} in its settings"
     )]
     Third {
         dc: String,

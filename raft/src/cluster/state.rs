@@ -59,7 +59,7 @@ pub enum MetaCommand {
     SetProtocol { protocol: u16 },
     /// Wraps another command, and records its change in the audit trail. Since protocol 14.
     Audited(Box<AuditedMetaCommand>),
-    /// Records a generation, its beginning, or verdicts. Since protocol 16.
+    /// Records a generation, its beginning, verdicts or a take-over. Since protocol 16.
     Lineage(LineageRecord),
 }
 
@@ -142,6 +142,9 @@ impl MetaState {
         }
         if let Some(replaced) = &self.lineage.replaced.0 {
             codec::put(replaced, &mut bytes);
+            if let Some(taken_over) = &self.lineage.taken_over.0 {
+                codec::put(taken_over, &mut bytes);
+            }
         }
         bytes
     }
@@ -165,6 +168,9 @@ impl MetaState {
         }
         if !rest.is_empty() {
             lineage.replaced.0 = Some(codec::take(&mut rest)?);
+        }
+        if !rest.is_empty() {
+            lineage.taken_over.0 = Some(codec::take(&mut rest)?);
         }
         let state = MetaState {
             versions,

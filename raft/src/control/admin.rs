@@ -5,12 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use qiang_engine::codec::Since;
 use qiang_engine::protocol;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::agreed_time::AgreedTime;
 use crate::cluster::audit::Requester;
 use crate::cluster::desired_state::{Cluster, ClusterChange};
+use crate::cluster::generation::LineageRecord;
 use crate::cluster::placement::Move;
 use crate::cluster::state::{ConfigRefusal, ConfigVersion};
 use crate::control::meta_leader::MetaLeader;
@@ -18,12 +20,12 @@ use crate::control::recover::{Coordinator, RecoverError, Recovered};
 use crate::control::upgrade::Upgrade;
 use crate::discovery::MemberDiscovery;
 use crate::group::groups::Groups;
-use crate::lineage::{Lineage, LineageState};
+use crate::lineage::{Lineage, LineageState, LineageStatus};
 use crate::messages::{MetaRequest, MetaResponse};
 use crate::status::Reporter;
 use crate::status::sites::Confirmation;
 
-/// How long a reversal waits until this node sells, and how often it checks.
+/// How long a take-over waits until this node sells, and how often it checks.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const TAKE_OVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -107,37 +109,59 @@ impl Admin {
         Ok(self.upgrade.newest_protocol())
     }
 
-    /// Reverses the verdicts against this generation, so that it sells and the others stop. Returns
-    /// once this node has told the others that it can reach.
+    /// Decides that this generation sells. It reverses the verdicts against this generation. On a
+    /// replacement, it also makes the replaced generations lose when they are met. Returns once this
+    /// node has told the others that it can reach.
     ///
     /// # Errors
-    /// If there is nothing to reverse, or if this generation has no quorum.
+    /// If there is nothing to decide, or if this generation has no quorum.
     pub async fn take_over(&self) -> Result<(), MetaResponse> {
-        let permit = &self.groups.shards.permit;
-        let reversals = self.lineage.read(LineageState::reversals);
-        if !permit.is_refused() || reversals.is_empty() {
-            let why = "no other generation keeps this one from selling, so nothing is reversed";
-            return Err(MetaResponse::Refused(why.to_owned()));
-        }
-        if let Some(why) = self.lineage.status().and_then(|it| it.older_source()) {
-            return Err(MetaResponse::Refused(why));
-        }
-        if self.groups.protocol_version() < protocol::GENERATIONS {
-            let why = "the cluster cannot record a verdict before its upgrade is complete: run `qiang raft finalize-upgrade` first";
-            return Err(MetaResponse::Refused(why.to_owned()));
-        }
-        let response = self.meta.call(MetaRequest::Lineage(reversals.into())).await;
+        let change = self.take_over_record().map_err(MetaResponse::Refused)?;
+        let covers_replaced = change.taken_over.0.is_some();
+        let response = self.meta.call(MetaRequest::Lineage(change)).await;
         if !matches!(response, MetaResponse::Done(_)) {
             return Err(response);
         }
+        let is_known = || !covers_replaced || self.lineage.read(|it| it.knowledge.has_taken_over());
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
-        while !permit.allows_sales() {
+        while !(is_known() && self.groups.shards.permit.allows_sales()) {
             if Instant::now() >= deadline {
                 return Err(MetaResponse::Unknown);
             }
             sleep(TAKE_OVER_POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// What a take-over commits, or why it is refused.
+    fn take_over_record(&self) -> Result<LineageRecord, String> {
+        let status = self.lineage.status();
+        if let Some(why) = status.as_ref().and_then(LineageStatus::older_source) {
+            return Err(why);
+        }
+        let mut verdicts = self.lineage.read(LineageState::reversals);
+        if !self.groups.shards.permit.is_refused() {
+            verdicts.clear();
+        }
+        let replacement = status.filter(|it| it.replacement.is_some());
+        let needed = match (verdicts.is_empty(), &replacement) {
+            (false, _) => protocol::GENERATIONS,
+            (true, Some(_)) => protocol::EARLY_TAKE_OVER,
+            (true, None) => {
+                let why = "no other generation keeps this one from selling, and it replaces none, so nothing is reversed";
+                return Err(why.to_owned());
+            }
+        };
+        let active = self.groups.protocol_version();
+        if active < needed {
+            let why = "the cluster cannot record a take-over before its upgrade is complete: run `qiang raft finalize-upgrade` first";
+            return Err(why.to_owned());
+        }
+        let replacement = replacement.filter(|_| active >= protocol::EARLY_TAKE_OVER);
+        Ok(LineageRecord {
+            taken_over: Since(replacement.map(|it| it.own.generation.id)),
+            ..verdicts.into()
+        })
     }
 
     /// Recovers every group on the nodes of data centre `dc`. All other nodes, and the nodes of

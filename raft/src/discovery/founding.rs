@@ -256,7 +256,8 @@ pub(super) mod tests {
     fn nodes_that_cannot_form_a_cluster_get_the_reason() {
         let reason = |nodes| found(nodes).unwrap_err();
         assert!(reason(&[("a", Some(1)), ("b", Some(1))]).contains("two nodes have the id 1"));
-        assert!(reason(&[("a", None), ("b", None), ("c", None)]).contains("a third one"));
+        let third = reason(&[("a", None), ("b", None), ("c", None)]);
+        assert!(third.contains("a third one") && third.contains("qiang serve --dc witness"));
         assert!(reason(&[(WITNESS_DC, None)]).contains("all nodes are witnesses"));
     }
 }

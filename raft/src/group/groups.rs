@@ -358,7 +358,7 @@ impl Groups {
             };
             Machine::Sales(to_sequencer)
         } else {
-            Machine::Meta(MetaMachine::new(self.meta_state.clone()))
+            Machine::Meta(Box::new(MetaMachine::new(self.meta_state.clone())))
         };
         let machine = StateMachine {
             state,

@@ -46,7 +46,7 @@ pub enum Machine {
     /// The sequencer owns the state of all shards.
     Sales(ToSequencer),
     /// The state machine owns the meta state itself.
-    Meta(MetaMachine),
+    Meta(Box<MetaMachine>),
 }
 
 /// Delivers committed entries to the sequencer.

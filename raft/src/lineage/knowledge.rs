@@ -1,8 +1,9 @@
 //! What a node knows about its own generation and the others of its lineage, and what follows from
 //! that. It does no IO.
 //!
-//! Invariant: every verdict here was committed by one of its two sides. Nodes that know the same
-//! verdicts agree on the winner, in whichever order they have learned them.
+//! Invariant: every verdict here was committed by one of its two sides, or follows from a committed
+//! take-over. Nodes that know the same verdicts agree on the winner, in whichever order they have
+//! learned them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,9 @@ use super::card::Card;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
 use super::stake::Stake;
-use crate::cluster::generation::{Generation, GenerationId, LineageRecord, Side, Verdict};
+use crate::cluster::generation::{
+    Generation, GenerationId, LineageRecord, Replaced, Side, Verdict,
+};
 
 /// How long another generation's quorum or leader counts as present. It outlasts a missed survey.
 const PRESENT_FOR: Duration = Duration::from_secs(4);
@@ -140,7 +143,61 @@ impl Knowledge {
     pub fn adopt_replaced(&mut self, recorded: &LineageRecord) {
         if recorded.generation == self.record.generation {
             self.record.replaced.clone_from(&recorded.replaced);
+            // While the meta log is replayed, its record may not have reached the take-over yet.
+            if recorded.taken_over.0.is_some() {
+                self.record.taken_over.clone_from(&recorded.taken_over);
+            }
         }
+    }
+
+    /// The generations that this one replaces. `None` if it is no replacement.
+    pub fn replaced(&self) -> Option<&Replaced> {
+        self.record.replaced.0.as_ref()
+    }
+
+    /// Whether an operator has decided that this generation beats those that it replaces.
+    pub fn has_taken_over(&self) -> bool {
+        self.record.taken_over.0.is_some()
+    }
+
+    /// Whether this generation's take-over applies to `other`. A binary without generations would
+    /// obey no verdict.
+    pub fn overrules(&self, other: &Side) -> bool {
+        let is_older = |own: &Generation| own.is_newer_than(&other.generation);
+        self.has_taken_over()
+            && self.generation().is_some_and(is_older)
+            && self.replaced().is_some_and(|it| it.includes(other))
+            && !other.runs_older_binary()
+    }
+
+    /// The verdicts that follow from this generation's take-over, and are not stored yet. They are
+    /// ordinary verdicts, so the other side obeys them without knowing of the take-over.
+    ///
+    /// They replace only a defeat by the rule. A take-over on the other side stands.
+    pub fn take_over_verdicts(&self, own: &Side) -> Vec<Verdict> {
+        let is_open = |other: &Side| {
+            let known = self.verdict_with(other.id());
+            known.is_none_or(|it| it.round == 0 && it.winner.id() == other.id())
+        };
+        let judged = self.verdicts().iter();
+        let judged = judged.filter_map(|it| it.opponent_of(own.id()));
+        let others = self.rivals.iter().map(|rival| &rival.side).chain(judged);
+        let losers = others.filter(|other| self.overrules(other) && is_open(other));
+        let verdict = |loser: &Side| Verdict {
+            round: 1,
+            winner: own.clone(),
+            loser: loser.clone(),
+        };
+        losers.map(verdict).collect()
+    }
+
+    /// Whether every generation that this one replaces has lost a verdict to it.
+    pub fn has_beaten_replaced(&self) -> bool {
+        let own = self.generation().map(|own| &own.id);
+        let won = self.verdicts().iter();
+        let won = won.filter(|it| Some(it.winner.id()) == own);
+        let losers: Vec<&Side> = won.map(|it| &it.loser).collect();
+        self.replaced().is_none_or(|it| it.are_all_among(&losers))
     }
 
     /// This generation's stake, if its log counts this many client changes.

@@ -233,3 +233,62 @@ fn a_rebuild_decides_only_once_its_source_has_reported_what_the_tables_include()
     newer.knowledge.meet(&source);
     assert_eq!(newer.due_winner().as_deref(), Some("new"));
 }
+
+/// A replacement of the first generation, with fewer changes, on which an operator has taken over.
+fn taken_over() -> Observer {
+    let mut own = new();
+    let stake = own.stake.0.get_or_insert_default();
+    stake.replaced.nonces = vec![0];
+    let record = LineageRecord {
+        replaced: Since(Some(stake.replaced.clone())),
+        taken_over: Since(Some(own.side.id().clone())),
+        ..own.side.generation.clone().into()
+    };
+    let mut observer = Observer::of(own);
+    observer.knowledge.adopt_replaced(&record);
+    observer
+}
+
+impl Observer {
+    /// Takes in a card as a node does.
+    fn receive(&mut self, card: &Card) {
+        self.knowledge.meet(card);
+        self.knowledge.learn(&card.verdicts);
+        let implied = self.knowledge.take_over_verdicts(&self.own.side);
+        self.knowledge.learn(&implied);
+    }
+}
+
+#[test]
+fn a_take_over_beats_a_replaced_generation_until_that_takes_over_too() {
+    let [old, new] = [running(), new()].map(|card| card.side.generation);
+    for (verdicts, expected) in [
+        (vec![], Standing::Lost),
+        (vec![verdict(0, &old, &new)], Standing::Lost),
+        (vec![verdict(1, &old, &new)], Standing::Won),
+        (vec![verdict(2, &old, &new)], Standing::Won),
+    ] {
+        let mut replacement = taken_over();
+        replacement.receive(&Card {
+            verdicts,
+            ..running()
+        });
+        assert_eq!(replacement.standings(), [expected]);
+        assert_eq!(replacement.due_winner(), None);
+        let has_won = expected == Standing::Lost;
+        assert_eq!(replacement.knowledge.has_beaten_replaced(), has_won);
+    }
+}
+
+#[test]
+fn a_take_over_issues_no_verdict_against_a_sibling_or_a_binary_that_would_ignore_it() {
+    let mut sibling = card(&child("sibling", 140).begun(UnixMs(190)), &[(140, 400)]);
+    sibling.side.generation.id.nonce = 7;
+    let mut deaf = running();
+    deaf.side.history.clear();
+    for other in [sibling, deaf] {
+        let mut replacement = taken_over();
+        replacement.receive(&other);
+        assert_eq!(replacement.standings(), [Standing::Contests]);
+    }
+}

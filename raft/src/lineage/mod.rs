@@ -5,6 +5,9 @@
 //! met, the newer one commits a *verdict*, which spreads with the cards. Until the verdict arrives,
 //! a side that expects to lose does not sell.
 //!
+//! An operator overrides the rule with a *take-over*. A replacement can commit one before any
+//! contact. Each of its nodes then issues the verdict when it meets a generation that was replaced.
+//!
 //! | module | purpose |
 //! |---|---|
 //! | `rule` | which of two generations wins; start reading here |
@@ -48,7 +51,7 @@ use crate::options::NodeOptions;
 pub use self::knowledge::{OtherGeneration, Standing};
 pub use self::observation::Observation;
 pub use self::state::LineageState;
-pub use self::status::LineageStatus;
+pub use self::status::{LineageStatus, Replacement};
 
 /// The minimum time between two writes of the quorum times. With the pause between surveys, it
 /// bounds how much of them a crash loses.
@@ -133,6 +136,7 @@ impl Lineage {
             Some(LineageStatus {
                 own: state.side()?,
                 others: state.others(),
+                replacement: state.replacement(),
             })
         })
     }

@@ -16,6 +16,7 @@ use super::observation::Observation;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
 use super::stake::Stake;
+use super::status::Replacement;
 use crate::cluster::generation::{
     Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
 };
@@ -82,6 +83,7 @@ impl LineageState {
     }
 
     pub fn observe(&mut self, seen: Observation) {
+        let was_stopped = self.is_stopped();
         if let Some(at) = seen.quorum_at {
             let age_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.record_quorum(at, UnixMs(seen.now.0.saturating_sub(age_ms)));
@@ -99,7 +101,7 @@ impl LineageState {
         }
         self.knowledge.adopt_replaced(&self.seen.meta.lineage);
         self.stake = stake_of(&self.knowledge, &self.seen);
-        self.learn(&verdicts);
+        self.learn(&verdicts, was_stopped);
         if let Some(generation) = self.generation().cloned() {
             let has_quorum = self.has_quorum() && !self.seen.is_excluded;
             self.knowledge.forget_departed(Contender {
@@ -225,7 +227,7 @@ impl LineageState {
 
     /// Takes in another node's card. Returns whether that node belongs to this lineage.
     pub fn receive(&mut self, card: &Card) -> bool {
-        let lineages = self.seen.lineages();
+        let (lineages, was_stopped) = (self.seen.lineages(), self.is_stopped());
         if !card.lineages.iter().any(|it| lineages.contains(it)) {
             return false;
         }
@@ -253,7 +255,7 @@ impl LineageState {
             let leader = card.leader_address.as_ref().filter(|_| card.has_quorum);
             self.has_news |= leader.is_some_and(|leader| !known.contains(leader));
         }
-        self.learn(&card.verdicts);
+        self.learn(&card.verdicts, was_stopped);
         true
     }
 
@@ -272,7 +274,23 @@ impl LineageState {
         self.knowledge.add_addresses(card.side.id(), &older.peers);
     }
 
-    fn learn(&mut self, verdicts: &[Verdict]) {
+    fn is_stopped(&self) -> bool {
+        self.permission() == Permission::Refuse
+    }
+
+    /// Stores `verdicts`, and then those that follow from a take-over. So the response to a card
+    /// already has the verdict against its sender.
+    fn learn(&mut self, verdicts: &[Verdict], was_stopped: bool) {
+        self.store_verdicts(verdicts, was_stopped);
+        if self.knowledge.has_taken_over()
+            && let Some(own) = self.side()
+        {
+            let implied = self.knowledge.take_over_verdicts(&own);
+            self.store_verdicts(&implied, was_stopped);
+        }
+    }
+
+    fn store_verdicts(&mut self, verdicts: &[Verdict], was_stopped: bool) {
         let Some(own) = self.generation().map(|own| own.id.clone()) else {
             return;
         };
@@ -285,8 +303,10 @@ impl LineageState {
                 "a verdict decides which generation of this cluster may sell"
             );
             self.has_news = true;
-            // After a reversal, the other side must hear of it before this one sells.
-            if verdict.round > 0 && *verdict.winner.id() == own {
+            // After a reversal, the other side must hear of it before this one sells. A replacement
+            // that has taken over in advance is selling already, and does not pause.
+            let is_foreseen = !was_stopped && self.knowledge.overrules(&verdict.loser);
+            if verdict.round > 0 && *verdict.winner.id() == own && !is_foreseen {
                 self.ask_again();
             }
         }
@@ -321,8 +341,7 @@ impl LineageState {
         };
         let is_first = own.generation.id.incarnation == FIRST_INCARNATION && !seen.is_restored();
         // A record has a new id, to which a verdict against the implicit one would not apply.
-        let is_stopped = self.permission() == Permission::Refuse;
-        if own.generation.is_implicit() && !is_first && !is_stopped {
+        if own.generation.is_implicit() && !is_first && !self.is_stopped() {
             // An older protocol has restored or recovered this cluster. It has been in use since an
             // unknown time.
             return Some(self.next_generation().begun(seen.now).into());
@@ -362,6 +381,21 @@ impl LineageState {
             })
         };
         others.into_iter().filter_map(reverse).collect()
+    }
+
+    /// `None` unless this generation is a replacement.
+    pub fn replacement(&self) -> Option<Replacement> {
+        self.generation().and(self.knowledge.replaced())?;
+        // Only a recovery that abandons a majority starts a new history. Any other leaves too few
+        // old nodes for a quorum.
+        let identity = &self.seen.identity;
+        let may_have_quorum = self.seen.is_restored() || identity.history() != identity.cluster_id;
+        let has_taken_over = self.knowledge.has_taken_over();
+        let is_decided = has_taken_over || self.knowledge.has_beaten_replaced();
+        Some(Replacement {
+            has_taken_over,
+            old_side_can_win: may_have_quorum && !is_decided && !self.is_stopped(),
+        })
     }
 
     /// The highest incarnation of this cluster that has lost to this generation, or 0.

@@ -12,6 +12,17 @@ use crate::cluster::generation::Side;
 pub struct LineageStatus {
     pub own: Side,
     pub others: Vec<OtherGeneration>,
+    /// Set if the node's generation is a replacement.
+    pub replacement: Option<Replacement>,
+}
+
+/// How a replacement stands against the generations that it replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replacement {
+    /// Whether an operator has decided that they lose.
+    pub has_taken_over: bool,
+    /// Whether one of them may still have a quorum, and would then be judged by the rule.
+    pub old_side_can_win: bool,
 }
 
 impl LineageStatus {

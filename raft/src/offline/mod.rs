@@ -47,7 +47,7 @@ pub enum OfflineError {
     Cluster(io::Error),
     #[error(
         "shards {}: the flows before log index {first_index} have been deleted, so the counters cannot be rebuilt from flows alone: \
-         `qiang flows verify --data-dir` compares the counters that can be verified",
+         the replay needs an intact snapshot, and no --ignore-snapshots",
         list(.shards)
     )]
     Forgotten {

@@ -77,6 +77,11 @@ impl Replayed {
     pub fn is_compared(&self) -> bool {
         self.is_whole && self.snapshot_index.is_some()
     }
+
+    /// The index of the snapshot from which the replay started, if it started from one.
+    pub fn starting_snapshot(&self) -> Option<u64> {
+        self.snapshot_index.filter(|_| !self.is_whole)
+    }
 }
 
 /// The replayed state of one shard.

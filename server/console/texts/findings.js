@@ -12,6 +12,9 @@ const CHINESE = {
   "Run `qiang raft status` for the cause": "运行 `qiang raft status` 查看原因",
   "another cluster at {} has the same units": "位于 {0} 的另一个集群持有同一批库存",
   "another generation was seen at {}": "在 {0} 发现了另一代集群",
+  "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
+  "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`":
+    "确认买家只访问本集群、已支付订单也已找回后，运行 `qiang raft take-over`",
   "no leader accepts writes": "没有可写入的主节点",
   "sales have stopped: {}": "售卖已停止：{0}",
   "the disk of node {} is stalled": "节点 {0} 的磁盘已卡住",
@@ -30,6 +33,9 @@ const CHINESE = {
   "the loss of data centre {} can lose acknowledged grabs": "机房 {0} 损毁时可能丢失已确认的订单",
   "Add a node in the other data centre": "在另一个机房添加节点",
   "Run two nodes in each of two data centres": "在两个机房各运行两个节点",
+  "despite the witness, the loss of site {} stops sales": "虽有仲裁节点，站点 {0} 故障时仍会停售",
+  "Run one witness, and one or two nodes in each of two data centres, equally many in both":
+    "运行一个仲裁节点，并在两个机房各运行一个或两个节点，两边数量相同",
   "voters: {}": "投票节点：{0}",
   "the nodes run {}": "节点版本：{0}",
   "Finish the upgrade, or roll it back": "完成升级，或者回滚",

@@ -156,8 +156,8 @@ enum TopLevelCommand {
     Sink(sink::SinkArgs),
     /// Continuously archive the cluster to a directory, for point-in-time restore
     Archive(archive::ArchiveArgs),
-    /// Create the data directory of a new one-node cluster from an archive, at any point in time
-    Restore(restore::ArchiveRestoreArgs),
+    /// Create the data directory of a new one-node cluster from an archive, a backup or SQL tables
+    Restore(restore::RestoreArgs),
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(RaftCommand),
@@ -166,7 +166,7 @@ enum TopLevelCommand {
     Status(raft::StatusArgs),
     /// Save the state of the whole cluster to a file; the same as `qiang raft snapshot save`
     #[command(after_help = "Example:\n  qiang backup backup.qiang\n  \
-        qiang raft snapshot restore backup.qiang --data-dir /var/lib/qiang-new --replace")]
+        qiang restore backup.qiang --data-dir /var/lib/qiang-new --replace")]
     Backup(raft::SaveArgs),
     /// Access tokens: generate one, or show what one may do
     #[command(subcommand)]

@@ -45,6 +45,9 @@ use crate::workloads::timed_sales;
 const WITNESS: (u64, &str) = (5, WITNESS_DC);
 const HAS_WITNESS_ONE_IN: u32 = 4;
 
+/// The seeds that are a multiple of this have one node in each of three zones.
+const THREE_ZONES_EVERY: u64 = 5;
+
 /// The timeout for a cluster to form, and to settle after healing.
 const SETTLE_WITHIN: Duration = Duration::from_mins(1);
 
@@ -92,7 +95,7 @@ pub async fn play(seed: u64, config: RunConfig) -> Trace {
     let endless = |_| Err(format!("the run has not ended after {run_max:?}"));
     tokio::select! {
         biased;
-        played = timeout(run_max, play_on(&sim, config)) => {
+        played = timeout(run_max, play_on(&sim, config, seed.is_multiple_of(THREE_ZONES_EVERY))) => {
             if let Err(why) = played.unwrap_or_else(endless) {
                 sim.trace.violate(why);
             }
@@ -128,16 +131,8 @@ fn memory() -> PathBuf {
     }
 }
 
-async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
-    let upgrades = begin_older(sim, &MACHINES.map(|(id, _)| id));
-    form(sim).await?;
-    let mut machines = MACHINES.to_vec();
-    if Random.random_range(0..HAS_WITNESS_ONE_IN) == 0 {
-        let (id, dc) = WITNESS;
-        sim.add_machine(id, dc);
-        join(sim, 1, WITNESS).await?;
-        machines.push(WITNESS);
-    }
+async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Result<(), String> {
+    let (machines, upgrades) = form_layout(sim, has_three_zones).await?;
     create_offers(sim).await?;
     let mut users: Vec<_> = (0..config.buyers)
         .map(|number| tokio::spawn(buyers::run(sim.clone(), number)))
@@ -172,12 +167,16 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
     let mut faults = Faults::new(machines);
     faults.upgrades = upgrades;
     let mut checker = InvariantChecker::default();
+    if has_three_zones {
+        faults.lose_each_site(sim, &mut checker).await?;
+    }
     if Random.random_range(0..GROWS_ONE_IN) == 0 {
         faults
             .grow(sim, &mut checker, vec!["a", "b", "a", "b"])
             .await?;
     }
-    if Random.random_range(0..LOSES_CENTRE_ONE_IN) == 0 {
+    // In three zones, a site that is lost for good is a lost disk.
+    if !has_three_zones && Random.random_range(0..LOSES_CENTRE_ONE_IN) == 0 {
         faults
             .inject(sim, &mut checker, config.faults_last / 2)
             .await;
@@ -219,11 +218,39 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig) -> Result<(), String> {
     Ok(())
 }
 
+/// Forms the cluster of a random run. Returns its machines, and whether some need an upgrade.
+async fn form_layout(
+    sim: &Arc<Sim>,
+    has_three_zones: bool,
+) -> Result<(Vec<(u64, &'static str)>, bool), String> {
+    let mut machines = MACHINES.to_vec();
+    for (id, _) in machines.extract_if(.., |(id, _)| has_three_zones && id.is_multiple_of(2)) {
+        sim.remove_machine(id);
+    }
+    let ids: Vec<u64> = machines.iter().map(|(id, _)| *id).collect();
+    let upgrades = begin_older(sim, &ids);
+    form_of(sim, &machines).await?;
+    if has_three_zones || Random.random_range(0..HAS_WITNESS_ONE_IN) == 0 {
+        let (id, dc) = WITNESS;
+        sim.add_machine(id, dc);
+        join(sim, 1, WITNESS).await?;
+        machines.push(WITNESS);
+    }
+    if has_three_zones {
+        settle(sim, &mut InvariantChecker::default()).await?;
+    }
+    Ok((machines, upgrades))
+}
+
 /// Starts the initial machines as one cluster.
 pub async fn form(sim: &Arc<Sim>) -> Result<(), String> {
+    form_of(sim, &MACHINES).await
+}
+
+async fn form_of(sim: &Arc<Sim>, machines: &[(u64, &'static str)]) -> Result<(), String> {
     sim.start(1, true).await;
-    for machine in MACHINES.into_iter().skip(1) {
-        join(sim, 1, machine).await?;
+    for machine in &machines[1..] {
+        join(sim, 1, *machine).await?;
     }
     settle(sim, &mut InvariantChecker::default()).await
 }

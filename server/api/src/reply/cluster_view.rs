@@ -1,9 +1,11 @@
 //! The responses of `/v1/cluster` and its sub-routes, with methods that interpret them.
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::generation_view::{GenerationView, OtherGenerationView};
+use super::generation_view::{GenerationView, OtherGenerationView, ReplacementView};
 use super::time::Time;
 
 /// As in the alert `QiangCertificateExpires`.
@@ -44,6 +46,8 @@ pub struct ClusterView {
     pub generation: Option<GenerationView>,
     #[serde(default)]
     pub other_generations: Vec<OtherGenerationView>,
+    /// Set if the responding node's generation is a replacement.
+    pub replacement: Option<ReplacementView>,
     /// Whether new grabs are refused because too few nodes have disk space.
     #[serde(default)]
     pub disk_full: bool,
@@ -259,6 +263,23 @@ pub struct LeaderChangeJson {
 }
 
 impl ClusterView {
+    /// Whether a cluster that this one replaces could still win a verdict against it.
+    pub fn old_side_can_win(&self) -> bool {
+        self.replacement.is_some_and(|it| it.old_side_can_win)
+    }
+
+    /// In a cluster with a node in `witness_dc`: the sites whose loss would leave no quorum.
+    pub fn indispensable_sites(&self, witness_dc: &str) -> Vec<&str> {
+        let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
+        for node in &self.nodes {
+            *voters.entry(&node.dc).or_default() += usize::from(node.voter);
+        }
+        let total: usize = voters.values().sum();
+        let has_witness = voters.contains_key(witness_dc);
+        voters.retain(|_, count| has_witness && *count > 0 && 2 * *count >= total);
+        voters.into_keys().collect()
+    }
+
     /// The `sales` group, then `meta`. An older node may keep its shards in several logs. In that
     /// case, each shard is listed as its own group.
     pub fn groups(&self) -> impl Iterator<Item = &GroupView> {

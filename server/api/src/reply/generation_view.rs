@@ -18,6 +18,15 @@ pub struct GenerationView {
     pub orders: u64,
 }
 
+/// How a replacement stands against the generations that it replaces.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct ReplacementView {
+    /// Whether an operator has run `qiang raft take-over` on it.
+    pub taken_over: bool,
+    /// Whether one of them could still win a verdict, and discard this generation's changes.
+    pub old_side_can_win: bool,
+}
+
 /// Another generation, as one of its nodes last described it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OtherGenerationView {

@@ -167,12 +167,11 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.into_iter().flat_map(drift_of).collect()
 }
 
-/// Replays the flows of a set of shards from the start of the log. If damage stops the replay
-/// before the newest snapshot's position, replays from that snapshot instead.
+/// Replays the flows of a set of shards from the start of the log. If the first flows are gone, or
+/// damage stops the replay before the newest snapshot's position, replays from that snapshot instead.
 pub fn rebuild_part(
     offline: &Offline,
     part: ShardRange,
-    is_damaged: bool,
     ignore_snapshots: bool,
 ) -> Result<Replayed, OfflineError> {
     if ignore_snapshots {
@@ -180,7 +179,7 @@ pub fn rebuild_part(
     }
     let snapshot_index = offline.snapshot_index(part.0)?;
     let mut missing = Vec::new();
-    if !is_damaged || snapshot_index.is_none() || offline.is_whole(&part)? {
+    if snapshot_index.is_none() || offline.is_whole(&part)? {
         match offline.replay(part.clone(), ReplaySource::Flows, |_, _| {}) {
             Ok(replayed)
                 if replayed.missing.is_empty() || snapshot_index <= Some(replayed.last_index) =>

@@ -16,6 +16,7 @@ use qiang_programs::sink;
 use qiang_programs::verify::{offline, online};
 
 use super::Session;
+use super::restore::{self, NewNodeArgs, PurposeArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(
@@ -47,11 +48,11 @@ pub(crate) enum FlowsCommand {
     /// Rebuild every counter by replaying the flows in a stopped node's data directory
     #[command(
         after_help = "Example:\n  qiang flows rebuild --data-dir qiang-data\n  \
-        qiang flows rebuild --data-dir qiang-data --out states.ndjson\n  \
-        qiang flows rebuild --from-sql mysql://qiang@db.example/qiang --data-dir /var/lib/new --replace\n\n\
-        The directory is not modified, except with --from-sql. The rebuilt counters are compared with those derived\n\
-        from the newest snapshot; exit code 6 if they differ. If data is damaged, the counters are those from just before\n\
-        the damage or from the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5."
+        qiang flows rebuild --data-dir qiang-data --out states.ndjson\n\n\
+        The directory is not modified. The rebuilt counters are compared with those derived from the newest snapshot;\n\
+        exit code 6 if they differ. If the first flows are gone, after retention or a restore, the replay starts from that\n\
+        snapshot instead, and says so. If data is damaged, the counters are those from just before the damage or from\n\
+        the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5."
     )]
     Rebuild(RebuildArgs),
 }
@@ -105,25 +106,29 @@ pub(crate) struct VerifyArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_group("purpose", |group| group.requires("from_sql")))]
+#[command(
+    mut_group("purpose", |group| group.requires("from_sql")),
+    mut_arg("replace", |flag| flag.hide(true)),
+    mut_arg("copy", |flag| flag.hide(true))
+)]
 pub(crate) struct RebuildArgs {
-    /// The data directory of a stopped node; with --from-sql, a new or empty directory
+    /// The data directory of a stopped node
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: PathBuf,
-    /// Create the data directory from the tables that `qiang sink` maintains in this database
-    #[arg(long, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
+    /// An older form of `qiang restore` with a database, as are the next four flags
+    #[arg(long, hide = true, value_name = "DATABASE", conflicts_with_all = ["ignore_snapshots", "out"])]
     from_sql: Option<sink::DatabaseUrl>,
     /// Read the database password from this file instead of `QIANG_DATABASE_PASSWORD`
-    #[arg(long, value_name = "FILE", requires = "from_sql")]
+    #[arg(long, hide = true, value_name = "FILE", requires = "from_sql")]
     password_file: Option<PathBuf>,
     /// Fail if the database does not respond to a query within this time: seconds, or a duration
     /// such as 2m
-    #[arg(long, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
+    #[arg(long, hide = true, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
         value_parser = durations::seconds, requires = "from_sql")]
     database_timeout: u32,
     #[command(flatten)]
-    purpose: super::raft::PurposeArgs,
-    /// Do not read snapshots; the rebuilt counters are then not compared with anything
+    purpose: PurposeArgs,
+    /// Do not read snapshots. This needs all flows, and the counters are not compared with anything
     #[arg(long)]
     ignore_snapshots: bool,
     /// Also write every promotion and order to this file, which must not exist yet
@@ -140,21 +145,10 @@ pub(crate) async fn run(command: FlowsCommand, session: &mut Session) -> Result<
             None => report::print(&online::verify(&session.client).await?, &mut session.out),
         },
         FlowsCommand::Rebuild(args) => match &args.from_sql {
-            Some(address) => {
-                // The database drivers start their own runtimes, so they need a separate thread.
-                let login =
-                    sink::DatabaseLogin::new(args.password_file.as_ref(), args.database_timeout)?;
-                let address = address.clone();
-                let read = move || sink::backup_of(&address, &login);
-                let file = std::thread::spawn(read).join();
-                let file = file
-                    .map_err(|_| Failure::Server("reading the tables was aborted".to_owned()))??;
-                super::raft::restore_default(
-                    file.path(),
-                    &args.data_dir,
-                    args.purpose,
-                    &mut session.out,
-                )
+            Some(database) => {
+                let node = NewNodeArgs::of_this_machine(&args.data_dir, args.purpose);
+                let login = (args.password_file.as_ref(), args.database_timeout);
+                restore::from_tables(database.clone(), login, &node, &mut session.out)
             }
             None => rebuild::run(&args, &mut session.out),
         },

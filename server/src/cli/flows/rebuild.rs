@@ -1,6 +1,7 @@
 //! `qiang flows rebuild` of a stopped node's data directory: prints the rebuilt counters, their
 //! drift, and which log entries are missing.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use qiang_api::reply::money_json::TotalJson;
@@ -35,7 +36,7 @@ impl RebuiltShard<'_> {
 }
 
 /// Rebuilds every counter from the flows alone and compares it with the state derived from the
-/// newest snapshot. If data is damaged, uses the flows or the snapshot, whichever reaches the later
+/// newest snapshot. If the first flows are gone, starts from that snapshot. If data is damaged, uses the flows or the snapshot, whichever reaches the later
 /// log entry.
 pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
@@ -43,7 +44,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let file = args.out.as_deref().map(AtomicFile::begin).transpose()?;
     let (offline, is_damaged) = open_damaged(dir)?;
     let parts = offline.parts().map_err(fail)?.into_iter();
-    let parts = parts.map(|part| rebuild_part(&offline, part, is_damaged, args.ignore_snapshots));
+    let parts = parts.map(|part| rebuild_part(&offline, part, args.ignore_snapshots));
     let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
     let rows = parts.iter().flat_map(|part| {
         part.shards.iter().map(move |shard| RebuiltShard {
@@ -60,6 +61,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     } else {
         print_rebuilt(&rows, &parts, out)?;
     }
+    report_snapshots(&parts);
     if let (Some(file), Some(target)) = (file, &args.out) {
         let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
         file.finish(target)?;
@@ -89,10 +91,22 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Reports the intact logs whose replay started from a snapshot.
+fn report_snapshots(parts: &[Replayed]) {
+    let intact = parts.iter().filter(|part| part.missing.is_empty());
+    let snapshots: BTreeSet<u64> = intact.filter_map(Replayed::starting_snapshot).collect();
+    for index in snapshots {
+        print_stderr(format_args!(
+            "the first flows are no longer available, for example after `flow_retention_ms` or a restore: \
+             the replay started from the snapshot of log entry {index}"
+        ));
+    }
+}
+
 /// For a log with missing entries, reports up to which entry the counters were rebuilt.
 fn report_reached(part: &Replayed) {
     let mut report = format!("their counters are as of log entry {}", part.last_index);
-    if let Some(snapshot) = part.snapshot_index.filter(|_| !part.is_whole) {
+    if let Some(snapshot) = part.starting_snapshot() {
         let _ = write!(report, ", from the snapshot of entry {snapshot} on");
     }
     if part.left_out > 0 {
@@ -210,6 +224,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
             "voids": row.part.skipped_entries.len(),
             "orders": row.shard.state.order_count(),
             "snapshot_index": row.part.snapshot_index,
+            "from_snapshot": row.part.starting_snapshot().is_some(),
             "missing": row.part.missing.iter().map(missing).collect::<Vec<_>>(),
             "ok": row.is_ok(),
         })

@@ -8,6 +8,17 @@ use qiang_programs::program::terminal::printable;
 use crate::cli::Session;
 use crate::cli::cells::local_time;
 
+/// The prompt on a replacement, which cannot know what the other side has sold.
+const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when the two meet, however many orders it has. \
+    If it is still selling, every change that it has accepted since the backup or the recovery is discarded, \
+    including paid orders, and those units are sold again. So first make sure that buyers reach only this cluster, \
+    and recover the paid orders that it lacks.";
+
+/// The warning on a replacement that has not taken over yet.
+const OLD_SIDE_CAN_WIN: &str = "warning: the cluster that this one replaces can still win if it returns, and would \
+    discard the orders of this one: once buyers reach only this cluster and its paid orders are recovered, \
+    run `qiang raft take-over`";
+
 pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     let Session {
         client,
@@ -18,7 +29,7 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     let view = client.cluster(true).await?;
     let Some(question) = confirmation_text(&view) else {
         return Err(Failure::Refused(format!(
-            "no other generation keeps node {} from selling, so nothing is reversed",
+            "no other generation keeps node {} from selling, and its cluster replaces none, so nothing is reversed",
             view.told_by
         )));
     };
@@ -29,24 +40,33 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     }
     let own: GenerationView = response.read()?;
     out.text(&format!(
-        "generation {} sells now. The nodes of the other side stop as soon as they reach one of its nodes",
+        "generation {} sells. The nodes of the other side stop as soon as they reach one of its nodes",
         printable(&own.id)
     ))
 }
 
-/// What a reversal discards. `None` if no other generation keeps the responding node from selling.
+/// What a take-over discards. `None` if there is nothing to take over from.
 fn confirmation_text(view: &ClusterView) -> Option<String> {
     let own = view.generation.as_ref()?;
     let others = &view.other_generations;
-    let is_fenced = view.node(view.told_by)?.fenced.is_some();
-    if !is_fenced || others.is_empty() {
+    let is_stopped = view.node(view.told_by)?.fenced.is_some() && !others.is_empty();
+    if !is_stopped && view.replacement.is_none() {
         return None;
     }
-    let stopped = others.iter().filter(|it| it.standing != StandingView::Lost);
-    let stopped: Vec<String> = stopped.map(loss_of).collect();
+    let stopped = others.iter();
+    let stopped = stopped.filter(|it| is_stopped && it.standing != StandingView::Lost);
+    let mut lines: Vec<String> = stopped.map(loss_of).collect();
+    if view.replacement.is_some() {
+        lines.push(REPLACED_LOSE.to_owned());
+    }
+    let question = if is_stopped {
+        "Sell here instead?"
+    } else {
+        "Keep selling here?"
+    };
     Some(format!(
-        "{}\nThis generation stores {} orders. Sell here instead?",
-        stopped.join("\n"),
+        "{}\nThis generation stores {} orders. {question}",
+        lines.join("\n"),
         own.orders
     ))
 }
@@ -81,18 +101,20 @@ fn name_of(other: &OtherGenerationView) -> String {
     )
 }
 
-/// One line for each other generation on which there is no verdict, and which stops no sales.
+/// One line for each other generation on which there is no verdict, and which stops no sales. Also
+/// a warning if a replaced generation can still win.
 pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
     let others = view.other_generations.iter();
     let undecided = others.filter(|other| other.standing == StandingView::Undecided);
-    undecided.map(|other| {
+    let undecided = undecided.map(|other| {
         let name = name_of(other);
         if other.newer {
             format!("this cluster was restored or recovered as the newer {name}")
         } else {
             format!("the older {name} of this cluster is running: stop its nodes")
         }
-    })
+    });
+    undecided.chain(view.old_side_can_win().then(|| OLD_SIDE_CAN_WIN.to_owned()))
 }
 
 /// Fails if the responding node has lost to another generation, or if a loser is still running.

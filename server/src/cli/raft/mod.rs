@@ -25,7 +25,7 @@ use qiang_api::reply::cluster_view::RevisionJson;
 use serde_json::json;
 
 pub(super) use self::snapshot::{
-    NewNodeArgs, PurposeArgs, SaveArgs, SnapshotCommand, restore_default,
+    SaveArgs, SnapshotCommand, describe_backup, header_json, unusable,
 };
 pub(super) use self::status::StatusArgs;
 use qiang_programs::client::ClientResponse;
@@ -103,11 +103,12 @@ pub(crate) enum RaftCommand {
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
-    /// After a split brain: let the side that has lost sell again, and stop the other side
+    /// After a restore, a recovery or a split brain: decide that this side sells, and stop the other
     #[command(
         after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
         Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a\n\
-        node of the generation that has lost, while that generation has a quorum. The command first shows what is\n\
+        node of the generation that should sell, while that generation has a quorum. It reverses a lost verdict. After a\n\
+        recovery or a restore with --replace, it also works before the two sides meet. The command first shows what is\n\
         discarded, and asks for confirmation. Both sides keep their data directories."
     )]
     TakeOver,
@@ -116,7 +117,7 @@ pub(crate) enum RaftCommand {
     #[command(after_help = "Example:\n  qiang raft finalize-upgrade\n\n\
         It is refused unless every node responds and runs the new binary.")]
     FinalizeUpgrade,
-    /// Backups: save one, verify one, or restore a new cluster from one
+    /// Backups: save one, or verify one
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
 }

@@ -27,6 +27,14 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             "data centre {dc} has a majority of the voters, so its loss can lose acknowledged grabs: add nodes in a second data centre"
         )
     });
+    let sites = view.indispensable_sites(WITNESS_DC).into_iter();
+    let sites = sites.filter(|_| is_member && majority.is_none()).map(|site| {
+        format!(
+            "despite the witness, the loss of site {} stops sales: run one witness, and one or two nodes in each of two data centres, equally many in both",
+            printable(site)
+        )
+    });
+    let layout: Vec<String> = sites.chain(majority.clone()).collect();
     let certificates = view.nodes.iter().filter_map(|node| expiry(node, now));
     let sinks = view.sinks.iter().map(|sink| ("sink", sink));
     let archivers = view.archivers.iter().map(|it| ("archiver of", it));
@@ -47,7 +55,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
         ))
     });
     let readers = stalled.chain(behind);
-    let all = missing.chain(majority).chain(certificates).chain(readers);
+    let all = missing.chain(layout).chain(certificates).chain(readers);
     all.map(|warning| format!("warning: {warning}")).collect()
 }
 

@@ -125,6 +125,15 @@ fn lost_redundancy_is_a_warning() {
 }
 
 #[test]
+fn a_witness_that_cannot_outvote_one_site_is_a_warning() {
+    let mut cluster = cluster();
+    cluster["nodes"][3]["dc"] = json!("witness");
+    assert!(warnings(&cluster).contains("the loss of site a stops sales"));
+    cluster["nodes"][1]["voter"] = json!(false);
+    assert_eq!(warnings(&cluster), "");
+}
+
+#[test]
 fn one_data_centre_is_a_warning_only_after_a_recovery() {
     let mut cluster = cluster();
     cluster["nodes"] = json!([node(1, "a", "ready", 2), node(2, "a", "ready", 0)]);

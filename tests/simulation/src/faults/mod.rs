@@ -4,6 +4,7 @@
 
 mod lost_data_centre;
 mod lost_disk;
+mod lost_site;
 mod upgrade;
 
 pub use lost_data_centre::{has_planned_voters, remove};

@@ -1,7 +1,8 @@
 //! One random run in which a cluster gets further generations: by a restore, a rebuild or a
 //! recovery. Meanwhile the old nodes are down, or run on without contact. They return at random
 //! times, among crashes and partitions. Then the winner is lost, or an operator reverses the
-//! verdict.
+//! verdict. In some runs, the operator takes over on the replacement before the old nodes return,
+//! and in some the old nodes run the previous release.
 //!
 //! Invariant: once the leaders of the generations have been in contact for five seconds, exactly
 //! one generation grants. If the clocks are right, it is the one that the manual names. Three
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use qiang_engine::executor::SingleThread;
-use qiang_engine::{ChangeSetId, PromotionId, Replica};
+use qiang_engine::{ChangeSetId, PromotionId, Replica, protocol};
 use qiang_raft::backup::{Reader, RestorePurpose, write_state};
 use qiang_raft::runtime::Random;
 use qiang_raft::{GroupStatus, Node};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep};
 use super::host::{Host, HostSettings};
 use super::mistakes::grab;
 use super::{Deployment, SETTLE_WITHIN};
+use crate::environment::binaries::RELEASES;
 use crate::environment::machine::{Process, true_clock};
 use crate::environment::net::Net;
 use crate::scenario::home;
@@ -129,12 +131,6 @@ fn any<T: Copy>(choices: &[T]) -> T {
 
 impl Run {
     async fn play(&mut self) -> Result<(), String> {
-        self.deployment.settle().await?;
-        self.deployment.create(&self.promotion, 1 << 20).await?;
-        // Both sides have these orders, so they must count for neither.
-        self.sell(0, MANY_ORDERS).await?;
-        let backup = self.back_up().await?;
-        let rebuilt = self.rebuild_from(&backup)?;
         let birth = any(&[
             Birth::Restore,
             Birth::Restore,
@@ -143,6 +139,18 @@ impl Run {
             Birth::ForcedRecovery,
             Birth::RecoveryOnBothSides,
         ]);
+        if matches!(birth, Birth::Restore | Birth::Rebuild) && one_in(2) {
+            self.note(format!("the old nodes run {}", RELEASES[0].name));
+            for host in &mut self.deployment.hosts {
+                host.settings.protocols = protocol::OLDEST..=RELEASES[0].protocol;
+            }
+        }
+        self.deployment.settle().await?;
+        self.deployment.create(&self.promotion, 1 << 20).await?;
+        // Both sides have these orders, so they must count for neither.
+        self.sell(0, MANY_ORDERS).await?;
+        let backup = self.back_up().await?;
+        let rebuilt = self.rebuild_from(&backup)?;
         let old = any(&[OldCluster::Down, OldCluster::Scattered, OldCluster::Running]);
         let is_used = !one_in(4);
         let purpose = match birth {
@@ -164,7 +172,10 @@ impl Run {
             Birth::ForcedRecovery => self.recover_one_node(old, is_used).await?,
             Birth::RecoveryOnBothSides => self.recover_both_sides(is_used).await?,
         }
-        if is_used && self.expected == Some(0) && purpose == RestorePurpose::Replacement {
+        let is_replacement = purpose == RestorePurpose::Replacement;
+        if is_replacement && birth != Birth::RecoveryOnBothSides && one_in(2) {
+            self.take_over_early(old).await?;
+        } else if is_replacement && is_used && self.expected == Some(0) {
             self.send_buyers_to(any(&[0, 1])).await?;
         }
         if one_in(4) {
@@ -192,6 +203,49 @@ impl Run {
         self.expected = Some(side);
         self.sell(side, if side == 0 { MANY_ORDERS } else { 1 })
             .await
+    }
+
+    /// The operator takes over on the replacement before any contact. It must then win, even if it
+    /// has sold nothing, its clock is wrong, or the old cluster has kept selling.
+    async fn take_over_early(&mut self, old: OldCluster) -> Result<(), String> {
+        self.note("generation 1 takes over before any contact".to_owned());
+        let Process { life, node, .. } = self.process(any(&self.sides[1].places))?;
+        let can_old_side_win = |node: &Node| {
+            let replacement = node.status().generations().and_then(|it| it.replacement);
+            replacement.is_some_and(|it| it.old_side_can_win)
+        };
+        wait_until("the replacement warns", || can_old_side_win(&node)).await?;
+        let admin = node.admin().clone();
+        let done = life.spawn(async move { admin.take_over().await }).await;
+        let done = done.map_err(|_| "the node is gone")?;
+        done.map_err(|response| format!("the early take-over failed: {response:?}"))?;
+        if can_old_side_win(&node) {
+            return Err("the replacement still warns after its take-over".to_owned());
+        }
+        self.expected = Some(1);
+        if old == OldCluster::Running {
+            self.sell(0, MANY_ORDERS).await?;
+            // A running cluster sells until the verdict arrives. After a restart, it must not sell.
+            self.sides[0].is_used = one_in(2);
+            if self.sides[0].is_used {
+                self.crash_side(0);
+            }
+        }
+        if one_in(2) {
+            self.crash_side(1);
+            sleep(STEP).await;
+            for place in &self.sides[1].places {
+                self.deployment.hosts[*place].start();
+            }
+            self.wait_for_leaders(1..2).await?;
+        }
+        Ok(())
+    }
+
+    fn crash_side(&mut self, side: usize) {
+        for place in &self.sides[side].places {
+            self.deployment.hosts[*place].crash();
+        }
     }
 
     fn note(&self, what: String) {
@@ -385,9 +439,7 @@ impl Run {
         let has_faults = one_in(2);
         self.note(format!("the old nodes return; faults: {has_faults}"));
         if self.expected == Some(0) && one_in(2) {
-            for place in &self.sides[0].places {
-                self.deployment.hosts[*place].crash();
-            }
+            self.crash_side(0);
         }
         if !has_faults {
             self.deployment.site.net.heal();

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every identity that discovery returns is checked against the run's first cluster id.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use qiang_storage::{Identity, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tokio::time::sleep;
 
+use crate::environment::binaries::Release;
 use crate::environment::machine::{Process, restore_into, run_disk, storage};
 use crate::environment::net::Net;
 use crate::trace::Trace;
@@ -46,6 +48,8 @@ pub struct HostSettings {
     pub peers: Option<Vec<String>>,
     /// Its clock, if that differs from the site's.
     pub clock: Option<Clock>,
+    /// The protocols of its binary.
+    pub protocols: RangeInclusive<u16>,
 }
 
 impl HostSettings {
@@ -57,6 +61,7 @@ impl HostSettings {
             node_number: None,
             peers: None,
             clock: None,
+            protocols: PROTOCOLS,
         }
     }
 
@@ -221,7 +226,7 @@ impl HostProcess {
     async fn run(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let (mut options, net) = (self.options(), &self.site.net);
         let mut environment = Environment {
-            dial: net.dialer(self.number, None),
+            dial: net.dialer(self.number, Release::supporting(&options.protocols)),
             clock: self
                 .settings
                 .clock
@@ -291,7 +296,7 @@ impl HostProcess {
             timing: Timing::default(),
             version: "simulated".to_owned(),
             holds_upgrade: false,
-            protocols: PROTOCOLS,
+            protocols: self.settings.protocols.clone(),
             storage: storage(),
         }
     }

@@ -30,8 +30,8 @@ impl Copies {
         sale.node.cli(&["raft", "snapshot", "save", &backup]).ok();
         let database = sale.database.url();
         for (name, arguments) in [
-            (RESTORED, ["raft", "snapshot", "restore", &backup]),
-            (REBUILT, ["flows", "rebuild", "--from-sql", &database]),
+            (RESTORED, ["restore", &backup]),
+            (REBUILT, ["restore", &database]),
         ] {
             let mut command = Command::new(binary());
             command

@@ -24,7 +24,7 @@ fn back_up(source: &Node) -> PathBuf {
 
 fn restore(backup: &Path, node: &Node, flags: &[&str]) {
     let [backup, dir] = [backup, node.data_dir()].map(|path| path.to_str().expect("UTF-8"));
-    let arguments = ["raft", "snapshot", "restore", backup, "--data-dir", dir];
+    let arguments = ["restore", backup, "--data-dir", dir];
     node.cli(&[&arguments, flags].concat()).ok();
 }
 
@@ -193,6 +193,66 @@ fn a_replacement_beats_a_running_source_that_has_accepted_fewer_changes() {
     loses_without_selling(&source);
 }
 
+/// Whether `qiang status` and `qiang check` warn that the old side can win. They must agree.
+#[track_caller]
+fn warns_of_old_side(node: &Node) -> bool {
+    let (status, check) = (node.cli(&["status"]), node.cli(&["check"]));
+    status.ok();
+    let warns = |text: &str| {
+        let mut lines = text.lines();
+        lines.any(|line| line.starts_with("warning") && line.contains("can still win"))
+    };
+    assert_eq!(warns(&status.stderr), warns(&check.stdout), "{check}");
+    warns(&status.stderr)
+}
+
+#[test]
+fn after_an_early_take_over_a_busier_source_loses_until_it_takes_over_too() {
+    let mut source = Node::start();
+    let mut new = restored(&back_up(&source), &["--replace"]);
+    new.restart();
+    sell(&new, "paid");
+    for order in ["unpaid-1", "unpaid-2", "unpaid-3"] {
+        sell(&source, order);
+    }
+    let needless = source.cli(&["raft", "take-over", "--yes"]);
+    needless.fails_naming(1, &["replaces none"]);
+    assert!(warns_of_old_side(&new) && !warns_of_old_side(&source));
+    let unconfirmed = new.cli(&["raft", "take-over"]);
+    unconfirmed.fails_naming(2, &["still selling", "is discarded"]);
+    for _ in 0..2 {
+        new.cli(&["raft", "take-over", "--yes"]).ok();
+    }
+    assert!(!warns_of_old_side(&new));
+    let trail = new.get("/v1/audit?action=cluster.taken_over").expect(200);
+    assert_eq!(trail["entries"].as_array().map(Vec::len), Some(1));
+
+    new.kill();
+    new.restart();
+    source.kill();
+    list_as_peer(&mut source, &new);
+    source.launch(false);
+    loses_without_selling(&source);
+    sell(&new, "later");
+
+    source.cli(&["raft", "take-over", "--yes"]).ok();
+    loses_without_selling(&new);
+    sell(&source, "old-again");
+}
+
+#[test]
+fn a_recovery_that_has_abandoned_no_majority_needs_no_take_over() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "b");
+    cluster.settle();
+    cluster.node_mut(1).kill();
+    let node = cluster.node(2);
+    node.cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
+    node.promotion("A").create();
+    let expected = json!({"taken_over": false, "old_side_can_win": false});
+    assert_eq!(local_view(node)["replacement"], expected);
+}
+
 #[test]
 fn a_restore_warns_unless_it_has_one_of_replace_and_copy() {
     let source = Node::start();
@@ -295,6 +355,7 @@ fn a_majority_that_a_forced_recovery_has_abandoned_sells_nothing_when_it_returns
     let recover = ["raft", "recover", "--dc", "b", "--force", "--yes"];
     cluster.node(3).cli(&recover).ok();
     sell(cluster.node(3), "new");
+    assert!(warns_of_old_side(cluster.node(3)));
     for id in [1, 2] {
         cluster.node_mut(id).launch(false);
     }

@@ -47,7 +47,7 @@ fn save(node: &Node, file: &Path) -> Value {
 }
 
 fn restore(file: &Path, data_dir: &Path) -> Run {
-    let arguments = ["raft", "snapshot", "restore", path_str(file), "--data-dir"];
+    let arguments = ["restore", path_str(file), "--data-dir"];
     offline(&[&arguments[..], &[path_str(data_dir), "-o", "json"]].concat())
 }
 
@@ -84,6 +84,50 @@ fn assert_not_compared(verify: &Run, promotion: &str) {
         note.contains("not compared") && note.contains(promotion),
         "{note}"
     );
+}
+
+#[test]
+fn counters_are_rebuilt_from_a_snapshot_once_the_first_flows_are_gone() {
+    let (source, file) = saved();
+    let dir = source.scratch("restored");
+    let mut node = restored(&file, &dir);
+    node.grab("later", "bob").of("A", 2).granted();
+    node.kill();
+    let rebuild = [
+        "flows",
+        "rebuild",
+        "--data-dir",
+        path_str(&dir),
+        "-o",
+        "json",
+    ];
+    let rebuilt = offline(&rebuild);
+    rebuilt.ok();
+    assert!(rebuilt.stderr.contains("from the snapshot"), "{rebuilt}");
+    let report = rebuilt.json();
+    assert_eq!(report["promotions"][0]["remaining"], 58, "{report}");
+    assert_eq!(report["shards"][0]["from_snapshot"], true, "{report}");
+    let flows_alone = offline(&[&rebuild[..], &["--ignore-snapshots"]].concat());
+    flows_alone.fails_naming(5, &["have been deleted", "--ignore-snapshots"]);
+    let verify = offline(&["flows", "verify", "--data-dir", path_str(&dir)]);
+    assert_not_compared(&verify, "A");
+}
+
+#[test]
+fn a_restore_refuses_the_flags_of_another_source() {
+    let (source, file) = saved();
+    let (file, dir) = (path_str(&file), source.scratch("restored"));
+    for (arguments, named) in [
+        (&[file, "--series", "1"][..], "--series needs an archive"),
+        (&["mysql://db/qiang", "--series", "1"], "needs an archive"),
+        (&[file, "--database-timeout", "5"], "need a database URL"),
+        (&["mysql://me:secret@db/qiang"], "--password-file"),
+        (&["no-such-backup"], "does not exist"),
+    ] {
+        let refused = offline(&[&["restore", "--data-dir", path_str(&dir)], arguments].concat());
+        refused.fails_naming(2, &[named]);
+        assert!(!refused.stderr.contains("secret") && !dir.exists());
+    }
 }
 
 #[test]

@@ -245,7 +245,7 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     drop(node);
 
     let url = database.url();
-    let rebuild = ["flows", "rebuild", "--from-sql", &url];
+    let rebuild = ["restore", &url];
     let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
     let node = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
     assert_eq!(node.order("before").state(), "confirmed");

@@ -276,7 +276,7 @@ fn tables_follow_an_unrelated_cluster_only_by_force_and_can_be_brought_back() {
 
     let unrelated = Node::start();
     unrelated.promotion("A").quantity(10).create();
-    run(&mut reconcile(&unrelated)).fails_naming(1, &["paid units: 3", "rebuild --from-sql"]);
+    run(&mut reconcile(&unrelated)).fails_naming(1, &["paid units: 3", "`qiang restore`"]);
     assert_eq!(orders(), ["paid"]);
 
     let history = database.query("SELECT history, feed_cursor / 65536 FROM sink_state");

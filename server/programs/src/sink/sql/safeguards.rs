@@ -17,8 +17,8 @@ use crate::sink::{now, write_backup};
 
 /// What to do if the cluster has lost its data.
 pub(super) const REBUILD_ADVICE: &str = "If the cluster has lost its data, these tables may be \
-    the only copy of its orders: stop it, and restore a backup or run \
-    `qiang flows rebuild --from-sql`";
+    the only copy of its orders: stop it, and run `qiang restore` with a backup or with this \
+    database's URL";
 
 impl SqlSession<'_> {
     /// Whether the tables have promotions, but the cluster has none of them. A restored, rebuilt or
@@ -68,7 +68,7 @@ impl SqlSession<'_> {
         match self.write_backup_once(&path) {
             Ok(()) => print_stderr(format_args!(
                 "the cluster may lack the latest changes in the tables. They are saved in {shown}: \
-                 `qiang raft snapshot restore` makes a cluster from that file"
+                 `qiang restore` makes a cluster from that file"
             )),
             Err(failure @ Failure::Connect(_)) => return Err(SessionEnd::Unreachable(failure)),
             Err(failure) if self.writer.options.force => {

@@ -1,7 +1,9 @@
 //! The generations of a cluster, as `GET /v1/cluster` shows them.
 
 use qiang_api::reply::cluster_view::SecondLifeView;
-use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_api::reply::generation_view::{
+    GenerationView, OtherGenerationView, ReplacementView, StandingView,
+};
 use qiang_api::reply::time::Time;
 use qiang_raft::{LineageStatus, OtherGeneration, Side, Standing};
 use qiang_storage::node_number;
@@ -32,6 +34,13 @@ pub(super) fn other_view(other: &OtherGeneration) -> OtherGenerationView {
         peer_address: other.side.peer_address.clone(),
         http_address: other.side.http_address.clone(),
     }
+}
+
+pub(super) fn replacement_view(status: &LineageStatus) -> Option<ReplacementView> {
+    status.replacement.map(|it| ReplacementView {
+        taken_over: it.has_taken_over,
+        old_side_can_win: it.old_side_can_win,
+    })
 }
 
 pub(super) fn second_life(status: &LineageStatus) -> Option<SecondLifeView> {

@@ -21,7 +21,7 @@ use qiang_raft::{
 };
 use qiang_storage::node_number;
 
-use super::generation_view::{generation_view, other_view, second_life};
+use super::generation_view::{generation_view, other_view, replacement_view, second_life};
 use super::group_view::{Scope, group_view};
 use super::numbers::{Nodes, with_node_numbers};
 use super::primary;
@@ -155,6 +155,7 @@ impl ClusterReport {
             second_life: generations.and_then(second_life),
             generation: generations.map(|it| generation_view(&it.own)),
             other_generations: others.map(other_view).collect(),
+            replacement: generations.and_then(replacement_view),
         }
     }
 

@@ -8,6 +8,7 @@ use qiang_api::reply::checks_view::CheckView;
 use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView, PrimaryState};
 use qiang_api::reply::generation_view::StandingView;
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
+use qiang_raft::WITNESS_DC;
 
 use super::findings::Findings;
 
@@ -52,6 +53,12 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
                 SEE_STATUS,
             );
         }
+    }
+    if view.old_side_can_win() {
+        found.warn(
+            "the cluster that this one replaces can still win if it returns",
+            "Once buyers reach only this cluster and its paid orders are recovered, run `qiang raft take-over`",
+        );
     }
     if let Some(stop) = &view.not_selling {
         found.fail(format!("sales have stopped: {}", stop.detail), SEE_STATUS);
@@ -117,6 +124,13 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
             found.fail(detail, "Add a node in the other data centre");
         } else {
             found.warn(detail, "Run two nodes in each of two data centres");
+        }
+    } else {
+        for site in view.indispensable_sites(WITNESS_DC) {
+            found.warn(
+                format!("despite the witness, the loss of site {site} stops sales"),
+                "Run one witness, and one or two nodes in each of two data centres, equally many in both",
+            );
         }
     }
     let spread: Vec<String> = voters

@@ -75,6 +75,31 @@ fn a_primary_passes_with_its_majority_unless_it_is_alone() {
 }
 
 #[test]
+fn a_witness_is_a_warning_unless_every_site_can_be_lost() {
+    for (sites, indispensable) in [
+        ("a b witness", &[][..]),
+        ("a a b b witness", &[]),
+        ("a a b witness", &["a"]),
+        ("a b witness witness", &["witness"]),
+        ("a witness", &["a", "witness"]),
+    ] {
+        let mut cluster = healthy();
+        let template = cluster["nodes"][0].clone();
+        let node = |(id, dc): (u64, &str)| {
+            let mut node = template.clone();
+            (node["id"], node["dc"]) = (id.into(), dc.into());
+            node
+        };
+        cluster["nodes"] = (1..).zip(sites.split(' ')).map(node).collect();
+        let check = nodes::redundancy(&serde_json::from_value(cluster).unwrap());
+        let is_named = |site: &&str| check.detail.contains(&format!("loss of site {site} "));
+        let named: Vec<&str> = ["a", "b", "witness"].into_iter().filter(is_named).collect();
+        assert_eq!(named, indispensable, "{sites}");
+        assert_eq!(check.status == CheckStatus::Warning, !named.is_empty());
+    }
+}
+
+#[test]
 fn each_fault_fails_its_own_check() {
     let stalled = json!("2029-12-31T23:55:00Z");
     let hold = json!({"until": NOW, "reason": "operator"});

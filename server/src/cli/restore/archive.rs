@@ -1,6 +1,6 @@
-//! `qiang restore`: its arguments and its output.
+//! Restores an archive, at any point that it covers.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use clap::Args;
 use qiang_api::reply::cursor::Cursor;
@@ -13,27 +13,15 @@ use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::backup::RestoreTarget;
 use serde_json::json;
 
-use super::cells::local_time;
-use super::output::Output;
-use super::progress::Progress;
-use super::raft::NewNodeArgs;
-use super::values::{Prompt, TimeArg};
+use super::NewNodeArgs;
+use crate::cli::cells::local_time;
+use crate::cli::output::Output;
+use crate::cli::progress::Progress;
+use crate::cli::values::{Prompt, TimeArg};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  qiang restore /var/lib/qiang-archive --data-dir /var/lib/qiang-new --replace\n  \
-    qiang restore archive --data-dir new --copy --until 2027-11-11T20:04:59+08:00\n  \
-    qiang restore archive --data-dir new --replace --before-call-off phone\n\n\
-    Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
-    sell the same units. Held orders whose payment deadline has passed expire after a hold, of two minutes by default.\n\
-    A gap or a damaged file before the target gives exit code 6, and nothing is created."
-)]
-pub(crate) struct ArchiveRestoreArgs {
-    /// The directory that `qiang archive` writes, or a copy of it
-    #[arg(value_name = "ARCHIVE")]
-    archive: PathBuf,
-    #[command(flatten)]
-    node: NewNodeArgs,
+#[command(next_help_heading = "From an archive")]
+pub(super) struct ArchiveArgs {
     /// Restore the changes up to and including this time (RFC 3339) or this cursor of
     /// /v1/changes; defaults to the end of the archive
     #[arg(long, value_name = "TIME|CURSOR", value_parser = target, group = "target")]
@@ -50,9 +38,16 @@ pub(crate) struct ArchiveRestoreArgs {
     series: Option<u64>,
 }
 
-impl ArchiveRestoreArgs {
-    pub(crate) fn is_copy(&self) -> bool {
-        self.node.is_copy()
+impl ArchiveArgs {
+    /// One of the flags that were given.
+    pub(super) fn first_flag(&self) -> Option<&'static str> {
+        let flags = [
+            self.until.map(|_| "--until"),
+            self.before.map(|_| "--before"),
+            self.before_call_off.as_ref().map(|_| "--before-call-off"),
+            self.series.map(|_| "--series"),
+        ];
+        flags.into_iter().flatten().next()
     }
 }
 
@@ -73,12 +68,13 @@ fn cursor(text: &str) -> Result<u64, String> {
 /// Finds and prints the call-off. Asks for confirmation if the restore may discard other changes
 /// too.
 async fn confirm_undo(
-    args: &ArchiveRestoreArgs,
+    dir: &Path,
+    series: Option<u64>,
     promotion_id: &PromotionId,
     client: &Client,
     prompt: Prompt,
 ) -> Result<ArchivedCallOff, Failure> {
-    let (mut call_off, end) = archive::find_call_off(&args.archive, args.series, promotion_id)?;
+    let (mut call_off, end) = archive::find_call_off(dir, series, promotion_id)?;
     print_stderr(format_args!(
         "the call-off began at {}",
         call_off.describe()
@@ -107,17 +103,18 @@ async fn confirm_undo(
     Ok(call_off)
 }
 
-/// Runs the command. Only `--before-call-off` contacts a node, so the client is created on demand.
-pub(crate) async fn run(
-    args: &ArchiveRestoreArgs,
+pub(super) async fn run(
+    dir: &Path,
+    args: &ArchiveArgs,
+    node: &NewNodeArgs,
     client: impl FnOnce() -> Result<Client, Failure>,
     prompt: Prompt,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let options = args.node.options()?;
+    let options = node.options()?;
     let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
     if let Some(promotion_id) = &args.before_call_off {
-        let call_off = confirm_undo(args, promotion_id, &client()?, prompt).await?;
+        let call_off = confirm_undo(dir, series, promotion_id, &client()?, prompt).await?;
         (target, series) = (
             Some(RestoreTarget::Before(call_off.cursor)),
             Some(call_off.series),
@@ -126,10 +123,10 @@ pub(crate) async fn run(
     let target = target.or(args.until).unwrap_or(RestoreTarget::End);
     let progress = Progress::new("replaying the log".to_owned(), "segments");
     let on_segment = |done, total| progress.show_on_terminal(done, total);
-    let restored = archive::restore(&args.archive, target, series, &options, on_segment);
+    let restored = archive::restore(dir, target, series, &options, on_segment);
     progress.end();
     let restored = restored?;
-    args.node.purpose.warn_if_unstated();
+    node.purpose.warn_if_unstated();
     let point = &restored.point;
     if let Some(all) = &restored.all_series {
         let used = restored.series;
@@ -181,7 +178,7 @@ pub(crate) async fn run(
         point.promotions,
         point.held_orders,
         point.overdue_orders,
-        args.node.serve_command(options.node_id),
+        node.serve_command(options.node_id),
     ))
 }
 

@@ -1,0 +1,139 @@
+//! The arguments that describe a restored node, whatever its source.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::print_stderr;
+use qiang_raft::NodeInfo;
+use qiang_raft::backup::{RestoreOptions, RestorePurpose};
+use qiang_server::settings::node_config::NodeConfig;
+
+use crate::cli::machine;
+
+/// The arguments that describe a restored node.
+#[derive(Debug, Args)]
+pub(crate) struct NewNodeArgs {
+    /// The new node's data directory, absent or empty
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: PathBuf,
+    /// The new node's id; defaults to that in /etc/qiang/node.toml, or else to 1
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: Option<u64>,
+    /// The new node's data centre; defaults to that in /etc/qiang/node.toml, or else to a
+    #[arg(long, value_name = "NAME")]
+    dc: Option<String>,
+    /// The new node's peer address; defaults to that in /etc/qiang/node.toml, or else to
+    /// 127.0.0.1:7500
+    #[arg(long, value_name = "ADDRESS")]
+    peer: Option<String>,
+    #[command(flatten)]
+    pub(crate) purpose: PurposeArgs,
+}
+
+/// The flags that say how a restored cluster relates to the original.
+#[derive(Debug, Clone, Copy, Args)]
+#[group(id = "purpose", multiple = false)]
+pub(crate) struct PurposeArgs {
+    /// Take the original's place after a disaster. If the original was only cut off, it can still
+    /// win until you run `qiang raft take-over`
+    #[arg(long)]
+    replace: bool,
+    /// Create an independent copy, for staging or a drill, which may sell beside the original
+    #[arg(long)]
+    copy: bool,
+}
+
+impl PurposeArgs {
+    fn get(self) -> RestorePurpose {
+        match (self.replace, self.copy) {
+            (true, _) => RestorePurpose::Replacement,
+            (_, true) => RestorePurpose::Copy,
+            _ => RestorePurpose::Unstated,
+        }
+    }
+
+    /// After a restore with neither flag: prints what that risks.
+    pub(crate) fn warn_if_unstated(self) {
+        if self.get() == RestorePurpose::Unstated {
+            print_stderr(format_args!(
+                "warning: neither --replace nor --copy was given. If the original cluster is only cut off, it \
+                 wins when it returns, and the orders of this one are lost. If it is down when this one first \
+                 sells, this one stops it. Before you start the node, restore again into an empty directory: \
+                 with --replace after a disaster, or with --copy for staging or a drill"
+            ));
+        }
+    }
+}
+
+impl NewNodeArgs {
+    /// This machine's node, in `data_dir`.
+    pub(crate) fn of_this_machine(data_dir: &Path, purpose: PurposeArgs) -> Self {
+        NewNodeArgs {
+            data_dir: data_dir.to_owned(),
+            node_id: None,
+            dc: None,
+            peer: None,
+            purpose,
+        }
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.purpose.copy
+    }
+
+    pub(crate) fn options(&self) -> Result<RestoreOptions, Failure> {
+        let names_port = |peer: &str| {
+            let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
+            port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        // A copy must not take the place of this machine's node.
+        let mut own = if self.is_copy() {
+            NodeConfig::default()
+        } else {
+            machine::identity()
+        };
+        own.node.id = self.node_id.unwrap_or(own.node.id);
+        let peer = self.peer.clone().unwrap_or_else(|| own.peer_address());
+        if !names_port(&peer) {
+            return Err(Failure::Usage(format!(
+                "--peer {peer:?} is not an address: give host:port"
+            )));
+        }
+        let defaults = NodeConfig::default();
+        Ok(RestoreOptions {
+            data_dir: self.data_dir.clone(),
+            node_id: own.node.id,
+            info: NodeInfo {
+                peer_address: peer,
+                http_address: own.http_address(),
+                name: own.node_name(),
+                dc: self.dc.clone().unwrap_or(own.node.dc),
+            },
+            storage: qiang_storage::Options {
+                wal_warm_bytes: 0,
+                ..defaults.storage_options()
+            },
+            purpose: self.purpose.get(),
+        })
+    }
+
+    /// The command that starts the restored node. Without its settings file, the node would have no
+    /// tokens, and no peers at which to look for the old cluster. Flags override that file, so the
+    /// command has none for the addresses and the data centre.
+    ///
+    /// A copy must not have production's addresses, peers and tokens, so it gets no settings file.
+    pub(crate) fn serve_command(&self, node_id: u64) -> String {
+        let own = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
+        if !self.is_copy() {
+            return format!("qiang serve --config /etc/qiang/node.toml {own}");
+        }
+        let mut words = vec!["qiang serve", own.as_str()];
+        for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
+            if let Some(value) = value {
+                words.extend([flag, value.as_str()]);
+            }
+        }
+        words.join(" ")
+    }
+}
