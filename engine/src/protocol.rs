@@ -48,6 +48,9 @@ pub const REDIS_ADDRESSES: u16 = 14;
 /// Nodes compare their logs, and can start a new history.
 pub const LOG_COMPARISON: u16 = 14;
 
+/// A search lists orders by the time of their grant, newest first.
+pub const NEWEST_ORDERS: u16 = 18;
+
 /// A read of a promotion need not name its shard. The leader finds the shard.
 pub const READS_ON_ANY_SHARD: u16 = 14;
 

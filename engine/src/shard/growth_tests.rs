@@ -14,8 +14,8 @@ use super::state::slab::SLOT_READS;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
 use crate::codec::Since;
 use crate::command::{
-    Answer, CallerLimits, Code, Command, Grab, GrabOptions, OrderFilter, OrderSearch, OrderStage,
-    PromotionChange, Rejection, sum_items,
+    Answer, CallerLimits, Code, Command, Grab, GrabOptions, NewestPosition, OrderFilter,
+    OrderSearch, OrderStage, Position, PromotionChange, Rejection, sum_items,
 };
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::PROMOTIONS_SCAN_BUDGET;
@@ -223,6 +223,52 @@ fn a_new_ipv6_prefix_reads_only_the_addresses_of_its_promotion() {
     assert!(work < 500, "{work}");
     let refusal = refusal_of(&mut shard, from("o-2", "2001:db8::2"));
     assert_eq!(refusal, Some(Code::IpLimit));
+}
+
+/// The newest order after the cursor `after`, and the work of finding it in one step.
+fn newest(shard: &mut Shard, after: Option<u64>) -> (String, u64) {
+    let search = Command::FindOrders(Box::new(OrderSearch {
+        filter: OrderFilter::default(),
+        after: after.map(|time| (UnixMs(time), None)),
+        from: Some(Position::Newest(NewestPosition::START)),
+        wanted: 1,
+    }));
+    match count_work(|| execute(shard, &search).unwrap()) {
+        (Answer::FoundOrders { orders, .. }, work) => (orders[0].order_id.to_string(), work),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_work_of_finding_the_newest_orders_does_not_grow_with_the_older_ones() {
+    let mut shard = shard_with(&["A"]);
+    let hold_at = |shard: &mut Shard, number: u64| {
+        let name = format!("o-{number}");
+        let grab = Command::Grab(grab("A", &name, &name));
+        let context = DecisionContext::at(UnixMs(number));
+        let decided = ShardSet::new([&*shard]).decide(ShardIndex(0), &grab, &context);
+        let Ok(Decision::Records(records)) = decided else {
+            panic!("{name} is not granted");
+        };
+        for (_, record) in &records {
+            shard.apply(record).unwrap();
+        }
+    };
+    (1..=2_048).for_each(|number| hold_at(&mut shard, number));
+    let (_, work_at_first) = newest(&mut shard, None);
+    (2_049..=8_192).for_each(|number| hold_at(&mut shard, number));
+    assert_eq!(
+        newest(&mut shard, None),
+        ("o-8192".to_owned(), work_at_first)
+    );
+
+    // After a purge, the newest order has one of the first slots.
+    remove(&mut shard, "o-7");
+    hold_at(&mut shard, 9_000_000);
+    assert_eq!(newest(&mut shard, None).0, "o-9000000");
+    let (found, work) = newest(&mut shard, Some(3_000));
+    assert_eq!(found, "o-2999");
+    assert!(work < 2 * work_at_first, "{work}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Order searches terminate, even from a position that does not exist, and stop as soon as no later
 //! order can match.
 
-use qiang_engine::command::{OrderFilter, OrderSearch, OrderStage, Position};
+use qiang_engine::command::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position};
 use qiang_engine::limits::SEARCH_SCAN_BUDGET;
 use qiang_engine::{Answer, Command, ShardIndex, UnixMs};
 
@@ -72,6 +72,41 @@ fn a_search_for_near_deadlines_does_not_scan_later_ones() {
     }
     let found = find(&mut driven, None, Some(soon.plus_ms(1)));
     assert_eq!(found, (vec!["soon".to_owned()], None));
+}
+
+#[test]
+fn an_order_is_found_although_a_new_one_lifts_its_run_between_two_steps() {
+    let mut driven = DrivenShard::new(1);
+    driven.at(1_000, &create("A", 100_000)).unwrap();
+    let grab_at = |driven: &mut DrivenShard, now: u64, order: &str| {
+        let grab = Command::Grab(grab(order, order, "1.2.3.4", &[("A", 1)]));
+        driven.at(now, &grab).unwrap();
+    };
+    for number in 0..2 * SEARCH_SCAN_BUDGET {
+        grab_at(&mut driven, 1_900_000, &format!("o-{number}"));
+    }
+    // It has the last group of slots, but the lowest time.
+    grab_at(&mut driven, 1_800_000, "quiet");
+    let start = Position::Newest(NewestPosition::START);
+    let (first, next) = find(&mut driven, Some(start), None);
+    assert!(next.is_some() && !first.contains(&"quiet".to_owned()));
+    grab_at(&mut driven, 2_000_000, "new");
+    let Some(Position::Newest(next)) = next else {
+        panic!("{next:?}");
+    };
+    let search = OrderSearch {
+        filter: OrderFilter {
+            pin: "quiet".parse().ok(),
+            ..OrderFilter::default()
+        },
+        after: None,
+        from: Some(Position::Newest(next)),
+        wanted: 1,
+    };
+    let search = Command::FindOrders(Box::new(search));
+    assert_eq!(search.min_protocol_version(), 18);
+    let found = driven.at(2_000_000, &search).unwrap();
+    assert!(matches!(found, Answer::FoundOrders { orders, .. } if orders.len() == 1));
 }
 
 /// The positions that are found in one step of a search for the waiting orders of `A`.

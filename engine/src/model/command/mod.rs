@@ -31,7 +31,7 @@ pub use grab::{CallerLimits, Grab, GrabFlags, GrabOptions, sum_items};
 pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
 pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
-pub use search::{OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
+pub use search::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
 pub(crate) use size::ChangeSetSize;
 
 /// A request to the engine.
@@ -195,6 +195,9 @@ impl Command {
                 if matches!(search.from, Some(Position::Waiting { .. })) =>
             {
                 return protocol::LIST_OPTIONS;
+            }
+            Command::FindOrders(search) if matches!(search.from, Some(Position::Newest(_))) => {
+                return protocol::NEWEST_ORDERS;
             }
             Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),
             _ => false,

@@ -50,7 +50,7 @@ impl PlanCommand {
     }
 
     /// The command that runs together with a write.
-    pub(crate) fn command(&self) -> Option<&Command> {
+    pub fn command(&self) -> Option<&Command> {
         match self {
             PlanCommand::Write { command, .. } => command.as_deref(),
             PlanCommand::Get(_) | PlanCommand::List { .. } => None,

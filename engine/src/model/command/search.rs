@@ -106,6 +106,29 @@ pub enum Position {
         /// same keys.
         rank: [u64; 2],
     },
+    /// In the search by the time of the grant, newest first. Since protocol 18.
+    Newest(NewestPosition),
+}
+
+/// The next run of orders to read. A shard indexes its orders in runs, which it sorts by the time
+/// of their latest grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewestPosition {
+    /// The search has seen all orders that were granted after this time, and before it began.
+    pub last: UnixMs,
+    pub shard_index: ShardIndex,
+    pub group: u32,
+    /// The time of the previous step.
+    pub scanned_at: Option<UnixMs>,
+}
+
+impl NewestPosition {
+    pub const START: Self = NewestPosition {
+        last: UnixMs(u64::MAX),
+        shard_index: ShardIndex(u8::MAX),
+        group: u32::MAX,
+        scanned_at: None,
+    };
 }
 
 impl Position {
@@ -118,6 +141,7 @@ impl Position {
                 UnixMs(buckets_before.saturating_mul(1 << DEADLINE_BUCKET_MS_LOG2))
             }
             Position::Slot { .. } | Position::Waiting { .. } => UnixMs(u64::MAX),
+            Position::Newest(_) => UnixMs(0),
         }
     }
 }
@@ -127,10 +151,12 @@ impl Position {
 pub struct OrderSearch {
     /// Selects the orders.
     pub filter: OrderFilter,
-    /// Skips the held orders up to this deadline and order id.
+    /// Skips the held orders up to this deadline and order id. From [`Position::Newest`], it skips
+    /// all orders down to this grant time and order id.
     pub after: Option<(UnixMs, Option<OrderId>)>,
     /// Where to continue. `None` starts the search.
     pub from: Option<Position>,
-    /// The maximum number of closed orders to return.
+    /// The maximum number of closed orders to return. From [`Position::Newest`], it limits all
+    /// orders, and the step returns the newest that it has seen.
     pub wanted: usize,
 }

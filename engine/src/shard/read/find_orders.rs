@@ -3,7 +3,8 @@
 //!
 //! Held orders are found through the deadline buckets, earliest first, and are unsorted within a
 //! bucket. Closed and waiting orders are found by scanning the slots, or only those of the filter's
-//! promotion. The orders of one waiting list are found in list order.
+//! promotion. The orders of one waiting list are found in list order. `newest_orders` has the
+//! search by the time of the grant.
 
 use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
@@ -20,6 +21,27 @@ use crate::shard::{DecisionContext, Shard};
 impl ShardSet<'_> {
     /// Runs one step of a search. Returns the matching orders and the position of the next step.
     pub(crate) fn find_orders(&self, search: &OrderSearch, context: &DecisionContext) -> Answer {
+        let (found, next) = match search.from {
+            Some(Position::Newest(from)) => {
+                let (found, next) = self.find_newest(search, from, context.now);
+                (found, next.map(Position::Newest))
+            }
+            _ => self.scan(search, context),
+        };
+        let response = |found| self.order_response(self.first_sub_order(found).unwrap_or(found));
+        let state = self.shard(ShardIndex(0)).orders.hasher().hash(b"state");
+        Answer::FoundOrders {
+            orders: found.into_iter().map(response).collect(),
+            next,
+            state: u16::try_from(state >> 48).expect("16 bits"),
+        }
+    }
+
+    fn scan(
+        &self,
+        search: &OrderSearch,
+        context: &DecisionContext,
+    ) -> (Vec<SubOrderRef>, Option<Position>) {
         let mut orders = Vec::new();
         let shard_index = self.first_shard_index(&search.filter);
         let start = || match search.filter.state {
@@ -51,9 +73,7 @@ impl ShardSet<'_> {
             let Some(position) = next else { break };
             let found_max = match position {
                 Position::Due { .. } => ORDERS_FOUND_MAX,
-                Position::Slot { .. } | Position::Waiting { .. } => {
-                    ORDERS_FOUND_MAX.min(search.wanted)
-                }
+                _ => ORDERS_FOUND_MAX.min(search.wanted),
             };
             if orders.len() >= found_max {
                 break;
@@ -61,18 +81,9 @@ impl ShardSet<'_> {
             let (sub_order, then) = self.visit(position, &search.filter);
             next = then.filter(can_continue);
             let is_match = |sub_order: &SubOrderRef| self.is_match(*sub_order, search, position);
-            orders.extend(
-                sub_order
-                    .filter(is_match)
-                    .map(|found| self.order_response(self.first_sub_order(found).unwrap_or(found))),
-            );
+            orders.extend(sub_order.filter(is_match));
         }
-        let state = self.shard(ShardIndex(0)).orders.hasher().hash(b"state");
-        Answer::FoundOrders {
-            orders,
-            next,
-            state: u16::try_from(state >> 48).expect("16 bits"),
-        }
+        (orders, next)
     }
 
     /// Whether a matching order can exist at or after a position. The position comes from a
@@ -87,6 +98,7 @@ impl ShardSet<'_> {
             // The deadline buckets have already yielded all held orders.
             Position::Slot { shard_index, .. } => exists(shard_index) && !filter.is_held_only(),
             Position::Waiting { .. } => self.list_of(filter).is_some(),
+            Position::Newest(_) => false,
         }
     }
 
@@ -169,6 +181,7 @@ impl ShardSet<'_> {
                     next.map(|key| Position::Waiting { rank: key.rank }),
                 )
             }
+            Position::Newest(_) => (None, None),
         }
     }
 
@@ -224,28 +237,33 @@ impl ShardSet<'_> {
         next.filter(|_| filter.promotion_id.is_none())
     }
 
-    /// Whether a sub-order matches the search. At most one sub-order of each order matches, so no
-    /// order is found twice.
+    /// Whether the scan reports a sub-order at this position.
     fn is_match(&self, sub_order: SubOrderRef, search: &OrderSearch, position: Position) -> bool {
-        let filter = &search.filter;
-        let shard = self.shard(sub_order.shard_index);
-        let order = shard.orders.get(sub_order.slot);
+        let orders = &self.shard(sub_order.shard_index).orders;
+        let order = orders.get(sub_order.slot);
         let is_held = order.state().has_deadline();
-        let in_state = match filter.state {
-            Some(state) => order.state().as_str() == state.as_str(),
-            // Held orders are found in the buckets, and all others in the slots.
-            None => is_held == matches!(position, Position::Due { .. }),
-        };
         let is_later = |(pay_by, order_id): &(UnixMs, Option<OrderId>)| {
-            let found = (order.pay_by(), Some(shard.orders.id_bytes(sub_order.slot)));
+            let found = (order.pay_by(), Some(orders.id_bytes(sub_order.slot)));
             found > (*pay_by, order_id.as_ref().map(OrderId::as_bytes))
         };
+        // Held orders are found in the buckets, and all others in the slots.
+        (search.filter.state.is_some() || is_held == matches!(position, Position::Due { .. }))
+            && (!is_held || search.after.as_ref().is_none_or(is_later))
+            && self.is_selected(sub_order, &search.filter)
+    }
+
+    /// Whether a sub-order matches the filter. At most one sub-order of each order matches, so no
+    /// order is found twice.
+    pub(super) fn is_selected(&self, sub_order: SubOrderRef, filter: &OrderFilter) -> bool {
+        let shard = self.shard(sub_order.shard_index);
+        let order = shard.orders.get(sub_order.slot);
+        let is_in = |stage: OrderStage| order.state().as_str() == stage.as_str();
+        let is_due_before = |time| order.state().has_deadline() && order.pay_by() < time;
         let has_pin = |pin: &Pin| shard.buyers.pin_of(&order.line) == pin.as_bytes();
-        in_state
+        filter.state.is_none_or(is_in)
             && !order.tombstone()
             && order.state() != OrderState::Tentative
-            && filter.pay_before.is_none_or(|time| order.pay_by() < time)
-            && (!is_held || search.after.as_ref().is_none_or(is_later))
+            && filter.pay_before.is_none_or(is_due_before)
             && filter.pin.as_ref().is_none_or(has_pin)
             && match &filter.promotion_id {
                 Some(id) => {

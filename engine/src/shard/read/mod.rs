@@ -4,6 +4,7 @@ mod answers;
 mod compare;
 pub(super) mod digest;
 pub(super) mod find_orders;
+mod newest_orders;
 pub(super) mod order;
 pub(super) mod prefetch;
 pub(super) mod published;

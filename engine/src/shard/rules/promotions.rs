@@ -427,15 +427,21 @@ pub(crate) fn find_holders(
 }
 
 impl Promotion {
-    /// Predicts whether a change would be accepted at `now`, for a dry run.
+    /// Predicts whether a change would be accepted at `now`, for a dry run. Returns the new terms,
+    /// and the units that the change adds.
     ///
     /// # Errors
     /// The code of the rejection. Rejections that depend on orders or on other promotions are not
     /// predicted.
-    pub fn predict_change(&self, change: &PromotionChange, now: UnixMs) -> Result<(), Code> {
+    pub fn predict_change(
+        &self,
+        change: &PromotionChange,
+        now: UnixMs,
+    ) -> Result<(Terms, i64), Code> {
         let terms = changed_terms(&self.terms, change);
         check_change(self, change, &terms, self.counters.granted > 0, now)?;
-        units_to_add(self, change, &terms).map(drop)
+        let added = units_to_add(self, change, &terms)?;
+        Ok((terms, added))
     }
 }
 

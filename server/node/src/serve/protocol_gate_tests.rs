@@ -232,6 +232,14 @@ async fn the_options_of_waiting_lists_wait_for_protocol_15() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_newest_orders_wait_for_protocol_18() {
+    let requests = ["GET /v1/orders?sort=newest ".to_owned()];
+    let is_refused = |response: &str| response.contains("needs peer protocol 18");
+    assert_all(17, &requests, is_refused).await;
+    assert_all(18, &requests, is_success).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn plans_wait_for_protocol_17_but_searches_do_not() {
     let requests = [
         r#"POST /v1/promotions/import?plan=p {"promotion_id":"C","quantity":1}"#,

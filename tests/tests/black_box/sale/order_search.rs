@@ -44,6 +44,67 @@ fn held_orders_are_sorted_by_payment_deadline() {
 }
 
 #[test]
+fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
+    let node = Node::builder().patient().start();
+    let other = id_on_another_shard("B", &["A"]);
+    for id in ["A", &other] {
+        node.promotion(id).quantity(10_000).create();
+    }
+    // One promotion has more orders than one step of the search scans.
+    for batch in 0..5 {
+        let grab = |number: usize| {
+            let (id, pin) = (
+                format!("o-{}", number * 5 + batch),
+                format!("p-{}", number % 7),
+            );
+            let grab = node.grab(&id, &pin);
+            match number % 10 {
+                0 => grab.of(&other, 1),
+                1 => grab.of(&other, 1).of("A", 1),
+                _ => grab.of("A", 1),
+            }
+            .body()
+        };
+        let grabs: Vec<Value> = (0..300).map(grab).collect();
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+            .expect(200);
+    }
+    for number in [3, 700, 1499] {
+        node.order(&format!("o-{number}")).confirm().expect(200);
+    }
+    let exchange = json!({"take": [{"promotion_id": other, "quantity": 1}]});
+    node.order("o-10").change(&exchange).expect(200);
+    let small = format!("promotion_id={other}");
+    for (filter, count) in [
+        ("", 1500),
+        ("promotion_id=A", 1350),
+        (&small, 301),
+        ("pin=p-3", 215),
+        ("state=confirmed", 3),
+    ] {
+        let (mut keys, mut after) = (Vec::new(), Some(String::new()));
+        while let Some(cursor) = after {
+            let page = node
+                .get(&format!(
+                    "/v1/orders?sort=newest&limit=290&{filter}{cursor}"
+                ))
+                .expect(200);
+            let orders = page["orders"].as_array().expect("a list").iter();
+            let times = orders.map(|order| order["granted_at"].to_string());
+            keys.extend(times.zip(ids_of(&page)));
+            after = page["next"]
+                .as_str()
+                .map(|next| format!("&after={}", url_encode(next)));
+        }
+        assert_eq!(keys.len(), count, "{filter}");
+        assert!(
+            keys.is_sorted_by(|one, next| one > next),
+            "{filter}: {keys:?}"
+        );
+    }
+}
+
+#[test]
 fn orders_are_found_by_promotion_account_and_state() {
     let node = Node::start();
     let other = id_on_another_shard("B", &["A"]);

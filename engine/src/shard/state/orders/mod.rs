@@ -2,11 +2,13 @@
 //!
 //! Invariants:
 //! - An order's flags say which side tables have a row for it.
-//! - The indexes by id, by deadline and by closing time follow every change of an order.
+//! - The indexes by id, by deadline, by grant time and by closing time follow every change of an
+//!   order.
 
 mod closing_times;
 mod deadlines;
 mod extras;
+mod grant_times;
 mod original_grants;
 mod stored;
 
@@ -36,9 +38,11 @@ use crate::shard::key_filter::KeyFilter;
 use closing_times::ClosingTimes;
 use deadlines::Deadlines;
 use extras::{Marks, StoredExtras};
+use grant_times::{GRANT_TIMES_BYTES, GrantTimes};
 use original_grants::OriginalGrants;
 
 pub(crate) use deadlines::bucket_number;
+pub(crate) use grant_times::{Run, end_of_span};
 pub(crate) use stored::{Line, Link, StoredOrder, stored_remaining};
 
 /// The typical bytes of an order in the bitmap of its promotion.
@@ -66,6 +70,7 @@ pub(crate) struct Orders {
     /// The channels that are not built in.
     declared_channels: BTreeMap<OrderSlot, Channel>,
     deadlines: Deadlines,
+    grant_times: GrantTimes,
     closing_times: ClosingTimes,
     /// Orders that the former two-phase commit left in doubt. See `legacy`.
     unsettled: BTreeSet<OrderSlot>,
@@ -102,6 +107,7 @@ impl Orders {
             checkouts: SlotMap::new(),
             declared_channels: BTreeMap::new(),
             deadlines: Deadlines::new(),
+            grant_times: GrantTimes::new(),
             closing_times: ClosingTimes::default(),
             unsettled: BTreeSet::new(),
         }
@@ -145,6 +151,10 @@ impl Orders {
         positions
             .map(OrderSlot)
             .filter(|slot| self.get(*slot).taken())
+    }
+
+    pub(crate) fn grant_times(&self) -> &GrantTimes {
+        &self.grant_times
     }
 
     /// Where a scan ends: one past the highest slot that an order has ever had.
@@ -307,6 +317,7 @@ impl Orders {
             self.checkouts.insert(slot, checkout);
         }
         self.by_id.fill(new.vacancy, slot.0);
+        self.grant_times.add(slot, order.granted_at());
         self.enter_state(slot, new.state);
     }
 
@@ -316,6 +327,7 @@ impl Orders {
         self.by_id
             .remove(self.hasher.hash(self.ids.get(order.id)), slot.0);
         self.ids.remove(order.id);
+        self.grant_times.remove(slot, order.granted_at());
         self.more_lines.remove(slot);
         self.carts.remove(slot);
         self.checkouts.remove(slot);
@@ -458,6 +470,7 @@ impl Orders {
     /// The approximate memory. The lists of lines and items are assumed to be short.
     pub(crate) fn bytes(&self) -> usize {
         self.len() * (size_of::<StoredOrder>() + INDEX_BYTES_PER_ENTRY + BITMAP_BYTES)
+            + self.len() * GRANT_TIMES_BYTES
             + self.ids.bytes()
             + map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len())
             + map_bytes::<SubOrderLink>(self.carts.len())
@@ -485,5 +498,6 @@ impl Orders {
         assert_eq!((self.len(), self.ids.len(), self.bytes()), (0, 0, 0));
         assert!(self.unsettled.is_empty() && self.declared_channels.is_empty());
         assert!(self.deadlines.is_empty(), "deadlines");
+        assert!(self.grant_times.is_empty(), "grant times");
     }
 }

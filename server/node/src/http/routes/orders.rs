@@ -1,6 +1,8 @@
 //! `/v1/orders`: list orders, and change one. Reading, confirming and cancelling one order are
 //! [sale requests](crate::frontend::sale).
 
+use std::str::FromStr;
+
 use qiang_api::Problem;
 use qiang_api::reply::order_view::{OrderJson, OrdersPage};
 use qiang_api::reply::response::{ApiResult, Reply};
@@ -8,12 +10,12 @@ use qiang_api::reply::time::parse_time;
 use qiang_api::request::order_body::parse_order_target;
 use qiang_api::request::order_change_body::{is_exchange, parse_order_change};
 use qiang_api::request::query::Query;
-use qiang_engine::Command;
 use qiang_engine::command::{OrderFilter, OrderStage};
+use qiang_engine::{Command, protocol};
 
 use crate::auth::Permission;
 use crate::frontend::{ApiRequest, ServerContext};
-use crate::service::order_list::{ListRefusal, OrderCursor};
+use crate::service::order_list::{ListRefusal, NewestCursor, OrderCursor};
 
 /// Maximum number of orders per page.
 const LIST_MAX: u64 = 1000;
@@ -21,15 +23,33 @@ const LIST_MAX: u64 = 1000;
 /// Default number of orders per page.
 const LIST_DEFAULT: u64 = 100;
 
+/// How a list is sorted, and the cursor at which its page starts.
+#[derive(Debug, PartialEq, Eq)]
+enum Start {
+    HeldFirst(Option<OrderCursor>),
+    Newest(Option<NewestCursor>),
+}
+
 /// Lists orders.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let (filter, after, limit) = parse_list(query)?;
+    let (filter, start, limit) = parse_list(query)?;
     context.check_order_filter(&filter)?;
-    let page = context.service.list_orders(filter, after, limit).await?;
+    let (orders, next, may_repeat) = match start {
+        Start::HeldFirst(after) => {
+            let page = context.service.list_orders(filter, after, limit).await?;
+            let next = page.next.map(|next| next.to_string());
+            (page.orders, next, page.may_repeat)
+        }
+        Start::Newest(after) => {
+            context.require_protocol(protocol::NEWEST_ORDERS)?;
+            let (orders, next) = context.service.newest_orders(&filter, after, limit).await?;
+            (orders, next.map(|next| next.to_string()), false)
+        }
+    };
     let shape = OrdersPage {
-        orders: page.orders.iter().map(OrderJson::from).collect(),
-        next: page.next.map(|next| next.to_string()),
-        may_repeat: page.may_repeat,
+        orders: orders.iter().map(OrderJson::from).collect(),
+        next,
+        may_repeat,
     };
     Ok(Reply::json(200, &shape))
 }
@@ -62,18 +82,26 @@ pub(super) fn take_filter(query: &mut Query<'_>) -> Result<OrderFilter, Problem>
     })
 }
 
-fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Option<OrderCursor>, usize), Problem> {
+fn take_cursor<T: FromStr<Err = ()>>(query: &mut Query<'_>) -> Result<Option<T>, Problem> {
+    let cursor = query.take("after").map(|text| text.parse()).transpose();
+    cursor.map_err(|()| Problem::invalid("after", "is not the `next` of a page"))
+}
+
+fn parse_list(query: Option<&str>) -> Result<(OrderFilter, Start, usize), Problem> {
     let mut query = Query::parse(query)?;
-    let cursor = |text: String| {
-        let wrong = |()| Problem::invalid("after", "is not the `next` of a page");
-        text.parse().map_err(wrong)
-    };
     let filter = take_filter(&mut query)?;
-    let after = query.take("after").map(cursor).transpose()?;
+    let start = match query.take("sort").as_deref() {
+        None => Start::HeldFirst(take_cursor(&mut query)?),
+        Some("newest") => Start::Newest(take_cursor(&mut query)?),
+        Some(other) => {
+            let what = format!("{other:?} is not known: omit it, or use newest");
+            return Err(Problem::invalid("sort", &what));
+        }
+    };
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
     let limit = usize::try_from(limit).expect("a thousand at most");
-    Ok((filter, after, limit))
+    Ok((filter, start, limit))
 }
 
 /// Parses a change of an order.
@@ -102,12 +130,14 @@ mod tests {
 
     #[test]
     fn invalid_list_parameters_are_named() {
-        let (filter, after, limit) = parse_list(None).unwrap();
-        assert_eq!((filter, after, limit), (OrderFilter::default(), None, 100));
+        let all = (OrderFilter::default(), Start::HeldFirst(None), 100);
+        assert_eq!(parse_list(None).unwrap(), all);
         for (field, query) in [
             ("state", "state=paid"),
             ("pay_before", "pay_before=soon"),
             ("after", "after=o-1"),
+            ("after", "sort=newest&after=5"),
+            ("sort", "sort=oldest"),
             ("limit", "limit=1001"),
             ("pin", "pin="),
             ("order_id", "order_id=o-1"),

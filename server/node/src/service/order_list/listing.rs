@@ -371,7 +371,9 @@ impl Listing {
                     )
                 }
                 Some(next @ Position::Waiting { rank }) => (next, ListPosition::Entry(rank)),
-                Some(Position::Due { .. }) | None => return Ok((orders, None)),
+                Some(Position::Due { .. } | Position::Newest(_)) | None => {
+                    return Ok((orders, None));
+                }
             };
             if orders.len() >= limit || Instant::now() >= budget.until {
                 return Ok((orders, Some(position)));

@@ -5,7 +5,7 @@
 //! cursor position alone therefore cannot show whether the client has already received the order.
 //! So the node remembers which orders each list has found (`listing`), and caches that state
 //! between requests (`cache`). Without that state, any node can still continue from the position in
-//! the `cursor`.
+//! the `cursor`. `newest` has the list by the time of the grant, which needs no such state.
 //!
 //! Invariant: an order that matches the filter from the first page to the last appears exactly
 //! once, unless a page reports `may_repeat`.
@@ -14,6 +14,7 @@ mod cache;
 mod cursor;
 mod leader_reads;
 mod listing;
+mod newest;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ pub(super) use self::cache::ListingCache;
 use self::cursor::ListPosition;
 pub use self::cursor::OrderCursor;
 pub(crate) use self::listing::Listing;
+pub(crate) use self::newest::NewestCursor;
 use super::Service;
 
 /// One page of a list.
