@@ -10,14 +10,21 @@ use super::{FileBounds, Grid, Oddity, Result, SheetError};
 
 pub(super) const SEPARATORS: [u8; 3] = *b",;\t";
 
-/// Splits a text into cells. Its lines must end with `\n`.
-pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid> {
+/// Splits a text into cells. Its lines must end with `\n`. After an error, the grid has the cells
+/// that were read until then, which show whether the separator was the right one.
+pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> (Grid, Result<()>) {
+    let mut grid = Grid::default();
+    let result = fill(&mut grid, text, separator, bounds);
+    (grid, result)
+}
+
+fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Result<()> {
     let mut reader = ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)
         .flexible(true)
         .from_reader(text.as_bytes());
-    let (mut grid, mut budget) = (Grid::default(), Budget::new(bounds));
+    let mut budget = Budget::new(bounds);
     let (mut row, mut rest, mut spans_lines) = (0, text.as_bytes(), false);
     for record in reader.records() {
         let record = record.map_err(|error| SheetError::Damaged(error.to_string()))?;
@@ -39,7 +46,7 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> Result<Grid
     if let Some(last) = grid.rows.get_mut(&row).filter(|_| !text.ends_with('\n')) {
         last.oddity.get_or_insert(Oddity::Unterminated);
     }
-    Ok(grid)
+    Ok(())
 }
 
 /// Detects a record in which two stray quotation marks have joined several rows into one. Such a

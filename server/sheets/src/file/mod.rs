@@ -82,21 +82,43 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
     if json::has_lines(text.as_bytes()) {
         return Ok(Opened::Lines(text.into_bytes()));
     }
-    let (mut best, mut error) = (None::<(Score, Grid)>, None);
+    let table = read_delimited(&text, bounds, score);
+    let has_headings = matches!(table, Ok(((Fit::ProductId | Fit::Complete, ..), _)));
+    match text.trim_start().chars().next().filter(|_| !has_headings) {
+        Some('{' | '[') => Err(SheetError::Damaged(format!("not JSON: {json_error}"))),
+        Some('<') => Err(SheetError::OtherKind("a web page (HTML) or XML")),
+        _ => table.map(|(_, grid)| Opened::Tables(vec![Grid { encoding, ..grid }], Vec::new())),
+    }
+}
+
+/// Reads CSV with the separator that gives the best headings. A wrong separator can make valid
+/// quotation marks look unclosed, so a failed trial counts only if its headings are better.
+fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(Score, Grid)> {
+    // The first row is compared, because a description may have more separators than any heading.
+    let rank = |(fit, known, _): Score, grid: &Grid| {
+        let first_row = grid.rows.values().next();
+        (fit, known, first_row.map_or(0, |cells| cells.filled.len()))
+    };
+    let (mut best, mut failed) = (None::<(Score, Grid)>, None::<(Score, SheetError)>);
     for separator in delimited::SEPARATORS {
-        match delimited::read(&text, separator, bounds).map(|grid| (score(&grid), grid)) {
-            Ok(own) if best.as_ref().is_none_or(|(best, _)| own.0 > *best) => best = Some(own),
-            other => error = error.or(other.err()),
+        let (grid, result) = delimited::read(text, separator, bounds);
+        let own = score(&grid);
+        match result {
+            Ok(()) if best.as_ref().is_none_or(|(best, _)| own > *best) => best = Some((own, grid)),
+            Err(error)
+                if failed
+                    .as_ref()
+                    .is_none_or(|(best, _)| rank(own, &grid) > *best) =>
+            {
+                failed = Some((rank(own, &grid), error));
+            }
+            _ => {}
         }
     }
-    let has_headings = matches!(best, Some(((Fit::ProductId | Fit::Complete, ..), _)));
-    let error = match text.trim_start().chars().next() {
-        Some('{' | '[') => Some(SheetError::Damaged(format!("not JSON: {json_error}"))),
-        Some('<') => Some(SheetError::OtherKind("a web page (HTML) or XML")),
-        _ => error,
+    let is_better = |(own, grid): &(Score, Grid)| {
+        own.0 > Fit::Incomplete
+            || (failed.as_ref()).is_none_or(|(other, _)| rank(*own, grid) >= *other)
     };
-    let Some((_, grid)) = best.filter(|_| has_headings || error.is_none()) else {
-        return Err(error.unwrap_or(SheetError::Empty));
-    };
-    Ok(Opened::Tables(vec![Grid { encoding, ..grid }], Vec::new()))
+    let best = best.filter(is_better);
+    best.ok_or_else(|| failed.map_or(SheetError::Empty, |(_, error)| error))
 }

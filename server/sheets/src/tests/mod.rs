@@ -243,6 +243,31 @@ fn a_currency_sign_in_a_column_of_cents_is_refused() {
 }
 
 #[test]
+fn a_failed_trial_with_another_separator_does_not_refuse_a_valid_file() {
+    for separator in [",", ";", "\t"] {
+        let file = |text: &str| text.replace(',', separator);
+        let rows = "TV,5,\"<p>Flat screen</p>\n<p>Size:</p>\n\"\nMUG,9,Mug\n";
+        for headings in ["SKU,Stock quantity,Text", "Ware,Anzahl,Text"] {
+            let error = sheet(file(&format!("{headings}\n{rows}")), &[]).unwrap_err();
+            assert!(matches!(error, SheetError::HeadingsMissing(..)), "{error}");
+            let unclosed = file(&format!("{headings}\nTV,5,\"Flat\nMUG,9,Mug\n"));
+            let error = sheet(unclosed, &[]).unwrap_err();
+            assert!(matches!(error, SheetError::Damaged(_)), "{error}");
+        }
+        let suggested = SheetOptions {
+            accept_suggestions: true,
+            ..options(&[])
+        };
+        let read = sheet_with(
+            file(&format!("SKU,Stock quantity,Text\n{rows}")),
+            &suggested,
+        );
+        let rows = read.unwrap().rows;
+        assert_eq!(rows.iter().map(Row::id).collect::<Vec<_>>(), ["TV", "MUG"]);
+    }
+}
+
+#[test]
 fn common_headings_are_known() {
     let file =
         "SKU,库存,促销库存,RRP,销售价,每人限购量,Release date\na,900,5,99,49,2,2127-11-11 20:00";
