@@ -5,6 +5,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -40,6 +41,9 @@ pub struct Row {
     pub is_pool: bool,
     #[serde(flatten)]
     pub plan: PlanNotes,
+    /// The promotion after the import, if it exists already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live: Option<LiveJson>,
     /// The id that the row had in an earlier import, if there was one.
     #[serde(skip)]
     pub earlier_id: Option<String>,
@@ -149,6 +153,23 @@ impl Row {
     /// A time field of the promotion.
     pub fn time(&self, name: &str) -> Option<Timestamp> {
         time_of(self.term(name))
+    }
+
+    /// The terms that the promotion has after the import, or null.
+    pub fn resulting_terms(&self) -> &Value {
+        let live = self.live.as_ref().map(|live| &live.terms);
+        live.or(self.promotion.as_ref()).unwrap_or(&Value::Null)
+    }
+
+    /// Whether importing the row creates a sale with the price 0, or lowers a price to 0.
+    pub fn makes_free(&self) -> bool {
+        let is_free =
+            |change: &Value| change["field"] == "price.promotion_cents" && change["new"] == 0;
+        match self.outcome {
+            Outcome::Valid => self.term("price")["promotion_cents"] == 0,
+            Outcome::Changed => self.changes.iter().any(is_free),
+            _ => false,
+        }
     }
 
     /// Whether importing the row may change its promotion or its plan.

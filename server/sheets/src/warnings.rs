@@ -2,7 +2,7 @@
 //! them, but a script is not.
 
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::cell::time::time_of;
@@ -11,7 +11,9 @@ use super::cell::time::time_of;
 const DISCOUNT_FACTOR_MAX: u64 = 20;
 
 /// A likely mistake. Each message completes a sentence that starts with "the promotion".
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Warning {
     #[error("begins at once")]
@@ -71,6 +73,17 @@ pub enum Warning {
          row with one date)"
     )]
     NightAfterEndDate,
+    // Only the response to a change has the following.
+    #[error("has lost a purchase limit that the change did not name")]
+    LimitRemoved,
+    #[error("has lost a rate limit that the change did not name")]
+    RateLimitRemoved,
+    #[error("has lost its original price, which the change did not name")]
+    OriginalPriceRemoved,
+    #[error("has lost an option of its waiting list that the change did not name")]
+    WaitingListOptionRemoved,
+    #[error("was changed without regard to the Idempotency-Key, so a retry applies again")]
+    IdempotencyKeyIgnored,
 }
 
 impl Warning {

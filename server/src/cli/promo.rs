@@ -11,6 +11,7 @@ mod mapping;
 mod mapping_step;
 mod parts;
 mod plan;
+mod questions;
 mod shown;
 mod terms;
 mod verify_draw;
@@ -55,13 +56,13 @@ pub(crate) enum PromoCommand {
         qiang promo update A --per-pin 3 --per-ip none --ends-at +2h\n\n\
         Other terms keep their values. Setting a later end reopens a promotion that has ended.")]
     Update(Box<UpdateArgs>),
-    /// Pause a promotion: refuse grabs until it is resumed
+    /// Stop a promotion: refuse grabs until it is resumed
     #[command(after_help = "Example:\n  qiang promo stop A")]
     Stop(PromotionArg),
     /// Resume a stopped promotion
     #[command(after_help = "Example:\n  qiang promo resume A")]
     Resume(PromotionArg),
-    /// End a promotion and release the units of its held orders
+    /// Call off a promotion: end it, and release the units of its held orders
     #[command(after_help = "Example:\n  qiang promo call-off A --yes\n  \
         qiang promo call-off A --refund --yes\n\n\
         The command runs until no order is left to release. If it fails or is interrupted, repeat it to continue.")]
@@ -86,10 +87,10 @@ pub(crate) enum PromoCommand {
         existing promotions stay unchanged."
     )]
     Import(Box<import::ImportArgs>),
-    /// Close a promotion permanently; its held orders remain until they are paid or expire
+    /// Delete a promotion permanently; its held orders remain until they are paid or expire
     #[command(after_help = "Example:\n  qiang promo delete A --yes")]
     Delete(PromotionArg),
-    /// Remove a promotion that never had an order, so that its id can be used again
+    /// Discard a promotion that never had an order, so that its id can be used again
     #[command(after_help = "Example:\n  qiang promo discard A --yes")]
     Discard(PromotionArg),
 }
@@ -157,7 +158,9 @@ async fn create(
     };
     let body = args.body(&model)?;
     shown::ask_about(&body, None, prompt)?;
-    client.post("/v1/promotions", Some(&body)).await
+    let created = client.post("/v1/promotions", Some(&body)).await?;
+    shown::print_warnings(&created.json()?, true);
+    Ok(created)
 }
 
 async fn update(
@@ -174,9 +177,16 @@ async fn update(
     } else {
         Value::Null
     };
-    let change = args.body(&before)?;
+    let mut change = args.body(&before)?;
     shown::ask_about(&merged(before.clone(), &change), Some(&before), prompt)?;
-    client.merge(&path, &change).await
+    // An omitted price depends on the current ones, which may have changed during the question.
+    if prompt.has_person() && args.terms.needs_current_price() {
+        let current: Value = client.get(&path).await?.json()?;
+        change["price"] = args.terms.price(&current["price"])?.into();
+    }
+    let changed = client.merge(&path, &change).await?;
+    shown::print_warnings(&changed.json()?, change.get("ends_at").is_some());
+    Ok(changed)
 }
 
 fn print(answer: &ClientResponse, out: &mut Output) -> Result<(), Failure> {

@@ -43,7 +43,7 @@ fields! {
             promoqty salestock saleqty 库存 库存数量 库存数 总库存 庫存 stock inventory");
     Start: field("starts_at", "starts_at", Time, ["Start time", "开始时间"])
         .flag("starts-at", "TIME", "Grabs are refused before this time: RFC 3339, or +10m from now; \
-            it cannot change once the promotion has started")
+            it can change until the sale has started and has had an order or its draw")
         .column("开始时间", "活动开始时间 秒杀开始时间 开抢时间 开售时间 起始时间 生效时间 開始時間 开始 活动开始 \
             starttime startat starts start begins begin begintime from 开卖时间 促销开始时间 salestart \
             salestarts 上架时间 活动时间 秒杀时间 抢购时间 起止时间 活动时段 活动周期 场次时间 秒杀场次 \

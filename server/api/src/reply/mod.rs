@@ -19,6 +19,7 @@ pub mod flow_lines;
 pub mod generation_view;
 mod grant_flow;
 pub mod json_writer;
+pub mod live_view;
 pub mod money_json;
 pub mod order_extras;
 pub mod order_view;

@@ -84,4 +84,16 @@ pub struct PlanNotes {
     /// The plan that has the promotion, if that is why the line is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_plan: Option<String>,
+    /// For a new sale in a dry run: some sales of its SKUs that other plans have at nearby times.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_sales: Vec<OtherSale>,
+}
+
+/// A coming or running sale of another plan.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherSale {
+    pub plan: String,
+    pub promotion_id: String,
+    pub starts_at: Option<Time>,
+    pub ends_at: Option<Time>,
 }

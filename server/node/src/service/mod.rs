@@ -8,6 +8,7 @@ mod erasure;
 pub(crate) mod import;
 pub(crate) mod order_list;
 mod outage;
+pub(crate) mod plan_merge;
 mod promotion_search;
 mod recent_reads;
 mod redis_nodes;

@@ -129,7 +129,7 @@ impl Service {
     }
 
     /// Reads a promotion on the leader. Returns `None` if it does not exist.
-    pub(super) async fn read_promotion(
+    pub(crate) async fn read_promotion(
         &self,
         id: &PromotionId,
     ) -> Result<Option<PromotionView>, Refusal> {

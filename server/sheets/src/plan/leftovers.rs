@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 use qiang_api::reply::plan_view::PlannedJson;
 use qiang_api::reply::time::Time;
 use serde::Serialize;
@@ -188,8 +189,22 @@ impl Sheet {
             .filter(|id| has_no_sales && !described.ids.contains(id.as_str()))
             .cloned()
             .collect();
+        let zone = options.time_zone.clone().unwrap_or_else(TimeZone::system);
+        // The first and the last day on which a sale still sells.
+        let days = |start: Option<Timestamp>, end: Option<Timestamp>| {
+            let last = end.and_then(|end| end.checked_sub(SignedDuration::from_millis(1)).ok());
+            let first = start.unwrap_or(options.now).max(options.now);
+            [first, last.unwrap_or(Timestamp::MAX)].map(|at| zone.to_datetime(at).date())
+        };
         for row in &mut self.rows {
             row.plan.unplanned.retain(|id| doubtful.contains(id));
+            let [first, last] = days(row.time("starts_at"), row.time("ends_at"));
+            row.plan.other_sales.retain(|other| {
+                let [start, end] =
+                    [other.starts_at, other.ends_at].map(|at| at.map(Time::timestamp));
+                let [other_first, other_last] = days(start, end);
+                has_no_sales && other_first <= last && first <= other_last
+            });
         }
     }
 }

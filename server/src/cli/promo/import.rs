@@ -3,7 +3,7 @@
 //! Invariant: all rows of a spreadsheet are checked and shown before any promotion is created. If a
 //! row is refused, no row is imported, unless `--skip-bad` is given. JSON lines are independent.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::PathBuf;
@@ -21,7 +21,6 @@ use qiang_sheets as sheets;
 use qiang_sheets::cell::{money, time};
 use qiang_sheets::file::{FileBounds, has_json_lines};
 use qiang_sheets::plan::Planned;
-use qiang_sheets::warnings::Warning;
 use qiang_sheets::{Content, Mapping, Outcome, Row, Sheet, SheetError, SheetOptions};
 use serde_json::{Value, json};
 
@@ -31,7 +30,7 @@ use super::import_report::{
 use super::lines::{self, LineResult, Mode, Tally};
 use super::mapping::MappingArgs;
 use super::plan::{self, LeftoverArgs};
-use super::{mapping_step, parts};
+use super::{mapping_step, parts, questions};
 use crate::cli::Session;
 use crate::cli::output::Output;
 use crate::cli::values::Prompt;
@@ -129,9 +128,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
                 import_sheet(*sheet, &options, args, *prompt, client, out).await?
             }
             Ok(Content::Lines(text)) => {
-                if prompt.has_person() && !args.dry_run {
-                    confirm_warnings(&text, *prompt)?;
-                }
+                questions::review_lines(&text, mode, *prompt)?;
                 lines::import(text.as_slice(), mode, client, out).await?
             }
             Err(error @ SheetError::Empty) => {
@@ -298,7 +295,8 @@ async fn import_sheet(
             "the quantity is read as the current stock: a lower one only caps what remains",
         );
     }
-    print_plan_notes(&sheet.rows, out.is_json());
+    print_plan_notes(&sheet.rows, zone, out.is_json());
+    questions::warn(&sheet.rows);
     let plan = sheet.plan.as_ref().filter(|_| tally.failed == 0);
     let choice = plan.map_or(Ok(()), |plan| args.leftovers.review(plan, zone));
     let has_problems = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
@@ -306,7 +304,10 @@ async fn import_sheet(
     let sends = !args.dry_run && !is_held_back;
     if sends {
         let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
-        confirm(&sheet.rows, &tally, pruned, has_unread, prompt)?;
+        questions::confirm(&sheet.rows, &tally, pruned, has_unread, prompt)?;
+        if prompt.has_person() && preview.update {
+            check_preview(&sheet.rows, preview, client).await?;
+        }
     }
     // A saved mapping suppresses the warnings about content that this run did not read. So do not
     // save it if the import is refused.
@@ -348,49 +349,25 @@ async fn import_sheet(
     Ok(tally)
 }
 
-/// Asks a person before anything changes. A script must confirm only that a plan may change the
-/// promotions that it adopts, because the plan cannot know which of their values were set by hand.
-/// It must also confirm a new sale that may repeat one outside the plan.
-fn confirm(
-    rows: &[Row],
-    tally: &Tally,
-    pruned: usize,
-    has_unread: bool,
-    prompt: Prompt,
-) -> Result<(), Failure> {
-    let is_adopted = |row: &&Row| row.plan.adopts && row.outcome == Outcome::Changed;
-    let adopted = rows.iter().filter(is_adopted).count();
-    let has_changes = tally.created + tally.updated > 0 || pruned > 0;
-    let may_repeat = rows.iter().any(|row| !row.plan.unplanned.is_empty());
-    let must_ask = adopted > 0 || may_repeat || has_changes && prompt.has_person();
-    if !must_ask {
-        return Ok(());
-    }
-    let action = match (tally.created, tally.updated) {
-        (created, 0) => format!("Create {created}"),
-        (0, updated) => format!("Update {updated}"),
-        (created, updated) => format!("Create {created} and update {updated}"),
+/// Fails if a promotion was edited while a person read the preview. The import could otherwise
+/// overwrite that edit without asking.
+async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Result<(), Failure> {
+    let mut again = rows.to_vec();
+    let mode = Mode {
+        match_sku_and_start: false,
+        ..preview
     };
-    let clauses = [
-        (true, format!("{action} of {}", rows.len())),
-        (
-            adopted > 0,
-            format!("including {adopted} that the plan adopts"),
-        ),
-        (
-            has_unread,
-            "without the content that is not read".to_owned(),
-        ),
-        (
-            may_repeat,
-            "in addition to the sales outside the plan".to_owned(),
-        ),
-        (pruned > 0, format!("and discard {pruned}")),
-    ];
-    let clauses = clauses
-        .into_iter()
-        .filter_map(|(applies, text)| applies.then_some(text));
-    prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
+    send(&mut again, mode, client).await?;
+    let is_outdated = |(shown, now): &(&Row, &Row)| {
+        now.outcome == Outcome::Changed && now.changes != shown.changes
+    };
+    let Some((row, _)) = rows.iter().zip(&again).find(is_outdated) else {
+        return Ok(());
+    };
+    Err(Failure::Refused(format!(
+        "nothing is imported, because {} has changed since the preview: run the import again",
+        printable(row.id())
+    )))
 }
 
 /// Sends the pending rows and records the node's result in each. The tally counts all rows.
@@ -432,23 +409,7 @@ fn record(row: &mut Row, result: &LineResult, mode: Mode<'_>) {
         row.relate(id, result.overlaps.clone());
     }
     row.plan = result.plan.clone();
-}
-
-/// JSON lines have no preview, so a person is asked to confirm only if there are warnings.
-fn confirm_warnings(text: &[u8], prompt: Prompt) -> Result<(), Failure> {
-    let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
-    let lines = text.split(|byte| *byte == b'\n');
-    for promotion in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
-        for warning in Warning::all_of(&promotion, Timestamp::now()) {
-            *counts.entry(warning).or_default() += 1;
-        }
-    }
-    for (warning, count) in &counts {
-        print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
-    }
-    if counts.is_empty() {
-        Ok(())
-    } else {
-        prompt.confirm("Go ahead?")
+    if mode.dry_run {
+        row.live.clone_from(&result.live);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use qiang_api::reply::live_view::{Difference, LiveJson};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
@@ -20,6 +21,15 @@ const LISTED_MAX: usize = 20;
 
 const ACCEPT_ADVICE: &str =
     "To read the columns as suggested, add --accept-suggestions or --column FIELD=COLUMN.";
+
+/// Joins the first items with commas, and counts the others.
+pub(super) fn listed(mut items: Vec<String>) -> String {
+    if items.len() > LISTED_MAX {
+        let more = items.split_off(LISTED_MAX).len();
+        items.push(format!("and {more} more"));
+    }
+    items.join(", ")
+}
 
 /// Warns of the columns that look like terms of the sale but are not read, on stderr.
 pub(super) fn print_missed_terms(layout: &Layout) {
@@ -111,12 +121,19 @@ fn overridden_edits(row: &Row) -> Option<String> {
     (!fields.is_empty()).then(|| printable(&line))
 }
 
-/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the overridden
-/// edits, unless the output `is_json`.
-pub(super) fn print_plan_notes(rows: &[Row], is_json: bool) {
+fn kept_edits(row: &Row, zone: &TimeZone) -> Option<String> {
+    let kept = describe_differences(row.live.as_ref()?, row.term("price"), zone)?;
+    let (number, id) = (row.number, row.id());
+    Some(printable(&format!("row {number}, differs: {kept} ({id})")))
+}
+
+/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand,
+/// unless the output `is_json`.
+pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
     for row in rows {
-        if let Some(line) = overridden_edits(row).filter(|_| is_json) {
-            print_stderr(line);
+        if is_json {
+            let lines = overridden_edits(row).into_iter();
+            lines.chain(kept_edits(row, zone)).for_each(print_stderr);
         }
         let what = match row.outcome {
             Outcome::Removed => "was discarded or deleted, and stays so",
@@ -148,25 +165,48 @@ pub(super) fn print_plan_notes(rows: &[Row], is_json: bool) {
     }
 }
 
-/// Prints the rows as a table, followed by their warnings and problems.
-pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
-    let cells = |row: &Row| {
-        let promotion = row.promotion.as_ref().unwrap_or(&Value::Null);
-        let [start, end] = start_and_end(promotion, zone);
-        let price = &promotion["price"];
-        vec![
-            row.number.to_string(),
-            cell(&json!(row.outcome)),
-            cell(&json!(row.promotion_id)),
-            cell(&promotion["quantity"]),
-            cell(&promotion["limits"]["per_pin"]),
-            shown::money(&price["promotion_cents"], price),
-            shown::money(&price["original_cents"], price),
-            start,
-            end,
-            cell(&promotion["title"]),
-        ]
+/// The cells of a row, as its promotion will be. A `*` marks a value that the sheet does not have.
+fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
+    let terms = row.resulting_terms();
+    let differences = row.live.as_ref().map_or(&[][..], |live| &live.differences);
+    let marked = |text: String, fields: &[&str]| {
+        let differs = differences.iter().any(|own| fields.contains(&&*own.field));
+        if differs { format!("*{text}") } else { text }
     };
+    let [start, end] = start_and_end(terms, zone);
+    let money = |field: &str| {
+        let text = shown::money(&terms["price"][field], &terms["price"]);
+        marked(text, &[&format!("price.{field}"), "price.currency"])
+    };
+    vec![
+        row.number.to_string(),
+        cell(&json!(row.outcome)),
+        cell(&json!(row.promotion_id)),
+        marked(cell(&terms["quantity"]), &["quantity"]),
+        marked(cell(&terms["limits"]["per_pin"]), &["limits.per_pin"]),
+        money("promotion_cents"),
+        money("original_cents"),
+        marked(start, &["starts_at"]),
+        marked(end, &["ends_at"]),
+        marked(cell(&terms["title"]), &["title"]),
+    ]
+}
+
+/// The row's warnings. A new price is also compared with an original price that only the promotion
+/// has.
+fn warnings_of(row: &Row) -> Vec<Warning> {
+    let mut warnings = row.warnings.clone();
+    let is_price = |own: &Value| cell(&own["field"]).starts_with("price.");
+    if row.changes.iter().any(is_price) {
+        let live = Warning::all_of(row.resulting_terms(), Timestamp::now());
+        let of_price = [Warning::PriceAboveOriginal, Warning::PriceNearZero].into_iter();
+        warnings.extend(of_price.filter(|own| live.contains(own) && !row.warnings.contains(own)));
+    }
+    warnings
+}
+
+/// Prints the rows as a table, followed by their warnings and problems. Changed rows come first.
+pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Result<(), Failure> {
     let columns = [
         ">ROW",
         "OUTCOME",
@@ -179,8 +219,13 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         "ENDS",
         "TITLE",
     ];
-    let current = rows.iter().filter(|row| row.outcome != Outcome::Past);
-    out.table(&columns, &current.map(cells).collect::<Vec<_>>())?;
+    let mut current: Vec<_> = rows
+        .iter()
+        .filter(|row| row.outcome != Outcome::Past)
+        .collect();
+    current.sort_by_key(|row| row.outcome != Outcome::Changed);
+    let current = current.into_iter().map(|row| cells(row, zone));
+    out.table(&columns, &current.collect::<Vec<_>>())?;
     let offset = || zone.to_offset(Timestamp::now()).to_string();
     let name = zone
         .iana_name()
@@ -199,11 +244,15 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
                 out.text(&line)?;
             }
         }
+        if let Some(line) = kept_edits(row, zone) {
+            out.text(&line)?;
+        }
         // Unread content is listed once for the whole sheet.
         let is_unread = |warning| {
             warning == Warning::UnreadTerm || row.unread.iter().any(|own| own.code == warning)
         };
-        let warnings = row.warnings.iter().filter(|own| !is_unread(**own));
+        let warnings = warnings_of(row);
+        let warnings = warnings.iter().filter(|own| !is_unread(**own));
         let describe = |warning: &Warning| match warning {
             Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
             _ => warning.to_string(),
@@ -234,25 +283,46 @@ pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone
     let old_price = currency.map_or(price.clone(), |own| json!({"currency": own["old"]}));
     let describe = |change: &Value| {
         let field = change["field"].as_str().unwrap_or_default();
-        let is_money = field.ends_with("_cents") && !price.is_null();
-        let text = |value: &Value, price: &Value| match time_of(value) {
-            _ if value.is_null() => "none".to_owned(),
-            _ if is_money => shown::money(value, price),
-            Some(at) if field.ends_with("at") => written(at, zone),
-            _ => value.to_string(),
-        };
-        let (old, new) = (
-            text(&change["old"], &old_price),
-            text(&change["new"], price),
-        );
-        let name = match field {
-            "price.promotion_cents" if is_money => "sale price",
-            "price.original_cents" if is_money => "original price",
-            other => other,
-        };
-        format!("{name} {old} → {new}")
+        let old = value_text(field, &change["old"], &old_price, zone);
+        let new = value_text(field, &change["new"], price, zone);
+        format!("{} {old} → {new}", field_name(field, price))
     };
     changes.iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
+/// Describes where a promotion will differ from its row, which has the price `stated`.
+pub(super) fn describe_differences(
+    live: &LiveJson,
+    stated: &Value,
+    zone: &TimeZone,
+) -> Option<String> {
+    let price = &live.terms["price"];
+    let describe = |own: &Difference| {
+        let field = own.field.as_str();
+        let value = value_text(field, &own.live, price, zone);
+        let sheet = value_text(field, &own.sheet, stated, zone);
+        let name = field_name(field, if price.is_null() { stated } else { price });
+        format!("{name} will be {value}, but the sheet says {sheet}")
+    };
+    let all: Vec<String> = live.differences.iter().map(describe).collect();
+    (!all.is_empty()).then(|| all.join("; "))
+}
+
+fn field_name<'a>(field: &'a str, price: &Value) -> &'a str {
+    match field {
+        "price.promotion_cents" if !price.is_null() => "sale price",
+        "price.original_cents" if !price.is_null() => "original price",
+        other => other,
+    }
+}
+
+fn value_text(field: &str, value: &Value, price: &Value, zone: &TimeZone) -> String {
+    match time_of(value) {
+        _ if value.is_null() => "none".to_owned(),
+        _ if field.ends_with("_cents") && !price.is_null() => shown::money(value, price),
+        Some(at) if field.ends_with("at") => written(at, zone),
+        _ => value.to_string(),
+    }
 }
 
 /// Lists the parts of the file that are not imported, on stderr. Returns whether any content was
@@ -278,18 +348,14 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
     let columns = sheet.ignored.iter().filter(|own| !is_named(own));
     let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));
     let numbers = |rows: &[u32]| rows.iter().map(u32::to_string).collect();
-    for (label, mut items) in [
+    for (label, items) in [
         ("columns that are not read", columns.collect()),
         ("sheets that are not read", sheet.ignored_sheets.clone()),
         ("total rows that are skipped", numbers(&sheet.total_rows)),
         ("rows that are filtered out", numbers(&sheet.filtered_rows)),
     ] {
-        if items.len() > LISTED_MAX {
-            let more = items.split_off(LISTED_MAX).len();
-            items.push(format!("and {more} more"));
-        }
         if !items.is_empty() {
-            print_stderr(printable(&format!("{label}: {}", items.join(", "))));
+            print_stderr(printable(&format!("{label}: {}", listed(items))));
         }
     }
     if sheet.rows.is_empty() && !sheet.filtered_rows.is_empty() {

@@ -8,6 +8,7 @@ use std::io::{BufRead, Read};
 
 use jiff::tz::TimeZone;
 use qiang_api::limits::{BODY_BYTES_MAX, IMPORT_LINES_MAX};
+use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
 use qiang_engine::ids::PlanName;
 use qiang_programs::client::Client;
@@ -18,7 +19,7 @@ use qiang_sheets::Outcome;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::import_report::describe_changes;
+use super::import_report::{describe_changes, describe_differences};
 use crate::cli::output::Output;
 
 /// What a node does with the lines.
@@ -186,6 +187,7 @@ pub(super) struct LineResult {
     pub(super) changes: Vec<Value>,
     pub(super) code: Option<String>,
     pub(super) detail: Option<String>,
+    pub(super) live: Option<LiveJson>,
     #[serde(flatten)]
     pub(super) plan: PlanNotes,
 }
@@ -214,7 +216,16 @@ impl LineResult {
         let outcome = json!(self.outcome);
         let outcome = text(outcome.as_str().or(self.code.as_deref()));
         let promotion = text(self.promotion_id.as_deref());
-        let changes = describe_changes(&self.changes, &Value::Null, &TimeZone::system());
+        let zone = TimeZone::system();
+        let changes = describe_changes(&self.changes, &Value::Null, &zone);
+        let live = self.live.as_ref();
+        let kept = live.and_then(|live| describe_differences(live, &live.terms["price"], &zone));
+        let changes = Some(changes).filter(|changes| !changes.is_empty());
+        let changes = changes
+            .into_iter()
+            .chain(kept)
+            .collect::<Vec<_>>()
+            .join("; ");
         let changes = Some(changes.as_str()).filter(|changes| !changes.is_empty());
         let detail = text(self.detail.as_deref().or(changes));
         columns([&self.line.to_string(), &outcome, &promotion, &detail])

@@ -10,7 +10,7 @@ use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_programs::client::Received;
 use qiang_programs::program::Failure;
-use qiang_programs::program::terminal::{cell, print_stderr};
+use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
 use qiang_sheets::warnings::Warning;
 use serde_json::{Value, json};
@@ -78,8 +78,26 @@ pub(super) fn print(
     if let Some(fields) = json.as_object_mut() {
         fields.remove("revenue_incomplete");
         fields.remove("current_price_cents");
+        fields.remove("warnings");
     }
     out.members(&json, &MEMBERS)
+}
+
+/// Prints the node's warnings about a promotion that was just written, on stderr. A promotion
+/// without an end is valid for programs, so only the command line warns of it, if it `sets_end`.
+pub(super) fn print_warnings(written: &Value, sets_end: bool) {
+    let codes = written["warnings"].as_array().into_iter().flatten();
+    let text = |code: &Value| match serde_json::from_value::<Warning>(code.clone()) {
+        Ok(warning) => warning.to_string(),
+        // A newer node may know more codes.
+        Err(_) => format!("has the warning {}", cell(code)),
+    };
+    let has_no_end = sets_end && written["ends_at"].is_null();
+    let no_end = has_no_end.then(|| "has no end: set one with --ends-at".to_owned());
+    let id = cell(&written["promotion_id"]);
+    for text in codes.map(text).chain(no_end) {
+        print_stderr(printable(&format!("warning: promotion {id} {text}")));
+    }
 }
 
 /// Formats minor units in the currency of a request's `price`.
@@ -164,10 +182,14 @@ pub(super) fn ask_about(
     let mut warnings = Warning::all_of(promotion, now);
     let mut is_dearer = false;
     if let Some(before) = before {
-        let known = Warning::all_of(before, now);
+        let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
+        let mut known = Warning::all_of(before, now);
+        // A price of 0 is another mistake than a low one.
+        if cents(promotion) == Some(0) && cents(before) != Some(0) {
+            known.retain(|warning| *warning != Warning::PriceNearZero);
+        }
         // A change that ends a sale has its own prompt.
         warnings.retain(|warning| !known.contains(warning) && *warning != Warning::AlreadyOver);
-        let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
     }
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();

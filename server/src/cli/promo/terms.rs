@@ -77,7 +77,7 @@ pub(crate) struct CreateArgs {
     /// The promotion
     #[arg(value_name = "PROMOTION_ID", required_unless_present = "file")]
     promotion: Option<PromotionId>,
-    /// Copy this promotion's terms, except where other flags override them; the end and the draw
+    /// Duplicate this promotion, except where other flags override its terms; the end and the draw
     /// move with the start
     #[arg(long, value_name = "PROMOTION_ID")]
     pub(super) like: Option<PromotionId>,
@@ -96,7 +96,7 @@ pub(crate) struct UpdateArgs {
     /// The promotion
     #[arg(value_name = "PROMOTION_ID")]
     pub(super) promotion: PromotionId,
-    /// Units to add; a negative number removes units, at most those that remain
+    /// Adjust the stock by this many units; a negative number removes at most those that remain
     #[arg(long, value_name = "UNITS", allow_negative_numbers = true)]
     add_quantity: Option<i64>,
     #[command(flatten)]
@@ -124,7 +124,7 @@ impl TermsArgs {
 
     /// Builds the price fields from the flags. An omitted price keeps its value from `before`.
     /// However, if both prices were equal, an omitted original price is set to the new sale price.
-    fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
+    pub(super) fn price(&self, before: &Value) -> Result<Option<Value>, Failure> {
         let mut price = json!({"currency": self.currency});
         let mut amounts = [self.promotion_cents, self.original_cents];
         if self.has_amounts() {

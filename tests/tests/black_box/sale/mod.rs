@@ -21,6 +21,7 @@ mod order_search;
 mod orders;
 mod promotion_changes;
 mod promotion_search;
+mod promotion_warnings;
 mod promotions;
 mod timeline;
 mod workload;

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{MIDNIGHT, gb18030, saved};
 
 #[track_caller]
-fn shell(node: &Node, line: &str) -> Run {
+pub(super) fn shell(node: &Node, line: &str) -> Run {
     run(Command::new("sh")
         .args(["-c", line])
         .env("BINARY", binary())
@@ -25,7 +25,7 @@ pub(super) fn in_shanghai(node: &Node, arguments: &str) -> Run {
 
 /// Runs `qiang ARGUMENTS` in a terminal and types `answer`. All output goes to stdout.
 #[track_caller]
-fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
+pub(super) fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
     shell(
         node,
         &format!("echo {answer} | script -qec \"'$BINARY' {arguments}\" /dev/null"),
@@ -33,7 +33,7 @@ fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
 }
 
 #[track_caller]
-fn shows(text: &str, parts: &[&str]) {
+pub(super) fn shows(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no {part:?} in\n{text}");
     }

@@ -7,6 +7,7 @@ mod files;
 mod mapping;
 mod plan_model;
 mod plans;
+mod previews;
 mod weekly;
 mod workbooks;
 

@@ -7,7 +7,6 @@
 
 use qiang_api::Problem;
 use qiang_api::reply::audit_view::FieldChange;
-use qiang_api::reply::plan_view::PlanNotes;
 use qiang_api::reply::promotion_view::TermsJson;
 use qiang_api::request::offer::Offer;
 use qiang_api::request::promotion_body::{parse_change, read_offer};
@@ -17,9 +16,9 @@ use qiang_engine::promotion::{Promotion, PromotionState, Terms};
 use qiang_engine::{Command, Refusal, Rejection};
 use serde_json::{Map, Value, json};
 
-use super::import::{LineOutcome, LineResult, Rules, create};
+use super::import::{LineOutcome, LineResult, Relations, Rules, create};
 use super::merge_patch::merged;
-use super::plan_rule;
+use super::{live, plan_rule};
 use crate::frontend::ServerContext;
 use crate::frontend::audit_json::diff;
 use crate::service::import::PoolOrder;
@@ -46,15 +45,16 @@ pub(super) async fn import(
     lines: &[Line<'_>],
     dry_run: bool,
     by: Option<&str>,
-) -> Vec<(LineResult, PlanNotes)> {
-    let unchanged = |_| (Ok(LineOutcome::Exists), PlanNotes::default());
-    let mut results: Vec<(LineResult, PlanNotes)> = lines.iter().map(unchanged).collect();
+) -> Vec<(LineResult, Relations)> {
+    let unchanged = |_| (Ok(LineOutcome::Exists), Relations::default());
+    let mut results: Vec<(LineResult, Relations)> = lines.iter().map(unchanged).collect();
     let mut pending: Vec<usize> = (0..lines.len()).collect();
     for _ in 0..ATTEMPTS_MAX {
-        let steps = decide(context, pending.iter().map(|at| lines[*at]).collect()).await;
+        let undecided = pending.iter().map(|at| lines[*at]).collect();
+        let steps = decide(context, undecided, dry_run).await;
         let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (step, mut notes)) in pending.drain(..).zip(steps) {
-            notes.unrecorded &= dry_run;
+            notes.plan.unrecorded &= dry_run;
             let result = step.map(|(outcome, command)| {
                 let Some(command) = command.filter(|_| !dry_run) else {
                     new.extend((outcome == LineOutcome::Valid).then_some(at));
@@ -94,14 +94,26 @@ pub(super) async fn import(
 async fn decide(
     context: &ServerContext,
     lines: Vec<Line<'_>>,
-) -> Vec<(Result<Step, Problem>, PlanNotes)> {
+    dry_run: bool,
+) -> Vec<(Result<Step, Problem>, Relations)> {
+    let now = context.service.now();
+    let live_of = |known: Option<&Promotion>, step: &Result<Step, Problem>, line| {
+        let (outcome, command) = step.as_ref().ok().filter(|_| dry_run)?;
+        let known =
+            known.filter(|_| !matches!(outcome, LineOutcome::Past | LineOutcome::Removed))?;
+        Some(live::predict(known, command.as_ref(), line, now))
+    };
     let mut steps = Vec::with_capacity(lines.len());
     if let Some(plan) = lines.first().and_then(|line| line.rules.plan.as_ref()) {
         let ids: Vec<_> = lines.iter().map(|line| &line.offer.promotion_id).collect();
         for (line, found) in lines.iter().zip(context.service.find_planned(&ids).await) {
-            let mut notes = PlanNotes::default();
-            let decide = |found| plan_rule::decide(context, plan, *line, &found, &mut notes);
-            steps.push((found.map_err(Problem::from).and_then(decide), notes));
+            let mut notes = Relations::default();
+            let step = found.map_err(Problem::from).and_then(|found| {
+                let step = plan_rule::decide(context, plan, *line, &found, &mut notes.plan);
+                notes.live = live_of(found.promotion.as_ref(), &step, *line);
+                step
+            });
+            steps.push((step, notes));
         }
     } else {
         let offers: Vec<&Offer> = lines.iter().map(|line| line.offer).collect();
@@ -109,12 +121,16 @@ async fn decide(
             .iter()
             .zip(context.service.find_existing(&offers).await)
         {
-            let step = match found {
-                Ok(Some(known)) => compare(context, &known, *line),
-                Ok(None) => Ok((LineOutcome::Valid, None)),
-                Err(refusal) => Err(refusal.into()),
-            };
-            steps.push((step, PlanNotes::default()));
+            let mut notes = Relations::default();
+            let step = found.map_err(Problem::from).and_then(|known| {
+                let compare = |known| compare(context, known, *line);
+                let step = known
+                    .as_ref()
+                    .map_or(Ok((LineOutcome::Valid, None)), compare);
+                notes.live = live_of(known.as_ref(), &step, *line);
+                step
+            });
+            steps.push((step, notes));
         }
     }
     steps

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashSet};
 use qiang_api::Problem;
 use qiang_api::limits::IMPORT_LINES_MAX;
 use qiang_api::reply::audit_view::FieldChange;
+use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::channels::DeclaredChannels;
@@ -24,7 +25,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::corrections::{self, Line};
-use super::{plans, same_sku};
+use super::{live, other_sales, plans, same_sku};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
 
@@ -69,6 +70,9 @@ pub(super) struct Relations {
     pub overlaps: Vec<String>,
     #[serde(flatten)]
     pub plan: PlanNotes,
+    /// In a dry run: the promotion after the import, if it exists already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live: Option<LiveJson>,
 }
 
 pub(super) type LineResult = Result<LineOutcome, Problem>;
@@ -116,8 +120,8 @@ pub(super) struct Rules {
 pub(super) struct Batch {
     offers: Vec<Offer>,
     rules: Rules,
-    /// This and `ids` are filled only for an update.
     bodies: Vec<Value>,
+    /// Filled only for an update.
     ids: HashSet<PromotionId>,
 }
 
@@ -136,15 +140,13 @@ impl Batch {
         declared: &dyn DeclaredChannels,
     ) -> Result<(), Problem> {
         let offer = parse_offer(line, declared)?;
-        if self.rules.update {
-            // Reject a repeated id. Otherwise each run of the import would change the promotion to
-            // one line's values and then to the other's.
-            if !self.ids.insert(offer.promotion_id.clone()) {
-                return Err(Problem::invalid("promotion_id", "is in an earlier line"));
-            }
-            let body = serde_json::from_slice(line);
-            self.bodies.push(body.unwrap_or_default());
+        // Reject a repeated id. Otherwise each run of the import would change the promotion to one
+        // line's values and then to the other's.
+        if self.rules.update && !self.ids.insert(offer.promotion_id.clone()) {
+            return Err(Problem::invalid("promotion_id", "is in an earlier line"));
         }
+        let body = serde_json::from_slice(line);
+        self.bodies.push(body.unwrap_or_default());
         self.offers.push(offer);
         Ok(())
     }
@@ -189,18 +191,21 @@ impl Batch {
     ) -> Result<Vec<(LineResult, Relations)>, Problem> {
         let known = self.match_ids(context, dry_run).await?;
         let rules = &self.rules;
+        let lines = self.offers.iter().zip(&self.bodies);
+        let lines: Vec<_> = lines
+            .map(|(offer, body)| Line { offer, body, rules })
+            .collect();
         let mut results = if rules.update {
-            let lines = self.offers.iter().zip(&self.bodies);
-            let lines: Vec<_> = lines
-                .map(|(offer, body)| Line { offer, body, rules })
-                .collect();
             corrections::import(context, &lines, dry_run, by).await
         } else {
             let results = create(context, &self.offers, dry_run, by).await.into_iter();
-            results.map(|own| (own, PlanNotes::default())).collect()
+            results.map(|own| (own, Relations::default())).collect()
         };
-        if dry_run && rules.plan.is_some() {
-            plans::note_unplanned(context, &self.offers, &known, &mut results).await?;
+        if dry_run && !rules.update {
+            note_live(context, &lines, &mut results).await;
+        }
+        if let Some(plan) = rules.plan.as_ref().filter(|_| dry_run) {
+            other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
         // Where a plan changes nothing, the promotion counts as it is, and not as its line says.
         let is_compared = |result: &LineResult| {
@@ -211,12 +216,32 @@ impl Batch {
         let compared = compared.filter(|(_, (result, _))| is_compared(result));
         let compared: Vec<Offer> = compared.map(|(offer, _)| offer.clone()).collect();
         let mut found = same_sku::overlaps(&compared, &known, context.service.now()).into_iter();
-        let relate = |(result, plan): (LineResult, PlanNotes)| {
-            let overlaps = is_compared(&result).then(|| found.next()).flatten();
-            let overlaps = overlaps.filter(|_| result.is_ok()).unwrap_or_default();
-            (result, Relations { overlaps, plan })
-        };
-        Ok(results.into_iter().map(relate).collect())
+        for (result, relations) in results.iter_mut().filter(|(result, _)| is_compared(result)) {
+            relations.overlaps = found.next().filter(|_| result.is_ok()).unwrap_or_default();
+        }
+        Ok(results)
+    }
+}
+
+/// Without `update`, a line exists if its promotion was created with it. The promotion may have
+/// been edited since.
+async fn note_live(
+    context: &ServerContext,
+    lines: &[Line<'_>],
+    results: &mut [(LineResult, Relations)],
+) {
+    let all = lines.iter().zip(results);
+    let existing: Vec<_> = all
+        .filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists)))
+        .collect();
+    let offers: Vec<&Offer> = existing.iter().map(|(line, _)| line.offer).collect();
+    let found = context.service.find_existing(&offers).await;
+    let now = context.service.now();
+    for ((line, (result, relations)), found) in existing.into_iter().zip(found) {
+        match found {
+            Ok(known) => relations.live = known.map(|own| live::predict(&own, None, *line, now)),
+            Err(refusal) => *result = Err(refusal.into()),
+        }
     }
 }
 

@@ -183,6 +183,15 @@ pub(super) fn merged(present: &Value, patch: &Value) -> Value {
     Value::Object(fields)
 }
 
+/// Whether a request body gives a value for the dotted path `field`, or removes an object that
+/// contains it.
+pub(super) fn names(body: &Value, field: &str) -> bool {
+    fn inner<'a>(outer: &'a Value, name: &str) -> Option<&'a Value> {
+        outer.get(name).or(outer.is_null().then_some(outer))
+    }
+    field.split('.').try_fold(body, inner).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,11 +4,14 @@
 
 mod corrections;
 pub(crate) mod import;
+mod live;
 mod merge_patch;
+mod other_sales;
 mod plan_rule;
 pub(crate) mod plans;
 pub(crate) mod same_sku;
 pub(crate) mod sheets;
+mod warnings;
 
 use hyper::header::CONTENT_TYPE;
 use qiang_api::Problem;
@@ -23,6 +26,7 @@ use qiang_engine::promotion::{PromotionState, PromotionView};
 use qiang_engine::{Command, PromotionId, Rejection};
 use qiang_sheets::warnings::Warning;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::PromotionFilter;
@@ -93,16 +97,19 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
         .promotion(&offer.promotion_id, offer.create().audited(request.by()))
         .await?;
     let status = if created { 201 } else { 200 };
-    Ok(show_with_warnings(context, status, &view))
+    let warnings = warnings::of_terms(&view.promotion.terms, true);
+    Ok(show_written(context, status, &view, warnings))
 }
 
-fn show_with_warnings(context: &ServerContext, status: u16, view: &PromotionView) -> Reply {
-    let terms = &view.promotion.terms;
-    let is_strict = terms.waiting_list.is_some_and(|list| list.strict);
-    let may_block = is_strict && terms.limits.per_order.is_none();
+fn show_written(
+    context: &ServerContext,
+    status: u16,
+    view: &PromotionView,
+    warnings: Vec<Warning>,
+) -> Reply {
     let shape = WrittenJson {
         promotion: PromotionJson::new(view, context.service.now()),
-        warnings: Vec::from_iter(may_block.then_some(Warning::StrictWithoutPerOrder)),
+        warnings,
     };
     Reply::json(status, &shape)
 }
@@ -150,18 +157,45 @@ pub(crate) async fn change(
     let media = request.headers.get(CONTENT_TYPE);
     let media = media.and_then(|media| media.to_str().ok()).unwrap_or("");
     let media = media.split(';').next().unwrap_or("").trim();
-    if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
-        let view = merge_patch::change(context, &promotion_id, request.body, by).await?;
-        return Ok(show_with_warnings(context, 200, &view));
+    let (view, before) = if media.eq_ignore_ascii_case(merge_patch::MEDIA_TYPE) {
+        let change = merge_patch::change(context, &promotion_id, request.body, by);
+        (change.await?, None)
+    } else {
+        replace_fields(context, &promotion_id, request.body, by).await?
+    };
+    let body: Value = serde_json::from_slice(request.body).unwrap_or_default();
+    let terms = &view.promotion.terms;
+    let mut warnings = warnings::of_terms(terms, body["price"].is_object());
+    if let Some(before) = before {
+        warnings.extend(warnings::of_removals(&before.promotion.terms, terms, &body));
     }
+    warnings.extend(warnings::of_headers(request.headers));
+    Ok(show_written(context, 200, &view, warnings))
+}
+
+/// Applies a change whose objects replace the current ones. Returns the changed promotion, and the
+/// promotion just before the change if it may have lost a field.
+async fn replace_fields(
+    context: &ServerContext,
+    promotion_id: &PromotionId,
+    body: &[u8],
+    by: Option<&str>,
+) -> Result<(PromotionView, Option<PromotionView>), Problem> {
+    let change = context.fit_to_protocol(parse_change(body, &context.service)?);
+    let may_remove = warnings::replaces_object(&change);
     let command = Command::ChangePromotion {
         promotion_id: promotion_id.clone(),
-        change: context.fit_to_protocol(parse_change(request.body, &context.service)?),
+        change,
     };
     context.check_protocol(&command)?;
-    let command = command.audited(by);
-    let (view, _) = context.service.promotion(&promotion_id, command).await?;
-    Ok(show_with_warnings(context, 200, &view))
+    // The read is only for a warning, so the change does not depend on the version that it finds.
+    let before = if may_remove {
+        context.service.read_promotion(promotion_id).await?
+    } else {
+        None
+    };
+    let changed = context.service.promotion(promotion_id, command.audited(by));
+    Ok((changed.await?.0, before))
 }
 
 /// Stops a promotion, or resumes it.

@@ -1,10 +1,9 @@
-//! Decides what one line of a plan does. It is a three-way merge of the line, the plan's last
-//! statement and the promotion: a field changes only if the line differs from the statement.
+//! Decides what one line of a plan does. A field changes only if the line differs from the plan's
+//! last statement. `service::plan_merge` has that merge.
 //!
 //! Invariant: a promotion and its statement change in one command. So an import that was
 //! interrupted can be repeated, and never takes its own change for an edit by hand.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use qiang_api::Problem;
@@ -15,14 +14,13 @@ use qiang_engine::command::{Code, PlanCommand};
 use qiang_engine::ids::PlanName;
 use qiang_engine::plan::{PlannedPromotion, Statement};
 use qiang_engine::promotion::{Promotion, PromotionState};
-use serde_json::{Map, Value};
 
 use super::corrections::{
-    Line, Step, changes_between, check_same_stock, corrected, has_original_price, offer_of, update,
-    view,
+    Line, Step, changes_between, check_same_stock, corrected, offer_of, update, view,
 };
 use super::import::LineOutcome;
 use crate::frontend::ServerContext;
+use crate::service::plan_merge::{Versions, merge_terms};
 
 pub(super) fn decide(
     context: &ServerContext,
@@ -77,11 +75,22 @@ pub(super) fn decide(
             if line.rules.match_sku_and_start {
                 check_same_stock(terms, line)?;
             }
-            let live = view(&known.terms, known.imported_quantity());
-            let mut wanted = merge(&before, &after, &live);
+            let terms = merge_terms(Versions {
+                before: terms,
+                after: &stated.terms,
+                live: &known.terms,
+            });
+            let quantity = Versions {
+                before: quantity,
+                after: stated.quantity,
+                live: known.imported_quantity(),
+            };
+            // The parser rejects merged terms that contradict each other.
+            let mut wanted = view(&terms, quantity.merge());
             wanted["promotion_id"] = known.id.as_str().into();
             let step = update(context, known, offer_of(&wanted)?, line.rules)?;
             if let LineOutcome::Changed(changes) = &step.0 {
+                let live = view(&known.terms, known.imported_quantity());
                 let edited = changes_between(&before, &live)
                     .into_iter()
                     .map(|it| it.field);
@@ -116,43 +125,4 @@ fn reopens(
         return Err(stated.rejected(Code::Ended).into());
     }
     Ok(own.is_some() && earlier.ends_at != stated.terms.ends_at && known.has_only_run_out(now))
-}
-
-/// Applies to `live` what has changed from `before` to `after`.
-fn merge(before: &Value, after: &Value, live: &Value) -> Value {
-    // A promotion without an original price has its sale price in both fields.
-    let original = |view: &Value| view["price"]["original_cents"].clone();
-    let keeps_original = has_original_price(before) && original(before) == original(live);
-    let views = [(before, false), (after, false), (live, keeps_original)];
-    let [before, after, live] = views.map(|(view, keeps_original)| {
-        let mut view = view.clone();
-        if view["price"].is_object() && !has_original_price(&view) && !keeps_original {
-            view["price"]["original_cents"] = Value::Null;
-        }
-        view
-    });
-    let mut merged = merge_fields(&before, &after, &live);
-    // Amounts in different currencies cannot be mixed.
-    if before["price"] != after["price"] && after["price"]["currency"] != live["price"]["currency"]
-    {
-        merged["price"] = after["price"].clone();
-    }
-    merged
-}
-
-fn merge_fields(before: &Value, after: &Value, live: &Value) -> Value {
-    if before == after {
-        return live.clone();
-    }
-    let (Value::Object(stated), Value::Object(current)) = (after, live) else {
-        return after.clone();
-    };
-    let mut fields = Map::new();
-    for name in stated.keys().chain(current.keys()).collect::<BTreeSet<_>>() {
-        let value = merge_fields(&before[name], &after[name], &live[name]);
-        if !value.is_null() {
-            fields.insert(name.clone(), value);
-        }
-    }
-    Value::Object(fields)
 }

@@ -3,35 +3,28 @@
 //!
 //! Invariant: an action changes only promotions of the named plan, and can be repeated.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use qiang_api::Problem;
 use qiang_api::reply::plan_view::{
-    DISCARDED, PlanAction, PlanActionResult, PlanNotes, PlanPage, PlannedJson, YEAR_MARK_PREFIX,
+    DISCARDED, PlanAction, PlanActionResult, PlanPage, PlannedJson, YEAR_MARK_PREFIX,
 };
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::reply::time::Time;
 use qiang_api::request::json::{Object, parse};
-use qiang_api::request::offer::Offer;
 use qiang_api::request::query::{Query, check_in_path, path_id};
 use qiang_engine::command::PlanCommand;
 use qiang_engine::ids::PlanName;
 use qiang_engine::plan::{PlannedPromotion, Statement};
-use qiang_engine::promotion::Promotion;
 use qiang_engine::{Command, PromotionId, Refusal, UnixMs, protocol};
 use qiang_sheets::plan::Planned;
 use serde::Deserialize;
 
-use super::import::{LineOutcome, LineResult};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::PoolOrder;
 
 /// The most promotions in one action. Each discard briefly stops all shards.
 const ACTION_IDS_MAX: usize = 1000;
-
-/// The most sales outside any plan that one line lists.
-const UNPLANNED_MAX: usize = 8;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -71,41 +64,6 @@ pub(super) async fn read_all(context: &ServerContext, plan: &PlanName) -> Result
             return Ok(planned);
         }
     }
-}
-
-/// Notes on each new sale the coming sales of its SKUs that are in no line and no plan. One of them
-/// may be the same sale, from before its row was moved.
-pub(super) async fn note_unplanned(
-    context: &ServerContext,
-    offers: &[Offer],
-    known: &[Promotion],
-    results: &mut [(LineResult, PlanNotes)],
-) -> Result<(), Problem> {
-    let now = context.service.now();
-    let named: HashSet<&PromotionId> = offers.iter().map(|own| &own.promotion_id).collect();
-    let coming: Vec<&Promotion> = known
-        .iter()
-        .filter(|own| own.closed.is_none() && own.terms.starts_at > Some(now))
-        .filter(|own| !named.contains(&own.id))
-        .collect();
-    let ids: Vec<&PromotionId> = coming.iter().map(|own| &own.id).collect();
-    let found = context.service.find_planned(&ids).await;
-    let mut by_sku: HashMap<&String, Vec<&PromotionId>> = HashMap::new();
-    for (sale, found) in coming.into_iter().zip(found) {
-        if found?.statement.is_none() {
-            for sku in &sale.terms.sku_ids {
-                by_sku.entry(sku).or_default().push(&sale.id);
-            }
-        }
-    }
-    for (offer, (result, notes)) in offers.iter().zip(results) {
-        if matches!(result, Ok(LineOutcome::Valid)) {
-            let others = offer.terms.sku_ids.iter().filter_map(|sku| by_sku.get(sku));
-            let others: BTreeSet<_> = others.flatten().take(UNPLANNED_MAX).copied().collect();
-            notes.unplanned = others.into_iter().map(ToString::to_string).collect();
-        }
-    }
-    Ok(())
 }
 
 async fn page(

@@ -85,7 +85,7 @@ pub(crate) async fn preview(
             Err(problem) => row.refuse(problem.code(), problem.detail()),
         }
         row.relate(id.as_str(), relations.overlaps);
-        row.plan = relations.plan;
+        (row.plan, row.live) = (relations.plan, relations.live);
     }
     drop(batch);
     sheet.find_leftovers(&options);

@@ -1,0 +1,72 @@
+//! What a promotion will be after an import, and where that differs from its line. A plan keeps
+//! edits by hand, and an import without `update` changes no promotion, so the two can differ.
+
+use std::sync::Arc;
+
+use qiang_api::reply::live_view::{Difference, LiveJson};
+use qiang_engine::command::PromotionChange;
+use qiang_engine::promotion::Promotion;
+use qiang_engine::{Command, UnixMs};
+use serde_json::Value;
+
+use super::corrections::{Line, changes_between, view};
+use super::merge_patch::names;
+
+/// The terms that a preview shows. Others, such as 1,024 SKUs, would make it too large.
+const SHOWN: [&str; 6] = [
+    "title",
+    "quantity",
+    "starts_at",
+    "ends_at",
+    "limits",
+    "price",
+];
+
+/// `known` after the line's `command`, if it has one.
+pub(super) fn predict(
+    known: &Promotion,
+    command: Option<&Command>,
+    line: Line<'_>,
+    now: UnixMs,
+) -> LiveJson {
+    let mut after = known.clone();
+    let change = command.and_then(change_in);
+    if let Some((terms, added)) = change.and_then(|own| known.predict_change(own, now).ok()) {
+        // A closed promotion accepts only a change that reopens it.
+        (after.terms, after.closed) = (Arc::new(terms), None);
+        after.counters.added += added;
+        after.counters.remaining = after.counters.remaining.saturating_add_signed(added);
+    }
+    let counters = &after.counters;
+    let quantity = if line.rules.current_stock {
+        counters.remaining
+    } else {
+        counters.original.saturating_add_signed(counters.added)
+    };
+    let mut live = view(&after.terms, quantity);
+    // A line's `per_key` stands for all keys.
+    let is_stated = |field: &str| {
+        let is_key = field.starts_with("limits.per_key.");
+        names(line.body, if is_key { "limits.per_key" } else { field })
+    };
+    let changes = changes_between(&view(&line.offer.terms, line.offer.quantity), &live);
+    let stated = changes.into_iter().filter(|own| is_stated(&own.field));
+    let differences = stated.map(|own| Difference {
+        field: own.field,
+        sheet: own.old,
+        live: own.new,
+    });
+    LiveJson {
+        state: after.state(now).as_str().to_owned(),
+        differences: differences.collect(),
+        terms: Value::from_iter(SHOWN.map(|name| (name, live[name].take()))),
+    }
+}
+
+fn change_in(command: &Command) -> Option<&PromotionChange> {
+    match command {
+        Command::ChangePromotion { change, .. } => Some(change),
+        Command::Plan(plan) => change_in(plan.command()?),
+        _ => None,
+    }
+}
