@@ -18,7 +18,7 @@ type Timeline = Schemas["Timeline"];
 type Terms = Partial<NewPromotion>;
 
 /** Terms that are seldom meant. */
-type Doubt = Preview["rows"][number]["warnings"][number] | "adopts" | "overrides" | "unplanned";
+type Doubt = Preview["rows"][number]["warnings"][number] | "adopts" | "overrides" | "unplanned" | "no_end";
 
 type Maybe<T> = T | null | undefined;
 

@@ -26,7 +26,7 @@ export const api = {
 
   /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["Promotions"]>} */
   promotions: (query, signal) => ask("GET", `/v1/promotions`, { query, signal }),
-  /** @type {(name: string, signal: AbortSignal) => Promise<Promotion>} */
+  /** @type {(name: string, signal?: AbortSignal) => Promise<Promotion>} */
   promotion: (name, signal) => ask("GET", `/v1/promotions/${id(name)}`, { signal }),
   /** @type {(body: NewPromotion) => Promise<Promotion>} */
   createPromotion: (body) => ask("POST", `/v1/promotions`, { body }),

@@ -2,20 +2,25 @@
 
 import { may } from "../base/access.js";
 import { api } from "../base/api.js";
-import { element } from "../base/dom.js";
+import { element, show } from "../base/dom.js";
 import { sum } from "../base/format.js";
 import { fromField, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { pairsIn, timeField } from "../parts/fields.js";
 import { button } from "../parts/parts.js";
 import { mistake } from "../parts/refusal.js";
+import { titleAndId } from "../promotions/cells.js";
+import { findPromotions, isOpen } from "../promotions/find.js";
 import { t } from "../texts/language.js";
-import { amountOf } from "./cells.js";
+import { amountOf, loadTitles } from "./cells.js";
 
 const UNITS_MAX = 2 ** 31;
 
-/** @type {(order: Order, among: Query) => Child} */
-export function actions(order, among) {
+/** The most promotions that are suggested for an exchange. */
+const SUGGESTIONS = 20;
+
+/** @type {(order: Order, among: Query, titles: Map<string, string>) => Child} */
+export function actions(order, among, titles) {
   if (order.state === "returned") {
     const mayCancel = order.reusable && may("cancel_orders");
     return mayCancel && button(t("cancel.button"), () => makeFinal(order, among), "danger");
@@ -24,7 +29,9 @@ export function actions(order, among) {
   return [
     may("confirm_orders") && order.state === "held" && button(t("confirm.button"), () => confirm(order, among), "main"),
     may("change_orders") &&
-      (order.state === "waiting" ? entryActions(order, among) : button(t("word.change"), () => change(order, among))),
+      (order.state === "waiting"
+        ? entryActions(order, among)
+        : button(t("word.change"), () => change(order, among, titles))),
     may(`${deed}_orders`) && button(t(`${deed}.button`), () => giveBack(order, among, deed), "danger"),
   ];
 }
@@ -90,14 +97,15 @@ const confirm = ({ order_id: id }, among) =>
     done: () => t("confirm.done", { id }),
   });
 
-/** @type {(order: Order, among: Query) => void} */
-function change(order, among) {
+/** @type {(order: Order, among: Query, titles: Map<string, string>) => void} */
+function change(order, among, titles) {
   const { order_id: id, state, items, pin, pay_by } = order;
-  const kept = items.map(({ promotion_id: label, quantity: value }, at) => {
+  const kept = items.map(({ promotion_id, quantity: value }, at) => {
+    const label = titleAndId(promotion_id, titles);
     return { name: `kept.${at}`, label, value, type: "number", min: 0, max: UNITS_MAX, required: true };
   });
   const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
-  openDialog({
+  const dialog = openDialog({
     title: t("change.title", { id }),
     about: state === "confirmed" ? [t("refund.about"), t("order.new_units_paid")] : [],
     fields: [
@@ -126,6 +134,35 @@ function change(order, among) {
     action: t("word.save"),
     send: (values) => api.changeOrder(id, among, changesOf(order, values)),
     done: () => t("change.done", { id }),
+  });
+  suggestPromotions(dialog.querySelectorAll(/** @type {"input"} */ ("[name=take]"))[0]);
+}
+
+/**
+ * Suggests the promotions whose title, ID or SKU has the typed text, and shows the title of the one
+ * whose ID it is.
+ * @param {HTMLInputElement} input
+ */
+function suggestPromotions(input) {
+  const [options, title] = [element("datalist", { id: "promotions-to-take" }), element("strong")];
+  input.setAttribute("list", options.id);
+  input.after(options, title);
+  let reading = new AbortController();
+  input.addEventListener("input", async () => {
+    reading.abort();
+    reading = new AbortController();
+    const [search, { signal }] = [input.value.trim(), reading];
+    show(title);
+    if (!search) return;
+    // The form works without the titles, so a failure is not reported.
+    const [titles, found] = await Promise.all([
+      loadTitles([search], signal).catch(() => null),
+      findPromotions({ search, from: new Date(now()).toJSON(), enough: SUGGESTIONS }, isOpen, signal).catch(() => []),
+    ]);
+    if (signal.aborted) return;
+    show(title, titles?.get(search));
+    const option = (/** @type {Promotion} */ one) => element("option", { value: one.promotion_id, label: one.title });
+    show(options, found.slice(0, SUGGESTIONS).map(option));
   });
 }
 

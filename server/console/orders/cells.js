@@ -14,13 +14,21 @@ const titles = new Map();
 setInterval(() => titles.clear(), MINUTE_MS);
 
 /**
- * The titles of the orders' promotions, by ID. A promotion that was purged has none.
- * @type {(orders: Order[], signal: AbortSignal) => Promise<Map<string, string>>}
+ * The promotions that an order has, or had before an exchange.
+ * @param {Order} order
  */
-export async function loadTitles(orders, signal) {
-  const ids = new Set(orders.flatMap(({ items }) => items.map(({ promotion_id }) => promotion_id)));
+export const promotionsOf = ({ items, refunds = [], missing = [] }) => [
+  ...[...items, ...refunds].map(({ promotion_id }) => promotion_id),
+  ...missing,
+];
+
+/**
+ * The titles of promotions, by ID. A promotion that was purged has none.
+ * @type {(ids: string[], signal: AbortSignal) => Promise<Map<string, string>>}
+ */
+export async function loadTitles(ids, signal) {
   const found = new Map(titles);
-  const unknown = [...ids].filter((id) => !found.has(id));
+  const unknown = [...new Set(ids)].filter((id) => !found.has(id));
   for (let at = 0; at < unknown.length; at += IDS_AT_ONCE) {
     const part = unknown.slice(at, at + IDS_AT_ONCE);
     const { promotions } = await api.promotions({ promotion_id: part }, signal);

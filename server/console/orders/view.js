@@ -25,16 +25,16 @@ import {
   table,
 } from "../parts/parts.js";
 import { explain } from "../parts/refusal.js";
-import { auditTrail, loadAudit } from "../promotions/audit.js";
+import { auditTrail, itemsIn, loadAudit } from "../promotions/audit.js";
 import { named } from "../promotions/cells.js";
 import { t, textIfKnown } from "../texts/language.js";
 import { actions, eraseButton } from "./actions.js";
-import { amountOf, byPrice, loadTitles, statusOf, totalsOf } from "./cells.js";
+import { amountOf, byPrice, loadTitles, promotionsOf, statusOf, totalsOf } from "./cells.js";
 
 /** A page is full with this many orders. */
 const ROWS = 100;
 
-/** Orders that are loaded at once to sort or filter them, which the node does not do. */
+/** Orders that are loaded at once to sort or filter them, where the node does not do that. */
 const ROWS_REFINED = 1000;
 
 /** The most requests for one page. It is loaded again every few seconds, which must not keep a node busy. */
@@ -58,8 +58,18 @@ const SORTS = {
   amount: (one, other) => centsOf(other) - centsOf(one),
 };
 
-/** @param {Place} place */
-const isRefined = ({ sort, from, to, state = "" }) => Boolean(sort || from || to) || CLOSED.includes(state);
+/**
+ * The node lists the waiting orders of one promotion by position.
+ * @param {Place} place
+ */
+const isWaitingList = ({ promotion, state }) => Boolean(promotion) && state === "waiting";
+
+/**
+ * Whether the node can sort the list. It finds unpaid orders faster by their deadlines.
+ * @param {Place} place
+ */
+const isNewestOfAll = (place) =>
+  (place.sort ?? "newest") === "newest" && !place.due && place.state !== "held" && !isWaitingList(place);
 
 /** @type {(order: Order, place: Place) => boolean} */
 function matches(order, { from, to, state = "" }) {
@@ -85,29 +95,45 @@ const filterOf = ({ promotion, pin, state = "" }) => ({
   state: CLOSED.includes(state) ? "returned" : state,
 });
 
-/** @typedef {{ orders: Order[], next: Maybe<string> }} Page */
+/** @typedef {{ orders: Order[], next: Maybe<string>, isSortedHere: boolean }} Page */
+
+/** @type {(place: Place, signal: AbortSignal) => Promise<Page>} */
+async function loadPage(place, signal) {
+  if (!isNewestOfAll(place)) return followPages(place, false, signal);
+  try {
+    return await followPages(place, true, signal);
+  } catch (thrown) {
+    // The nodes sort only once an upgrade is final.
+    const { message, told } = Problem.of(thrown);
+    if (!message.includes("needs peer protocol") && told.field !== "sort") throw thrown;
+    return followPages(place, false, signal);
+  }
+}
 
 /**
  * Follows `next` until the page is full. A response may be short, and few of its orders may match.
- * @type {(place: Place, signal: AbortSignal) => Promise<Page>}
+ * @type {(place: Place, isSortedByNode: boolean, signal: AbortSignal) => Promise<Page>}
  */
-async function loadPage(place, signal) {
-  const filter = { ...filterOf(place), pay_before: fromField(place.due) };
-  const compare = SORTS[place.sort ?? ""];
+async function followPages(place, isSortedByNode, signal) {
+  const { from, to, state = "", sort = "newest" } = place;
+  const filter = { ...filterOf(place), pay_before: fromField(place.due), sort: isSortedByNode && "newest" };
+  const compare = isSortedByNode || isWaitingList(place) ? undefined : SORTS[sort];
+  const isRefined = compare || from || to || CLOSED.includes(state);
   const full = compare ? ROWS_REFINED : ROWS;
   /** @type {Order[]} */
   const orders = [];
   /** @type {Maybe<string>} */
   let next = place.after;
   for (let requests = 0; requests < REQUESTS_MAX && orders.length < full; requests++) {
-    const limit = isRefined(place) ? ROWS_REFINED : ROWS - orders.length;
+    const limit = isRefined ? ROWS_REFINED : ROWS - orders.length;
     /** @type {Schemas["Orders"]} */
     const part = await api.orders({ ...filter, after: next, limit }, signal);
     orders.push(...part.orders.filter((order) => matches(order, place)));
-    next = part.next;
+    const isPastDates = isSortedByNode && from && part.orders.some((order) => dateOf(timeOf(order)) < from);
+    next = isPastDates ? null : part.next;
     if (!next) break;
   }
-  return { orders: compare ? orders.sort(compare) : orders, next };
+  return { orders: compare ? orders.sort(compare) : orders, next, isSortedHere: Boolean(compare) };
 }
 
 /**
@@ -121,11 +147,12 @@ export async function load(place, signal) {
     if (asked) {
       const order = await api.order(asked, among(place), signal);
       const audit = may("read_order_audit") && (await loadAudit({ order_id: asked }, order, place, signal));
-      return { asked, order, audit, titles: await loadTitles([order], signal) };
+      const ids = [...promotionsOf(order), ...itemsIn(audit ? audit.entries : [])];
+      return { asked, order, audit, titles: await loadTitles(ids, signal) };
     }
     if (!may("find_orders")) return { asked };
     const list = await loadPage(place, signal);
-    return { asked, list, titles: await loadTitles(list.orders, signal) };
+    return { asked, list, titles: await loadTitles(list.orders.flatMap(promotionsOf), signal) };
   } catch (thrown) {
     const problem = Problem.of(thrown);
     if (![400, 404, 409, 410].includes(problem.status)) throw problem;
@@ -141,22 +168,22 @@ export const show = ({ asked, list, order, audit, titles = new Map(), problem },
     list && notices(list, place),
     list && listed(list, titles, place),
     order && found(order, titles, place),
-    audit && audit.entries.length > 0 && auditTrail(audit, place),
+    audit && audit.entries.length > 0 && auditTrail(audit, place, { titles }),
     problem && explain(problem),
   ],
   pages(place, list?.next),
 ];
 
 /** @type {(page: Page, place: Place) => Child} */
-const notices = ({ orders, next }, { sort, after }) => [
+const notices = ({ orders, next, isSortedHere }, { after }) => [
   Boolean(next) && orders.length < ROWS && paragraph("notice", t("orders.unfinished")),
-  Boolean(sort && (next || after)) && paragraph("notice", t("orders.partial", { count: orders.length })),
+  Boolean(isSortedHere && (next || after)) && paragraph("notice", t("orders.partial", { count: orders.length })),
 ];
 
 /** @type {(page: Page, titles: Map<string, string>, place: Place) => Child} */
 function listed({ orders, next }, titles, place) {
   if (orders.length === 0) return !next && paragraph("empty", t(place.after ? "orders.no_more" : "orders.none"));
-  if (place.promotion && place.state === "waiting") return waitingList(orders, place);
+  if (isWaitingList(place)) return waitingList(orders, titles, place);
   const rows = orders.map((order) => ({
     key: order.order_id,
     cells: [
@@ -164,7 +191,7 @@ function listed({ orders, next }, titles, place) {
       [
         badge(statusOf(order)),
         order.reason && order.reason !== "expired" && small(t(`reason.${order.reason}`)),
-        order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order) })),
+        order.refunds && small(t("word.named", { name: t("order.refunded"), text: refunded(order, titles) })),
         order.state === "waiting" && small(positionOf(order)),
       ],
       order.pin ?? "–",
@@ -189,11 +216,8 @@ function listed({ orders, next }, titles, place) {
   return table(t("orders.title"), columns, rows);
 }
 
-/**
- * The node sorts the waiting orders of one promotion by position.
- * @type {(orders: Order[], place: Place) => Child}
- */
-function waitingList(orders, place) {
+/** @type {(orders: Order[], titles: Map<string, string>, place: Place) => Child} */
+function waitingList(orders, titles, place) {
   const rows = orders.map((order) => ({
     key: order.order_id,
     cells: [
@@ -202,7 +226,7 @@ function waitingList(orders, place) {
       order.pin ?? "–",
       count(order.items[0]?.quantity),
       order.joined_at ? momentAndHowFar(order.joined_at) : "–",
-      element("div", { class: "actions" }, actions(order, among(place))),
+      element("div", { class: "actions" }, actions(order, among(place), titles)),
     ],
   }));
   const [position, quantity] = [t("order.rank"), t("field.quantity")].map(numbers);
@@ -218,20 +242,25 @@ const positionOf = ({ position }) => (position ? t("order.position", { position 
 
 /**
  * What an order got back for each promotion, including those that it no longer lists.
- * @param {Order} order
+ * @type {(order: Order, titles: Map<string, string>) => string}
  */
-const refunded = ({ refunds = [] }) =>
-  refunds.map((refund) => `${money(refund.refunded_cents, refund.currency)} (${refund.promotion_id})`).join(", ");
+const refunded = ({ refunds = [] }, titles) =>
+  refunds
+    .map(
+      ({ promotion_id: id, refunded_cents, currency }) =>
+        `${money(refunded_cents, currency)} (${titles.get(id) || id})`,
+    )
+    .join(", ");
 
 /** @param {Place} place */
-function search({ order, promotion, pin, state, due, from, to, sort }) {
+function search({ order, promotion, pin, state, due, from, to, sort = "newest" }) {
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
     const { order, promotion, ...others } = valuesOf(event.currentTarget);
     location.hash = linkTo("orders", { order, promotion, ...(!order && others) });
   };
-  const sorts = { "": t("sort.default"), newest: t("sort.newest"), oldest: t("sort.oldest"), amount: t("sort.amount") };
+  const sorts = { newest: t("sort.newest"), oldest: t("sort.oldest"), amount: t("sort.amount"), due: t("sort.due") };
   return element(
     "form",
     { class: "filters", role: "search", onsubmit },
@@ -262,7 +291,7 @@ function found(order, titles, place) {
   }));
   const figures = [t("field.quantity"), t("order.price"), t("order.amount")].map(numbers);
   return [
-    subheading([order_id, " ", badge(statusOf(order))], actions(order, among(place))),
+    subheading([order_id, " ", badge(statusOf(order))], actions(order, among(place), titles)),
     facts([
       [t("order.pin"), pin && may("find_orders") ? link(pin, "orders", { pin }) : pin],
       [t("order.total"), amountOf(order)],
@@ -273,7 +302,7 @@ function found(order, titles, place) {
       [t("order.granted"), order.granted_at && moment(order.granted_at)],
       [t("order.pay_by"), state === "held" && pay_by && momentAndHowFar(pay_by)],
       [t("order.confirmed_at"), order.confirmed_at && moment(order.confirmed_at)],
-      [t("order.refunded"), order.refunds && refunded(order)],
+      [t("order.refunded"), order.refunds && refunded(order, titles)],
       [t("order.closed"), order.closed_at && moment(order.closed_at)],
       [t("order.reason"), order.reason && t(`reason.${order.reason}`)],
       [t("order.reusable"), order.reusable ? t("order.reusable_about") : null],

@@ -8,6 +8,7 @@ import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
 import { button, link } from "../parts/parts.js";
 import { t } from "../texts/language.js";
+import { withWarnings } from "./doubts.js";
 import { isUnused } from "./find.js";
 import { changePromotion, checkEnd, createPromotion } from "./form.js";
 
@@ -77,18 +78,20 @@ const addQuantity = ({ promotion_id: id, remaining, version }) =>
     fields: [{ name: "add_quantity", label: t("add.label"), type: "number", required: true, min: -remaining }],
     action: t("add.action"),
     send: (values) => api.changePromotion(id, { add_quantity: Number(values.add_quantity), expected_version: version }),
-    done: ({ remaining }) => t("add.done", { id, remaining }),
+    done: (saved) => withWarnings(t("add.done", { id, remaining: saved.remaining }), saved),
   });
 
 /** @param {Promotion} promotion */
-const goOn = ({ promotion_id: id, remaining }) =>
+const goOn = ({ promotion_id: id, remaining, version }) =>
   openDialog({
     title: t("go_on.title", { id }),
     about: [t("go_on.about", { remaining })],
     fields: [timeField("ends_at", t("terms.ends"), null, t("hint.never"))],
     action: t("go_on.button"),
-    send: ({ ends_at }) => api.changePromotion(id, checkEnd({ ends_at: fromField(ends_at) })),
-    done: () => t("resume.done", { id }),
+    doubts: ({ ends_at }) => (ends_at ? [] : [t("question.no_end")]),
+    send: ({ ends_at }) =>
+      api.changePromotion(id, { ...checkEnd({ ends_at: fromField(ends_at) }), expected_version: version }),
+    done: (saved) => withWarnings(t("go_on.done", { id }), saved),
   });
 
 /** @param {Promotion} promotion */

@@ -7,6 +7,7 @@ import { span, time } from "../base/time.js";
 import { link, moment, pages, paragraph, stateName, subheading, table } from "../parts/parts.js";
 import { FIELDS } from "../texts/fields.js";
 import { t, textIfKnown } from "../texts/language.js";
+import { titleAndId } from "./cells.js";
 
 const PAGE_ENTRIES = 20;
 
@@ -51,8 +52,17 @@ export async function loadAudit(filter, version, { after }, signal) {
   }
 }
 
-/** @type {(page: Schemas["AuditEntries"], place: Place, currency?: string) => Child} */
-export function auditTrail({ entries, next, stale }, place, currency = "") {
+/**
+ * The promotions whose quantities in an order these records have changed.
+ * @param {Schemas["AuditEntry"][]} entries
+ */
+export const itemsIn = (entries) =>
+  entries.flatMap(({ changes }) => changes.flatMap(({ field }) => /^items\.(.+)/.exec(field)?.[1] ?? []));
+
+/** @typedef {{ currency?: string, titles?: Map<string, string> }} Context */
+
+/** @type {(page: Schemas["AuditEntries"], place: Place, context: Context) => Child} */
+export function auditTrail({ entries, next, stale }, place, context) {
   const rows = entries.map((entry) => ({
     key: entry.cursor,
     cells: [
@@ -62,7 +72,7 @@ export function auditTrail({ entries, next, stale }, place, currency = "") {
         textIfKnown(`audited.${entry.action.replace(".", "_")}`) ?? entry.action,
         entry.order_id && [" ", link(entry.order_id, "orders", { order: entry.order_id })],
       ],
-      details(entry, currency).map((text) => text && element("div", {}, text)),
+      details(entry, context).map((text) => text && element("div", {}, text)),
     ],
   }));
   return [
@@ -75,11 +85,11 @@ export function auditTrail({ entries, next, stale }, place, currency = "") {
   ];
 }
 
-/** @type {(entry: Schemas["AuditEntry"], currency: string) => Maybe<string | false>[]} */
-function details({ action, changes, released, handed_over, restocked }, currency) {
+/** @type {(entry: Schemas["AuditEntry"], context: Context) => Maybe<string | false>[]} */
+function details({ action, changes, released, handed_over, restocked }, { currency = "", titles }) {
   // An audit record names the currency only if it changed, so amounts are shown without one.
   /** @param {Schemas["AuditChange"]} change */
-  const line = (change) => changeText(change, currency, action === "promotion.created");
+  const line = (change) => changeText(change, currency, { isNew: action === "promotion.created", titles });
   return [
     ...changes.filter(({ field }) => !IMPLIED.includes(field)).map(line),
     released && t("audit.released", released),
@@ -90,22 +100,26 @@ function details({ action, changes, released, handed_over, restocked }, currency
 
 /**
  * A field with its old and its new value.
- * @type {(change: Schemas["AuditChange"], currency: string, isNew?: boolean) => string}
+ * @type {(change: Schemas["AuditChange"], currency: string,
+ *   options?: { isNew?: boolean, titles?: Map<string, string> }) => string}
  */
-export function changeText({ field, old, new: value }, currency, isNew) {
+export function changeText({ field, old, new: value }, currency, { isNew, titles } = {}) {
   const [before, after] = [old, value].map((one) => valueText(field, one, currency));
-  return t("word.named", { name: label(field), text: isNew ? after : `${before} → ${after}` });
+  return t("word.named", { name: label(field, titles), text: isNew ? after : `${before} → ${after}` });
 }
 
-/** @param {string} field A field that only a newer node knows keeps its name. */
-function label(field) {
-  if (field.startsWith("items.")) return t("audit.units_of", { id: field.slice("items.".length) });
+/**
+ * A field that only a newer node knows keeps its name.
+ * @type {(field: string, titles?: Map<string, string>) => string}
+ */
+export function label(field, titles) {
+  if (field.startsWith("items.")) return t("audit.units_of", { id: titleAndId(field.slice("items.".length), titles) });
   if (field.startsWith("limits.per_key.")) return `${t("field.per_key")} (${field.slice("limits.per_key.".length)})`;
   return textIfKnown(LABELS[field] ?? "") ?? field;
 }
 
 /** @type {(field: string, value: unknown, currency: string) => string} */
-function valueText(field, value, currency) {
+export function valueText(field, value, currency) {
   if (Array.isArray(value)) {
     const names = value.map((one) => (field === "channels" && textIfKnown(`channel.${one}`)) || one);
     return names.join(", ") || t("word.none");

@@ -12,7 +12,7 @@ import { button, list } from "../parts/parts.js";
 import { mistake, refusalText } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { questionsAboutChanges } from "./doubts.js";
-import { isUnused, mayMove } from "./find.js";
+import { isOpen, isUnused, mayMove } from "./find.js";
 import { checkEnd } from "./form.js";
 
 /** @type {Set<string>} */
@@ -20,9 +20,6 @@ const selected = new Set();
 
 /** @param {Promotion} promotion */
 const isSelected = ({ promotion_id }) => selected.has(promotion_id);
-
-/** @param {Promotion} promotion */
-const isOpen = ({ state }) => state !== "ended" && state !== "deleted";
 
 /** @type {(promotions: Promotion[], label?: string) => Node} */
 function checkbox(promotions, label) {

@@ -14,6 +14,12 @@ export const named = ({ promotion_id: id, title }) =>
   title.trim() ? [link(title, "promotion", { id }), small(id)] : link(id, "promotion", { id });
 
 /**
+ * `Green tea (tea-1)`, or only the ID if its title is unknown or empty.
+ * @type {(id: string, titles?: Map<string, string>) => string}
+ */
+export const titleAndId = (id, titles) => (titles?.get(id) ? `${titles.get(id)} (${id})` : id);
+
+/**
  * What remains of all units, as numbers and as a bar.
  * @type {(counters: Pick<Promotion, "original" | "added" | "remaining">) => Child}
  */

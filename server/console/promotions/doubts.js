@@ -111,7 +111,11 @@ export async function questionsAboutNew(promotions) {
     promotions.length > 1 ? promotions.map((one) => ({ ...one, pools: [] })) : promotions,
   );
   if (!warnings) return [t("question.unchecked")];
-  return [...new Set(warnings.flatMap((doubts, at) => doubts.map((doubt) => question(doubt, promotions[at]))))];
+  const questions = promotions.flatMap((promotion, at) => [
+    ...warnings[at].map((doubt) => question(doubt, promotion)),
+    ...(promotion.ends_at ? [] : [t("question.no_end")]),
+  ]);
+  return [...new Set(questions)];
 }
 
 /**
@@ -136,7 +140,22 @@ export async function questionsAboutChanges(promotions, changesOf) {
   if (!warnings) return [t("question.unchecked")];
   const added = promotions.flatMap((_, at) => {
     const [before, after] = warnings.slice(2 * at);
-    return after.filter((doubt) => !before.includes(doubt)).map((doubt) => question(doubt, versions[2 * at + 1]));
+    const [old, terms] = versions.slice(2 * at);
+    // A price of 0 is another mistake than a low one.
+    const becomesFree = terms.price?.promotion_cents === 0 && old.price?.promotion_cents !== 0;
+    /** @type {Doubt[]} */
+    const doubts = after.filter((doubt) => !before.includes(doubt) || (becomesFree && doubt === "price_near_zero"));
+    if (old.ends_at && !terms.ends_at) doubts.push("no_end");
+    return doubts.map((doubt) => question(doubt, terms));
   });
   return [...new Set(added)];
+}
+
+/**
+ * The message that a promotion was saved, followed by the warnings in the node's response.
+ * @type {(done: string, saved: Promotion) => string}
+ */
+export function withWarnings(done, { warnings = [] }) {
+  const text = warnings.map((code) => textIfKnown(`doubt.${code}`) ?? code).join(" · ");
+  return text ? t("doubt.after_saving", { done, text }) : done;
 }

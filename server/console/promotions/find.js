@@ -33,6 +33,9 @@ export async function findPromotions({ state, search, from, to, after, enough = 
  */
 export const startOf = ({ starts_at, created_at }) => (starts_at && starts_at > created_at ? starts_at : created_at);
 
+/** @param {{ state: string }} promotion */
+export const isOpen = ({ state }) => state !== "ended" && state !== "deleted";
+
 /**
  * Whether it never had an order, as far as its counters show. The node has the last word.
  * @param {Promotion} promotion

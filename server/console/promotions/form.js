@@ -1,7 +1,6 @@
 // The terms of a promotion as a form: of a new one, and what may change of one that is there.
 //
-// Invariant: a change sends only what was changed, so that it takes back nothing that others
-// changed meanwhile.
+// Invariant: a change has only the fields that were edited. See save.js.
 
 import { api } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
@@ -14,11 +13,12 @@ import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js"
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { hasTwoPrices } from "./cells.js";
-import { questionsAboutChanges, questionsAboutNew } from "./doubts.js";
+import { questionsAboutChanges, questionsAboutNew, withWarnings } from "./doubts.js";
 import { fairFields, fairTermsOf } from "./fair.js";
 import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
 import { createAll, isRepeated, repeated, repeatFields } from "./repeat.js";
+import { mergePatch, rebase } from "./save.js";
 
 const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 
@@ -80,9 +80,10 @@ export function createPromotion(model) {
 
 /** @param {NewPromotion} promotion */
 async function createOne(promotion) {
-  const { promotion_id: id } = await api.createPromotion(promotion);
+  const created = await api.createPromotion(promotion);
+  const id = created.promotion_id;
   location.hash = linkTo("promotion", { id });
-  return t("create.done", { id });
+  return withWarnings(t("create.done", { id }), created);
 }
 
 /** @type {(promotion: NewPromotion, values: Values) => Promise<string>} */
@@ -132,8 +133,7 @@ export function changePromotion(promotion) {
       const removed = mergePatch(before.rate, { window_ms: before.rate.window_ms });
       changes.rate = { window_ms: before.rate.window_ms, ...removed };
     }
-    // The amounts of a price make sense only together with its currency.
-    return checkDraw(changes.price ? { ...changes, price: after.price } : changes);
+    return checkDraw(changes);
   };
   const dialog = openDialog({
     title: t("change.title", { id }),
@@ -146,18 +146,20 @@ export function changePromotion(promotion) {
       fairFields(promotion, promotion),
     ],
     action: t("word.save"),
-    doubts: async (values) => [
-      ...(await questionsAboutChanges([promotion], () => changed(values))),
-      ...raised(promotion, changed(values)),
-      ...unlisted(promotion, changed(values)),
-    ],
-    send: (values) => {
-      const changes = changed(values);
-      // A new end would go on with a sale that somebody has called off meanwhile.
-      const restsOn = "ends_at" in changes && { expected_version: promotion.version };
-      return api.changePromotion(id, { ...changes, draw: changes.draw ?? undefined, ...restsOn });
+    doubts: async (values) => {
+      const { current, changes } = await rebase(promotion, changed(values));
+      const questions = await questionsAboutChanges([current], () => changes);
+      return [...questions, ...raised(current, changes), ...unlisted(current, changes)];
     },
-    done: () => t("change.done", { id }),
+    send: async (values) => {
+      const { current, changes } = await rebase(promotion, changed(values));
+      return api.changePromotion(id, {
+        ...changes,
+        draw: changes.draw ?? undefined,
+        expected_version: current.version,
+      });
+    },
+    done: (saved) => withWarnings(t("change.done", { id }), saved),
   });
   const before = termsOf(valuesOf(dialog.querySelector("form")));
 }
@@ -180,24 +182,6 @@ export function checkEnd(terms) {
 function checkDraw(terms) {
   if (terms.draw && Date.parse(terms.draw.at) <= now()) throw mistake("draw.at", t("mistake.past"));
   return terms;
-}
-
-/**
- * The JSON Merge Patch (RFC 7396) from `before` to `after`. The node keeps every field that the
- * patch does not name, so terms that this form does not know survive a change.
- * @type {<T extends object>(before: T, after: T) => Partial<T>}
- */
-function mergePatch(before, after) {
-  /** @type {(value: unknown) => value is object} */
-  const isObject = (value) => value instanceof Object && !Array.isArray(value);
-  const [old, next] = [before, after].map((fields) => new Map(Object.entries(fields)));
-  const patch = {};
-  for (const name of new Set([...old.keys(), ...next.keys()])) {
-    const [from, to] = [old.get(name) ?? null, next.get(name) ?? null];
-    if (JSON.stringify(from) === JSON.stringify(to)) continue;
-    Reflect.set(patch, name, isObject(from) && isObject(to) ? mergePatch(from, to) : to);
-  }
-  return patch;
 }
 
 /** @type {(before: Promotion, changes: Terms) => string[]} */
@@ -315,7 +299,7 @@ function priceOf(values) {
   if (!values[names[0]]) throw mistake(names[0], t("mistake.half_a_price"));
   // Without a usual price, the promotion has one price.
   const given = names.filter((name) => values[name]);
-  const [promotion_cents, original_cents = promotion_cents] = given.map((name) => {
+  const [promotion_cents, original_cents = null] = given.map((name) => {
     const cents = toCents(values[name], currency);
     const isExact = Number(toAmount(cents, currency)) === Number(values[name]);
     if (!isExact) throw mistake(name, t("mistake.digits", { currency, digits: digits(currency) }));

@@ -4,6 +4,7 @@ import { may } from "../base/access.js";
 import { element, valuesOf } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { linkTo } from "../base/place.js";
+import { MINUTE_MS, now } from "../base/time.js";
 import { downloadButton } from "../parts/download.js";
 import {
   badge,
@@ -22,7 +23,7 @@ import {
 import { t } from "../texts/language.js";
 import { bulkActions, selectable } from "./bulk.js";
 import { named, prices, stock, stockNotes } from "./cells.js";
-import { byStart, findPromotions, pageOf, ROWS, startOf } from "./find.js";
+import { byStart, findPromotions, isOpen, pageOf, ROWS, startOf } from "./find.js";
 import { createPromotion } from "./form.js";
 import { byActivity, readPace } from "./pace.js";
 import { loadExchanged, revenueCells } from "./revenue.js";
@@ -38,7 +39,7 @@ export const title = () => t("promotions.title");
  * @param {AbortSignal} signal
  */
 export async function load(place, signal) {
-  const { rows, next, readings } = await (place.sort ? findSorted(place, signal) : findPage(place, signal));
+  const { rows, next, readings } = await (FINDERS[place.sort ?? ""] ?? findSorted)(place, signal);
   await loadExchanged(rows, signal);
   return { promotions: rows, next, readings, asked: place };
 }
@@ -47,6 +48,31 @@ export async function load(place, signal) {
 const matching = (place) => (promotion) => promotion.state !== "deleted" || place.state === "deleted";
 
 /** @typedef {{ rows: Promotion[], next: Maybe<string | number>, readings: ReturnType<typeof readPace> }} Found */
+
+/** @type {Partial<Record<string, typeof findPage>>} */
+const FINDERS = { "": findCurrentFirst, id: findPage };
+
+/**
+ * The running sales and then the coming ones, each by their start. The ended ones follow in the
+ * order of their IDs, and are read only as far as the page needs them.
+ * @type {(place: Place, signal: AbortSignal) => Promise<Found>}
+ */
+async function findCurrentFirst(place, signal) {
+  const { state, search, after } = place;
+  if (state && !isOpen({ state })) return findPage(place, signal);
+  // The browser knows the node's time only roughly.
+  const from = new Date(now() - MINUTE_MS).toJSON();
+  const found = (await findPromotions({ state, search, from }, isOpen, signal)).sort(byStart);
+  const enough = (Number(after) || 0) + ROWS + 1 - found.length;
+  if (!state && enough > 0) {
+    // A sale may have ended between the two requests.
+    const listed = new Set(found.map(({ promotion_id }) => promotion_id));
+    const ended = { state: "ended", search, enough };
+    found.push(...(await findPromotions(ended, ({ promotion_id }) => !listed.has(promotion_id), signal)));
+  }
+  const page = pageOf(found, after);
+  return { ...page, readings: readPace(page.rows) };
+}
 
 /** @type {(place: Place, signal: AbortSignal) => Promise<Found>} */
 async function findSorted(place, signal) {
@@ -73,7 +99,6 @@ export function show({ promotions, next, readings, asked }, place) {
     t("counter.held"),
     t("counter.confirmed"),
     t("counter.revenue"),
-    t("counter.tried"),
     t("counter.pace"),
     t("field.promotion_price"),
   ];
@@ -86,7 +111,6 @@ export function show({ promotions, next, readings, asked }, place) {
       [stock(promotion), stockNotes(promotion)],
       count(promotion.held),
       ...revenueCells(promotion),
-      count(promotion.attempts),
       count(readings.get(promotion.promotion_id)?.pace),
       prices(promotion),
       momentAndHowFar(startOf(promotion)),
@@ -117,7 +141,8 @@ function filters({ state, search, sort }, isSearching) {
     location.replace(linkTo("promotions", valuesOf(event.currentTarget)));
   };
   const orders = {
-    "": t("sort.id"),
+    "": t("sort.current"),
+    id: t("sort.id"),
     activity: t("sort.activity"),
     earliest: t("sort.earliest"),
     latest: t("sort.latest"),

@@ -55,7 +55,7 @@ export const show = ({ promotion, timeline, audit }, place) => [
   subheading(t("terms.terms")),
   terms(promotion),
   technicalDetails(promotion),
-  audit && auditTrail(audit, place, promotion.price?.currency),
+  audit && auditTrail(audit, place, { currency: promotion.price?.currency }),
 ];
 
 /** @param {Promotion} promotion */

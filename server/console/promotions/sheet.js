@@ -14,9 +14,19 @@ import { explain, mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
 import { pageOf } from "./find.js";
 import { Mapping } from "./sheet_columns.js";
-import { enteredPlan, Leftovers, otherPlans, planOf, rememberPlan } from "./sheet_plan.js";
+import { enteredPlan, Leftovers, planOf, rememberPlan } from "./sheet_plan.js";
+import { Questions } from "./sheet_questions.js";
 import { ID_WITH_START, isMoved, Repeats } from "./sheet_repeats.js";
-import { doubtsOfRow, lettersOf, missedTerms, rowTable, unreadColumns, unreadOf } from "./sheet_rows.js";
+import {
+  differs,
+  doubtsOfRow,
+  isPending,
+  lettersOf,
+  missedTerms,
+  rowTable,
+  unreadColumns,
+  unreadOf,
+} from "./sheet_rows.js";
 
 /** @typedef {import("./sheet_rows.js").Row} Row */
 
@@ -36,6 +46,8 @@ let chosen = {};
 let read = {};
 
 let mapping = new Mapping(readFile);
+
+let questions = new Questions();
 
 let reading = new AbortController();
 
@@ -150,6 +162,7 @@ async function readFile() {
   reading = new AbortController();
   const { signal } = reading;
   read = {};
+  questions = new Questions();
   location.hash = "sheet";
   redraw();
   if (!chosen.file) return;
@@ -185,13 +198,22 @@ async function readFile() {
   redraw();
 }
 
+/**
+ * The rows that need a look come first, so that they are visible in a long file too.
+ * @param {Row} row
+ */
+function rankOf(row) {
+  if (row.outcome === "refused") return 0;
+  if (row.outcome === "changed" || row.outcome === "updated") return 1;
+  return differs(row) ? 2 : 3;
+}
+
 /** @type {(repeats: Repeats, place: Place) => Child} */
-function preview({ rows, ids }, place) {
+function preview({ rows: all, ids }, place) {
+  const rows = questions.chosen(all);
   const undecided = read.leftovers?.undecided(ids) ?? [];
   const outcomes = Map.groupBy(rows, ({ outcome }) => outcome);
-  const [good, changed, bad] = /** @type {const} */ (["valid", "changed", "refused"]).map(
-    (name) => outcomes.get(name) ?? [],
-  );
+  const [pending, bad, differing] = [rows.filter(isPending), outcomes.get("refused") ?? [], rows.filter(differs)];
   const summary = [...outcomes].map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }));
   // Each column is named once: as a missed term, with a sample, or in this list.
   const named = unreadColumns(rows);
@@ -200,27 +222,24 @@ function preview({ rows, ids }, place) {
   const [sheets, totals] = [read.ignored_sheets?.join(", "), read.total_rows?.join(", ")];
   const [unread, filtered] = [unreadOf(rows, read.columns), read.filtered_rows?.length ?? 0];
   const oldRows = read.plan?.old_rows.join(", ");
-  // Invalid rows come first, so that they are visible in a long file too.
+  const current = rows.filter(({ outcome }) => outcome !== "past");
   const page = pageOf(
-    [...bad, ...rows.filter(({ outcome }) => outcome !== "refused" && outcome !== "past")],
+    current.sort((one, other) => rankOf(one) - rankOf(other)),
     place.after,
   );
-  const isOnlyPlanBehind = good.length + changed.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
+  const isOnlyPlanBehind = pending.length === 0 && (unrecorded().length > 0 || read.leftovers?.isUnsaved);
+  const isDecided = undecided.length === 0 && !questions.areOpen(all);
   return [
     mapping.offers(rows),
-    otherPlans(bad, usePlan),
+    questions.show(all, usePlan),
     undecided.length > 0 && read.leftovers?.show(undecided),
     subheading(
       summary.join(" · "),
       outcomes.has("created") && link(t("sheet.see_them"), "promotions", { sort: "latest" }, "button"),
-      undecided.length === 0 && [
-        isOnlyPlanBehind && button(t("sheet.save_plan"), askToSavePlan, "main"),
-        changed.length > 0 &&
-          button(t("sheet.update", { count: changed.length }), () => ask(changed, bad.length, true)),
-        good.length > 0 &&
-          button(t("sheet.create", { count: good.length }), () => ask(good, bad.length, false), "main"),
-      ],
+      isDecided && isOnlyPlanBehind && button(t("sheet.save_plan"), askToSavePlan, "main"),
+      isDecided && pending.length > 0 && button(wordsFor(pending).title, () => ask(pending, bad.length), "main"),
     ),
+    differing.length > 0 && paragraph("notice warning", t("sheet.differing", { count: differing.length })),
     unread.length > 0 && element("div", { class: "notice warning" }, list(unread)),
     oldRows && paragraph("notice warning", t("sheet.old_rows", { rows: oldRows })),
     ignored && paragraph("notice", t("sheet.ignored", { columns: ignored })),
@@ -237,72 +256,124 @@ function preview({ rows, ids }, place) {
 const unrecorded = () =>
   read.repeats?.rows.filter((row) => row.unrecorded && ["exists", "removed", "ended"].includes(row.outcome)) ?? [];
 
-async function savePlan() {
-  const rows = unrecorded();
-  for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) await send(rows.slice(at, at + ROWS_AT_ONCE), true);
-  await read.leftovers?.save();
-}
+/** @param {Row} row */
+const poolCount = ({ promotion }) => promotion?.pools?.length ?? 0;
+
+/**
+ * The parameters with which rows of the file are imported.
+ * @type {(update: boolean) => Query}
+ */
+const importQuery = (update) => ({ update, current_stock: update && read.current_stock, plan: read.plan?.name });
 
 const askToSavePlan = () =>
   openDialog({
     title: t("sheet.save_plan"),
     about: [t("sheet.about_saving")],
     action: t("sheet.save_plan"),
-    send: savePlan,
+    send: importer([], importQuery(true)),
     done: () => t("sheet.plan_saved"),
   });
 
-/** @param {Row} row */
-const poolCount = ({ promotion }) => promotion?.pools?.length ?? 0;
+/**
+ * What the button and its dialog call the import of these rows.
+ * @param {Row[]} rows
+ */
+function wordsFor(rows) {
+  const changed = rows.filter(({ outcome }) => outcome === "changed").length;
+  const count = rows.length - changed;
+  if (changed === 0) return { title: t("sheet.create", { count }), action: t("create.action") };
+  if (count === 0) return { title: t("sheet.update", { count: changed }), action: t("sheet.update_action") };
+  return { title: t("sheet.update_and_create", { changed, count }), action: t("sheet.import_action") };
+}
 
 /**
- * Asks once, and then creates or updates the promotions.
- * @type {(rows: Row[], bad: number, update: boolean) => Node}
+ * Asks once, and then updates and creates the promotions.
+ * @type {(rows: Row[], bad: number) => Node}
  */
-function ask(rows, bad, update) {
-  const done = update ? "updated" : "created";
+function ask(rows, bad) {
+  const update = rows.some(({ outcome }) => outcome === "changed");
+  const mayOverride = update && !read.plan;
   return openDialog({
-    title: t(update ? "sheet.update" : "sheet.create", { count: rows.length }),
-    about: update
-      ? [t("sheet.as_changed"), t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference")]
-      : [t("sheet.as_shown")],
+    ...wordsFor(rows),
+    about: [
+      t("sheet.as_shown"),
+      update && t(read.current_stock ? "sheet.stock_is_current" : "sheet.stock_by_difference"),
+    ],
     fields: bad
       ? [{ name: "skip_bad", label: t("sheet.skip_bad", { count: bad }), type: "checkbox", required: true }]
       : [],
-    action: t(update ? "sheet.update_action" : "create.action"),
     doubts: () => [
       ...missed(),
+      ...(mayOverride ? [t("sheet.without_plan")] : []),
       ...[...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
         t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),
       ),
       ...unreadOf(rows, read.columns),
     ],
-    send: async (_, tell) => {
-      // A pool must exist before its members, wherever its row is.
-      const inOrder = rows.toSorted((one, other) => poolCount(one) - poolCount(other));
-      for (let at = 0; at < rows.length; at += ROWS_AT_ONCE) {
-        tell(t(`sheet.${done}`, { count: at }));
-        await send(inOrder.slice(at, at + ROWS_AT_ONCE), update);
-      }
-      await savePlan();
-    },
-    done: () => t(`sheet.${done}`, { count: rows.filter(({ outcome }) => outcome === done).length }),
+    send: importer(rows, importQuery(update)),
+    done: () =>
+      [...Map.groupBy(rows, ({ outcome }) => outcome)]
+        .map(([outcome, { length }]) => t(`sheet.${outcome}`, { count: length }))
+        .join(" · "),
   });
 }
 
 /**
- * Imports the promotions, and records the result in each row.
- * @type {(rows: Row[], update: boolean) => Promise<void>}
+ * Returns the function that imports the rows and saves the plan. It stays with the preview that is
+ * shown now, even if the file is read again.
+ * @type {(rows: Row[], query: Query) => (values: Values, tell: (progress: string) => void) => Promise<void>}
  */
-async function send(rows, update) {
-  const lines = new Blob(rows.map(({ promotion }) => `${JSON.stringify(promotion)}\n`));
-  if (lines.size > BYTES_MAX && rows.length > 1) {
-    for (const row of rows) await send([row], update);
-    return;
+function importer(rows, query) {
+  const [ofPlan, { leftovers }] = [unrecorded(), read];
+  // A pool must exist before its members, wherever its row is. Corrections are the most urgent.
+  const inOrder = rows.toSorted((one, other) => poolCount(one) - poolCount(other) || rankOf(one) - rankOf(other));
+  const all = [...inOrder, ...ofPlan];
+  const parts = Array.from({ length: Math.ceil(all.length / ROWS_AT_ONCE) }, (_, at) =>
+    all.slice(at * ROWS_AT_ONCE, (at + 1) * ROWS_AT_ONCE),
+  );
+  return async (_, tell) => {
+    if (query.update || query.plan) for (const part of parts) await checkPreview(part, query);
+    for (const [at, part] of parts.entries()) {
+      tell(t("sheet.progress", { count: at * ROWS_AT_ONCE, all: all.length }));
+      record(part, await send(part, query));
+    }
+    await leftovers?.save();
+  };
+}
+
+/**
+ * Fails if a promotion was edited since the preview, and shows a new one. The import could otherwise
+ * overwrite that edit without asking.
+ * @type {(rows: Row[], query: Query) => Promise<void>}
+ */
+async function checkPreview(rows, query) {
+  /** @param {Row["changes"]} changes */
+  const textOf = (changes = []) => JSON.stringify(changes.map((change) => [change.field, change.old, change.new]));
+  for (const [at, result] of (await send(rows, { ...query, dry_run: true })).entries()) {
+    if (!("outcome" in result) || result.outcome !== "changed") continue;
+    if (textOf(result.changes) === textOf(rows[at].changes)) continue;
+    readFile();
+    throw new Problem({ detail: t("sheet.outdated", { id: result.promotion_id }) });
   }
-  for (const [at, result] of (
-    await api.importPromotions(lines, { update, current_stock: update && read.current_stock, plan: read.plan?.name })
-  ).entries()) {
+}
+
+/** @typedef {Awaited<ReturnType<typeof api.importPromotions>>} Results */
+
+/**
+ * Returns one result for each row.
+ * @type {(rows: Row[], query: Query) => Promise<Results>}
+ */
+async function send(rows, query) {
+  const lines = new Blob(rows.map(({ promotion }) => `${JSON.stringify(promotion)}\n`));
+  if (lines.size <= BYTES_MAX || rows.length === 1) return api.importPromotions(lines, query);
+  const results = [];
+  for (const row of rows) results.push(...(await send([row], query)));
+  return results;
+}
+
+/** @type {(rows: Row[], results: Results) => void} */
+function record(rows, results) {
+  for (const [at, result] of results.entries()) {
     if ("outcome" in result)
       Object.assign(rows[at], { outcome: result.outcome, changes: result.changes, unrecorded: false });
     // The row stays valid, because it is safe to retry an import.

@@ -9,7 +9,6 @@ import { openDialog } from "../parts/dialog.js";
 import { button, link, list, moment, paragraph, table } from "../parts/parts.js";
 import { t } from "../texts/language.js";
 
-/** @typedef {import("./sheet_rows.js").Row} Row */
 /** @typedef {Schemas["SheetPlan"]["leftovers"][number]} Leftover */
 
 /** The most promotions in one request, and in the table. */
@@ -38,25 +37,6 @@ export const rememberPlan = (file, name) => localStorage.setItem(storageKey(file
 
 /** @param {File} file */
 export const planOf = (file) => enteredPlan(file) ?? (/\.(nd)?jsonl?$/i.test(file.name) ? "" : stemOf(file));
-
-/**
- * Offers the plans that already have promotions of these rows, as after a file was renamed.
- * @type {(rows: Row[], use: (name: string) => void) => Child}
- */
-export function otherPlans(rows, use) {
-  const names = [...new Set(rows.flatMap(({ other_plan }) => other_plan ?? []))];
-  const buttons = names.map((name) => button(t("sheet.use_plan", { name }), () => use(name)));
-  const actions = element(
-    "div",
-    { class: "actions" },
-    buttons,
-    button(t("sheet.no_plan"), () => use("")),
-  );
-  return (
-    names.length > 0 &&
-    element("section", { class: "notice warning" }, paragraph(null, t("sheet.other_plans")), actions)
-  );
-}
 
 /** The promotions of a plan that have no row. */
 export class Leftovers {

@@ -4,7 +4,7 @@ import { element } from "../base/dom.js";
 import { count } from "../base/format.js";
 import { badge, link, moment, momentAndHowFar, numbers, small, table } from "../parts/parts.js";
 import { t, textIfKnown } from "../texts/language.js";
-import { changeText } from "./audit.js";
+import { changeText, label, valueText } from "./audit.js";
 import { flags, limit, prices } from "./cells.js";
 import { doubtsOf } from "./doubts.js";
 
@@ -12,11 +12,29 @@ import { doubtsOf } from "./doubts.js";
 /** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" | "updated" }} Row */
 
 /**
- * The node's warnings plus the page's own, because a start may have passed since the file was read.
+ * Whether importing the row creates or changes its promotion.
  * @param {Row} row
  */
-export function doubtsOfRow({ warnings, promotion, outcome, unread, is_pool, adopts, overrides, unplanned }) {
-  const own = outcome === "valid" && !is_pool ? doubtsOf(promotion ?? {}) : [];
+export const isPending = ({ outcome }) => outcome === "valid" || outcome === "changed";
+
+/**
+ * Whether the promotion will have other values than the row.
+ * @param {Row} row
+ */
+export const differs = ({ outcome, live }) => outcome !== "refused" && Boolean(live?.differences.length);
+
+/**
+ * The node's warnings plus the page's own. A start may have passed since the file was read, and a new
+ * price may be above an original price that only the promotion has.
+ * @param {Row} row
+ */
+export function doubtsOfRow(row) {
+  const { warnings, promotion, live, changes = [], outcome, unread, is_pool, adopts, overrides, unplanned } = row;
+  /** @param {string} name */
+  const sets = (name) => !is_pool && (outcome === "valid" || changes.some(({ field }) => field.startsWith(name)));
+  /** @type {Doubt[]} */
+  const own = sets("price") ? doubtsOf(live ? { price: live.price } : (promotion ?? {})) : [];
+  if (sets("ends_at") && !(live ?? promotion)?.ends_at) own.push("no_end");
   // Unread content is shown with its text instead.
   const shown = ["unread_term", ...(unread ?? []).map(({ code }) => code)];
   /** @type {Doubt[]} */
@@ -113,17 +131,31 @@ const otherLimits = (limits) =>
     (name) => Boolean(limits?.[name]) && small(t("word.named", { name: t(`field.${name}`), text: limits?.[name] })),
   );
 
-/** @param {Row} row */
+/** @type {(difference: Schemas["LivePromotion"]["differences"][number], row: Row) => Node} */
+function differenceText(difference, { promotion, live }) {
+  const { field } = difference;
+  const value = valueText(field, difference.live, live?.price?.currency ?? "");
+  const sheet = valueText(field, difference.sheet, promotion?.price?.currency ?? "");
+  return element("small", { class: "doubt" }, t("sheet.difference", { name: label(field), value, sheet }));
+}
+
+/**
+ * A row as its promotion will be after the import.
+ * @param {Row} row
+ */
 function goodRow(row) {
   /** @type {Terms} */
-  const terms = row.promotion ?? {};
+  const terms = { ...row.promotion, ...row.live };
   const { promotion_id: id = "", title, sku_ids, quantity, starts_at, ends_at, limits } = terms;
+  const { state, differences = [] } = row.live ?? {};
+  /** @type {(name: string, cell: Child) => Child} */
+  const marked = (name, cell) =>
+    differences.some(({ field }) => field.startsWith(name)) ? element("div", { class: "differs" }, cell) : cell;
   const isNew = row.outcome === "valid";
-  const isPending = isNew || row.outcome === "changed";
   const changes = row.changes?.map((change) => element("div", {}, changeText(change, terms.price?.currency ?? "")));
   const skus = sku_ids?.[0] && `SKU ${sku_ids.slice(0, 3).join(", ")}${sku_ids.length > 3 ? ", …" : ""}`;
   const name = title?.trim() || id;
-  // An existing promotion keeps the terms that the file has no column for.
+  // An older node does not report the terms that the file has no column for.
   const isKept = (/** @type {unknown} */ term) => term === undefined && !isNew && row.outcome !== "created";
   const cells = [
     [
@@ -134,15 +166,17 @@ function goodRow(row) {
     String(row.row),
     [
       badge(row.outcome),
+      (state === "stopped" || (state === "ended" && row.outcome !== "ended")) && [" ", badge(state)],
       changes,
+      differences.map((difference) => differenceText(difference, row)),
       row.is_pool && small(t("sheet.pool")),
-      isPending && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", ")), small(row.unplanned?.join(", "))],
+      isPending(row) && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", ")), small(row.unplanned?.join(", "))],
     ],
-    count(quantity),
-    prices(terms),
-    !isKept(limits?.per_pin) && !row.is_pool && [limit(limits?.per_pin), otherLimits(limits)],
-    !isKept(starts_at) && (starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
-    !isKept(ends_at) && (ends_at ? moment(ends_at) : t("word.never")),
+    marked("quantity", count(quantity)),
+    marked("price", prices(terms)),
+    !isKept(limits?.per_pin) && !row.is_pool && marked("limits", [limit(limits?.per_pin), otherLimits(limits)]),
+    !isKept(starts_at) && marked("starts_at", starts_at ? momentAndHowFar(starts_at) : t("word.at_once")),
+    !isKept(ends_at) && marked("ends_at", ends_at ? moment(ends_at) : t("word.never")),
   ];
   return { cells };
 }

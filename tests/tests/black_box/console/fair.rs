@@ -117,18 +117,26 @@ fn support_moves_and_shrinks_an_entry(page: &Browser, node: &Node) {
 }
 
 fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
-    node.promotion("small").price(9000, 3000).create();
-    node.promotion("large").price(9000, 7000).create();
+    for (id, title, cents) in [("small", "Shirt S", 3000), ("large", "Shirt L", 7000)] {
+        node.promotion(id)
+            .with("title", title)
+            .price(9000, cents)
+            .create();
+    }
     node.grab("o-6", "flo").of("small", 1).granted();
     node.order("o-6").confirm().expect(200);
     page.open(node, "orders?order=o-6")
         .sees("Customer ID flo")
         .press("Edit");
+    page.press("Exchange or add an item")
+        .fill("Promotion ID of the new item", "shirt l")
+        .until("return front.querySelector('datalist option').value === 'large'");
     page.fill("Promotion ID of the new item", "large")
+        .sees("Shirt L")
         .press("Swap at the price paid")
         .press("Save");
     page.sees("Add exactly as many units as you remove");
-    page.fill("small", "0")
+    page.fill("Shirt S (small)", "0")
         .press("Save")
         .sees("large 1 CN¥30.00");
 }

@@ -83,8 +83,9 @@ fn the_revenue_keeps_the_prices_paid(page: &Browser, node: &Node) {
     node.post("/v1/orders/o-2/cancel", &refund).expect(200);
     page.sees("Revenue CN¥39.00 CN¥78.00 paid, CN¥39.00 refunded");
     page.open(node, "orders?order=o-2")
-        .sees("Refunded CN¥39.00 (tea)")
-        .sees("Order refunded");
+        .sees("Refunded CN¥39.00 (Green tea)")
+        .sees("Order refunded")
+        .sees("Quantity of Green tea (tea): 2 → 0");
 }
 
 fn a_paid_swap_does_not_lower_the_payment_rate(page: &Browser, node: &Node) {
@@ -126,6 +127,10 @@ fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
     node.post("/v1/orders/late/cancel", &refund).expect(200);
     page.open(&node, "orders?state=refunded")
         .sees("late Refunded");
+    page.open(&node, "orders")
+        .sees("Payment due late Refunded")
+        .sees("Next page")
+        .does_not_see("are sorted");
 }
 
 fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {

@@ -80,6 +80,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
         .press("Create")
         .press("Create");
     page.sees("There is no start date")
+        .sees("There is no end date")
         .sees("no limit per customer");
     page.sees("(CN¥19.99) is higher than the original price (CN¥9.90)");
     // A confirmation does not carry over to changed values.
@@ -102,6 +103,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
 
     page.fill("Sale price", "19.99")
         .fill("Original price", "29")
+        .fill("Ends", "2099-11-12T20:00")
         .fill("Limit per customer", "1");
     page.press("Create").sees("Sale price CN¥19.99");
     let tea = node.promotion_by_id("tea").view();
@@ -149,7 +151,8 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
         .press("Save");
     page.sees("Sale price CN¥24.00");
 
-    page.press("Promotions").sees("Starts tea Scheduled");
+    page.press("Promotions").sees("Starts tea-2 Scheduled");
+    page.fill("Sort by", "id").sees("Starts tea Scheduled");
     page.fill("Sort by", "earliest")
         .sees("Starts tea-2 Scheduled");
     page.press("Calendar")
@@ -205,11 +208,51 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
     page.press("Save")
         .sees("Limit per customer 4 Limit per order No limit Limit per IP address 7");
 
-    page.press("Cancel sale")
+    a_price_that_a_colleague_corrects_meanwhile_stays(&page, &node);
+
+    page.open(&node, "promotion?id=红色/XL")
+        .sees("Limit per IP address 7")
+        .press("Call off")
         .sees("qiang moves no money and stops no shipment")
         .press("Also cancel paid orders");
-    page.press("Cancel sale").sees("Remaining 13 of 13");
-    page.press("Reopen").press("Reopen").sees("Delete On sale");
+    page.press("Call off sale").sees("Remaining 13 of 13");
+    page.press("Reopen")
+        .press("Reopen")
+        .sees("There is no end date");
+    page.press(CONFIRMATION)
+        .press("Reopen")
+        .sees("Delete On sale");
+}
+
+fn a_price_that_a_colleague_corrects_meanwhile_stays(page: &Browser, node: &Node) {
+    let tea = node.promotion("tea").price(2900, 99).create();
+    let correct = |cents: u64| {
+        tea.merge(&json!({"price": {"promotion_cents": cents}}))
+            .expect(200)
+    };
+    page.open(node, "promotion?id=tea")
+        .sees("Sale price CN¥0.99")
+        .press("Edit")
+        .fill("Original price", "25");
+    correct(990);
+    page.press("Save")
+        .sees("Sale price CN¥9.90 Original price CN¥25.00");
+
+    page.press("Edit").fill("Original price", "");
+    correct(890);
+    page.press("Save").sees("Sale price CN¥8.90 Current price");
+    assert_eq!(tea.view()["price"]["original_cents"], 890);
+
+    page.press("Edit").fill("Sale price", "5");
+    correct(790);
+    page.press("Save")
+        .sees("someone else has just changed this: Sale price: 8.90 → 7.90")
+        .press("Close")
+        .sees("Sale price CN¥7.90");
+    page.press("Edit").fill("Original price", "7").press("Save");
+    page.press(CONFIRMATION)
+        .press("Save")
+        .sees("Changes to tea saved. Please check: Sale price is higher");
 }
 
 #[test]

@@ -37,12 +37,10 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
     page.sees("no longer describes 1 sale")
         .press("Keep 1 sale")
         .press("Keep");
-    page.press("Create 1 promotion")
-        .press("Create")
-        .sees("1 created");
-    page.press("Update 1 promotion")
-        .press("Update")
-        .sees("1 updated");
+    page.sees("Ends rice SKU rice 3 Modified")
+        .press("Update 1 and create 1")
+        .press("Import")
+        .sees("1 created · 1 updated");
     let start = |id| node.promotion_by_id(id).view()["starts_at"].clone();
     assert_eq!(
         ["tea", "tea-20991118-1000", "rice"].map(start),
@@ -62,7 +60,9 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     let upload = |name: &str, rows: &str| {
         page.upload(
             name,
-            format!("SKU,Qty,Limit,Price,Start\n{rows}").as_bytes(),
+            format!("SKU,Qty,Limit,Price,Start\n{rows}")
+                .replace("10:00", "10:00-12:00")
+                .as_bytes(),
         );
     };
     page.open(&node, "sheet");
@@ -93,8 +93,42 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     );
     assert_eq!(node.promotion_by_id("rice").response().status, 404);
 
+    page.sees("Limit per customer: 2, but the sheet says 1 5 CN¥8.00 2 ");
+
     upload("new (2).csv", "tea,5,3,8,2099-11-11 10:00\n");
-    page.sees("Overrides an edit by hand");
+    page.sees("Overrides an edit by hand")
+        .press("Update 1 promotion")
+        .press("Update");
+    let limit = json!({"limits": {"per_pin": 4}});
+    node.promotion_by_id("tea").patch(&limit).expect(200);
+    page.press("I have reviewed these warnings")
+        .press("Update")
+        .sees("tea has changed since the preview")
+        .press("Close")
+        .sees("Limit per customer: 4 → 3");
+
+    a_renamed_file_and_a_price_of_0_are_asked_about(&page, &node);
+}
+
+fn a_renamed_file_and_a_price_of_0_are_asked_about(page: &Browser, node: &Node) {
+    let row = |id, price| format!("{id}-2,{id},5,1,{price},2099-11-11 14:00-16:00\n");
+    let sheet = format!(
+        "ID,SKU,Qty,Limit,Price,Start\n{}{}",
+        row("tea", 8),
+        row("mug", 0)
+    );
+    page.upload("final.csv", sheet.as_bytes())
+        .sees("Another plan already sells these SKUs on the same days")
+        .sees("Use the plan “week”")
+        .press("No, sell both")
+        .sees("The new sale price of 1 promotion is 0")
+        .does_not_see("Create 2");
+    page.press("Skip these rows")
+        .press("Create 1 promotion")
+        .press("Create")
+        .sees("1 created");
+    let status = |id| node.promotion_by_id(id).response().status;
+    assert_eq!(["tea-2", "mug-2"].map(status), [200, 404]);
 }
 
 #[test]
@@ -112,7 +146,7 @@ fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
     );
     page.upload(
         "week.csv",
-        b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00\n",
+        b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00-12:00\n",
     );
     page.sees("Without a plan")
         .press("Create 1 promotion")
@@ -155,6 +189,14 @@ fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discard
         .press("Discard promotion")
         .sees("oops discarded");
     assert_eq!(node.promotion_by_id("oops").response().status, 404);
+
+    node.promotion("a-over")
+        .create()
+        .call_off(false)
+        .expect(200);
+    page.open(&node, "promotions")
+        .sees("Starts Tea tea On sale");
+    page.until("return [...front.querySelectorAll('tbody a')].at(-1).textContent === 'a-over'");
 
     node.cli(&["promo", "delete", "tea", "--yes"]).ok();
     page.open(&node, "promotions?state=deleted")

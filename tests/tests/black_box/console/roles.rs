@@ -47,7 +47,7 @@ fn each_role_sees_its_own_tabs_and_buttons() {
 
     page.open(&node, "orders?order=o-1");
     sign_in("checkout");
-    offers("main .actions", "Mark as paid, Cancel order");
+    offers("main .actions", "Confirm payment, Cancel order");
 
     page.open(&node, "config");
     sign_in("monitor");

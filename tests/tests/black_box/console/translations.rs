@@ -55,6 +55,25 @@ fn the_translation_keys_are_exactly_those_that_the_scripts_use() {
     }
 }
 
+#[test]
+fn an_action_has_the_name_of_its_command() {
+    let node = Node::start();
+    let english = node.get(ENGLISH).text;
+    let texts = texts(&english);
+    for (group, commands) in [
+        ("promo", "create stop resume call-off delete discard"),
+        ("order", "confirm cancel refund"),
+    ] {
+        let help = node.cli(&[group, "--help"]);
+        for command in commands.split(' ') {
+            assert!(help.ok().contains(&format!("  {command} ")), "{help}");
+            let label = texts[format!("{}.button", command.replace('-', "_")).as_str()];
+            let name = command.replace('-', " ");
+            assert!(label.to_lowercase().starts_with(&name), "{label}");
+        }
+    }
+}
+
 /// Parses the `"key": "text"` pairs of a translation file.
 fn texts(file: &str) -> BTreeMap<&str, &str> {
     let (_, object) = file.split_once("export const").expect("one object");

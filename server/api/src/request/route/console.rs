@@ -24,7 +24,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/find.js" "promotions/form.js" "promotions/list.js" "promotions/one.js"
     "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
     "promotions/sheet_columns.js" "promotions/sheet_plan.js" "promotions/sheet_repeats.js"
-    "promotions/sheet_rows.js"
+    "promotions/sheet_rows.js" "promotions/sheet_questions.js" "promotions/save.js"
     "promotions/repeat.js" "promotions/week.js"
     "orders/actions.js" "orders/cells.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
