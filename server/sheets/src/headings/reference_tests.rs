@@ -11,22 +11,17 @@ use super::suggest::key;
 
 const PATH: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/spreadsheet-headings.md"
+    "/../../docs/reference/spreadsheets.md"
 );
 
 const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-sheets reference";
 
-const KNOWN: &str = "\
-# Spreadsheet headings
-
-These are the column headings that a [spreadsheet import](../guides/spreadsheets.md) understands. Case, spaces and
-punctuation do not matter: `saleprice` also stands for `Sale price` and `sale_price`. A heading can add a unit in
-brackets, such as `原价（分）` or `Start (UTC)`. For any other heading, [map the column](../guides/spreadsheets.md#map-the-columns).
-
+const KNOWN: &str = "
 ## Headings that are read
 
-Only the id and the quantity are required. Without an id column, the SKU is the id. If two columns name the same field,
-the import prefers the heading that is listed first.
+Case, spaces and punctuation do not matter: `saleprice` also stands for `Sale price` and `sale_price`. If two columns name
+the same field, the import prefers the heading that is listed first. For any other heading,
+[map the column](../guides/spreadsheets.md#map-the-columns).
 
 | Field | Name in the console | Example value | Headings |
 |---|---|---|---|
@@ -77,7 +72,7 @@ fn known_row(field: Field) -> String {
     format!("| `{name}` | {labels} | `{example}` | {headings} |\n")
 }
 
-fn page() -> String {
+fn headings() -> String {
     let list = |headings: &str| headings.replace('|', ", ");
     let mut parts = vec![KNOWN.to_owned()];
     parts.extend(Field::ALL.iter().copied().map(known_row));
@@ -87,8 +82,8 @@ fn page() -> String {
         format!("| `{}` | {specific} | {general} |\n", own.field.name())
     }));
     parts.push(format!(
-        "\nAn accepted quantity counts as the [current stock](spreadsheets.md#current-stock) under \
-         these headings:\n{}.\n\n<!-- Generated with `{COMMAND}`. -->\n",
+        "\nAn accepted quantity counts as the [current stock](#current-stock) under \
+         these headings:\n{}.\n",
         list(CURRENT_STOCK)
     ));
     parts.concat()
@@ -96,11 +91,16 @@ fn page() -> String {
 
 #[test]
 fn the_manual_has_the_current_headings() {
-    if env::var_os("QIANG_REGENERATE").is_some() {
-        fs::write(PATH, page()).unwrap();
-    }
+    let marker = format!("<!-- The rest of this page is generated with `{COMMAND}`. -->\n");
     let committed = fs::read_to_string(PATH).unwrap();
-    assert!(committed == page(), "{PATH} is outdated: run `{COMMAND}`");
+    let (by_hand, generated) = committed.split_once(&marker).expect("the marker");
+    if env::var_os("QIANG_REGENERATE").is_some() {
+        return fs::write(PATH, [by_hand, &marker, &headings()].concat()).unwrap();
+    }
+    assert!(
+        generated == headings(),
+        "{PATH} is outdated: run `{COMMAND}`"
+    );
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //! because the same words may mean something else in another shop's file.
 //!
 //! Case, spaces, punctuation and remarks in brackets are ignored when a heading is looked up.
+//!
+//! Under such a heading, as in `max_cart_qty`, a limit of 0 means none. Elsewhere it is refused.
 
 use qiang_api::fields::Field;
 

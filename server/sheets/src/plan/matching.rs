@@ -1,5 +1,9 @@
 //! Finds the promotion that a row stood for in the last import, where the row's id does not.
 //!
+//! If staff move a sale, its row can keep the old start. With ids from the SKU and the start, the
+//! row can also take the new start. A later row in the vacated slot then gets an id that ends in
+//! `-2`. Shared slots keep their pool while the row's period overlaps the pool's.
+//!
 //! Invariant: no two rows get the same id, and an unchanged sheet gets the same ids again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};

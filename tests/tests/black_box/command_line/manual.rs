@@ -137,7 +137,6 @@ fn the_api_examples_work_as_printed() {
         "reference/availability.md",
         "reference/timeline.md",
         "reference/spreadsheets.md",
-        "reference/plans.md",
         "reference/changes.md",
         "reference/flows.md",
         "reference/events.md",

@@ -1,4 +1,6 @@
-//! The time zones of the places that headings name, as in `开始时间（美东）` or `Start (London)`.
+//! The time zones of the places that headings name, as in `开始时间（美东）` or `Start (London)`. A
+//! place with several zones, such as `美国`, refuses the rows. So does an abbreviation such as `PST`,
+//! unless it belongs to the zone that the user has chosen.
 
 use jiff::tz::TimeZone;
 
