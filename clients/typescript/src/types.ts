@@ -465,7 +465,12 @@ export interface Promotion {
   imported_quantity?: number;
   /** Only in reads, and only while units are kept. */
   kept?: Kept;
-  /** Only in the response to a creation or a change: likely mistakes in the terms. */
+  /**
+   * Only in the response to a creation or a change: what is valid, but probably not meant. Later versions may
+   * add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `limit_removed`,
+   * `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed` and
+   * `idempotency_key_ignored`.
+   */
   warnings?: string[];
 }
 

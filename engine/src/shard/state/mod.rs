@@ -3,7 +3,7 @@
 //! | table | holds | a row is found by |
 //! |---|---|---|
 //! | [`promotions::Promotions`] | terms, counters, prices, rate windows | `PromotionNumber` |
-//! | [`orders::Orders`] | sub-orders, by id and by deadline | `OrderSlot` |
+//! | [`orders::Orders`] | sub-orders, by id, by deadline and by grant time | `OrderSlot` |
 //! | [`buyers::Buyers`] | what each pin, address and key has bought | `UsageSlot` |
 //! | [`waiting_lists::WaitingLists`] | the waiting orders, in sequence | `PromotionNumber` |
 //! | [`plans::Plans`] | what each plan last said | `PromotionId` |

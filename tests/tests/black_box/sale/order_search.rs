@@ -78,11 +78,12 @@ fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
     for (filter, count) in [
         ("", 1500),
         ("promotion_id=A", 1350),
-        (&small, 301),
+        (small.as_str(), 301),
         ("pin=p-3", 215),
         ("state=confirmed", 3),
     ] {
-        let (mut keys, mut after) = (Vec::new(), Some(String::new()));
+        let mut keys: Vec<(String, String)> = Vec::new();
+        let mut after = Some(String::new());
         while let Some(cursor) = after {
             let page = node
                 .get(&format!(

@@ -72,7 +72,7 @@ fn a_person_is_asked_about_a_new_price_of_0_and_a_script_is_warned() {
     let question = "The new price of 1 is 0. Give these goods away? [y/N]";
     let line =
         r#"{"promotion_id":"M","quantity":1,"price":{"promotion_cents":0,"currency":"CNY"}}"#;
-    for file in [&free, line] {
+    for file in [free.as_str(), line] {
         shows(
             typed(&node, &arguments(&node, file, ""), "n").exits(2),
             &[question],

@@ -87,7 +87,8 @@ impl Service {
         until: Instant,
         deadline: Instant,
     ) -> Result<Page, ListRefusal> {
-        let (mut seen, mut from, mut layout) = (BTreeMap::new(), NewestPosition::START, None);
+        let mut seen: BTreeMap<NewestCursor, Order> = BTreeMap::new();
+        let (mut from, mut layout) = (NewestPosition::START, None);
         loop {
             let search = OrderSearch {
                 filter: filter.clone(),

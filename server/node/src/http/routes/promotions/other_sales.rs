@@ -80,7 +80,10 @@ pub(super) async fn note(
 }
 
 /// The sales that are nearest in time to a line. Each list is sorted by start.
-fn nearest<'a>(line: &Terms, lists: impl Iterator<Item = &'a [PlannedSale<'a>]>) -> Vec<OtherSale> {
+fn nearest<'a, 'b: 'a>(
+    line: &Terms,
+    lists: impl Iterator<Item = &'a [PlannedSale<'b>]>,
+) -> Vec<OtherSale> {
     let pause_ms = |earlier: &Terms, later: &Terms| {
         let end = earlier.ends_at.unwrap_or(UnixMs(u64::MAX));
         later.starts_at.unwrap_or_default().ms_since(end)

@@ -76,9 +76,9 @@ pub(super) fn decide(
                 check_same_stock(terms, line)?;
             }
             let terms = merge_terms(Versions {
-                before: terms,
-                after: &stated.terms,
-                live: &known.terms,
+                before: terms.as_ref(),
+                after: stated.terms.as_ref(),
+                live: known.terms.as_ref(),
             });
             let quantity = Versions {
                 before: quantity,
