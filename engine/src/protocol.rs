@@ -83,6 +83,9 @@ pub const SELF_CHECKS: u16 = 17;
 /// Reports and heartbeats have the field `health`: stalled disks, and why a node does not sell.
 pub const NODE_HEALTH: u16 = 18;
 
+/// A node's report has the field `settings`.
+pub const SHARED_SETTINGS: u16 = 18;
+
 /// Heartbeats say when the cluster last served, and every node obeys a hold of expiry.
 pub const EXPIRY_HOLD: u16 = 16;
 

@@ -231,6 +231,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         sink_lags_ms: codec::Since(None),
         self_check: codec::Since(None),
         health: codec::Since(None),
+        settings: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
     report.certificate.0 = Some(crate::CertificateExpiry {
@@ -264,6 +265,8 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         archives_without_base: [("/archive".to_owned(), UnixMs(9))].into(),
     });
     golden_value("report_with_self_check", &with_disk);
+    with_disk.settings.0 = Some([("a.b".to_owned(), "true".to_owned())].into());
+    golden_value("report_with_settings", &with_disk);
     let readiness = crate::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),

@@ -191,6 +191,8 @@ pub struct NodeReport {
     pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
     pub self_check: Since<17, SelfCheck>,
     pub health: Since<18, NodeHealth>,
+    /// The settings that all nodes should share, by name.
+    pub settings: Since<18, BTreeMap<String, String>>,
 }
 
 /// Faults that leave a node ready, but would fail a sale, a restart or a restore.

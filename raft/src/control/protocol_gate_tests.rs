@@ -115,6 +115,17 @@ async fn a_report_has_a_self_check_only_from_protocol_17() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_report_has_the_settings_only_from_protocol_18() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_node(&dir, 18).await;
+    let settings = [("a.b".to_owned(), "true".to_owned())];
+    node.status().report_settings(settings.clone().into());
+    let reported = [17, 18].map(|protocol| node.status().report_in(protocol).settings.0);
+    node.stop().await;
+    assert_eq!(reported, [None, Some(settings.into())]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn health_is_reported_only_from_protocol_18() {
     for (newest, is_sent) in [(17, false), (18, true)] {
         let dir = tempfile::tempdir().unwrap();

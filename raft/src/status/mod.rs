@@ -8,6 +8,7 @@ mod self_check;
 pub mod sites;
 pub mod survey;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -42,6 +43,7 @@ pub struct Reporter {
     archivers: KnownReaders,
     archives_without_base: KnownReaders,
     reloads: OnceLock<ReloadSource>,
+    settings: OnceLock<BTreeMap<String, String>>,
 }
 
 impl Reporter {
@@ -68,6 +70,7 @@ impl Reporter {
             archivers: KnownReaders::default(),
             archives_without_base: KnownReaders::default(),
             reloads: OnceLock::new(),
+            settings: OnceLock::new(),
         }
     }
 

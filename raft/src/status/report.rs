@@ -106,6 +106,7 @@ impl Reporter {
             sink_lags_ms: Since(self.sinks.lags_ms()),
             self_check: Since(Some(self.self_check())),
             health: Since(Some(self.health())),
+            settings: Since(self.settings.get().cloned()),
         }
     }
 
@@ -131,6 +132,9 @@ impl Reporter {
         }
         if protocol < protocol::SELF_CHECKS {
             report.self_check = Since(None);
+        }
+        if protocol < protocol::SHARED_SETTINGS {
+            report.settings = Since(None);
         }
         if protocol < protocol::DISK_FULL {
             report.disk = Since(None);

@@ -1,5 +1,7 @@
 //! The faults that a node knows of, and that do not affect its readiness.
 
+use std::collections::BTreeMap;
+
 use super::Reporter;
 use super::readers::KnownReaders;
 use crate::messages::{ReloadStatus, SelfCheck};
@@ -11,6 +13,11 @@ impl Reporter {
     /// Sets the source of [`SelfCheck::files`]. Only the first call has an effect.
     pub fn report_reloads(&self, source: impl Fn() -> ReloadStatus + Send + Sync + 'static) {
         self.reloads.get_or_init(|| Box::new(source));
+    }
+
+    /// Sets the settings that all nodes should share. Only the first call has an effect.
+    pub fn report_settings(&self, settings: BTreeMap<String, String>) {
+        self.settings.get_or_init(|| settings);
     }
 
     /// The archivers that have reported a missing base backup, with the time of that report.

@@ -701,6 +701,7 @@ export const en = {
   "check.sinks": "Sinks",
   "check.switches": "Switches",
   "check.retention": "Retention",
+  "check.settings": "Node settings",
   "check.tokens": "Tokens",
   "check.reloads": "Reloads",
   "check.storage": "Storage",

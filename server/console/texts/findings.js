@@ -119,6 +119,10 @@ const CHINESE = {
   "no old sold-out promotion keeps many orders": "没有售罄已久的活动占用大量订单",
   "unknown for node {}": "节点 {0} 的情况未知",
   "Check again after the upgrade": "升级完成后再检查",
+  "the nodes differ in {}: {}": "各节点的 {0} 不一致：{1}",
+  "Install the same settings on every node, and restart the changed ones":
+    "在每个节点安装相同的设置，并重启有改动的节点",
+  "the nodes agree where they must": "必须一致的设置均一致",
   "the nodes [{}] accept different tokens": "节点 [{0}] 接受的令牌不同",
   "Install the same token file on every node, and reload each": "在每个节点安装相同的令牌文件并重新加载",
   "no node requires one": "没有节点要求令牌",

@@ -679,6 +679,7 @@ export const zh = {
   "check.sinks": "数据同步",
   "check.switches": "临时开关",
   "check.retention": "订单保留",
+  "check.settings": "节点设置",
   "check.tokens": "令牌",
   "check.reloads": "重新加载",
   "check.storage": "存储",

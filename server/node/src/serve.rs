@@ -255,9 +255,10 @@ fn start_reloading(reloadable: &Arc<Reloadable>, hang_up: Signal) {
     systemd::serve_reloads(reloadable.clone());
 }
 
-/// Adds the certificates and the results of reloads to the node's report.
+/// Adds the settings, the certificates and the results of reloads to the node's report.
 fn report_files(node: &Node, reloadable: Arc<Reloadable>) {
     let (status, certificates) = (node.status(), reloadable.clone());
+    status.report_settings(reloadable.config.shared_settings());
     status.report_certificates(move || certificates.expiries());
     status.report_reloads(move || reloadable.status());
 }

@@ -1,6 +1,6 @@
 //! `qiang check` finds what would fail a sale.
 
-use qiang_tests::{Node, Run, wait_until};
+use qiang_tests::{Cluster, Node, Run, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -93,6 +93,21 @@ fn check_warns_of_old_sold_out_promotions_until_they_have_an_end() {
     node.cli(&["promo", "update", "old", "--ends-at", "+1m"])
         .ok();
     assert!(line(&node.cli(&["check"]), "retention").starts_with("ok"));
+}
+
+#[test]
+fn check_fails_for_a_node_that_lacks_the_public_routes() {
+    let mut cluster =
+        Cluster::of_one(Node::builder().env("QIANG_HTTP__AVAILABILITY_PUBLIC", "true"));
+    cluster.add(2, "a");
+    let expected =
+        "FAILED settings the nodes differ in http.availability_public: [1] true, [2] false.";
+    wait_until(Duration::from_mins(1), "the check fails", || {
+        let checked = cluster.node(1).cli(&["check"]);
+        let is_named =
+            !checked.stdout.is_empty() && line(&checked, "settings").starts_with(expected);
+        is_named.then_some(()).ok_or(checked.to_string())
+    });
 }
 
 #[test]

@@ -267,6 +267,17 @@ impl EffectiveConfig {
         self.sources.contains_key(key)
     }
 
+    /// The settings that were given explicitly, by name, with their values in TOML. Tokens are
+    /// hidden.
+    pub fn given(&self) -> BTreeMap<String, String> {
+        let table = self.config.to_table();
+        let entry = |key: &String| {
+            let (section, field) = key.split_once('.')?;
+            Some((key.clone(), table.get(section)?.get(field)?.to_string()))
+        };
+        self.sources.keys().filter_map(entry).collect()
+    }
+
     pub(super) fn source(&self, key: &str) -> SettingSource {
         self.sources
             .get(key)

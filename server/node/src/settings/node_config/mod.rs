@@ -8,6 +8,7 @@
 mod check;
 mod effective;
 mod service_links;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use crate::settings::origins::Origins;
 use crate::settings::peer_list::PeerList;
 
 pub use effective::{EffectiveConfig, FlagSetting, NodeConfigError, SettingSource};
+pub(crate) use shared::SHOULD_BE_EQUAL;
 
 /// Declares a section: its type, its defaults and its documentation in one place.
 macro_rules! section {

@@ -188,6 +188,14 @@ impl ClusterReport {
         }
     }
 
+    /// The responding nodes, each with its shared settings if it has sent them.
+    pub(super) fn settings(&self) -> Vec<(u64, Option<&BTreeMap<String, String>>)> {
+        let nodes = self.nodes.iter();
+        nodes
+            .filter_map(|(id, (_, response))| Some((*id, response.report()?.settings.0.as_ref())))
+            .collect()
+    }
+
     fn own_report(&self) -> Option<&NodeReport> {
         self.nodes.get(&self.told_by)?.1.report()
     }

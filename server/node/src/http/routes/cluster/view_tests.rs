@@ -89,6 +89,7 @@ fn report(id: u64) -> NodeReport {
         sink_lags_ms: qiang_engine::codec::Since(None),
         self_check: qiang_engine::codec::Since(None),
         health: qiang_engine::codec::Since(None),
+        settings: qiang_engine::codec::Since(None),
     }
 }
 

@@ -46,6 +46,7 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::switches(&view, &service.config().document),
         promotions,
         retention,
+        self_checks::settings(&cluster.settings()),
         self_checks::tokens(&reports),
         self_checks::reloads(&reports),
         self_checks::storage(&reports),

@@ -8,12 +8,13 @@ use qiang_api::reply::checks_view::CheckView;
 use qiang_raft::SelfCheck;
 
 use super::findings::Findings;
+use crate::settings::node_config::SHOULD_BE_EQUAL;
 
 /// The responding nodes, each with its self-check if it has sent one.
 pub(super) type Reports<'a> = [(u64, Option<&'a SelfCheck>)];
 
-/// The nodes that have sent a self-check. Each other node is a warning.
-fn known<'a>(reports: &Reports<'a>, found: &mut Findings) -> Vec<(u64, &'a SelfCheck)> {
+/// The nodes that have sent this part of the report. Each other node is a warning.
+fn known<'a, T>(reports: &[(u64, Option<&'a T>)], found: &mut Findings) -> Vec<(u64, &'a T)> {
     let mut known = Vec::new();
     for &(id, check) in reports {
         match check {
@@ -25,6 +26,32 @@ fn known<'a>(reports: &Reports<'a>, found: &mut Findings) -> Vec<(u64, &'a SelfC
         }
     }
     known
+}
+
+/// Compares each setting among the nodes that report it. A later version may report more.
+pub(super) fn settings(reports: &[(u64, Option<&BTreeMap<String, String>>)]) -> CheckView {
+    let mut found = Findings::default();
+    let mut nodes_by_value: BTreeMap<&str, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+    for (id, settings) in known(reports, &mut found) {
+        for (name, value) in settings {
+            let values = nodes_by_value.entry(name).or_default();
+            values.entry(value).or_default().push(id.to_string());
+        }
+    }
+    for (name, values) in nodes_by_value.iter().filter(|(_, it)| it.len() > 1) {
+        let describe =
+            |(value, ids): (&&str, &Vec<String>)| format!("[{}] {value}", ids.join(", "));
+        let mut groups: Vec<String> = values.iter().map(describe).collect();
+        groups.sort();
+        let detail = format!("the nodes differ in {name}: {}", groups.join(", "));
+        let remedy = "Install the same settings on every node, and restart the changed ones";
+        if SHOULD_BE_EQUAL.contains(name) {
+            found.warn(detail, remedy);
+        } else {
+            found.fail(detail, remedy);
+        }
+    }
+    found.into_check("settings", "the nodes agree where they must")
 }
 
 pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {

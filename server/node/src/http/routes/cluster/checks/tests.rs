@@ -1,5 +1,7 @@
 //! Each check passes on a healthy cluster, and names its fault.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use qiang_api::cluster_config::ClusterConfig;
 use qiang_api::reply::checks_view::{CheckStatus, CheckView};
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::findings::Findings;
 use super::{nodes, readers, self_checks};
+use crate::settings::node_config::NodeConfig;
 
 const NOW: &str = "2030-01-01T00:00:00Z";
 
@@ -220,6 +223,36 @@ fn the_leader_is_sent_only_to_a_data_centre_that_exists() {
     let remedy = |dc| nodes::leader(&view, dc).remedy.unwrap();
     assert_eq!(remedy("b"), "Run `qiang raft move-leaders --dc b`");
     assert!(remedy("c").starts_with("Name a data centre"));
+}
+
+#[test]
+fn a_setting_that_differs_is_named_with_each_node_s_value() {
+    let settings = |text: &str| -> BTreeMap<String, String> {
+        toml::from_str::<NodeConfig>(text)
+            .unwrap()
+            .shared_settings()
+    };
+    let usual = settings("http.availability_origins = 'https://a.example,https://b.example'");
+    let check = |third: Option<&BTreeMap<String, String>>| {
+        let check = self_checks::settings(&[(1, Some(&usual)), (2, Some(&usual)), (3, third)]);
+        (check.status, check.detail)
+    };
+    let origins = "http.availability_origins = ['https://b.example', 'https://a.example']\n";
+    let with = |line: &str| check(Some(&settings(&format!("{origins}{line}"))));
+    assert_eq!(with("memory.budget_bytes = 7").0, CheckStatus::Ok);
+    assert_eq!(
+        with("peer.election_timeout_ms = 900").0,
+        CheckStatus::Warning
+    );
+    let detail = "the nodes differ in http.availability_public: [1, 2] false, [3] true";
+    assert_eq!(
+        with("http.availability_public = true"),
+        (CheckStatus::Failed, detail.to_owned())
+    );
+    assert_eq!(check(None).0, CheckStatus::Warning);
+    let mut later = usual.clone();
+    later.insert("http.of_a_later_version".to_owned(), "1".to_owned());
+    assert_eq!(check(Some(&later)).0, CheckStatus::Ok);
 }
 
 #[test]
