@@ -8,6 +8,7 @@
 mod generations;
 mod leaders;
 mod nodes;
+mod one_node;
 mod primary;
 mod readiness;
 mod recovery;
@@ -52,7 +53,7 @@ pub(crate) enum RaftCommand {
     Status(StatusArgs),
     /// Wait until every node is ready and has caught up, so that one of them can be restarted
     #[command(
-        after_help = "Example:\n  qiang raft wait\n  qiang raft wait --nodes 5 --timeout 30m\n\n\
+        after_help = "Example:\n  qiang raft wait\n  qiang raft wait --node 5 --timeout 30m\n\n\
         Exit code 6 after the timeout. The message names what is still missing."
     )]
     Wait(readiness::ReadinessArgs),

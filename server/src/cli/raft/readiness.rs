@@ -1,6 +1,7 @@
 //! `qiang raft wait`: waits until it is safe to restart the next node.
 //!
-//! Invariant: it looks at all members of the cluster, whichever nodes `--server` names.
+//! Invariant: without `--node`, it looks at all members of the cluster, whichever nodes `--server`
+//! names.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cli::Session;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Args)]
 pub(crate) struct ReadinessArgs {
@@ -23,9 +24,15 @@ pub(crate) struct ReadinessArgs {
     /// Also wait until the cluster has at least this many nodes, while new ones join
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     nodes: usize,
+    /// Wait only until this node has joined and caught up, even if others are down
+    #[arg(long, value_name = "ID", conflicts_with = "nodes")]
+    node: Option<u64>,
 }
 
 pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(), Failure> {
+    if let Some(id) = args.node {
+        return super::one_node::wait(id, args.timeout, session).await;
+    }
     let Session { client, out, .. } = session;
     let seconds = args.timeout;
     let mut missing = "no node has responded".to_owned();

@@ -17,3 +17,4 @@ mod readme;
 mod route_examples;
 mod scripted_server;
 mod signals;
+mod wait_for_node;
