@@ -1,18 +1,92 @@
+#!/usr/bin/env python3
 """Compares a shop's paid sale lines with qiang's, and can reserve and confirm those that qiang has lost.
 
 It never cancels or refunds, and is safe to run again. See docs/operations/recover-orders.md.
 """
 
+# It uses only the standard library, because it must run in an emergency, on a machine with nothing else installed.
+
 import argparse
 import csv
+import json
 import os
 import ssl
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode
 
-from qiang import ApiError, Client, Line, Order, QiangError
+Json = dict[str, Any]
+
+# A node responds within its request timeout, which is 5 s by default.
+RESPONSE_TIMEOUT_S = 10
+# Long enough for a failover, and for some dead nodes in the list.
+RETRY_FOR_S = 60
+RETRY_PAUSE_S = 0.2
+
+
+class ClusterError(Exception):
+    """The cluster cannot be reached, or does not accept the token."""
+
+
+class Cluster:
+    """Sends each request until a node has decided it. Every request of this script is idempotent."""
+
+    def __init__(self, servers: str, token: str | None, authority: str | None) -> None:
+        tls = ssl.create_default_context(cafile=authority)
+        self._nodes = [self._connection(server.strip().rstrip("/"), tls) for server in servers.split(",")]
+        self._headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
+
+    @staticmethod
+    def _connection(server: str, tls: ssl.SSLContext) -> HTTPConnection:
+        if server.startswith("https://"):
+            return HTTPSConnection(server.removeprefix("https://"), timeout=RESPONSE_TIMEOUT_S, context=tls)
+        return HTTPConnection(server.removeprefix("http://"), timeout=RESPONSE_TIMEOUT_S)
+
+    def call(self, path: str, body: Json | None = None) -> Json:
+        """Returns the response. That of a refusal has a `code`."""
+        deadline = time.monotonic() + RETRY_FOR_S
+        while True:
+            node = self._nodes[0]
+            try:
+                node.request("POST" if body else "GET", path, json.dumps(body) if body else None, self._headers)
+                response = node.getresponse()
+                reply: Json = json.loads(response.read())
+                why = f"{reply.get('code')}: {reply.get('detail')}"
+                if response.status in (401, 403):
+                    raise ClusterError(f"{why}. QIANG_TOKEN needs the roles checkout and support")
+                if response.status < 500 and reply.get("code") != "overloaded":
+                    return reply
+            except ssl.SSLCertVerificationError as error:
+                raise ClusterError(f"{node.host}: {error}. QIANG_CA can name your CA's file") from error
+            except (OSError, HTTPException, json.JSONDecodeError) as error:
+                why = str(error)
+            if time.monotonic() > deadline:
+                raise ClusterError(f"no node has served the request. The last was {node.host}:{node.port}: {why}")
+            node.close()
+            self._nodes.append(self._nodes.pop(0))
+            time.sleep(RETRY_PAUSE_S)
+
+    def orders_of(self, promotion_id: str) -> Iterator[Json]:
+        """The orders of a promotion, some of them twice after a failover. An unknown promotion has none."""
+        after: Json = {}
+        while True:
+            page = self.call(f"/v1/orders?{urlencode({'promotion_id': promotion_id, 'limit': 1000} | after)}")
+            code = page.get("code")
+            if code == "orders_moved":
+                after = {}
+                continue
+            if code not in (None, "promotion_not_found"):
+                raise ClusterError(f"cannot list the orders of {promotion_id}: {code}: {page.get('detail')}")
+            yield from page.get("orders", ())
+            if not page.get("next"):
+                return
+            after = {"after": page["next"]}
 
 
 @dataclass
@@ -21,7 +95,19 @@ class Paid:
     ip: str
     channel: str
     keys: dict[str, str]
-    lines: list[Line] = field(default_factory=list)
+    lines: list[Json] = field(default_factory=list)
+
+
+def read_token() -> str | None:
+    """As for the qiang command, @FILE stands for the first token in that file."""
+    token = os.environ.get("QIANG_TOKEN")
+    if not token or not token.startswith("@"):
+        return token
+    lines = [line.strip() for line in Path(token[1:]).read_text(encoding="utf-8-sig").splitlines()]
+    tokens = [line for line in lines if line and not line.startswith("#")]
+    if not tokens:
+        raise ValueError(f"{token[1:]} has no token")
+    return tokens[0]
 
 
 def read_orders(path: str) -> dict[str, Paid]:
@@ -32,44 +118,47 @@ def read_orders(path: str) -> dict[str, Paid]:
                 name.removeprefix("key:"): value for name, value in row.items() if name.startswith("key:") and value
             }
             paid = orders.setdefault(row["order_id"], Paid(row["pin"], row["ip"], row["channel"], keys))
-            total = int(row["total_cents"]) if row["total_cents"] else None
-            paid.lines.append(Line(row["promotion_id"], int(row["quantity"]), total, row["currency"] or None))
+            line: Json = {"promotion_id": row["promotion_id"], "quantity": int(row["quantity"])}
+            if row["total_cents"]:
+                line["total_cents"] = int(row["total_cents"])
+            if row["currency"]:
+                line["currency"] = row["currency"]
+            paid.lines.append(line)
     return orders
 
 
-def agrees(paid: Paid, order: Order) -> bool:
+def agrees(paid: Paid, order: Json) -> bool:
     """Whether qiang has the same units and the same money for each promotion."""
     difference: Counter[tuple[str, str | None]] = Counter()
     for line in paid.lines:
-        difference[line.promotion_id, "units"] += line.quantity
-        difference[line.promotion_id, line.currency] += line.total_cents or 0
-    for item in order.items:
-        price = item.price_cents or 0
-        surcharge = sum(units.quantity * ((units.price_cents or 0) - price) for units in item.added)
-        difference[item.promotion_id, "units"] -= item.quantity
-        difference[item.promotion_id, item.currency] -= item.quantity * price + surcharge
+        difference[line["promotion_id"], "units"] += line["quantity"]
+        difference[line["promotion_id"], line.get("currency")] += line.get("total_cents", 0)
+    for item in order["items"]:
+        price = item.get("price_cents") or 0
+        added = item.get("added") or ()
+        surcharge = sum(units["quantity"] * ((units.get("price_cents") or 0) - price) for units in added)
+        difference[item["promotion_id"], "units"] -= item["quantity"]
+        difference[item["promotion_id"], item.get("currency")] -= item["quantity"] * price + surcharge
     return not any(difference.values())
 
 
-def repair(qiang: Client, order_id: str, paid: Paid) -> str:
-    try:
-        code = qiang.confirm(order_id, items=paid.lines).code
-        if code in ("order_not_found", "not_held", "price_changed", "order_returned"):
-            reserved = qiang.reserve(
-                order_id=order_id, pin=paid.pin, ip=paid.ip, channel=paid.channel, items=paid.lines, keys=paid.keys
-            )
-            code = reserved.code or qiang.confirm(order_id, items=paid.lines).code
-    except ApiError as error:
-        code = error.code
+def repair(qiang: Cluster, order_id: str, paid: Paid) -> str:
+    confirm = (f"/v1/orders/{quote(order_id, safe='')}/confirm", {"items": paid.lines})
+    code = qiang.call(*confirm).get("code")
+    if code in ("order_not_found", "not_held", "price_changed", "order_returned"):
+        grab: Json = {"order_id": order_id, "pin": paid.pin, "ip": paid.ip, "channel": paid.channel}
+        grab |= {"items": paid.lines, "replace": True, "revision": time.time_ns() // 1000}
+        if paid.keys:
+            grab["keys"] = paid.keys
+        code = qiang.call("/v1/grabs", grab).get("code") or qiang.call(*confirm).get("code")
     return f"refused: {code}" if code else "repaired"
 
 
-def compare(qiang: Client, orders: dict[str, Paid], repairs: bool) -> Iterator[tuple[str, str]]:
+def compare(qiang: Cluster, orders: dict[str, Paid], repairs: bool) -> Iterator[tuple[str, str]]:
     """Yields each order that differs, with a finding."""
-    sales = {line.promotion_id for paid in orders.values() for line in paid.lines}
-    existing = sales & {promotion.promotion_id for promotion in qiang.list_promotions()}
-    known = {order.order_id: order for sale in existing for order in qiang.list_orders(promotion_id=sale)}
-    confirmed = {order_id for order_id, order in known.items() if order.state == "confirmed"}
+    sales = {line["promotion_id"] for paid in orders.values() for line in paid.lines}
+    known = {order["order_id"]: order for sale in sales for order in qiang.orders_of(sale)}
+    confirmed = {order_id for order_id, order in known.items() if order["state"] == "confirmed"}
     for order_id in sorted(confirmed - orders.keys()):
         yield order_id, "paid only in qiang"
     # Known orders go first, because they may release units that the lost ones need.
@@ -81,20 +170,22 @@ def compare(qiang: Client, orders: dict[str, Paid], repairs: bool) -> Iterator[t
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, epilog="QIANG_TOKEN and QIANG_CA name a token and a CA file.")
-    parser.add_argument("url", help="a node, such as http://127.0.0.1:7400")
+    epilog = "It reads QIANG_SERVER, QIANG_TOKEN and QIANG_CA as the qiang command does."
+    parser = argparse.ArgumentParser(description=__doc__, epilog=epilog)
+    parser.add_argument("url", nargs="?", help="the nodes, instead of QIANG_SERVER")
     parser.add_argument("file", help="the shop's paid sale lines, as CSV")
     parser.add_argument("--repair", action="store_true", help="reserve and confirm the orders that qiang lacks")
-    arguments, left = parser.parse_args(), 0
+    arguments, left = parser.parse_intermixed_args(), 0
+    servers = arguments.url or os.environ.get("QIANG_SERVER") or "127.0.0.1:7400"
     try:
-        orders, tls = read_orders(arguments.file), ssl.create_default_context(cafile=os.environ.get("QIANG_CA"))
-        with Client([arguments.url], token=os.environ.get("QIANG_TOKEN"), ssl=tls) as qiang:
-            for order_id, finding in compare(qiang, orders, arguments.repair):
-                print(f"{order_id}: {finding}")
-                left += finding != "repaired"
+        orders = read_orders(arguments.file)
+        qiang = Cluster(servers, read_token(), os.environ.get("QIANG_CA") or None)
+        for order_id, finding in compare(qiang, orders, arguments.repair):
+            print(f"{order_id}: {finding}")
+            left += finding != "repaired"
     except KeyError as column:
         parser.error(f"the file has no column {column}")
-    except (OSError, ValueError, QiangError) as error:
+    except (OSError, ValueError, HTTPException, ClusterError) as error:
         parser.error(str(error))
     print(f"Orders that differ: {left}")
     return 1 if left else 0

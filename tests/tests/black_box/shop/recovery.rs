@@ -1,14 +1,15 @@
 //! `examples/recovery/recover.py`, with the file and the output of its page.
 
-use super::{STARTS_WITHIN, blocks, python, read};
-use qiang_tests::{DocExamples, Node, has_python_venv, matches_printed, run_within, skip_missing};
+use super::{ROOT, blocks, read};
+use qiang_tests::{DocExamples, Node, free_port, matches_printed, run, skip_missing, succeeds};
 use serde_json::json;
+use std::process::Command;
 
 const PAGE: &str = "docs/operations/recover-orders.md";
 
 #[test]
 fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
-    if !has_python_venv() {
+    if !succeeds("python3", &["--version"]) {
         return skip_missing("python3-venv");
     }
     let node = Node::start();
@@ -22,12 +23,12 @@ fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
     node.grab("o-2", "bob").of("watch", 1).granted();
     let file = node.scratch("paid.csv");
     std::fs::write(&file, blocks(PAGE, "csv").concat()).expect("a file");
+    // The first node of the list is dead.
+    let servers = format!("127.0.0.1:{},http://{}", free_port(), node.http_address());
     let recover = |repairs: bool| {
-        let mut command = python("examples/recovery/recover.py");
-        command
-            .arg(format!("http://{}", node.http_address()))
-            .arg(&file);
-        run_within(command.args(repairs.then_some("--repair")), STARTS_WITHIN)
+        let mut command = Command::new(format!("{ROOT}/examples/recovery/recover.py"));
+        command.env("QIANG_SERVER", &servers);
+        run(command.arg(&file).args(repairs.then_some("--repair")))
     };
     let mut confirmed = Vec::new();
     for block in DocExamples::parse(&read(PAGE)).blocks {
@@ -51,4 +52,7 @@ fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
     let listed = "o-5: paid only in qiang\no-1: paid with other lines\nOrders that differ: 2\n";
     assert_eq!(recover(true).stdout, listed);
     assert_eq!(watch.number("confirmed"), 7);
+    let mut with_url = Command::new(format!("{ROOT}/examples/recovery/recover.py"));
+    with_url.arg(format!("http://{}", node.http_address()));
+    assert_eq!(run(with_url.arg("--repair").arg(&file)).stdout, listed);
 }
