@@ -328,15 +328,22 @@ test_systemd() {
 
 # Runs the manual's pages for incidents, each on a new cluster.
 test_incidents() {
-    local runbook home=$CARGO_TARGET_DIR/incidents
+    local runbook
     run_cargo build --workspace --bin qiang --bin qiang-load
-    mkdir -p "$home"
-    for runbook in hold_expiry rehearsal salvage restore_until split_brain primary lost_uplink; do
-        timeout --foreground --signal KILL 10m env -i unshare --mount-proc --net --pid --kill-child \
-            bash -e tests/machines/stand-ins.sh "production; $runbook" "$CARGO_TARGET_DIR/debug/qiang" "$PWD" "$home" \
-            '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2' || die "the runbook $runbook has failed"
+    for runbook in hold_expiry rehearsal salvage restore_until split_brain primary lost_uplink living_machine dead_archiver dead_site; do
+        on_stand_ins "production; $runbook"
     done
+    on_stand_ins three_zones
     echo "the runbooks work"
+}
+
+# Usage: on_stand_ins COMMANDS
+on_stand_ins() {
+    local home=$CARGO_TARGET_DIR/incidents
+    mkdir -p "$home"
+    timeout --foreground --signal KILL 20m env -i unshare --mount-proc --net --pid --kill-child \
+        bash -e tests/machines/stand-ins.sh "$1" "$CARGO_TARGET_DIR/debug/qiang" "$PWD" "$home" \
+        '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4 10.2.0.1' || die "the runbook '$1' has failed"
 }
 
 # Runs the directed schedules and the test of determinism with more seeds than the gate.

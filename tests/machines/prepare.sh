@@ -14,7 +14,7 @@ mkdir -p "$root"/{repo/partial,root/.ssh,etc/systemd/system/chrony.service.d,low
 apt_get update
 apt_get install adduser apt-utils ca-certificates curl dbus iproute2 jq openssh-server procps systemd systemd-container \
     systemd-sysv tzdata
-apt_get --download-only --option Dir::Cache::archives=/repo install chrony mariadb-server nginx prometheus
+apt_get --download-only --option Dir::Cache::archives=/repo install chrony mariadb-server nginx prometheus python3
 apt_get clean
 in_root sh -c 'cd /repo && apt-ftparchive packages . >Packages'
 in_root ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519

@@ -4,7 +4,8 @@
 # cluster that `production` makes. stand-ins.sh and systemd.sh provide the machines.
 
 : "${repository:?}"
-machines= # "Go to production" sets it.
+machines= # admin.env sets it.
+archiver=10.1.0.2
 orders=()
 
 die() { echo "FAILED: $*" >&2 && exit 1; }
@@ -63,25 +64,53 @@ sell() {
 await_archive() {
     local started=$SECONDS
     is_archived() {
-        curl -s http://10.1.0.2:7420/metrics |
+        curl -s "http://$archiver:7420/metrics" |
             awk -v most=$((SECONDS - started - 1)) '/^qiang_archive_lag_seconds/ { ok = $2 < most } END { exit !ok }'
     }
     eventually is_archived
 }
 
-# Usage: production [INIT_FLAGS]
+# Usage: production [SED_SCRIPT]
 production() {
-    page production "s|^qiang init .*|& ${1:-}|; s/^qiang check/eventually is_healthy/"
+    page production "s/^qiang check/eventually is_healthy/; ${1:-}"
     printf 'CHECK\n%s\nCHECK\n' "$(<checked)"
-    fails ssh root@10.0.0.1 grep expect /etc/qiang/node.toml
+    cannot_found
     qiang promo create phone --quantity 4321 --sku phone --yes
     sell
 }
 
+cannot_found() {
+    local m
+    fails grep -r ^expect cluster
+    for m in $machines; do ssh "root@$m" '! grep -r ^expect /etc/qiang'; done
+}
+
+# Usage: units VERB MACHINE...
+units() {
+    local m
+    for m in "${@:2}"; do ssh "root@$m" systemctl "$1" qiang; done
+}
+
+# Usage: destroy MACHINE... They lose their power, and never return.
+destroy() {
+    local m
+    for m in "$@"; do
+        ssh -o ServerAliveInterval=1 "root@$m" systemctl poweroff --force --force || true
+        eventually is_dead "$m"
+    done
+}
+
+is_dead() { ! ssh -o ConnectTimeout=2 "root@$1" true; }
+
+# Usage: scrapes UP ALL. Prometheus has this many targets.
+scrapes() {
+    eventually prints "\"$1\"]" curl -s 'localhost:9090/api/v1/query?query=sum(up)'
+    eventually prints "\"$2\"]" curl -s 'localhost:9090/api/v1/query?query=count(up)'
+}
+
 # Usage: rotate NAME FILE. Gives a reader a new token, and revokes its old one.
 rotate() {
-    qiang token new "$1-2" --role feed --append-to cluster/tokens >next.token
-    ssh root@10.1.0.2 "cat >$2" <next.token
+    qiang token new "$1-2" --role feed --append-to cluster/tokens >"cluster/$archiver/$2"
     page 'tokens#Install the token file'
     sed -i "/^$1 /d" cluster/tokens
     page 'tokens#Install the token file'
@@ -89,16 +118,19 @@ rotate() {
 
 tokens() {
     echo typo >>cluster/tokens
-    fails page 'tokens#Install the token file'
-    eventually prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
-    fails page restart
-    eventually ssh root@10.0.0.1 qiang health
+    prints '10.0.0.1/tokens, line' page 'tokens#Install the token file'
+    fails page 'restart#Restart a cluster without downtime'
+    ssh root@10.0.0.1 '! grep typo /etc/qiang/tokens'
     sed -i /^typo/d cluster/tokens
 
+    # An edit on a machine is not overwritten unasked, and does not keep a change from the other machines.
+    fails ssh root@10.0.0.1 'echo typo >>/etc/qiang/tokens; systemctl reload qiang'
+    eventually prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
     page 'tokens#Issue a token' >li.token
-    machines=10.0.0.1 page 'tokens#Install the token file'
+    prints 'not installed on: 10.0.0.1$' page 'tokens#Install the token file'
     eventually prints 'FAILED +tokens +the nodes .1. and .2, 3, 4.' qiang check
-    rotate archiver /etc/qiang/archive.token
+    cluster/install.sh --overwrite 10.0.0.1
+    rotate archiver archive.token
     qiang token show --token @li.token --server https://10.1.0.2:7400
     await_archive
     eventually is_healthy
@@ -114,13 +146,14 @@ certificates() {
     fails cmp -s before.pem cluster/10.0.0.1/node.pem
     is_served 10.0.0.1
     # Another node's certificate has the shared name too.
-    install_certificate_of() {
-        scp "cluster/$1"/node.{pem,key} root@10.0.0.1:
-        ssh root@10.0.0.1 "install -g qiang -m 640 node.pem node.key /etc/qiang && systemctl reload qiang"
-    }
-    fails install_certificate_of 10.0.0.2
+    mkdir own
+    cp cluster/10.0.0.1/node.{pem,key} own
+    cp cluster/10.0.0.2/node.{pem,key} cluster/10.0.0.1
+    fails cluster/install.sh 10.0.0.1
+    cp own/* cluster/10.0.0.1
     is_served 10.0.0.1
-    install_certificate_of 10.0.0.1
+    cluster/install.sh 10.0.0.1
+    eventually is_healthy
 }
 
 # A visitor's request. It has a token, which nginx must not pass on.
@@ -129,11 +162,12 @@ visit() { curl -si -H 'Host: shop.example' -H "Authorization: Bearer $(<cluster/
 visit_twice() { visit "$1" >/dev/null && visit "$1"; }
 
 cdn() {
-    local m n
-    for m in $machines; do
-        blocks toml guides/cdn | sed 1d | ssh "root@$m" "sed -i '/^\[http]/r /dev/stdin' /etc/qiang/node.toml"
-    done
-    page restart
+    local n
+    blocks toml guides/cdn | sed 1d >public.toml
+    sed -i '/^\[http]/r public.toml' cluster/*/node.toml
+    cluster/install.sh --restart 10.0.0.1
+    eventually prints 'FAILED +settings +.*availability_public: .1. true, .2, 3, 4. false' qiang check
+    page 'restart#Restart a cluster without downtime'
     apt install --yes nginx
     blocks nginx guides/cdn >/etc/nginx/conf.d/qiang.conf
     cp cluster/authority.pem .
@@ -175,11 +209,36 @@ recovery() {
     qiang raft wait --nodes 4
 }
 
+# The script runs in the shell of admin.env, with nothing but the package and Python.
+recover_orders() {
+    local status=0
+    command -v python3 || apt install --yes python3
+    qiang promo create watch --quantity 5 --yes
+    printf '%s\n' order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency lost/1,ann,203.0.113.1,web,watch,2,, >paid.csv
+    /usr/share/qiang/recover.py paid.csv || status=$?
+    ((status == 1))
+    /usr/share/qiang/recover.py paid.csv --repair
+    eventually prints '"confirmed":2,' qiang promo get watch -o json
+}
+
+# Every machine is as new, and is installed from the directory again. The nodes must wait for a restore.
+reinstallation() {
+    local m
+    for m in $machines; do
+        ssh "root@$m" 'systemctl disable --now qiang qiang-archive qiang-sink; find /etc/qiang /var/lib/qiang -mindepth 1 -delete'
+    done
+    page 'production#Start the nodes'
+    cannot_found
+    for m in $machines; do
+        eventually prints 'no peer has a cluster, and this node founds none' qiang raft status --server "https://$m:7400"
+    done
+}
+
 # The restored cluster must be the usual one, and its first node must survive a restart.
 start_restored() {
     page 'restore#Start the nodes'
     eventually prints 'ok +redundancy +voters: 2 in a, 2 in b' qiang check
-    machines=10.1.0.2 page restart
+    cluster/install.sh --restart 10.1.0.2
     sell
 }
 
@@ -202,21 +261,83 @@ undo_call_off() {
     start_restored
 }
 
-membership() {
-    page 'membership#Add a node'
-    eventually prints '"6"]' curl -s 'localhost:9090/api/v1/query?query=sum(up)'
-    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/'
-    machines=${machines/10.1.0.1/10.1.0.3}
-    eventually is_healthy
+# The machine of node 4, the archiver and the sink dies. Its successor must have the CDN guide's settings too.
+dead_machine() {
+    destroy 10.1.0.2
     sell
+    page 'membership#Add a node'
+    prints 'not safe to restart a node: node 4' qiang raft wait --nodes 5 --timeout 3
+    prints 'not installed on: 10.1.0.2$' cluster/install.sh
+    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/' 1
+    archiver=10.1.0.3
+    sell
+    await_archive
+    eventually has_order "${orders[-1]}"
+    scrapes 6 6
+    eventually is_healthy
+    fails grep -rwF --exclude-dir=replaced 10.1.0.2 cluster
 }
 
 # ---- Incidents: each starts on a new cluster ------------------------------------------------------------------
 
-# Usage: units VERB MACHINE...
-units() {
-    local m
-    for m in "${@:2}"; do ssh "root@$m" systemctl "$1" qiang; done
+living_machine() {
+    sink
+    page 'membership#Move the archiver and the sink'
+    ssh root@10.1.0.2 '! systemctl is-active qiang-archive && ! systemctl is-active qiang-sink && ! ls /etc/qiang/{archive,sink}.*'
+    archiver=10.0.0.2
+    page 'membership#Add a node'
+    scrapes 7 7
+    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/; /--archiver/d'
+    sell
+    await_archive
+    eventually has_order "${orders[-1]}"
+    scrapes 6 6
+    eventually is_healthy
+}
+
+dead_archiver() {
+    sink
+    sed -i '/^\[http]/a availability_public = true' cluster/*/node.toml
+    page 'restart#Restart a cluster without downtime'
+    dead_machine
+}
+
+dead_site() {
+    sink
+    destroy 10.1.0.1 10.1.0.2
+    eventually page 'disaster-recovery#Loss of a data centre' 's/--dc b/--dc a --yes/'
+    sell
+    page 'membership#Replace a data centre' '' 1
+    archiver=10.0.0.2
+    await_archive
+    eventually has_order "${orders[-1]}"
+    page 'membership#Replace a data centre' '' 2
+    scrapes 6 6
+    eventually is_healthy
+
+    # The new site alone must have every order, and admin.env must lead to it.
+    sell
+    destroy 10.0.0.1 10.0.0.2
+    eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
+    sell
+}
+
+# This one makes its own cluster. The leader's zone dies, and sales continue without an operator.
+three_zones() {
+    production "s/^qiang init .*/$(sed -n 's/^    qiang init/qiang init/p' "$repository/docs/operations/production.md")/"
+    archiver=10.1.0.1
+    destroy 10.0.0.1
+    sell
+    await_archive
+    qiang raft remove-node 1 --yes
+    qiang init cluster --remove-node 10.0.0.1
+    page 'membership#Add a node' 's/b=10.1.0.3/a=10.0.0.2/; s/10.1.0.3/10.0.0.2/; s/--node 5/--node 4/'
+    cluster/install.sh
+    # shellcheck disable=SC1091
+    . cluster/admin.env
+    qiang raft wait --nodes 3
+    destroy 10.1.0.1
+    sell
 }
 
 # Usage: cart ORDER [ITEM]
@@ -355,18 +476,20 @@ lost_uplink() {
 
 # ---- These need a real systemd ------------------------------------------------------------------------------
 
-# The cluster runs the previous release, and the folder `new` has the package under test.
+# The previous release has made the cluster and its directory, and the folder `new` has the package under test.
 upgrade() {
     local m process
-    for m in $machines; do blocks toml operations/upgrade | ssh "root@$m" 'cat >>/etc/qiang/node.toml'; done
+    for m in $machines; do blocks toml operations/upgrade >>"cluster/$m/node.toml"; done
     mkdir old
     mv qiang_*.deb old
     cp new/* .
     process=$(ssh root@10.0.0.1 systemctl show --property MainPID qiang)
-    page 'upgrade#Rolling upgrade'
+    page 'upgrade#Rolling upgrade' '' 1
+    prints 'not installed on: 10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2' page 'upgrade#Rolling upgrade' '' 2
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
-    page restart
-    prints 'warning +tokens +unknown for node' qiang check
+    page 'upgrade#Rolling upgrade' 's/$/ --overwrite/' 2
+    page 'production#Start monitoring'
+    prints 'warning +settings +unknown for node' qiang check
     sell
 
     # Without a package, a rollback replaces only the binary.
@@ -376,12 +499,10 @@ upgrade() {
     qiang raft wait
     ssh root@10.0.0.1 systemctl reload qiang
     page 'upgrade#Roll back'
-    page restart
     sell
 
     rm before-upgrade.qiang
     page 'upgrade#Rolling upgrade'
-    page restart
     qiang raft finalize-upgrade --yes
     eventually is_healthy
 }
@@ -392,7 +513,7 @@ failed_starts() {
     ssh root@10.0.0.1 'systemctl stop qiang; mv CURRENT /var/lib/qiang/db'
     local m
     for m in $machines; do ssh "root@$m" systemctl stop qiang; done
-    page start-stop
+    page 'restart#Start or stop one node'
     ssh root@10.0.0.1 qiang health --live
     fails ssh root@10.0.0.1 qiang health
     for m in $machines; do ssh "root@$m" systemctl start qiang; done
@@ -407,16 +528,24 @@ restore() {
     start_restored
 }
 
-sql() {
-    has_order() { prints "^$1$" mariadb -Ne 'SELECT order_id FROM qiang.orders'; }
+has_order() { prints "^$1$" mariadb -Ne 'SELECT order_id FROM qiang.orders'; }
+
+# The database is on the operator's machine.
+sink() {
+    local own
+    own=$(ip -brief -4 address show scope global | awk -F '[ /]+' '{ print $3 }')
     apt install --yes mariadb-server
     sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf
     systemctl restart mariadb
     mariadb -e "CREATE DATABASE qiang; GRANT ALL ON qiang.* TO qiang@'%' IDENTIFIED BY 'secret'"
-    ssh root@10.1.0.2 "echo 10.0.0.9 db.example >>/etc/hosts; sed -i 's/^#\(.*PASSWORD=\)/\1secret/' /etc/qiang/sink.env
-        systemctl enable --now qiang-sink"
+    page '../guides/sinks#Run as a systemd service' "s/db.example/$own/; s|^editor|sed -i 's/^#.*PASSWORD=/QIANG_DATABASE_PASSWORD=secret/'|"
+    database=mysql://qiang@$own/qiang
     eventually has_order "${orders[-1]}"
-    rotate sink /etc/qiang/sink.token
+}
+
+sql() {
+    sink
+    rotate sink sink.token
     page 'backup#Single backup'
     qiang grab --order lost --pin bob --ip 203.0.113.9 phone:1
     eventually has_order lost
@@ -431,15 +560,21 @@ sql() {
     eventually has_order "${orders[-1]}"
 
     page 'restore#Stop the old cluster'
-    page rebuild-from-sql
+    page rebuild-from-sql "s|mysql://[^ ]*|$database|"
     start_restored
+    reconcile
+}
+
+reconcile() {
     page reconcile-sql '' 1
     eventually has_order "${orders[-1]}"
+    page reconcile-sql '' 2
 }
 
 all_runbooks() {
-    production '--sink mysql://qiang@db.example/qiang'
+    repository=$repository/old production
     local step
-    for step in upgrade failed_starts tokens certificates cdn sql recovery restore undo_call_off membership; do "$step"; done
+    for step in upgrade failed_starts tokens certificates cdn sql recovery recover_orders restore undo_call_off reconcile \
+        dead_machine reinstallation; do "$step"; done
     echo "the runbooks work, and all ${#orders[@]} paid orders have survived"
 }

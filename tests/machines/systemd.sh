@@ -27,6 +27,7 @@ package() {
     install -D --strip "$1" tree/usr/bin/qiang
     install -D -m 644 -t tree/usr/lib/systemd/system "$2"/*.service
     install -D -m 644 -t tree/etc/qiang "$2"/{node.toml,archive.env}
+    install -D -t tree/usr/share/qiang "$repository/examples/recovery/recover.py"
     install -D -t tree/DEBIAN "$2"/post{inst,rm}
     printf '/etc/qiang/%s\n' node.toml archive.env >tree/DEBIAN/conffiles
     printf '%s\n' 'Package: qiang' "Version: $3" 'Architecture: all' 'Maintainer: test' 'Description: test' >tree/DEBIAN/control
@@ -106,9 +107,9 @@ exec {lock}>lock
 flock "$lock"
 prepare_once
 rm -rf --one-file-system machines share
-mkdir -p machines share/packages/new
-git -C "$repository" archive "$4" server/package | tar --extract --directory share
-package "$old" share/server/package 1 share/packages
+mkdir -p machines share/packages/new share/old
+git -C "$repository" archive "$4" server/package docs/operations/production.md | tar --extract --directory share/old
+package "$old" share/old/server/package 1 share/packages
 package "$new" "$repository/server/package" 2 share/packages/new
 cp -r "$repository/docs" "$here/runbooks.sh" share
 

@@ -11,79 +11,124 @@ use serde_json::json;
 use super::output::Output;
 use crate::init::{self, Host, Machine};
 
+const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"];
+
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("action").required(true)),
+    group(ArgGroup::new("action")),
+    group(ArgGroup::new("change").required(true).multiple(true)
+        .args(["node", "archiver", "sink", "add_node", "remove_node", "renew", "refresh"])),
     after_help = "Example:\n  qiang init cluster --node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1 --node b=10.1.0.2\n  \
-    qiang init cluster --add-node b=10.1.0.3\n  qiang init cluster --remove-node 10.1.0.1\n  qiang init cluster --renew\n\n\
-    Offline. The directory gets one folder for each machine, whose files belong into /etc/qiang there. Keep\n\
-    the directory secret: it holds the key of the certificate authority, and the admin token."
+    qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1 --archiver 10.1.0.1\n  \
+    qiang init cluster --add-node b=10.1.0.3\n  qiang init cluster --remove-node 10.1.0.1\n  \
+    qiang init cluster --archiver 10.0.0.2\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
+    Offline. The directory gets one folder for each machine, and the script install.sh, which installs them.\n\
+    A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the\n\
+    certificate authority, and the admin token."
 )]
 pub(crate) struct InitArgs {
     /// The directory for the cluster's files
     #[arg(value_name = "DIRECTORY")]
     dir: PathBuf,
     /// A node of a new cluster: its data centre, and the IP address or name by which nodes and
-    /// clients reach it. Repeat it for each node. The first node's data centre leads
+    /// clients reach it. Repeat it for each node. The first node's data centre leads. The data
+    /// centre of a third site is `witness`
     #[arg(long, value_name = "DC=HOST", group = "action")]
     node: Vec<Machine>,
-    /// The machine that runs the archiver and the sink; defaults to that of the last node
-    #[arg(long, value_name = "HOST", conflicts_with_all = ["add_node", "remove_node", "renew"])]
+    /// The machine that runs the archiver and the sink; defaults to that of the last node. Without
+    /// --node, move them there
+    #[arg(long, value_name = "HOST", conflicts_with_all = OTHER_CHANGES)]
     archiver: Option<Host>,
-    /// Also write the settings of a sink that copies the orders to this database
-    #[arg(long, value_name = "DATABASE", value_parser = database, conflicts_with_all = ["add_node", "remove_node", "renew"])]
+    /// Also write the settings of a sink that copies the orders to this database, or of a sink for
+    /// a `webhook`. Without --node, add it to the existing cluster
+    #[arg(long, value_name = "DATABASE", value_parser = destination, conflicts_with_all = OTHER_CHANGES)]
     sink: Option<String>,
     /// Write the folder of one more node, which joins the running cluster
     #[arg(long, value_name = "DC=HOST", group = "action")]
     add_node: Option<Machine>,
-    /// Remove a machine from the directory's files; the old ones move to the folder `replaced`.
-    /// The running cluster is not changed
+    /// Remove a node from the directory's files. The running cluster is not changed
     #[arg(long, value_name = "HOST", group = "action")]
     remove_node: Option<Host>,
-    /// Issue a new certificate for every node; the old ones move to the folder `replaced`
+    /// Issue a new certificate for every node
     #[arg(long, group = "action")]
     renew: bool,
+    /// After an upgrade, write this version's alerts and install.sh
+    #[arg(long, group = "action")]
+    refresh: bool,
 }
 
 /// Validates the address, and keeps it as it was written.
-fn database(text: &str) -> Result<String, String> {
-    text.parse::<DatabaseUrl>().map(|_| text.to_owned())
+fn destination(text: &str) -> Result<String, String> {
+    if text != init::WEBHOOK {
+        text.parse::<DatabaseUrl>()?;
+    }
+    Ok(text.to_owned())
+}
+
+/// Changes the directory. Returns the changed files, and what to do next.
+fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
+    let dir = &args.dir;
+    let install = dir.join(init::INSTALL).display().to_string();
+    let with_package = format!("{install} --package qiang_*.deb");
+    let complete_sink = match args.sink.as_deref() {
+        Some(init::WEBHOOK) => "Put the webhook's URL and secret into sink.env. ",
+        Some(_) => "Put the database password into sink.env. ",
+        None => "",
+    };
+    if let Some(last) = args.node.last() {
+        let readers = args.archiver.as_ref().unwrap_or(&last.host);
+        let written = init::create(dir, &args.node, readers, args.sink.as_deref())?;
+        let next = format!("{complete_sink}Run `{with_package}` to start the cluster.");
+        return Ok((written, next));
+    }
+    if let Some(node) = &args.add_node {
+        let (written, id) = init::add_node(dir, node)?;
+        let wait = id.map(|id| format!(", and then `qiang raft wait --node {id}`"));
+        let next = format!(
+            "Run `{with_package} {}`{}.",
+            node.host,
+            wait.unwrap_or_default()
+        );
+        return Ok((written, next));
+    }
+    if let Some(host) = &args.remove_node {
+        let next = format!(
+            "If `qiang raft status` still lists the node, run `qiang raft remove-node`. Then run `{install}`."
+        );
+        return Ok((init::remove_node(dir, host)?, next));
+    }
+    let mut written = Vec::new();
+    if let Some(host) = &args.archiver {
+        written.extend(init::move_readers(dir, host)?);
+    }
+    if let Some(destination) = &args.sink {
+        written.extend(init::add_sink(dir, destination)?);
+    }
+    if args.renew {
+        written.extend(init::renew(dir)?);
+    }
+    if args.refresh {
+        written.extend(init::refresh(dir)?);
+    }
+    Ok((written, format!("{complete_sink}Run `{install}`.")))
 }
 
 pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {
-    let (written, next) = if let Some(last) = args.node.last() {
-        let readers = args.archiver.as_ref().unwrap_or(&last.host);
-        let written = init::create(&args.dir, &args.node, readers, args.sink.as_deref())?;
-        let sink = if args.sink.is_some() {
-            " and qiang-sink"
-        } else {
-            ""
-        };
-        let next = format!(
-            "Install each machine's files in its /etc/qiang, and start the unit qiang there. On {readers}, start qiang-archive{sink}."
-        );
-        (written, next)
-    } else if let Some(node) = &args.add_node {
-        let next = format!(
-            "Install the files of {} in its /etc/qiang, and start the unit qiang there. Give Prometheus its new target file.",
-            node.host
-        );
-        (init::add_node(&args.dir, node)?, next)
-    } else if let Some(host) = &args.remove_node {
-        let next = format!(
-            "Install the changed files on their machines, and delete Prometheus' file qiang-node-{host}.yml. If `qiang raft status` still lists the node, run `qiang raft remove-node`."
-        );
-        (init::remove_node(&args.dir, host)?, next)
-    } else {
-        let next =
-            "Install each node.pem in its machine's /etc/qiang. The nodes reload it by themselves.";
-        (init::renew(&args.dir)?, next.to_owned())
-    };
+    let (written, mut next) = change(args)?;
+    if !args.dir.join(init::INSTALL).exists() {
+        let dir = args.dir.display();
+        next = format!("First run `qiang init {dir} --refresh`, which writes the script. {next}");
+    }
+    for warning in init::warnings(&args.dir) {
+        print_stderr(format_args!("warning: {warning}"));
+    }
     let paths: Vec<_> = written.iter().map(|path| path.to_string_lossy()).collect();
     if out.is_json() {
         return out.json(&json!({"files": paths}).to_string());
     }
-    out.text(&paths.join("\n"))?;
+    if !paths.is_empty() {
+        out.text(&paths.join("\n"))?;
+    }
     print_stderr(next);
     Ok(())
 }

@@ -1,14 +1,21 @@
 //! A set of new files below one directory.
 //!
-//! Invariant: only [`replace`] changes an existing file. Only the owner can read what is written.
+//! Invariant: only [`NewFiles::update`] changes or removes a file, and it keeps the old content.
+//! Only the owner can read what is written.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use qiang_programs::program::{AtomicFile, Failure};
+
+use super::settings::without_expect;
+
+/// The folder of the files that a change has replaced or removed.
+pub(super) const REPLACED: &str = "replaced";
 
 /// Each file, by its relative path.
 #[derive(Debug, Default)]
@@ -55,6 +62,48 @@ impl NewFiles {
         }
         Ok(paths)
     }
+
+    /// Writes the files over any existing ones, and then removes the `gone` ones in their order.
+    /// Returns the paths of the files that differed.
+    pub(super) fn update(mut self, dir: &Path, gone: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
+        self.0.retain(|path, file| !file.is_at(&dir.join(path)));
+        let (mut kept, kept_in) = (NewFiles::default(), replaced_now());
+        for name in self.0.keys().chain(gone) {
+            let path = dir.join(name);
+            if path.exists() && !path.is_symlink() {
+                // Settings that are taken back from here must not found a second cluster.
+                kept.add(kept_in.join(name), without_expect(&read(&path)?));
+            }
+        }
+        kept.write(dir)?;
+        for (name, file) in &self.0 {
+            let path = dir.join(name);
+            match file {
+                NewFile::Text(content) if path.exists() => replace(&path, content)?,
+                _ => create(&path, file).map_err(|error| unwritable(&path, &error))?,
+            }
+        }
+        for path in gone.iter().map(|name| dir.join(name)) {
+            if path.symlink_metadata().is_ok() {
+                fs::remove_file(&path).map_err(|error| unwritable(&path, &error))?;
+            }
+        }
+        Ok(self.0.keys().map(|name| dir.join(name)).collect())
+    }
+}
+
+/// A new folder for replaced files, relative to the cluster's directory.
+pub(super) fn replaced_now() -> PathBuf {
+    let now = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
+    Path::new(REPLACED).join(now.to_string())
+}
+
+fn mode_for(content: &str) -> u32 {
+    if content.starts_with("#!") {
+        0o700
+    } else {
+        0o600
+    }
 }
 
 fn create(path: &Path, new: &NewFile) -> io::Result<()> {
@@ -71,16 +120,18 @@ fn create(path: &Path, new: &NewFile) -> io::Result<()> {
     let mut file = options
         .write(true)
         .create_new(true)
-        .mode(0o600)
+        .mode(mode_for(content))
         .open(path)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()
 }
 
 /// Replaces the content of a file atomically.
-pub(super) fn replace(path: &Path, content: &str) -> Result<(), Failure> {
+fn replace(path: &Path, content: &str) -> Result<(), Failure> {
     let next = AtomicFile::create(path)?;
+    let mode = Permissions::from_mode(mode_for(content));
     let written = next.file().write_all(content.as_bytes());
+    let written = written.and_then(|()| next.file().set_permissions(mode));
     written.map_err(|error| unwritable(path, &error))?;
     next.replace(path)
 }

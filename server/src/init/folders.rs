@@ -3,7 +3,7 @@
 //! Invariant: an id goes to one host only. A node with the id of an unreachable member replaces
 //! that member, so a shared id would let one machine evict another.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -20,6 +20,8 @@ pub(super) struct NodeFolder {
     /// `None` if the cluster has assigned it.
     id: Option<u64>,
     peers: Vec<String>,
+    /// Every setting of the file, by name.
+    settings: BTreeMap<String, String>,
 }
 
 /// The folders in `dir`, sorted by name.
@@ -48,13 +50,43 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
             let id = settings
                 .is_set("node.id")
                 .then_some(settings.config.node.id);
+            let given = settings.given();
             let (dc, peers) = (settings.config.node.dc, settings.config.discovery.peers.0);
             let machine = Machine { dc, host };
-            nodes.push(NodeFolder { machine, id, peers });
+            nodes.push(NodeFolder {
+                machine,
+                id,
+                peers,
+                settings: given,
+            });
         }
     }
     nodes.sort_by_key(|node| node.id.unwrap_or(u64::MAX));
     Ok(nodes)
+}
+
+/// The machines of the nodes in `dir`.
+pub(super) fn read_machines(dir: &Path) -> Result<Vec<Machine>, Failure> {
+    Ok(read_nodes(dir)?.into_iter().map(|it| it.machine).collect())
+}
+
+/// The settings that a new node takes over: those that all `nodes` have with the same value, unless
+/// they belong to one machine or need a file of its folder.
+pub(super) fn common_settings(nodes: &[NodeFolder]) -> BTreeMap<String, String> {
+    let Some(first) = nodes.first() else {
+        return BTreeMap::new();
+    };
+    let own_address = format!("{}:", first.machine.host);
+    let mut common = first.settings.clone();
+    common.retain(|name, value| {
+        let is_own = name.starts_with("node.")
+            || name.starts_with("discovery.")
+            || name.ends_with(".advertise")
+            || name.ends_with(".listen") && value.contains(&own_address);
+        let needs_secret = value.contains("/etc/qiang/") || value.contains("<hidden>");
+        !is_own && !needs_secret && nodes.iter().all(|it| it.settings.get(name) == Some(value))
+    });
+    common
 }
 
 /// The id of a machine that is added. A machine that returns gets its former id, so that it

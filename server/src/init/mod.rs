@@ -1,10 +1,11 @@
 //! `qiang init`: writes the settings, certificates and tokens of a production cluster.
 //!
 //! The directory has one folder for each machine, named after its host, whose files belong into
-//! `/etc/qiang`. Beside them are the folder `prometheus`, the CA and the operator's tokens.
+//! `/etc/qiang`. Beside them are the folder `prometheus`, the CA, the operator's tokens, and the
+//! script that installs the folders.
 //!
 //! Invariants:
-//! - No content is lost. A renewal and a removal keep what they replace in the folder `replaced`.
+//! - No content is lost. Each change keeps what it replaces in the folder `replaced`.
 //! - The CA's key is in no machine's folder, and a token is only in the folder that needs it.
 //! - There is one list of tokens, to which each node's folder links. So no folder can bring back a
 //!   token that was revoked.
@@ -13,13 +14,14 @@ mod authority;
 mod files;
 mod folders;
 mod machine;
+mod prometheus;
+mod readers;
 mod settings;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use jiff::Timestamp;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_raft::WITNESS_DC;
@@ -27,18 +29,22 @@ use qiang_server::auth::{Role, generate_token};
 use rcgen::KeyPair;
 
 use self::authority::{Authority, generate_key};
-use self::files::{NewFiles, read, replace, unwritable};
-use self::folders::{id_for, read_nodes, subfolders};
+use self::files::{NewFiles, REPLACED, read, replaced_now, unwritable};
+use self::folders::{common_settings, id_for, read_machines, read_nodes, subfolders};
 pub(crate) use self::machine::{Host, Machine};
+use self::readers::{ARCHIVER_SETTINGS, SINK_SETTINGS};
+pub(crate) use self::readers::{add_sink, move_to as move_readers};
 use self::settings::Start;
+pub(crate) use self::settings::WEBHOOK;
 
 const AUTHORITY_KEY: &str = "authority.key";
 const AUTHORITY_CERTIFICATE: &str = "authority.pem";
 const TOKENS: &str = "tokens";
-const PROMETHEUS: &str = "prometheus";
+const ADMIN_SETTINGS: &str = "admin.env";
+const PROMETHEUS: &str = prometheus::FOLDER;
 
-/// The folder of the files that a renewal or a removal has replaced.
-const REPLACED: &str = "replaced";
+/// The name of the script that installs the folders.
+pub(crate) const INSTALL: &str = "install.sh";
 
 /// What every node of the cluster shares.
 struct Credentials {
@@ -55,7 +61,7 @@ pub(crate) fn create(
 ) -> Result<Vec<PathBuf>, Failure> {
     if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::Usage(format!(
-            "{} is not empty, so nothing was written. To change its cluster, use --add-node, --remove-node or --renew",
+            "{} is not empty, so nothing was written. To change its cluster, use --add-node, --remove-node, --archiver, --sink, --renew or --refresh without --node",
             dir.display()
         )));
     }
@@ -79,28 +85,73 @@ pub(crate) fn create(
         files.add(path, &credentials.authority_certificate);
     }
     for (id, node) in (1..).zip(nodes) {
-        add_node_files(&mut files, &credentials, node, nodes, Start::Found { id })?;
+        let text = settings::node(node, nodes, Start::Found { id });
+        add_node_files(&mut files, &credentials, &node.host, text)?;
     }
     files.add(
-        format!("{readers}/archive.env"),
+        format!("{readers}/{ARCHIVER_SETTINGS}"),
         settings::archiver(readers, nodes),
     );
     if let Some(database) = database {
         files.add(
-            format!("{readers}/sink.env"),
+            format!("{readers}/{SINK_SETTINGS}"),
             settings::sink(readers, nodes, database),
         );
     }
-    let scrapes = settings::prometheus(readers, database.is_some());
-    files.add(format!("{PROMETHEUS}/prometheus.yml"), scrapes);
-    files.add(format!("{PROMETHEUS}/qiang-alerts.yml"), settings::ALERTS);
+    prometheus::add_configuration(&mut files);
+    prometheus::add_readers(&mut files, readers, database.is_some());
+    add_files_of_this_version(&mut files);
     let absolute = std::path::absolute(dir).map_err(|error| unwritable(dir, &error))?;
-    files.add("admin.env", settings::admin(&absolute, nodes));
+    files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes));
     files.write(dir)
 }
 
-/// Writes the folder of a node that joins the cluster in `dir`.
-pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<Vec<PathBuf>, Failure> {
+fn add_files_of_this_version(files: &mut NewFiles) {
+    files.add(INSTALL, include_str!("install.sh"));
+    prometheus::add_alerts(files);
+}
+
+/// Brings a directory that another version wrote up to date. Returns the changed files.
+pub(crate) fn refresh(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    read(&dir.join(AUTHORITY_CERTIFICATE))?;
+    let nodes = read_machines(dir)?;
+    let mut files = changed_lists(dir, &nodes, &[], |text| settings::with_nodes(text, &nodes))?;
+    add_files_of_this_version(&mut files);
+    if let [home] = &readers::homes(dir)?[..] {
+        prometheus::convert(&mut files, dir, home)?;
+        prometheus::add_readers(&mut files, home, readers::has_sink(dir, home));
+    }
+    files.update(dir, &[])
+}
+
+/// The files that list the nodes, after `change`. Those in `gone` are left out.
+fn changed_lists(
+    dir: &Path,
+    nodes: &[Machine],
+    gone: &[PathBuf],
+    change: impl Fn(&str) -> String,
+) -> Result<NewFiles, Failure> {
+    let mut files = NewFiles::default();
+    if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
+        files.add(
+            ADMIN_SETTINGS,
+            settings::with_machines(&change(&text), nodes),
+        );
+    }
+    for folder in subfolders(dir)? {
+        for file in ["node.toml", ARCHIVER_SETTINGS, SINK_SETTINGS] {
+            let name = Path::new(folder.file_name().unwrap_or_default()).join(file);
+            if folder.join(file).exists() && !gone.contains(&name) {
+                files.add(name, change(&read(&folder.join(file))?));
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// Writes the folder of a node that joins the cluster in `dir`, and adds its address to the other
+/// files. Returns the changed files, and the node's id unless the cluster assigns it.
+pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<(Vec<PathBuf>, Option<u64>), Failure> {
     let credentials = read_credentials(dir)?;
     // The new folder links to this file.
     read(&dir.join(TOKENS))?;
@@ -111,18 +162,24 @@ pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<Vec<PathBuf>, Failu
         }
     }
     let id = id_for(node, &current, &removed)?;
+    let common = common_settings(&current);
     let mut nodes: Vec<Machine> = current.into_iter().map(|it| it.machine).collect();
     nodes.push(node.clone());
     check_layout(&nodes)?;
     let mut files = NewFiles::default();
-    add_node_files(&mut files, &credentials, node, &nodes, Start::Join { id })?;
-    files.write(dir)
+    let text = settings::node(node, &nodes, Start::Join { id });
+    let text = settings::with_settings(&text, &common);
+    add_node_files(&mut files, &credentials, &node.host, text)?;
+    let mut written = files.write(dir)?;
+    let lists = changed_lists(dir, &nodes, &[], |text| settings::with_nodes(text, &nodes))?;
+    written.extend(lists.update(dir, &[])?);
+    Ok((written, id))
 }
 
 /// Removes a node's files from `dir`, and its address from the other files. Returns the changed
 /// files. The settings go last, so an interrupted removal can be repeated.
 pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failure> {
-    let all = read_nodes(dir)?.into_iter().map(|it| it.machine);
+    let all = read_machines(dir)?.into_iter();
     let (own, nodes): (Vec<Machine>, Vec<Machine>) = all.partition(|it| it.host == *host);
     if own.is_empty() {
         return Err(Failure::Usage(format!(
@@ -131,55 +188,30 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
         )));
     }
     check_layout(&nodes)?;
-    let mut gone = vec![dir.join(format!("{PROMETHEUS}/qiang-node-{host}.yml"))];
-    let folder = dir.join(host.to_string());
-    if folder.join("archive.env").exists() {
+    let mut gone = vec![prometheus::node_file(host)];
+    let folder = PathBuf::from(host.to_string());
+    if readers::homes(dir)?.contains(host) {
         print_stderr(format_args!(
-            "{} keeps the archiver's files",
-            folder.display()
+            "{host} keeps the archiver's files. To move them, run `qiang init {} --archiver HOST`",
+            dir.display()
         ));
     } else {
         gone.push(folder.join(AUTHORITY_CERTIFICATE));
     }
     gone.extend([TOKENS, "node.key", "node.pem", "node.toml"].map(|name| folder.join(name)));
-    gone.retain(|path| path.exists());
-    let mut lists = vec![dir.join("admin.env")];
-    for folder in subfolders(dir)? {
-        lists.extend(["node.toml", "archive.env", "sink.env"].map(|name| folder.join(name)));
-    }
-    let names_node = |text: String| settings::names_node(&text, host);
-    lists.retain(|path| !gone.contains(path) && read(path).is_ok_and(names_node));
-
-    let (mut kept, kept_in) = (NewFiles::default(), replaced_now());
-    for path in gone.iter().chain(&lists).filter(|path| !path.is_symlink()) {
-        let name = path
-            .strip_prefix(dir)
-            .expect("it was joined to the directory");
-        kept.add(kept_in.join(name), read(path)?);
-    }
-    kept.write(dir)?;
-    for path in &lists {
-        let text = settings::without_node(&read(path)?, host, &nodes);
-        replace(path, &text)?;
-        if names_node(text) {
+    let without = |text: &str| {
+        let text = settings::without_node(text, host, &nodes);
+        for line in text.lines().filter(|line| settings::names_node(line, host)) {
             print_stderr(format_args!(
-                "warning: {} still names {host}",
-                path.display()
+                "warning: this line still names {host}: {line}"
             ));
         }
-    }
-    for path in &gone {
-        fs::remove_file(path).map_err(|error| unwritable(path, &error))?;
-    }
+        text
+    };
+    let written = changed_lists(dir, &nodes, &gone, without)?.update(dir, &gone)?;
     // The folder stays if it has other files.
-    let _ = fs::remove_dir(folder);
-    Ok(lists)
-}
-
-/// A new folder for replaced files, relative to the cluster's directory.
-fn replaced_now() -> PathBuf {
-    let now = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
-    Path::new(REPLACED).join(now.to_string())
+    let _ = fs::remove_dir(dir.join(folder));
+    Ok(written)
 }
 
 /// Issues a new certificate for every node in `dir`. The keys stay, so one file changes per node.
@@ -189,7 +221,7 @@ pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut kept = NewFiles::default();
     let mut renewed = NewFiles::default();
     let mut paths = Vec::new();
-    for host in read_nodes(dir)?.into_iter().map(|it| it.machine.host) {
+    for Machine { host, .. } in read_machines(dir)? {
         let key = read_key(&dir.join(format!("{host}/node.key")))?;
         let path = format!("{host}/node.pem");
         renewed.add(&path, authority.issue(&host, &key)?);
@@ -221,25 +253,33 @@ fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<St
     let sink = has_sink.then(|| ("sink", Role::Feed, format!("{readers}/sink.token")));
     let mut lines = String::new();
     for (name, role, path) in always.into_iter().chain(sink) {
-        let (token, line) = generate_token(name, role.into())
-            .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
-        files.add(path, token + "\n");
-        lines += &(line + "\n");
+        lines += &add_token(files, name, role, path)?;
     }
     Ok(lines)
+}
+
+/// Adds the file of a new token. Returns its line for the nodes' token file.
+fn add_token(
+    files: &mut NewFiles,
+    name: &str,
+    role: Role,
+    path: String,
+) -> Result<String, Failure> {
+    let (token, line) = generate_token(name, role.into())
+        .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
+    files.add(path, token + "\n");
+    Ok(line + "\n")
 }
 
 fn add_node_files(
     files: &mut NewFiles,
     credentials: &Credentials,
-    node: &Machine,
-    all: &[Machine],
-    start: Start,
+    host: &Host,
+    settings: String,
 ) -> Result<(), Failure> {
-    let host = &node.host;
     let key = generate_key()?;
     for (name, content) in [
-        ("node.toml", settings::node(node, all, start)),
+        ("node.toml", settings),
         ("node.pem", credentials.authority.issue(host, &key)?),
         ("node.key", key.serialize_pem()),
         (
@@ -250,8 +290,7 @@ fn add_node_files(
         files.add(format!("{host}/{name}"), content);
     }
     files.link(format!("{host}/{TOKENS}"), format!("../{TOKENS}"));
-    let target = settings::prometheus_target(host);
-    files.add(format!("{PROMETHEUS}/qiang-node-{host}.yml"), target);
+    prometheus::add_node(files, host);
     Ok(())
 }
 
@@ -263,15 +302,56 @@ fn check_layout(nodes: &[Machine]) -> Result<(), Failure> {
             return Err(Failure::Usage(format!("{host} already has a node")));
         }
     }
-    let mut centres: BTreeSet<&str> = nodes.iter().map(|node| node.dc.as_str()).collect();
-    centres.remove(WITNESS_DC);
-    if !(1..=2).contains(&centres.len()) {
-        return Err(Failure::Usage(format!(
-            "a cluster has one or two data centres, not {}. A node in a third place is written as {WITNESS_DC}=HOST",
-            centres.len()
-        )));
+    let mut centres: Vec<&Machine> = Vec::new();
+    for node in nodes.iter().filter(|node| node.dc != WITNESS_DC) {
+        if centres.iter().all(|first| first.dc != node.dc) {
+            centres.push(node);
+        }
     }
-    Ok(())
+    match centres[..] {
+        [] => Err(Failure::Usage(format!(
+            "a cluster has one or two data centres, beside any {WITNESS_DC}"
+        ))),
+        [one, other, Machine { dc, host }, ..] => Err(Failure::Usage(format!(
+            "a cluster has one or two data centres, here {} and {}. For a third site, write {WITNESS_DC}={host} instead of {dc}={host}. \
+            To replace a data centre, first remove its nodes with --remove-node",
+            one.dc, other.dc
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// What is unwise about the machines in `dir`, although they can form a cluster.
+pub(crate) fn warnings(dir: &Path) -> Vec<String> {
+    let nodes = read_machines(dir).unwrap_or_default();
+    let homes = readers::homes(dir).unwrap_or_default();
+    let is_archiving_witness =
+        |node: &&Machine| node.dc == WITNESS_DC && homes.contains(&node.host);
+    let archiver = nodes.iter().find(is_archiving_witness).map(|node| {
+        format!(
+            "a witness cannot restore the archive that {} keeps. Move the archiver with `qiang init {} --archiver HOST`",
+            node.host,
+            dir.display()
+        )
+    });
+    uneven_sites(&nodes).into_iter().chain(archiver).collect()
+}
+
+/// A warning if there is a witness, but the cluster cannot lose each single site.
+fn uneven_sites(nodes: &[Machine]) -> Option<String> {
+    let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in nodes {
+        let count = voters.entry(&node.dc).or_default();
+        *count = (*count + 1).min(2);
+    }
+    voters.remove(WITNESS_DC)?;
+    let all = voters.values().sum::<usize>() + 1;
+    let (dc, _) = voters
+        .iter()
+        .find(|(_, count)| 2 * (all - **count) <= all)?;
+    Some(format!(
+        "the loss of data centre {dc} would stop sales, despite the witness. Give both data centres one node each, or two each"
+    ))
 }
 
 fn check_folder_name(host: &Host) -> Result<(), Failure> {

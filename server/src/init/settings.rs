@@ -1,16 +1,17 @@
 //! The text of the settings files. They name the paths that the Debian package uses.
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::machine::{Host, Machine};
 
-const HTTP_PORT: u16 = 7400;
-const SINK_METRICS_PORT: u16 = 7410;
-const ARCHIVER_METRICS_PORT: u16 = 7420;
+pub(super) const HTTP_PORT: u16 = 7400;
+pub(super) const SINK_METRICS_PORT: u16 = 7410;
+pub(super) const ARCHIVER_METRICS_PORT: u16 = 7420;
 pub(super) const PEER_PORT: u16 = 7500;
 
-pub(super) const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
+/// The value of `--sink` for a webhook, whose URL the operator adds to the flags.
+pub(crate) const WEBHOOK: &str = "webhook";
 
 /// How a node gets its cluster.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +61,43 @@ peers = {peers}
     )
 }
 
+/// Adds each of `settings` that the text of [`node`] lacks.
+pub(super) fn with_settings(text: &str, settings: &BTreeMap<String, String>) -> String {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    for (name, value) in settings {
+        let (section, key) = name.split_once('.').expect("a setting has a section");
+        let heading = format!("[{section}]");
+        if !lines.contains(&heading) {
+            lines.extend([String::new(), heading.clone()]);
+        }
+        let start = lines.iter().take_while(|line| **line != heading).count();
+        let end = start
+            + lines[start..]
+                .iter()
+                .take_while(|it| !it.is_empty())
+                .count();
+        let assignment = format!("{key} = ");
+        if !lines[start..end]
+            .iter()
+            .any(|it| it.starts_with(&assignment))
+        {
+            lines.insert(end, assignment + value);
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+fn is_expect(line: &str) -> bool {
+    line.split_once('=')
+        .is_some_and(|(key, _)| key.trim() == "expect")
+}
+
+pub(super) fn without_expect(text: &str) -> String {
+    text.split_inclusive('\n')
+        .filter(|line| !is_expect(line))
+        .collect()
+}
+
 fn peers(nodes: &[Machine]) -> String {
     let peers: Vec<String> = nodes
         .iter()
@@ -87,6 +125,42 @@ pub(super) fn without_node(text: &str, removed: &Host, nodes: &[Machine]) -> Str
     text.split_inclusive('\n').map(update).collect()
 }
 
+/// Appends the missing `nodes` to each list that names one of them. The other entries keep their
+/// places, because a node without an id derives one from its place.
+pub(super) fn with_nodes(text: &str, nodes: &[Machine]) -> String {
+    // The founders must cover most of their list, so it stays until the cluster exists.
+    let may_found = text.lines().any(is_expect);
+    let update = |line: &str| {
+        let (named, missing): (Vec<_>, Vec<_>) =
+            (nodes.iter().cloned()).partition(|node| names_node(line, &node.host));
+        if named.is_empty() || missing.is_empty() {
+            return line.to_owned();
+        }
+        let whole = line.trim_end();
+        let key = whole.split('=').next().unwrap_or_default();
+        match (key, whole.strip_suffix("\"]")) {
+            ("peers ", Some(open)) if !may_found => {
+                format!("{open}\", {}\n", &peers(&missing)[1..])
+            }
+            ("QIANG_SERVER" | "export QIANG_SERVER", _) if !whole.contains('#') => {
+                let open = whole.trim_end_matches(['\'', '"']);
+                format!("{open},{}{}\n", servers(&missing), &whole[open.len()..])
+            }
+            _ => line.to_owned(),
+        }
+    };
+    text.split_inclusive('\n').map(update).collect()
+}
+
+/// Sets the variable `machines` in `admin.env`. The manual's commands use it.
+pub(super) fn with_machines(text: &str, nodes: &[Machine]) -> String {
+    let hosts: Vec<String> = nodes.iter().map(|node| node.host.to_string()).collect();
+    let machines = format!("machines={}", quoted(&hosts.join(" ")));
+    let others = text.lines().filter(|line| !line.starts_with("machines="));
+    let lines: Vec<&str> = others.chain([machines.as_str()]).collect();
+    lines.join("\n") + "\n"
+}
+
 /// `archive.env`, for an archiver on `host`.
 pub(super) fn archiver(host: &Host, nodes: &[Machine]) -> String {
     format!(
@@ -99,14 +173,22 @@ pub(super) fn archiver(host: &Host, nodes: &[Machine]) -> String {
 }
 
 /// `sink.env`, for a sink on `host`.
-pub(super) fn sink(host: &Host, nodes: &[Machine], database: &str) -> String {
+pub(super) fn sink(host: &Host, nodes: &[Machine], destination: &str) -> String {
+    let (secret, flags) = if destination == WEBHOOK {
+        (
+            "QIANG_WEBHOOK_SECRET",
+            "--feed changes --state webhook.state",
+        )
+    } else {
+        ("QIANG_DATABASE_PASSWORD", "--create-tables")
+    };
     format!(
         "# Settings of the systemd unit qiang-sink.\n{}\
-         #QIANG_DATABASE_PASSWORD=\n\
+         #{secret}=\n\
          SINK_DESTINATION={}\n\
-         SINK_FLAGS=--create-tables --metrics {}\n",
+         SINK_FLAGS={flags} --metrics {}\n",
         connection(nodes, "sink.token"),
-        quoted(database),
+        quoted(destination),
         host.wildcard(SINK_METRICS_PORT)
     )
 }
@@ -121,12 +203,13 @@ fn connection(nodes: &[Machine], token_file: &str) -> String {
 /// `admin.env`, which connects the command line in a shell. `dir` is an absolute path.
 pub(super) fn admin(dir: &Path, nodes: &[Machine]) -> String {
     let file = |name| quoted(&dir.join(name).to_string_lossy());
-    format!(
+    let connection = format!(
         "export QIANG_SERVER={}\nexport QIANG_TOKEN=@{}\nexport QIANG_CA={}\n",
         quoted(&servers(nodes)),
         file("admin.token"),
         file("authority.pem"),
-    )
+    );
+    with_machines(&connection, nodes)
 }
 
 fn servers(nodes: &[Machine]) -> String {
@@ -137,39 +220,4 @@ fn servers(nodes: &[Machine]) -> String {
 /// Quotes a word for a shell or for systemd.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-/// `prometheus.yml`. Each node has a [file of its own](prometheus_target), so that a new node
-/// changes no existing file.
-pub(super) fn prometheus(archiver: &Host, has_sink: bool) -> String {
-    let mut text = "\
-# Scrapes every process of one qiang cluster. The alerts depend on the names of the jobs.
-rule_files: [qiang-alerts.yml]
-
-scrape_configs:
-  - job_name: qiang
-    scrape_interval: 5s
-    scheme: https
-    tls_config: {ca_file: qiang-authority.pem}
-    authorization: {credentials_file: qiang.token}
-    file_sd_configs:
-      - files: [qiang-node-*.yml]
-"
-    .to_owned();
-    let sink = has_sink.then_some(("sink", SINK_METRICS_PORT));
-    for (job, port) in [("archiver", ARCHIVER_METRICS_PORT)]
-        .into_iter()
-        .chain(sink)
-    {
-        let target = archiver.with_port(port);
-        let _ = write!(
-            text,
-            "  - job_name: {job}\n    scrape_interval: 5s\n    static_configs:\n      - targets: [{target:?}]\n"
-        );
-    }
-    text
-}
-
-pub(super) fn prometheus_target(node: &Host) -> String {
-    format!("- targets: [{:?}]\n", node.with_port(HTTP_PORT))
 }

@@ -19,7 +19,14 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
     let dir = home.path().join("cluster");
     for (flags, cause) in [
         ("--node a=one --node b=one", "already has a node"),
-        ("--node a=one --node b=two --node c=three", "one or two"),
+        (
+            "--node a=one --node b=two --node c=three",
+            "write witness=three instead of c=three",
+        ),
+        ("--node witness=one", "one or two"),
+        ("--archiver one", "authority.pem"),
+        ("--refresh", "authority.pem"),
+        ("--refresh --archiver one", "cannot be used with"),
         ("--node a=10.0.0.1:7400", "without a port"),
         ("--node a=one --sink oracle://db", "--sink"),
         ("--node a=nodes.qiang.invalid", "share this name"),
@@ -42,8 +49,16 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
     assert!(before.concat().contains(r#"targets: ["spare:7410"]"#));
     init(&dir, flags).fails_naming(2, &["not empty"]);
     init(&dir, "--add-node b=one").fails_naming(2, &["already has a node"]);
-    init(&dir, "--add-node b=spare").ok();
     assert_eq!(files(), before);
+    init(&dir, "--add-node b=spare").ok();
+    let without_spare = |text: &String| {
+        let text = text.replace(",https://spare:7400", "");
+        text.replace("fd00::2 spare'", "fd00::2'")
+    };
+    assert_eq!(
+        files().iter().map(without_spare).collect::<Vec<_>>(),
+        before
+    );
     let added = fs::read_to_string(dir.join("spare/node.toml")).expect("its settings");
     assert!(
         added.contains("[fd00::2]:7500") && !added.contains("expect"),
@@ -82,20 +97,21 @@ fn add(dir: &Path, dc: &str, host: &str) -> Option<u64> {
 fn no_two_machines_get_the_same_id() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let dir = home.path().join("cluster");
-    let edit = |script: &str, file: &str| {
-        run(Command::new("sed").args(["-i", script]).arg(dir.join(file))).ok();
-    };
     init(&dir, "--node a=one --node b=two").ok();
     assert_eq!(add(&dir, "a", "three"), Some(3));
     // Version 0.3.0 left the id of an added node to the cluster.
-    edit("/^id = /d", "three/node.toml");
+    edit(&dir, "/^id = /d", "three/node.toml");
     assert_eq!(add(&dir, "b", "four"), Some(4));
     init(&dir, "--remove-node four").ok();
     assert_eq!(add(&dir, "b", "five"), Some(5));
     assert_eq!(add(&dir, "b", "four"), Some(4), "it replaces itself");
     fs::remove_dir_all(dir.join("one")).expect("its folder");
+    run(Command::new("find")
+        .arg(dir.join("replaced"))
+        .args(["-path", "*/one/*", "-delete"]))
+    .ok();
     assert_eq!(add(&dir, "a", "one"), None, "the cluster knows its address");
-    edit("s/^id = 5/id = 4/", "five/node.toml");
+    edit(&dir, "s/^id = 5/id = 4/", "five/node.toml");
     init(&dir, "--add-node a=six").fails_naming(2, &["both have the id 4"]);
 }
 
@@ -107,18 +123,14 @@ fn a_removed_machine_is_only_in_the_replaced_files() {
     init(&dir, &format!("{nodes} --sink mysql://q@db/q")).ok();
     add(&dir, "a", "10.0.0.11");
     init(&dir, "--remove-node 10.0.0.1").ok();
-    let naming = |host| {
-        let flags = ["-rlwF", "--exclude-dir=replaced", host];
-        run(Command::new("grep").args(flags).arg(&dir)).stdout
-    };
-    assert_eq!(naming("10.0.0.1"), "");
+    assert_eq!(naming(&dir, "10.0.0.1"), "");
     for file in [
         "admin.env",
         "archive.env",
         "sink.env",
         "110.0.0.1/node.toml",
     ] {
-        assert!(naming("10.0.0.11").contains(file), "{file}");
+        assert!(naming(&dir, "10.0.0.11").contains(file), "{file}");
     }
     assert!(!dir.join("10.0.0.1").exists());
     init(&dir, "--remove-node 10.0.0.1").fails_naming(2, &["has no node on"]);
@@ -126,4 +138,175 @@ fn a_removed_machine_is_only_in_the_replaced_files() {
     assert!(dir.join("110.0.0.1/archive.token").exists());
     assert_eq!(init(&dir, "--renew").ok().lines().count(), 1);
     init(&dir, "--remove-node 10.0.0.11").exits(2);
+}
+
+fn text(dir: &Path, file: &str) -> String {
+    fs::read_to_string(dir.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+}
+
+fn edit(dir: &Path, script: &str, file: &str) {
+    run(Command::new("sed").args(["-i", script]).arg(dir.join(file))).ok();
+}
+
+/// The files outside `replaced` that contain this word.
+fn naming(dir: &Path, word: &str) -> String {
+    let flags = ["-rlwF", "--exclude-dir=replaced", word];
+    run(Command::new("grep").args(flags).arg(dir)).stdout
+}
+
+#[test]
+fn the_archiver_and_the_sink_move_with_their_secrets() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    init(
+        &dir,
+        "--node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1",
+    )
+    .ok();
+    init(&dir, "--sink mysql://q@db/q").ok();
+    init(&dir, "--sink webhook").fails_naming(2, &["has a sink already"]);
+    assert!(text(&dir, "tokens").contains("\nsink feed "));
+    let flag = "/^SINK_FLAGS/s|$| --password-file /etc/qiang/db.password|";
+    edit(&dir, flag, "10.1.0.1/sink.env");
+    fs::write(dir.join("10.1.0.1/db.password"), "secret").expect("a file");
+    let names = ["archive.token", "sink.token", "db.password", "sink.env"];
+    let files = |host: &str| names.map(|name| text(&dir, &format!("{host}/{name}")));
+    let before = files("10.1.0.1");
+
+    init(&dir, "--archiver 10.0.0.2").ok();
+    assert_eq!(files("10.0.0.2"), before);
+    assert_eq!(
+        fs::read_dir(dir.join("10.1.0.1"))
+            .expect("a folder")
+            .count(),
+        5,
+        "a node's files"
+    );
+    assert_eq!(init(&dir, "--archiver 10.0.0.2").ok(), "");
+
+    init(&dir, "--remove-node 10.0.0.2").ok();
+    init(&dir, "--archiver fd00::9").ok();
+    assert_eq!(naming(&dir, "10.0.0.2"), "");
+    assert!(!dir.join("10.0.0.2").exists());
+    assert_eq!(files("fd00::9")[..3], before[..3]);
+    assert_eq!(
+        text(&dir, "fd00::9/authority.pem"),
+        text(&dir, "authority.pem")
+    );
+    assert!(text(&dir, "fd00::9/archive.env").contains("--metrics [::]:7420"));
+    assert!(text(&dir, "prometheus/qiang-archiver.yml").contains("[fd00::9]:7420"));
+    assert!(text(&dir, "prometheus/qiang-sink.yml").contains("[fd00::9]:7410"));
+}
+
+#[test]
+fn an_added_node_gets_the_common_settings_and_is_in_every_list() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    init(&dir, "--node a=one --node b=two").ok();
+    for (host, budget) in [("one", 1_u64 << 32), ("two", 1 << 33)] {
+        let file = format!("{host}/node.toml");
+        edit(
+            &dir,
+            "/^expect/d; /^.http/a availability_public = true",
+            &file,
+        );
+        let more = format!("[log]\naccess_sample = 7\n[memory]\nbudget_bytes = {budget}\n");
+        fs::write(dir.join(&file), text(&dir, &file) + &more).expect("a file");
+    }
+    assert_eq!(add(&dir, "b", "three"), Some(3));
+    let mut print = Command::new(binary());
+    print.args(["serve", "--print-config", "--config"]);
+    let settings = run(print.arg(dir.join("three/node.toml")));
+    for line in [
+        "availability_public = true",
+        "access_sample = 7",
+        "budget_bytes = 0",
+        r#"advertise = "three:7500""#,
+        r#"dc = "b""#,
+    ] {
+        assert!(settings.ok().contains(&format!("\n{line}")), "{line}");
+    }
+    assert!(text(&dir, "one/node.toml").contains(r#""two:7500", "three:7500"]"#));
+    assert!(text(&dir, "two/archive.env").contains("two:7400,https://three:7400\n"));
+    let admin = text(&dir, "admin.env");
+    assert!(
+        admin.contains("https://three:7400'\n") && admin.ends_with("machines='one two three'\n")
+    );
+}
+
+#[test]
+fn init_warns_if_a_witness_cannot_make_up_for_every_site() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    for (flags, weak_site) in [
+        ("--node a=one --node b=two --node witness=three", None),
+        ("--add-node b=four", Some("b")),
+        ("--add-node a=five", None),
+        ("--add-node a=learner", None),
+        ("--remove-node two", Some("a")),
+    ] {
+        let done = init(&dir, flags);
+        done.ok();
+        let warning = done.stderr.split_once("the loss of data centre ");
+        assert_eq!(warning.map(|(_, rest)| &rest[..1]), weak_site, "{done}");
+    }
+    let advice = "a witness cannot restore";
+    assert!(init(&dir, "--refresh").stderr.contains(advice));
+    assert!(!init(&dir, "--archiver four").stderr.contains(advice));
+}
+
+/// `tests/data/init` has what releases wrote, without the keys, the tokens and the alerts.
+#[test]
+fn a_directory_of_an_earlier_release_is_refreshed() {
+    for release in ["0.3.0", "0.4.0"] {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let dir = home.path().join("cluster");
+        init(
+            &dir,
+            "--node a=10.0.0.1 --node b=10.1.0.2 --sink mysql://q@db/q",
+        )
+        .ok();
+        add(&dir, "b", "10.1.0.3");
+        let generated = [
+            "install.sh",
+            "prometheus/qiang-archiver.yml",
+            "prometheus/qiang-sink.yml",
+            "prometheus/qiang-alerts.yml",
+            "prometheus/prometheus.yml",
+            "10.1.0.2/archive.env",
+            "10.1.0.2/sink.env",
+        ];
+        let fresh = generated.map(|file| text(&dir, file));
+        fs::remove_dir_all(dir.join("replaced")).expect("a folder");
+        for file in &generated[..3] {
+            fs::remove_file(dir.join(file)).expect("a file");
+        }
+        fs::write(dir.join(generated[3]), "old alerts").expect("a file");
+        let old = format!("{}/data/init/{release}/.", env!("CARGO_MANIFEST_DIR"));
+        run(Command::new("cp").args(["-r", &old]).arg(&dir)).ok();
+
+        assert!(init(&dir, "--renew").stderr.contains("--refresh"));
+        init(&dir, "--refresh").ok();
+        assert_eq!(generated.map(|file| text(&dir, file)), fresh);
+        assert!(text(&dir, "admin.env").ends_with("machines='10.0.0.1 10.1.0.2 10.1.0.3'\n"));
+        run(Command::new(dir.join("install.sh")).arg("--help")).ok();
+        run(Command::new("grep")
+            .args(["-r", "old alerts"])
+            .arg(dir.join("replaced")))
+        .ok();
+        assert_eq!(init(&dir, "--refresh").ok(), "");
+
+        assert_eq!(add(&dir, "a", "10.0.0.2"), Some(4));
+        init(&dir, "--remove-node 10.1.0.2").ok();
+        init(&dir, "--archiver 10.1.0.3").ok();
+        assert_eq!(naming(&dir, "10.1.0.2"), "");
+        let founding = ["-rl", "^expect"];
+        assert_eq!(
+            run(Command::new("grep")
+                .args(founding)
+                .arg(dir.join("replaced")))
+            .stdout,
+            ""
+        );
+    }
 }

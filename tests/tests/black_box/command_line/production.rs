@@ -12,11 +12,11 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 
-/// Functions of `tests/machines/runbooks.sh`. `./dev nightly systemd` runs all of them.
-const RUNBOOKS: &str = "production; tokens; cdn; recovery";
+/// Functions of `tests/machines/runbooks.sh`. `./dev nightly` runs the others.
+const RUNBOOKS: &str = "production; tokens; cdn; recovery; recover_orders; reinstallation";
 
 #[test]
-fn fifteen_commands_make_a_cluster_on_which_the_runbooks_work() {
+fn seven_commands_make_a_cluster_on_which_the_runbooks_work() {
     if !Path::new("/usr/sbin/nginx").exists() {
         return skip_missing("nginx-light");
     }
@@ -24,7 +24,7 @@ fn fifteen_commands_make_a_cluster_on_which_the_runbooks_work() {
         return skip_missing("prometheus");
     }
     let commands: String = examples(PAGE).into_iter().map(|it| it.commands).collect();
-    assert!(commands.lines().count() <= 15 && !commands.contains("&&"));
+    assert!(commands.lines().count() <= 7 && !commands.contains("&&"));
     let home = tempfile::tempdir().expect("a temporary directory");
     let _permit = ClusterPermit::acquire();
     let mut unshare = Command::new("unshare");

@@ -1,0 +1,136 @@
+//! The archiver and the sink, which run on one machine.
+//!
+//! Invariant: their settings are the last to leave a folder, so an interrupted move can be
+//! repeated.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use qiang_programs::program::Failure;
+use qiang_server::auth::Role;
+
+use super::files::{NewFiles, read};
+use super::folders::{read_machines, subfolders};
+use super::machine::Host;
+use super::settings::{self, ARCHIVER_METRICS_PORT, SINK_METRICS_PORT};
+use super::{AUTHORITY_CERTIFICATE, TOKENS, add_token, check_folder_name, prometheus};
+
+pub(super) const ARCHIVER_SETTINGS: &str = "archive.env";
+pub(super) const SINK_SETTINGS: &str = "sink.env";
+
+/// The machines whose folders have the settings of an archiver or a sink.
+pub(super) fn homes(dir: &Path) -> Result<Vec<Host>, Failure> {
+    let mut folders = subfolders(dir)?;
+    folders.retain(|it| it.join(ARCHIVER_SETTINGS).exists() || it.join(SINK_SETTINGS).exists());
+    let host = |folder: &PathBuf| folder.file_name()?.to_str()?.parse().ok();
+    Ok(folders.iter().filter_map(host).collect())
+}
+
+fn only(dir: &Path, homes: &[Host]) -> Result<Host, Failure> {
+    let dir = dir.display();
+    match homes {
+        [home] => Ok(home.clone()),
+        [] => Err(Failure::Usage(format!(
+            "no folder in {dir} has {ARCHIVER_SETTINGS}. Take the archiver's folder from a copy of the directory"
+        ))),
+        [one, other, ..] => Err(Failure::Usage(format!(
+            "in {dir}, both {one} and {other} have an archiver or a sink, so change their files by hand"
+        ))),
+    }
+}
+
+pub(super) fn has_sink(dir: &Path, host: &Host) -> bool {
+    dir.join(format!("{host}/{SINK_SETTINGS}")).exists()
+}
+
+/// The names of the files in `/etc/qiang` that a settings file uses, such as a password's.
+fn files_named_in(text: &str) -> impl Iterator<Item = &str> {
+    let is_end = |c: char| !c.is_alphanumeric() && !"._-".contains(c);
+    let tails = text.split("/etc/qiang/").skip(1);
+    tails.filter_map(move |tail| tail.split(is_end).next())
+}
+
+/// Gives the files of the archiver and the sink to `to`. Returns the changed files.
+pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
+    check_folder_name(to)?;
+    let certificate = read(&dir.join(AUTHORITY_CERTIFICATE))?;
+    let mut homes = homes(dir)?;
+    if homes == std::slice::from_ref(to) {
+        return Ok(Vec::new());
+    }
+    homes.retain(|home| home != to);
+    let from = only(dir, &homes)?;
+    let old = |name: &str| Path::new(&from.to_string()).join(name);
+    let (mut files, mut used, mut own) = (NewFiles::default(), BTreeSet::new(), Vec::new());
+    for (name, port) in [
+        (SINK_SETTINGS, SINK_METRICS_PORT),
+        (ARCHIVER_SETTINGS, ARCHIVER_METRICS_PORT),
+    ] {
+        if dir.join(old(name)).exists() {
+            let text = read(&dir.join(old(name)))?;
+            used.extend(files_named_in(&text).map(str::to_owned));
+            let text = text.replace(&from.wildcard(port), &to.wildcard(port));
+            let text = text.replace(&from.with_port(port), &to.with_port(port));
+            files.add(format!("{to}/{name}"), text);
+            own.push(old(name));
+        }
+    }
+    used.retain(|name| name != AUTHORITY_CERTIFICATE && dir.join(old(name)).is_file());
+    for name in &used {
+        files.add(format!("{to}/{name}"), read(&dir.join(old(name)))?);
+    }
+    let certificate_path = format!("{to}/{AUTHORITY_CERTIFICATE}");
+    if !dir.join(&certificate_path).exists() {
+        files.add(certificate_path, certificate);
+    }
+    let mut written = files.write(dir)?;
+
+    let mut targets = NewFiles::default();
+    prometheus::convert(&mut targets, dir, &from)?;
+    prometheus::add_readers(&mut targets, to, has_sink(dir, to));
+    used.insert(AUTHORITY_CERTIFICATE.to_owned());
+    if let Ok(node) = read(&dir.join(old("node.toml"))) {
+        used.retain(|name| !files_named_in(&node).any(|needed| needed == name));
+    }
+    let gone: Vec<PathBuf> = used.iter().map(|name| old(name)).chain(own).collect();
+    written.extend(targets.update(dir, &gone)?);
+    // The folder stays if it has other files.
+    let _ = fs::remove_dir(dir.join(from.to_string()));
+    Ok(written)
+}
+
+/// Gives the archiver's machine a sink, with a token of its own. Returns the changed files.
+pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Failure> {
+    let mut tokens = read(&dir.join(TOKENS))?;
+    let host = only(dir, &homes(dir)?)?;
+    if has_sink(dir, &host) {
+        return Err(Failure::Usage(format!(
+            "the cluster has a sink already. To change it, edit {}/{host}/{SINK_SETTINGS}",
+            dir.display()
+        )));
+    }
+    let names: Vec<&str> = tokens
+        .lines()
+        .filter_map(|it| it.split_whitespace().next())
+        .collect();
+    let numbered = (2..=names.len() + 1).map(|number| format!("sink-{number}"));
+    let mut candidates = std::iter::once("sink".to_owned()).chain(numbered);
+    let name = candidates.find(|name| !names.contains(&name.as_str()));
+    let name = name.expect("there are more candidates than names");
+
+    let mut files = NewFiles::default();
+    if !tokens.is_empty() && !tokens.ends_with('\n') {
+        tokens.push('\n');
+    }
+    tokens += &add_token(&mut files, &name, Role::Feed, format!("{host}/sink.token"))?;
+    files.add(TOKENS, tokens);
+    prometheus::convert(&mut files, dir, &host)?;
+    prometheus::add_readers(&mut files, &host, true);
+    let text = settings::sink(&host, &read_machines(dir)?, destination);
+    let mut written = files.update(dir, &[])?;
+    let mut last = NewFiles::default();
+    last.add(format!("{host}/{SINK_SETTINGS}"), text);
+    written.extend(last.write(dir)?);
+    Ok(written)
+}
