@@ -50,7 +50,7 @@ groups:
           summary: "{{ $labels.job }} is failing grabs with {{ $labels.result }}"
 
       - alert: QiangConfirmsFail
-        expr: sum by (job, result) (increase(qiang_order_updates_total{operation="confirm", result=~"overloaded|unavailable|outcome_unknown"}[1m])) > 0
+        expr: sum by (job, result) (increase(qiang_order_updates_total{operation=~"confirm|settle", result=~"overloaded|unavailable|outcome_unknown"}[1m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} is failing payment confirmations with {{ $labels.result }}"

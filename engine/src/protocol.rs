@@ -136,6 +136,12 @@ pub const KEY_OWNERS: u16 = 16;
 /// Grabs with `replace`, confirms with items, and call-offs that stop late payments.
 pub const CHECKOUT: u16 = 17;
 
+/// A payment is settled by one command.
+pub const SETTLE: u16 = 18;
+
+/// The keys of a held order can change. Older nodes would derive no event from such a record.
+pub const KEY_CHANGES: u16 = 18;
+
 /// A forwarded list says whether it is a batch, whose grabs the leader may refuse early.
 pub const FORWARDED_BATCHES: u16 = 16;
 

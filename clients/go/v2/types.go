@@ -380,6 +380,10 @@ type Problem struct {
 
 	// Names the request in the logs.
 	RequestID string `json:"request_id"`
+
+	// With `unavailable`: present if the cluster is healthy, but supports this request only after all its nodes
+	// are upgraded.
+	RequiredProtocol int64 `json:"required_protocol"`
 }
 
 // Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -747,7 +751,8 @@ type Change struct {
 	// The units that the items take from pools.
 	PoolItems []PoolItem `json:"pool_items"`
 
-	// The order's limited keys. Only when it is granted, joins a list, or is exchanged.
+	// The order's limited keys, when it is granted or joins a list. In `order.changed`, only the keys that were
+	// added or got another value.
 	KeyHashes []KeyHash `json:"key_hashes"`
 
 	// In `order.granted`: present and true if the order had expired or was emptied, and is held again.

@@ -377,6 +377,11 @@ export interface Problem {
   currency?: string;
   /** Names the request in the logs. */
   request_id?: string;
+  /**
+   * With `unavailable`: present if the cluster is healthy, but supports this request only after all its nodes
+   * are upgraded.
+   */
+  required_protocol?: number;
 }
 
 /** Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id. */
@@ -649,7 +654,10 @@ export interface Change {
   position?: number;
   /** The units that the items take from pools. */
   pool_items?: PoolItem[];
-  /** The order's limited keys. Only when it is granted, joins a list, or is exchanged. */
+  /**
+   * The order's limited keys, when it is granted or joins a list. In `order.changed`, only the keys that were
+   * added or got another value.
+   */
   key_hashes?: KeyHash[];
   /** In `order.granted`: present and true if the order had expired or was emptied, and is held again. */
   again?: boolean;

@@ -42,6 +42,13 @@ pub struct OrderKey {
     pub added_by: Option<Box<Pin>>,
 }
 
+impl OrderKey {
+    /// Whether this is the order's key of that name for that promotion.
+    pub(crate) fn is_of(&self, promotion_id: &PromotionId, name: &str) -> bool {
+        self.promotion_id == *promotion_id && self.name == name
+    }
+}
+
 impl RequestKey {
     /// The key as an order stores it.
     pub fn hashed_for(&self, promotion: &Promotion) -> OrderKey {

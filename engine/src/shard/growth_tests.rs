@@ -33,7 +33,7 @@ fn context() -> DecisionContext {
 fn execute(shard: &mut Shard, command: &Command) -> Result<Answer, Rejection> {
     match ShardSet::new([&*shard]).decide(ShardIndex(0), command, &context())? {
         Decision::Answer(answer) => Ok(answer),
-        Decision::Records(records) => {
+        Decision::Records(records) | Decision::Paid(records, _) => {
             for (_, record) in &records {
                 shard.apply(record).unwrap();
             }

@@ -15,7 +15,7 @@ fn accept(shard: &mut Shard, command: &Command) -> FlowRecord {
         .decide(ShardIndex(0), command, &DecisionContext::at(UnixMs(1_000)))
         .unwrap()
     {
-        Decision::Records(mut records) => {
+        Decision::Records(mut records) | Decision::Paid(mut records, _) => {
             let (_, record) = records.pop().expect("one shard");
             shard.apply(&record).unwrap();
             record

@@ -13,7 +13,7 @@ use crate::script::ScriptLine;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-fn commands(lines: &str) -> Vec<Command> {
+pub fn commands(lines: &str) -> Vec<Command> {
     lines
         .split(';')
         .map(|line| ScriptLine::of(line).command())
@@ -21,31 +21,31 @@ fn commands(lines: &str) -> Vec<Command> {
 }
 
 impl SaleScript {
-    fn result(&mut self, line: &str) -> CommandResult {
+    pub fn result(&mut self, line: &str) -> CommandResult {
         self.batch(commands(line)).0.remove(0)
     }
 
     /// Returns the log entry, which is empty if nothing has changed.
     #[track_caller]
-    fn accepts(&mut self, lines: &str) -> bytes::Bytes {
+    pub fn accepts(&mut self, lines: &str) -> bytes::Bytes {
         let (results, entry) = self.batch(commands(lines));
         assert!(results.iter().all(Result::is_ok), "{lines}: {results:?}");
         entry.unwrap_or_default()
     }
 
     #[track_caller]
-    fn refuses(&mut self, line: &str, expected: Code) {
+    pub fn refuses(&mut self, line: &str, expected: Code) {
         assert_eq!(code(&self.result(line)), Some(expected), "{line}");
     }
 
-    fn pass(&mut self, ms: u64) {
+    pub fn pass(&mut self, ms: u64) {
         self.now = self.now.plus_ms(ms);
         self.batch(Vec::new());
     }
 }
 
 /// The order `o` has held both units of `A`, and has just expired.
-fn expired(terms: &str) -> SaleScript {
+pub fn expired(terms: &str) -> SaleScript {
     let mut sale = SaleScript::new();
     sale.accepts(&format!("create A quantity=2 price=10 pay_ms=100 {terms}"));
     sale.accepts("grab o ann 10.0.0.1 A:2 revision=1 card=c");

@@ -37,6 +37,8 @@ mod scenario;
 mod script;
 mod sequenced_shards;
 mod sequencer_script;
+mod settle;
+mod settle_loop;
 mod shard_script;
 mod support;
 mod transcripts;

@@ -48,7 +48,7 @@ fn execute(shards: &mut [Shard], shard: ShardIndex, command: &Command) -> Comman
     let decision = ShardSet::new(&*shards).decide(shard, command, &context());
     match decision.map_err(Refusal::Rejected)? {
         Decision::Answer(answer) => Ok(answer),
-        Decision::Records(records) => {
+        Decision::Records(records) | Decision::Paid(records, _) => {
             for (shard, record) in &records {
                 shards[shard.index()].apply(record).unwrap();
             }

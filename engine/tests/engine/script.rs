@@ -6,7 +6,7 @@ use std::str::FromStr;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
     CallerLimits, ChangeOptions, Exchange, ExtraTermsChange, GrabOptions, Granted, OrderChange,
-    Payment, PromotionChange, Rejection, Replace, StatedTotals, sum_items,
+    Payment, PromotionChange, Rejection, Replace, Settle, StatedTotals, sum_items,
 };
 use qiang_engine::keys::RequestKey;
 use qiang_engine::money::{Currency, LineTotal};
@@ -151,6 +151,18 @@ impl<'l> ScriptLine<'l> {
         totals.map(total).collect()
     }
 
+    fn payment(&self) -> Option<Payment> {
+        let (items, totals) = (self.items("paid")?, self.totals());
+        Some(Payment { items, totals })
+    }
+
+    fn keys(&self) -> Vec<RequestKey> {
+        Vec::from_iter(self.text("card").map(|value| RequestKey {
+            name: "card".to_owned(),
+            value: value.to_owned(),
+        }))
+    }
+
     fn order_change(&self) -> OrderChange {
         let exchange = self.items("take").map(|take| Exchange {
             take,
@@ -265,13 +277,13 @@ impl<'l> ScriptLine<'l> {
             "confirm" => Command::Confirm {
                 order_id: order(),
                 promotion_hint: self.text("lead").map(promotion_id),
-                payment: Since(self.items("paid").map(|items| {
-                    Box::new(Payment {
-                        items,
-                        totals: self.totals(),
-                    })
-                })),
+                payment: Since(self.payment().map(Box::new)),
             },
+            "settle" => Command::Settle(Box::new(Settle {
+                order_id: order(),
+                payment: self.payment().expect("paid="),
+                keys: self.keys(),
+            })),
             "cancel" => Command::Cancel {
                 order_id: order(),
                 reason: reason(self.word(1)),
@@ -298,10 +310,7 @@ impl<'l> ScriptLine<'l> {
                 revision,
                 totals: self.totals(),
             })),
-            keys: Vec::from_iter(self.text("card").map(|value| RequestKey {
-                name: "card".to_owned(),
-                value: value.to_owned(),
-            })),
+            keys: self.keys(),
         };
         qiang_engine::command::Grab {
             order_id: order_id(self.word(0)),
@@ -363,6 +372,7 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
             )
         }
         Answer::Planned { .. } => unreachable!("no script has a plan"),
+        Answer::Settled(settled) => format_order(&settled.order),
         Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
             let views: Vec<String> = views
                 .iter()

@@ -104,7 +104,7 @@ impl DrivenShard {
         }
         match decided? {
             Decision::Answer(answer) => Ok(answer),
-            Decision::Records(records) => {
+            Decision::Records(records) | Decision::Paid(records, _) => {
                 self.apply_all(records.clone());
                 Ok(self.alone().answer_to(&records, context))
             }

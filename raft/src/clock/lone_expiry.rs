@@ -37,7 +37,10 @@ impl BuyerContact {
     #[inline]
     pub fn observe(&self, commands: &[Command]) {
         let is_contact = |it: &Command| {
-            matches!(it.inner(), Command::Grab(_) | Command::Confirm { .. }) && !it.is_cancel()
+            matches!(
+                it.inner(),
+                Command::Grab(_) | Command::Confirm { .. } | Command::Settle(_)
+            ) && !it.is_cancel()
         };
         if !self.0.load(Ordering::Relaxed) && commands.iter().any(is_contact) {
             self.record();

@@ -9,8 +9,9 @@
 //! waiting list. It also never overtakes an earlier attempt of the same grab, because that attempt
 //! may still be granted.
 //!
-//! The exceptions are another order's grab with `replace` and its confirm with items. They may free
-//! stock, but hardly ever do. They have no response yet, so the refusal is still linearizable.
+//! The exceptions are another order's grab with `replace`, its confirm with items and its settle.
+//! They may free stock, but hardly ever do. They have no response yet, so the refusal is still
+//! linearizable.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -52,7 +53,7 @@ fn holds_back(command: &Command) -> HoldsBack<'_> {
         // This grab empties its order.
         Command::Grab(grab) if grab.items.is_empty() => HoldsBack::All,
         Command::Grab(grab) => HoldsBack::Order(&grab.order_id),
-        Command::Confirm { .. } => HoldsBack::Nothing,
+        Command::Confirm { .. } | Command::Settle(_) => HoldsBack::Nothing,
         command if command.is_read() => HoldsBack::Nothing,
         _ => HoldsBack::All,
     }

@@ -533,6 +533,13 @@ impl OrderHandle<'_> {
             .post(&format!("{}/confirm{}", self.path(), self.query), &body)
     }
 
+    /// Settles a payment, and returns the unchecked response.
+    #[track_caller]
+    pub fn settle(&self, payment: &Value) -> Response {
+        self.client
+            .post(&format!("{}/settle", self.path()), payment)
+    }
+
     /// Waits until the order has expired.
     #[track_caller]
     pub fn wait_for_expiry(&self) {

@@ -172,6 +172,9 @@ class Problem(ProblemBase):
     currency: str | None = dataclasses.field(default=None, compare=False)
     #: Names the request in the logs.
     request_id: str | None = dataclasses.field(default=None, compare=False)
+    #: With `unavailable`: present if the cluster is healthy, but supports this request only after all its nodes
+    #: are upgraded.
+    required_protocol: int | None = dataclasses.field(default=None, compare=False)
 
 
 # Orders are ranked by ascending SHA-256 of the seed's bytes followed by the order id.
@@ -454,7 +457,8 @@ class Change(ChangeBase):
     position: int | None = dataclasses.field(default=None, compare=False)
     #: The units that the items take from pools.
     pool_items: tuple[PoolItem, ...] = dataclasses.field(default=(), compare=False)
-    #: The order's limited keys. Only when it is granted, joins a list, or is exchanged.
+    #: The order's limited keys, when it is granted or joins a list. In `order.changed`, only the keys that were
+    #: added or got another value.
     key_hashes: tuple[KeyHash, ...] = dataclasses.field(default=(), compare=False)
     #: In `order.granted`: present and true if the order had expired or was emptied, and is held again.
     again: bool | None = dataclasses.field(default=None, compare=False)

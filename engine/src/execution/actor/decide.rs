@@ -162,8 +162,9 @@ impl DecideJob {
         if let Command::Grab(grab) = command {
             shards.count_attempts(task.first_shard, grab, &decision, context);
         }
-        let records = match decision {
-            Ok(Decision::Records(ref records)) => records,
+        let (records, paid) = match decision {
+            Ok(Decision::Records(ref records)) => (records, None),
+            Ok(Decision::Paid(ref records, order)) => (records, Some(order)),
             Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
@@ -183,7 +184,14 @@ impl DecideJob {
         accepted.changes += 1;
         accepted.cancels += usize::from(command.is_cancel());
         accepted.first_chunk.get_or_insert(task.chunk as usize);
-        let answer = self.shard_set(actors, task).answer_to(records, context);
+        let read_answer = || self.shard_set(actors, task).answer_to(records, context);
+        let answer = match paid {
+            None => read_answer(),
+            Some(order) => {
+                debug_assert_eq!(Answer::Order(order.clone()), read_answer());
+                Answer::Order(order)
+            }
+        };
         if context.protocol_version >= protocol::ORDER_DETAILS
             && let Some(details) = OrderDetails::of(first, &answer, Some(command))
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
@@ -203,6 +211,9 @@ impl DecideJob {
             (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => self
                 .shard_set(actors, task)
                 .answer_to_replace(*order, false),
+            (Answer::Order(order), Command::Settle(settle)) => {
+                Answer::Settled(settle.settlement(order))
+            }
             (answer, _) => answer,
         }))
     }

@@ -29,7 +29,7 @@ pub struct OrderEvent {
     /// The units that these items take from each pool. A pool has no price.
     pub pools: Vec<EventItem>,
     /// The order's optional parts after the decision. A newly placed or served order lists all its
-    /// keys. An exchange lists only the keys that it added. Other events list no keys.
+    /// keys. A change lists only the keys that it added or changed. Other events list no keys.
     pub extras: Option<Box<OrderExtras>>,
     /// The items whose units a cancel took off sale. Its other items are on sale again.
     pub missing: Vec<PromotionId>,
@@ -85,7 +85,7 @@ pub enum OrderEventKind {
         /// Whether the cancel arrived before the grab.
         before_grab: bool,
     },
-    /// The order's units, deadline or buyer changed, and it still has some units.
+    /// The order's units, keys, deadline or buyer changed, and it still has some units.
     Changed {
         /// Set if units were released.
         release: Option<Release>,

@@ -1,5 +1,5 @@
 //! Describes the decisions whose records hold the whole order: serving or changing a waiting order,
-//! an exchange, and stating the items of an existing order.
+//! an exchange, and stating the items or keys of an existing order.
 
 use smallvec::SmallVec;
 
@@ -26,7 +26,11 @@ pub(super) fn replaced(
     let is_returned = !after.state.live();
     let has_same_items = (after.lines().iter().map(|line| &line.promotion_id))
         .all(|id| before.quantity_of(id) == after.quantity_of(id));
-    if after.extras().checkout.is_some() && before.state == after.state && has_same_items {
+    if after.extras().checkout.is_some()
+        && before.state == after.state
+        && has_same_items
+        && !records.clone().any(OrderReplaced::changes_keys)
+    {
         return None;
     }
     let item = |line: &OrderLine| {

@@ -247,7 +247,18 @@ impl OrderReplaced {
             && before.is_some_and(|before| before.state != self.after.state)
     }
 
-    /// The keys that readers see: all keys of a served order, or the keys that an exchange added.
+    /// Whether a key of a held order gets another value.
+    pub fn changes_keys(&self) -> bool {
+        let before = self.before.as_ref().filter(|it| it.state.holds_units());
+        let known = before.map_or(&[][..], |before| &before.extras().keys);
+        let is_changed = |key: &OrderKey| {
+            let mut known = known.iter();
+            known.any(|known| known.is_of(&key.promotion_id, &key.name) && known.hash != key.hash)
+        };
+        self.after.extras().keys.iter().any(is_changed)
+    }
+
+    /// The keys that readers see: all keys of a served order, or those that are added or changed.
     /// Other keys are hidden because they may belong to a former owner. This record may not name
     /// that owner, so an erasure could not redact those keys.
     pub fn new_keys(&self) -> impl Iterator<Item = &OrderKey> {

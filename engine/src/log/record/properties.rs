@@ -18,6 +18,7 @@ impl FlowRecord {
                 protocol::CHECKOUT
             }
             FlowRecord::Placed(placed) if placed.grant.revision.is_some() => protocol::CHECKOUT,
+            FlowRecord::OrderReplaced(replaced) if replaced.changes_keys() => protocol::KEY_CHANGES,
             FlowRecord::OrderReplaced(replaced) if replaced.after.extras().checkout.is_some() => {
                 protocol::CHECKOUT
             }

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::search::Position;
+use super::settle::Settlement;
 use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, UnixMs};
 use crate::money::LineTotal;
@@ -111,6 +112,8 @@ pub enum Answer {
         /// The id after which a list continues, or `None` at its end.
         next: Option<PromotionId>,
     },
+    /// The response to a settle. Since protocol 18.
+    Settled(Box<Settlement>),
 }
 
 /// The result of one step of an erasure.

@@ -1,5 +1,5 @@
 //! The options with which a shop states its order: the cart in a grab, and the payment in a
-//! confirm.
+//! confirm or a settle.
 //!
 //! Invariant: the order of the fields is part of the peer protocol.
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::money::LineTotal;
-use crate::order::Items;
+use crate::order::{Item, Items};
 
 /// The total that the buyer was shown for each item, in item order. It may end early.
 pub type StatedTotals = SmallVec<[Option<LineTotal>; 1]>;
@@ -28,4 +28,12 @@ pub struct Payment {
     /// 1 to 32 items, each promotion once.
     pub items: Items,
     pub totals: StatedTotals,
+}
+
+impl Payment {
+    /// Each item, with its total if that is stated.
+    pub fn lines(&self) -> impl Iterator<Item = (&Item, Option<LineTotal>)> {
+        let totals = self.totals.iter().copied().chain(std::iter::repeat(None));
+        self.items.iter().zip(totals)
+    }
 }

@@ -141,6 +141,7 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
             payment: Since(Some(_)),
             ..
         }
+        | Command::Settle(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
         // The order's pools, additions and amounts count as further items. A confirm or a cancel

@@ -1,5 +1,5 @@
 //! The commands of the engine. Their responses are in `answer`. The parameters of the larger
-//! commands are in `grab`, `checkout`, `order_change`, `promotion_change` and `search`.
+//! commands are in `grab`, `checkout`, `settle`, `order_change`, `promotion_change` and `search`.
 
 mod answer;
 mod audited;
@@ -10,6 +10,7 @@ mod order_change;
 mod plan;
 mod promotion_change;
 mod search;
+mod settle;
 mod size;
 
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,7 @@ pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
 pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
 pub use search::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
+pub use settle::{Settle, SettledLine, SettledLines, Settlement};
 pub(crate) use size::ChangeSetSize;
 
 /// A request to the engine.
@@ -131,6 +133,8 @@ pub enum Command {
     },
     /// Read or write what a plan has said about its promotions.
     Plan(Box<PlanCommand>),
+    /// Report a payment, and make the order final. Since protocol 18.
+    Settle(Box<Settle>),
 }
 
 impl Command {
@@ -152,17 +156,20 @@ impl Command {
             | Command::Cancel { order_id, .. }
             | Command::GetOrder { order_id, .. } => Some(order_id),
             Command::ChangeOrder(change) => Some(&change.order_id),
+            Command::Settle(settle) => Some(&settle.order_id),
             _ => None,
         }
     }
 
-    /// The promotion that the command names to identify its order, if any.
+    /// The promotion that the command names to identify its order, if any. The order of a settle
+    /// nearly always has the first paid item, and is searched for on all shards only if not.
     pub(crate) fn promotion_hint(&self) -> Option<&PromotionId> {
         match self.inner() {
             Command::Confirm { promotion_hint, .. }
             | Command::Cancel { promotion_hint, .. }
             | Command::GetOrder { promotion_hint, .. } => promotion_hint.as_ref(),
             Command::ChangeOrder(change) => change.promotion_hint.as_ref(),
+            Command::Settle(settle) => Some(&settle.payment.items.first()?.promotion_id),
             _ => None,
         }
     }
@@ -170,6 +177,7 @@ impl Command {
     /// The protocol version that a cluster must use before this command may be sent to the leader.
     pub fn min_protocol_version(&self) -> u16 {
         let has_extras = match self.inner() {
+            Command::Settle(_) => return protocol::SETTLE,
             command if command.states_items() => return protocol::CHECKOUT,
             Command::Grab(Grab {
                 flags: Since(Some(_)),
@@ -209,12 +217,13 @@ impl Command {
         }
     }
 
-    /// Whether this is a grab with `replace`, or a confirm with items.
+    /// Whether this is a grab with `replace`, a confirm with items, or a settle.
     #[inline]
     pub fn states_items(&self) -> bool {
         match self {
             Command::Grab(grab) => grab.replace().is_some(),
             Command::Confirm { payment, .. } => payment.0.is_some(),
+            Command::Settle(_) => true,
             _ => false,
         }
     }
@@ -252,12 +261,13 @@ impl Command {
         )
     }
 
-    /// Whether the command confirms, cancels or changes an order, or stops or resumes a promotion.
+    /// Whether the command pays, cancels or changes an order, or stops or resumes a promotion.
     /// These are admitted even under overload: a delay would hold up stock or buyers.
     pub fn is_urgent(&self) -> bool {
         matches!(
             self.inner(),
             Command::Confirm { .. }
+                | Command::Settle(_)
                 | Command::Cancel { .. }
                 | Command::ChangeOrder(_)
                 | Command::StopPromotion { .. }

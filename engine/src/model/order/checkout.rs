@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ERASED_IP, Order, OrderExtras, OrderState, ReturnReason};
 use crate::ids::{PromotionId, UnixMs};
+use crate::keys::OrderKey;
 use crate::limits::LATE_PAYMENT_WINDOW_MS;
 
 /// Every sub-order of an order has the same value.
@@ -88,6 +89,25 @@ impl Order {
     pub(crate) fn reuse(&self) -> Reuse {
         let checkout = self.extras().checkout;
         checkout.map_or(Reuse::Never, |checkout| checkout.reuse)
+    }
+
+    pub(crate) fn key(&self, promotion_id: &PromotionId, name: &str) -> Option<&OrderKey> {
+        let mut keys = self.extras().keys.iter();
+        keys.find(|key| key.is_of(promotion_id, name))
+    }
+
+    /// A copy of the order that has these keys, instead of their earlier values.
+    pub(crate) fn with_keys(&self, changed: &[OrderKey]) -> Order {
+        let mut order = self.clone();
+        for key in changed {
+            let keys = &mut order.extras.get_or_insert_default().keys;
+            let mut known = keys.iter_mut();
+            match known.find(|known| known.is_of(&key.promotion_id, &key.name)) {
+                Some(known) => known.clone_from(key),
+                None => keys.push(key.clone()),
+            }
+        }
+        order
     }
 
     /// The unpaid holds of a returned order, including the one that has ended last.

@@ -56,6 +56,11 @@ pub struct KeyLimit {
 }
 
 impl Limits {
+    /// The most units for one value of a key, if that key is limited.
+    pub(crate) fn of_key(&self, name: &str) -> Option<u32> {
+        Some(self.per_key.iter().find(|limit| limit.name == name)?.units)
+    }
+
     /// The protocol version that a cluster must use before these limits may be sent or written.
     pub fn min_protocol_version(&self) -> u16 {
         LimitTag::protocol_of(self)

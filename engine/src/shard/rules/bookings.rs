@@ -33,7 +33,7 @@ impl ShardSet<'_> {
     }
 
     /// A quick check, so that most decisions need not read the whole order.
-    fn may_move_money(&self, first: SubOrderRef, record: &FlowRecord) -> bool {
+    pub(super) fn may_move_money(&self, first: SubOrderRef, record: &FlowRecord) -> bool {
         let shard = self.shard(first.shard_index);
         let order = shard.orders.get(first.slot);
         match record {

@@ -134,7 +134,7 @@ impl ShardSet<'_> {
         if let Some(first) = self.check_order_id(grab)? {
             return Ok(Decision::Answer(self.replay_grab(first, context)));
         }
-        self.decide_new_order(first_shard, grab, context)
+        self.decide_new_order(first_shard, grab, Vec::new(), context)
     }
 
     /// The original response. If the order has changed since, the response also has the order.
@@ -155,14 +155,19 @@ impl ShardSet<'_> {
     }
 
     /// Runs all checks of a grab in their fixed sequence. Items are checked in request order.
+    /// `keys` are those that the order already has, if it is held again.
     pub(super) fn decide_new_order(
         &self,
         first_shard: ShardIndex,
         grab: &Grab,
+        keys: Vec<OrderKey>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         grab.check_channel()?;
-        let mut placement = Placement::default();
+        let mut placement = Placement {
+            keys,
+            ..Placement::default()
+        };
         let mut pay_within_ms = PAYMENT_TIMEOUT_MS_MAX;
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
             let shard = self.shard(shard_index);

@@ -1,4 +1,4 @@
-//! Decides a confirm that names what the buyer paid for.
+//! Decides a confirm that names what the buyer paid for. A settle uses the same rules.
 //!
 //! If the order does not hold exactly those units, the confirm has two steps in one log entry. It
 //! first replaces the order: it releases the unpaid units, or holds an expired order again. Then it
@@ -13,7 +13,8 @@ use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, Payment, Rejection};
 use crate::ids::UnixMs;
-use crate::order::{Item, Order, OrderLines, OrderState, items_of};
+use crate::keys::OrderKey;
+use crate::order::{Item, Items, Order, OrderLines, OrderState, items_of};
 use crate::record::FlowRecord;
 use crate::shard::DecisionContext;
 
@@ -24,42 +25,78 @@ impl ShardSet<'_> {
         payment: &Payment,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let (before, now) = (self.whole_order(first), context.now);
+        let before = self.whole_order(first);
         let check_prices = |order: &Order| {
             check_totals(&payment.items, &payment.totals, |item| {
                 order.total_of(&item.promotion_id)
             })
         };
-        let is_exact = before.holds_exactly(&payment.items);
         match before.state {
-            OrderState::Confirmed { .. } if is_exact && check_prices(&before).is_ok() => {
-                return Ok(self.answer(first));
+            OrderState::Confirmed { .. }
+                if before.holds_exactly(&payment.items) && check_prices(&before).is_ok() =>
+            {
+                Ok(self.answer(first))
             }
-            OrderState::Confirmed { .. } => return reject(Code::OrderConfirmed, None),
-            OrderState::Waiting { .. } => return reject(Code::OrderWaiting, None),
-            OrderState::Returned { .. } if !before.accepts_late_payment(now) => {
-                return reject(Code::OrderReturned, None);
+            OrderState::Confirmed { .. } => reject(Code::OrderConfirmed, None),
+            OrderState::Waiting { .. } => reject(Code::OrderWaiting, None),
+            OrderState::Returned { .. } if !before.accepts_late_payment(context.now) => {
+                reject(Code::OrderReturned, None)
             }
-            _ if is_exact => {
-                check_prices(&before)?;
-                return self.pay_held(first, context);
+            _ => {
+                let changed = self.order_to_pay(first, &before, &payment.items, &[], context)?;
+                check_prices(changed.as_ref().unwrap_or(&before))?;
+                self.pay(first, before, changed, context)
             }
-            _ => {}
         }
-        let is_lacking = |item: &&Item| item.quantity > before.quantity_of(&item.promotion_id);
-        if let Some(item) = payment.items.iter().find(is_lacking) {
-            return reject(Code::NotHeld, Some(&item.promotion_id));
-        }
-        let mut order = self.with_items(first, &before, &payment.items, &[], context)?;
-        if !order.state.live() {
-            self.check_late_payment(&order, now)?;
-            hold_for_payment(&mut order, now);
-        }
-        check_prices(&order)?;
-        self.replace_and_pay(first, order, context)
     }
 
-    /// Pays all units of a held order.
+    /// The order that holds exactly the paid items, with the [changed keys](Self::changed_keys).
+    /// `None` if that is `before`, which must be held or accept a late payment.
+    pub(super) fn order_to_pay(
+        &self,
+        first: SubOrderRef,
+        before: &Order,
+        items: &Items,
+        changed_keys: &[OrderKey],
+        context: &DecisionContext,
+    ) -> Result<Option<Order>, Rejection> {
+        if changed_keys.is_empty() && before.holds_exactly(items) {
+            return Ok(None);
+        }
+        let is_lacking = |item: &&Item| item.quantity > before.quantity_of(&item.promotion_id);
+        if let Some(item) = items.iter().find(is_lacking) {
+            return reject(Code::NotHeld, Some(&item.promotion_id));
+        }
+        let mut order = self.with_items(first, before, items, &[], changed_keys, context)?;
+        if !order.state.live() {
+            self.check_late_payment(&order, context.now)?;
+            hold_for_payment(&mut order, context.now);
+        }
+        Ok(Some(order))
+    }
+
+    /// Pays an order. `changed` is the result of [`Self::order_to_pay`].
+    pub(super) fn pay(
+        &self,
+        first: SubOrderRef,
+        mut before: Order,
+        changed: Option<Order>,
+        context: &DecisionContext,
+    ) -> Result<Decision, Rejection> {
+        if changed.is_some() || !before.extras().earlier_unpaid.is_empty() {
+            return self.replace_and_pay(first, changed.unwrap_or(before), context);
+        }
+        let (sub_orders, at) = (self.sub_orders_of(first), context.now);
+        let mut records = self.close_sub_orders(&sub_orders, Closing::Confirmed, at);
+        if self.may_move_money(first, &records[0].1) {
+            self.book(first, &before, &mut records, context);
+        }
+        before.state = OrderState::Confirmed { at };
+        let paid = Box::new(before.into_response(|| None));
+        Ok(Decision::Paid(records, paid))
+    }
+
+    /// Pays all units of a held order, without reading the whole order unless that is needed.
     pub(super) fn pay_held(
         &self,
         first: SubOrderRef,

@@ -47,7 +47,7 @@ pub(super) fn decide(
                 .as_ref()
                 .map(|own| shards.decide(shard_index, own, context));
             let mut records = match decided.transpose()? {
-                Some(Decision::Records(records)) => records,
+                Some(Decision::Records(records) | Decision::Paid(records, _)) => records,
                 Some(Decision::Answer(_)) | None => Records::new(),
             };
             let changed = StatementChanged {

@@ -98,6 +98,7 @@ pub(super) fn decide(
         | Command::Audited(_)
         | Command::ChangeOrder(_)
         | Command::Confirm { .. }
+        | Command::Settle(_)
         | Command::Cancel { .. }
         | Command::FindOrders(_)
         | Command::ErasePin { .. }

@@ -240,10 +240,8 @@ impl<'a> LimitRules<'a> {
         known_keys: usize,
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
-        let (id, limits) = (&promotion.id, &promotion.terms.limits);
-        let start = limits.period_start(purchase.now);
-        for limit in &limits.per_key {
-            let is_limited = |key: &OrderKey| key.promotion_id == *id && key.name == limit.name;
+        for limit in &promotion.terms.limits.per_key {
+            let is_limited = |key: &OrderKey| key.is_of(&promotion.id, &limit.name);
             // A waiting order lacks the key if the limit was added after the order joined.
             let Some(at) = keys.iter().position(is_limited) else {
                 continue;
@@ -253,10 +251,32 @@ impl<'a> LimitRules<'a> {
             } else {
                 purchase.order_units
             };
-            let used = self.buyers.key_units_since(keys[at].hash, start);
-            if is_over(used, new_units, limit.units) {
-                return reject_with(Code::KeyLimit, id, Basis::Key(limit.name.clone()));
-            }
+            self.check_key(number, &keys[at], new_units, purchase.now)?;
+        }
+        Ok(())
+    }
+
+    /// Checks whether a key may take `new_units`.
+    pub(crate) fn check_key(
+        &self,
+        number: PromotionNumber,
+        key: &OrderKey,
+        new_units: u32,
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
+        let limits = &self.promotions[number].terms.limits;
+        let Some(limit) = limits.of_key(&key.name) else {
+            return Ok(());
+        };
+        let used = self
+            .buyers
+            .key_units_since(key.hash, limits.period_start(now));
+        if is_over(used, new_units, limit) {
+            return reject_with(
+                Code::KeyLimit,
+                &key.promotion_id,
+                Basis::Key(key.name.clone()),
+            );
         }
         Ok(())
     }
@@ -270,10 +290,7 @@ impl<'a> LimitRules<'a> {
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
         for limit in &promotion.terms.limits.per_key {
-            if keys
-                .iter()
-                .any(|key| key.promotion_id == promotion.id && key.name == limit.name)
-            {
+            if keys.iter().any(|key| key.is_of(&promotion.id, &limit.name)) {
                 continue;
             }
             let Some(key) = given.iter().find(|key| key.name == limit.name) else {

@@ -15,12 +15,13 @@ use crate::command::{
     Answer, Basis, Code, Exchange, Grab, Granted, OrderChange, Rejection, Replace,
 };
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::keys::RequestKey;
+use crate::keys::{OrderKey, RequestKey};
 use crate::order::pool::{units_in, with_pools};
 use crate::order::{
     Buyer, Checkout, GrantedItems, Item, Items, Order, OrderExtras, OrderLine, OrderLines,
     OrderState, Prices, ReturnReason, Reuse, line_of,
 };
+use crate::protocol;
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {
@@ -39,7 +40,7 @@ impl ShardSet<'_> {
         if grab.items.is_empty() {
             return Ok(grant_of_nothing(grab, context.now));
         }
-        let decided = self.decide_new_order(first_shard, grab, context);
+        let decided = self.decide_new_order(first_shard, grab, Vec::new(), context);
         if decided.is_ok() {
             check_totals(&grab.items, &replace.totals, |item| {
                 let id = &item.promotion_id;
@@ -137,8 +138,8 @@ impl ShardSet<'_> {
         order
     }
 
-    /// A held order with the grab's items. Unlike in a plain exchange, new units must pass the rate
-    /// limits, and must be on sale on the grab's channel.
+    /// A held order with the grab's items and keys. Unlike in a plain exchange, new units must pass
+    /// the rate limits, and must be on sale on the grab's channel.
     fn with_cart(
         &self,
         first: SubOrderRef,
@@ -158,18 +159,27 @@ impl ShardSet<'_> {
         if let Some(buyer) = &mut before.buyer {
             buyer.channel = grab.channel;
         }
-        let mut order = self.with_items(first, &before, &grab.items, grab.keys(), context)?;
+        // Older versions grant a cart with other keys, so an upgrade must not begin to refuse it.
+        let changed_keys = if context.protocol_version >= protocol::KEY_CHANGES {
+            self.changed_keys(&before, grab.keys())
+        } else {
+            Vec::new()
+        };
+        let (items, keys) = (&grab.items, grab.keys());
+        let mut order = self.with_items(first, &before, items, keys, &changed_keys, context)?;
         order.buyer = buyer;
         Ok(order)
     }
 
-    /// The order after an exchange that leaves it exactly these items.
+    /// The order after an exchange that leaves it exactly these items. New units may need `keys`.
+    /// The units that it holds move to the [changed keys](Self::changed_keys).
     pub(super) fn with_items(
         &self,
         first: SubOrderRef,
         before: &Order,
         items: &Items,
         keys: &[RequestKey],
+        changed_keys: &[OrderKey],
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let change = OrderChange {
@@ -194,7 +204,15 @@ impl ShardSet<'_> {
             withdrawn: &[],
             grown: &grown,
         };
-        self.exchanged_order(first, before, &change, &target, context)
+        if changed_keys.is_empty() {
+            return self.exchanged_order(first, before, &change, &target, context);
+        }
+        // A late payment checks all its limits afterwards.
+        if before.state.live() {
+            self.check_changed_keys(changed_keys, target.lines, context.now)?;
+        }
+        let before = before.with_keys(changed_keys);
+        self.exchanged_order(first, &before, &change, &target, context)
     }
 
     /// A returned order after a new grab. Its earlier lines stay, without units.
@@ -205,7 +223,9 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let first_shard = self.shard_index_of(&grab.items[0].promotion_id);
-        let Decision::Records(records) = self.decide_new_order(first_shard, grab, context)? else {
+        let keys = self.omitted_keys(before, grab.keys());
+        let decided = self.decide_new_order(first_shard, grab, keys, context)?;
+        let Decision::Records(records) = decided else {
             unreachable!("a new order always has records")
         };
         let mut extras = OrderExtras {

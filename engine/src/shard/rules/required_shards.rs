@@ -12,7 +12,7 @@ use super::shard_set::ShardSet;
 use super::stock::pools::{PoolRules, new_pools};
 use super::stock::view::ShardStock;
 use crate::codec::Since;
-use crate::command::{CancelScope, Command};
+use crate::command::{CancelScope, Command, Payment};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
 use crate::order::CartRole;
 use crate::shard::state::numbers::OrderSlot;
@@ -61,16 +61,11 @@ impl<'a> ShardSet<'a> {
                 promotion_hint,
                 ..
             } => self.shards_of(promotion_ids.iter().chain(promotion_hint)),
-            // A late payment takes units like a grab.
             Command::Confirm {
                 payment: Since(Some(payment)),
                 ..
-            } => {
-                let ids = payment.items.iter().map(|item| &item.promotion_id);
-                let named = self.shards_of(ids.clone().chain(command.promotion_hint()));
-                let related = |id| PoolRules::of(self).related_shards(self.shard_index_of(id), id);
-                ids.map(related).fold(named, |all, related| all | related)
-            }
+            } => self.shards_to_pay(payment) | self.shards_of(command.promotion_hint()),
+            Command::Settle(settle) => self.shards_to_pay(&settle.payment),
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
             }
@@ -107,6 +102,20 @@ impl<'a> ShardSet<'a> {
             _ => ShardMask::of(sent_to.unwrap_or_default()),
         };
         (sent_to.unwrap_or_default(), named)
+    }
+
+    /// The shards of the paid items. A late payment takes units like a grab, so it also requires
+    /// the shards that pools tie to them.
+    fn shards_to_pay(&self, payment: &Payment) -> ShardMask {
+        let mut named = ShardMask::NONE;
+        for item in &payment.items {
+            let shard = self.shard_index_of(&item.promotion_id);
+            named |= ShardMask::of(shard);
+            if ShardStock::of(self.shard(shard)).has_pool_relations() {
+                named |= PoolRules::of(self).related_shards(shard, &item.promotion_id);
+            }
+        }
+        named
     }
 
     /// Whether a command may create a dependency between its shards, so that later commands need

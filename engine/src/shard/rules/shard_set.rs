@@ -21,7 +21,7 @@ use super::{discard, promotions};
 use crate::codec::Since;
 use crate::command::{Answer, Basis, CancelScope, Code, Command, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::order::{GrantedItem, GrantedItems, listed_prices};
+use crate::order::{GrantedItem, GrantedItems, Order, listed_prices};
 use crate::record::FlowRecord;
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::read::order::OrderView;
@@ -37,6 +37,8 @@ pub type Records = SmallVec<[(ShardIndex, FlowRecord); 1]>;
 pub enum Decision {
     /// An accepted change. Apply all records, then respond with [`ShardSet::answer_to`].
     Records(Records),
+    /// Like `Records`, for a payment whose rule has already built the order of the response.
+    Paid(Records, Box<Order>),
     /// Nothing to change.
     Answer(Answer),
 }
@@ -99,6 +101,9 @@ impl<'a> ShardSet<'a> {
                 payment.0.as_deref(),
                 context,
             ),
+            Command::Settle(settle) => {
+                self.decide_settle(settle, command.promotion_hint(), context)
+            }
             Command::Cancel {
                 order_id,
                 reason,

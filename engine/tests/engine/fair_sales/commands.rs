@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use qiang_engine::codec::Since;
 use qiang_engine::command::{
-    CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch, Payment, Replace,
+    CancelScope, Exchange, Grab, OrderChange, OrderFilter, OrderSearch, Payment, Replace, Settle,
     StatedTotals,
 };
 use qiang_engine::keys::RequestKey;
@@ -45,7 +45,25 @@ impl Clients {
                 Command::Grab(grab)
             }
             Step::Pay(pick, more, excess_cents) => {
-                pay(self.pick(*pick, model), *more, *excess_cents, model)
+                let order_id = self.pick(*pick, model);
+                confirm(
+                    order_id.clone(),
+                    payment(&order_id, *more, *excess_cents, model),
+                )
+            }
+            Step::Settle(pick, more, excess_cents, keys) => {
+                let order_id = self.pick(*pick, model);
+                let settle = Settle {
+                    payment: payment(&order_id, *more, *excess_cents, model),
+                    keys: keys.clone(),
+                    order_id,
+                };
+                // The model cannot say which of several results is right. `settle.rs` covers those.
+                if model.last_confirms(&settle, now).len() > 1 {
+                    confirm(settle.order_id, settle.payment)
+                } else {
+                    Command::Settle(Box::new(settle))
+                }
             }
             Step::Retry(pick) => {
                 let order_id = self.pick(*pick, model);
@@ -164,8 +182,8 @@ fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
     grab
 }
 
-fn pay(order_id: OrderId, more: i32, excess_cents: Option<u64>, model: &Model) -> Command {
-    let mut items = listed_items(&order_id, model);
+fn payment(order_id: &OrderId, more: i32, excess_cents: Option<u64>, model: &Model) -> Payment {
+    let mut items = listed_items(order_id, model);
     if let Some(first) = items.first_mut() {
         first.quantity = first.quantity.saturating_add_signed(more);
     }
@@ -174,10 +192,14 @@ fn pay(order_id: OrderId, more: i32, excess_cents: Option<u64>, model: &Model) -
         items = sale::items("B", 1);
     }
     let totals = totals(&items, excess_cents, model);
+    Payment { items, totals }
+}
+
+fn confirm(order_id: OrderId, payment: Payment) -> Command {
     Command::Confirm {
         order_id,
         promotion_hint: None,
-        payment: Since(Some(Box::new(Payment { items, totals }))),
+        payment: Since(Some(Box::new(payment))),
     }
 }
 

@@ -39,6 +39,15 @@ impl Coverage {
                 self.note_if(waiting.replayed, "retry_while_waiting");
                 self.note_if(waiting.position > Some(2), "long_list");
             }
+            (_, Ok(Answer::Settled(settled))) => {
+                let (has_sold, rest) = (!settled.sold.is_empty(), settled.unsold.first());
+                self.note_if(!has_sold, "settled_nothing");
+                self.note_if(
+                    has_sold && rest.is_some_and(|it| it.quantity > 0),
+                    "settled_in_part",
+                );
+                self.note_if(rest.is_some_and(|it| it.quantity == 0), "settled_for_less");
+            }
             (Command::ChangeOrder(change), Ok(_)) if change.options().keep_price => {
                 self.note_if(!change.items.is_empty(), "swapped_at_paid_price");
             }
@@ -86,6 +95,16 @@ impl Coverage {
                         "served_after_shrinking",
                     );
                     self.note_if(replaced.after.extras().listing.unwrap().is_offer, "offered");
+                }
+                FlowRecord::OrderReplaced(replaced) if replaced.changes_keys() => {
+                    let extras = replaced.after.extras();
+                    let mut keys = replaced.new_keys();
+                    let first = &model.orders[&replaced.after.order_id].items[0].promotion_id;
+                    let is_of_pool =
+                        keys.any(|key| model.pools_of(first).contains(&key.promotion_id));
+                    self.note_if(true, "keys_changed");
+                    self.note_if(is_of_pool, "keys_of_a_pool_changed");
+                    self.note_if(extras.listing.is_some(), "keys_of_a_served_order_changed");
                 }
                 FlowRecord::OrderReplaced(replaced) if replaced.moves_to_front() => {
                     self.note_if(true, "moved");

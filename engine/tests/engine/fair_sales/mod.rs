@@ -161,10 +161,10 @@ impl Scenario<'_> {
         let without_grab = competes.then(|| served(&self.model));
         // A payment clears unpaid holds, so a waiting order may then be within its limits.
         let was_over_limit = competes
-            && matches!(command, Command::Confirm { .. })
+            && matches!(command, Command::Confirm { .. } | Command::Settle(_))
             && self.model.would_return_a_waiting_order(self.context.now);
         let outcome = self.model.execute(command, &self.context);
-        if let (Some(without_grab), Ok(Answer::Granted(_) | Answer::Order(_))) =
+        if let (Some(without_grab), Ok(Answer::Granted(_) | Answer::Order(_) | Answer::Settled(_))) =
             (without_grab, &outcome)
             && !was_over_limit
             && !self.model.would_return_a_waiting_order(self.context.now)
@@ -242,7 +242,7 @@ impl Scenario<'_> {
                 .decide(shard, &read, context)
                 .map(|decision| match decision {
                     Decision::Answer(answer) => answer,
-                    Decision::Records(records) => panic!("a read wrote {records:?}"),
+                    change => panic!("a read wrote {change:?}"),
                 });
             responses::assert_among(found, [self.model.execute(&read, context)], &read);
         }
@@ -283,7 +283,9 @@ fn scenarios_cover_every_rule() {
         exchange_DrawPending exchange_OrderWaiting early_SoldOut early_DrawPending \
         erased_with_extras unavailable_because_of_a_pool units_kept served_after_shrinking offered \
         moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap \
-        held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld";
+        held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld \
+        settled_in_part settled_nothing settled_for_less keys_changed keys_of_a_pool_changed \
+        keys_of_a_served_order_changed";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
     for seed in 0..600 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();

@@ -46,6 +46,7 @@ fn comparable(mut outcome: Outcome) -> Outcome {
             basis: Basis::Order(order) | Basis::WithOrder(_, order),
             ..
         }) => without_layout(order),
+        Ok(Answer::Settled(settled)) => without_layout(&mut settled.order),
         // `availability` compares the kept units with the decisions on grabs.
         Ok(Answer::Promotion { view, .. }) => view.kept.0 = None,
         // The model has no log.

@@ -74,6 +74,8 @@ pub enum Step {
     /// A confirm of the order's items. The first has this many more units. The last field is
     /// like [`Cart::excess_cents`].
     Pay(Pick, i32, Option<u64>),
+    /// Like [`Step::Pay`], as a settle with these keys.
+    Settle(Pick, i32, Option<u64>, Vec<RequestKey>),
     Cancel(Pick, ReturnReason, bool),
     Change(Pick, Amendment),
     /// Shrinks a waiting order to this quantity, or moves it to the front, or both.
@@ -354,9 +356,50 @@ fn checkouts() -> impl Strategy<Value = Vec<Step>> {
         8 => (option::weighted(0.6, pick()), cart()).prop_map(|(pick, cart)| Step::Replace(pick, cart)),
         3 => (pick(), select(&[0, 0, 0, -1, -1, 1][..]), excess_cents())
             .prop_map(|(pick, more, excess_cents)| Step::Pay(pick, more, excess_cents)),
+        3 => settle(pick()),
         2 => step(),
     ];
     collection::vec(step.boxed(), 2..12).boxed()
+}
+
+fn settle(pick: impl Strategy<Value = Pick> + 'static) -> BoxedStrategy<Step> {
+    (pick, select(&[0, 0, 0, -1, 1][..]), excess_cents(), keys())
+        .prop_map(|(pick, more, excess_cents, keys)| Step::Settle(pick, more, excess_cents, keys))
+        .boxed()
+}
+
+prop_compose! {
+    /// A promotion limits keys. Its buyers change their cards while its price changes, and pay.
+    /// Some of them were served from its waiting list, and some pay late.
+    fn card_changes()(
+        (limited, bought) in prop_oneof![
+            promotion_name().prop_map(|name| (name, name)),
+            (Just(POOLS[0]), select(&MEMBERS[..])),
+        ],
+        units in 2..=4u32,
+        buyers in collection::vec((cart().boxed(), keys(), price(), settle(Just(Pick::Same))), 2..5),
+        served in collection::vec(settle((0..60usize).prop_map(Pick::Holding)), 3),
+        after_ms in select(&[0, 600][..]),
+    ) -> Vec<Batch> {
+        let change = |name, change| {
+            let (promotion_id, change) = (promotion_id(name), Box::new(change));
+            Step::Promotion(Command::ChangePromotion { promotion_id, change })
+        };
+        let per_key = vec![KeyLimit { name: KEY_NAMES[0].to_owned(), units }];
+        let limits = Some(Limits { per_key, ..Limits::default() });
+        let mut steps = vec![change(limited, PromotionChange { limits, add_quantity: Some(9), ..PromotionChange::default() })];
+        for (mut cart, keys, price, settle) in buyers {
+            (cart.ahead, cart.excess_cents) = (1, None);
+            cart.grab.items = sale::items(bought, cart.grab.items.first().map_or(1, |item| item.quantity));
+            steps.push(Step::Replace(None, cart.clone()));
+            steps.push(change(bought, PromotionChange { price: Some(price), ..PromotionChange::default() }));
+            cart.grab.options.0.get_or_insert_default().keys = keys;
+            steps.extend([Step::Replace(Some(Pick::Same), cart), settle]);
+        }
+        let last = steps.pop().into_iter().chain(served).collect();
+        let batch = |after_ms, steps| Batch { after_ms, steps, ending: Ending::Commit };
+        vec![batch(0, steps), batch(after_ms, Vec::new()), batch(0, last)]
+    }
 }
 
 /// An order is paid, and then swapped a few times.
@@ -385,6 +428,7 @@ fn step() -> impl Strategy<Value = Step> {
         22 => grab_step(),
         3 => pick().prop_map(Step::Retry),
         3 => pick().prop_map(Step::Confirm),
+        1 => settle(pick()),
         6 => (pick(), reason, prop::bool::weighted(0.8))
             .prop_map(|(pick, reason, refund)| Step::Cancel(pick, reason, refund)),
         10 => (pick(), amendment()).prop_map(|(pick, change)| Step::Change(pick, change)),
@@ -486,9 +530,10 @@ pub fn batches() -> impl Strategy<Value = Vec<Batch>> {
     let rush = prop_oneof![6 => rush(), 2 => checkouts(), 1 => refills()];
     let late = option::weighted(0.4, late_payment().boxed());
     let batches = collection::vec(batch(), 1..16);
-    (creates, rush, batches, late).prop_map(|(creates, rush, mut batches, late)| {
+    let cards = option::weighted(0.3, card_changes().boxed());
+    (creates, rush, batches, late, cards).prop_map(|(creates, rush, mut batches, late, cards)| {
         let middle = batches.len().div_ceil(2);
-        batches.splice(middle..middle, late.into_iter().flatten());
+        batches.splice(middle..middle, late.into_iter().chain(cards).flatten());
         batches[0]
             .steps
             .splice(..0, creates.into_iter().chain(rush));

@@ -6,17 +6,18 @@ use qiang_engine::command::{
     Basis, CallerLimits, Code, CurrentOrder, Exchange, Grab, Granted, Payment, Replace,
 };
 use qiang_engine::erasure::ERASED_IP;
+use qiang_engine::keys::RequestKey;
 use qiang_engine::money::LineTotal;
 use qiang_engine::order::{
     AsGranted, Checkout, GrantedItem, Item, OrderState, Prices, ReturnReason, Reuse, SubOrder,
 };
 use qiang_engine::promotion::CloseReason;
 use qiang_engine::shard::DecisionContext;
-use qiang_engine::{Answer, OrderId, PromotionId, Rejection, UnixMs};
+use qiang_engine::{Answer, OrderId, PromotionId, Rejection, UnixMs, protocol};
 
 use super::limits::{Demand, has_expired};
 use super::pools::{Units, difference};
-use super::{Model, Outcome, live, open, refuse, requested};
+use super::{Model, Outcome, first_pin, live, open, refuse, requested};
 use crate::limits::sale::change_of;
 
 type Checked = Result<(), Rejection>;
@@ -182,7 +183,12 @@ impl Model {
             let stored = self.orders.get_mut(&order.order_id).unwrap();
             stored.buyer.as_mut().unwrap().channel = grab.channel;
             let (take, keys) = (grab.items.clone(), grab.keys().to_vec());
-            self.exchange_all(order, Exchange { take, keys }, context.now)
+            let stated = if self.protocol >= protocol::KEY_CHANGES {
+                grab.keys()
+            } else {
+                &[]
+            };
+            self.exchange_all(order, Exchange { take, keys }, stated, context.now)
         };
         let exchanged = exchange();
         if let Err(Rejection { code, .. }) = exchanged
@@ -208,9 +214,22 @@ impl Model {
         exchanged
     }
 
-    /// An exchange that also releases every item that it does not take.
-    fn exchange_all(&mut self, order: &SubOrder, exchange: Exchange, now: UnixMs) -> Checked {
+    /// An exchange that also releases every item that it does not take, and sets the stated keys.
+    fn exchange_all(
+        &mut self,
+        order: &SubOrder,
+        exchange: Exchange,
+        stated: &[RequestKey],
+        now: UnixMs,
+    ) -> Checked {
         let (mut change, taken) = (change_of(order.order_id.as_str()), units(&exchange.take));
+        let (changed, all) = (self.changed_keys(order, stated), self.with_pools(&taken));
+        let refusals = (changed.iter())
+            .filter_map(|(id, key)| self.check_key(id, key, *all.get(id)?, now).err());
+        self.other_refusals = refusals.collect();
+        self.other_refusals.pop().map_or(Ok(()), Err)?;
+        self.set_keys(order, &changed);
+        let updates = self.updates.len();
         let dropped = held(order).into_keys().filter(|id| !taken.contains_key(id));
         change.items = dropped
             .map(|promotion_id| Item {
@@ -219,13 +238,69 @@ impl Model {
             })
             .collect();
         change.exchange.0 = Some(exchange);
-        self.change_order(&change, now).map(drop)
+        self.change_order(&change, now)?;
+        if !changed.is_empty() && self.updates.len() == updates {
+            self.store(self.orders[&order.order_id].clone());
+        }
+        Ok(())
+    }
+
+    /// For each promotion, the stated keys that the order has with another value. An expired order
+    /// also gets the limited keys that it lacks.
+    fn changed_keys(
+        &self,
+        order: &SubOrder,
+        stated: &[RequestKey],
+    ) -> Vec<(PromotionId, RequestKey)> {
+        let ids = self.promotions_of(order).into_iter();
+        let keys = ids.flat_map(|id| stated.iter().map(move |key| (id.clone(), key.clone())));
+        let is_changed = |(id, key): &(PromotionId, RequestKey)| {
+            let mut known = self.notes[&order.order_id].keys.iter();
+            match known.find(|(of, known)| of == id && known.name == key.name) {
+                _ if order.buyer.as_ref().unwrap().ip == ERASED_IP => false,
+                Some((_, known)) => known != key,
+                None => !live(order) && self.key_limit(id, key).is_some(),
+            }
+        };
+        keys.filter(is_changed).collect()
+    }
+
+    fn set_keys(&mut self, order: &SubOrder, changed: &[(PromotionId, RequestKey)]) {
+        let notes = self.notes.get_mut(&order.order_id).unwrap();
+        let owner = &order.buyer.as_ref().unwrap().pin;
+        for (id, key) in changed {
+            (notes.keys).retain(|(of, known)| of != id || known.name != key.name);
+            notes.keys.push((id.clone(), key.clone()));
+            notes.key_owners.remove(&(id.clone(), key.name.clone()));
+            if owner != first_pin(order) {
+                (notes.key_owners).insert((id.clone(), key.name.clone()), owner.clone());
+            }
+        }
+    }
+
+    /// The keys of a grab for one promotion. An order that is held again has some already.
+    pub(super) fn keys_for(&self, grab: &Grab, id: &PromotionId) -> Vec<RequestKey> {
+        let known = self.notes.get(&grab.order_id).into_iter();
+        let known = known
+            .flat_map(|notes| &notes.keys)
+            .filter(|(of, _)| of == id);
+        let keys = grab.keys().iter().chain(known.map(|(_, key)| key));
+        keys.cloned().collect()
     }
 
     fn hold_again(&mut self, old: &SubOrder, grab: &Grab, context: &DecisionContext) -> Checked {
         let id = &old.order_id;
+        let (notes, all) = (&self.notes[id], self.with_pools(&units(&grab.items)));
+        let mut kept = notes.keys.clone();
+        kept.retain(|(of, key)| {
+            all.contains_key(of)
+                && self.key_limit(of, key).is_some()
+                && grab.keys().iter().all(|stated| stated.name != key.name)
+                && !(notes.key_owners).contains_key(&(of.clone(), key.name.clone()))
+        });
         let notes = self.notes.get_mut(id).unwrap();
-        (notes.keys, notes.key_owners, notes.additions) = Default::default();
+        (notes.key_owners, notes.additions) = Default::default();
+        notes.keys = kept;
         self.new_grab(grab, context)?;
         let expired = self
             .with_pools(&requested(old))
@@ -251,7 +326,13 @@ impl Model {
         Ok(())
     }
 
-    pub(super) fn pay(&mut self, id: &OrderId, payment: &Payment, now: UnixMs) -> Outcome {
+    pub(super) fn pay(
+        &mut self,
+        id: &OrderId,
+        payment: &Payment,
+        stated: &[RequestKey],
+        now: UnixMs,
+    ) -> Outcome {
         let (order, Payment { items, totals }) = (self.known(id)?.clone(), payment);
         match order.state {
             OrderState::Confirmed { .. }
@@ -274,8 +355,9 @@ impl Model {
         }
         if open(&order) {
             let (take, keys) = (items.clone(), Vec::new());
-            self.exchange_all(&order, Exchange { take, keys }, now)?;
+            self.exchange_all(&order, Exchange { take, keys }, stated, now)?;
         } else {
+            self.set_keys(&order, &self.changed_keys(&order, stated));
             self.take_back(order, &units(items), now)?;
         }
         self.check_totals(id, items, totals)?;

@@ -26,7 +26,7 @@ impl Model {
             let grabbed = granted.filter(|granted| granted.pin == *pin);
             let was_granted = grabbed.map(|granted| granted.pin = Pin::erased()).is_some();
             let notes = self.notes.get_mut(&order.order_id).unwrap();
-            if !was_granted && !owns(order) && !notes.key_owners.contains(pin) {
+            if !was_granted && !owns(order) && notes.key_owners.values().all(|it| it != pin) {
                 continue;
             }
             count += 1;

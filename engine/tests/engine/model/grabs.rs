@@ -75,7 +75,7 @@ impl Model {
                 promotion_id: &id,
                 order_id: &grab.order_id,
                 buyer,
-                keys: &options.keys,
+                keys: &self.keys_for(grab, &id),
                 total: units,
                 added: units,
                 caller_limits,
@@ -92,7 +92,7 @@ impl Model {
             self.grant(order, now);
         }
         for id in all.keys() {
-            let keys = self.limited_keys(id, &options.keys)?.into_iter();
+            let keys = self.limited_keys(id, &self.keys_for(grab, id))?.into_iter();
             let notes = self.notes.get_mut(&grab.order_id).unwrap();
             notes.keys.extend(keys.map(|key| (id.clone(), key)));
         }

@@ -122,21 +122,39 @@ impl Model {
             let Some(key) = demand.keys.iter().find(|key| key.name == limit.name) else {
                 continue;
             };
-            let key = (id.clone(), key.clone());
-            let has_key = |order_id: &OrderId| {
-                let notes = self.notes.get(order_id);
-                notes.is_some_and(|notes| notes.keys.contains(&key))
-            };
             // An order that gets a key counts for it with all its units.
-            let added = if has_key(demand.order_id) {
+            let added = if self.has_key(demand.order_id, id, key) {
                 demand.added
             } else {
                 demand.total
             };
-            let of_key = self.usage(id, now, |order| has_key(&order.order_id));
-            if of_key.units + added > u64::from(limit.units) {
-                return Err(rejection(Code::KeyLimit, id, Basis::Key(key.1.name)));
-            }
+            self.check_key(id, key, added, now)?;
+        }
+        Ok(())
+    }
+
+    fn has_key(&self, order_id: &OrderId, id: &PromotionId, key: &RequestKey) -> bool {
+        let notes = self.notes.get(order_id);
+        notes.is_some_and(|notes| notes.keys.contains(&(id.clone(), key.clone())))
+    }
+
+    /// The limit of a promotion on a key, if it has one.
+    pub(super) fn key_limit(&self, id: &PromotionId, key: &RequestKey) -> Option<u32> {
+        let mut limits = self.sales[id].terms.limits.per_key.iter();
+        Some(limits.find(|limit| limit.name == key.name)?.units)
+    }
+
+    /// Checks that a key may have `added` more units.
+    pub(super) fn check_key(
+        &self,
+        id: &PromotionId,
+        key: &RequestKey,
+        added: u64,
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
+        let of_key = self.usage(id, now, |order| self.has_key(&order.order_id, id, key));
+        if is_over([self.key_limit(id, key), None], of_key.units + added) {
+            return Err(rejection(Code::KeyLimit, id, Basis::Key(key.name.clone())));
         }
         Ok(())
     }

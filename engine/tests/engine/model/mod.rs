@@ -13,6 +13,7 @@ mod order_changes;
 mod pools;
 mod promotions;
 mod rates;
+mod settle;
 mod time;
 mod waiting_lists;
 
@@ -63,8 +64,9 @@ struct Notes {
     moved: usize,
     /// The keys under which the order counts, for each promotion.
     keys: Vec<(PromotionId, RequestKey)>,
-    /// The accounts that have added one of these keys in an exchange.
-    key_owners: Vec<qiang_engine::Pin>,
+    /// By promotion and name, the keys that were set while the order was transferred, with its
+    /// owner at that time.
+    key_owners: BTreeMap<(PromotionId, String), qiang_engine::Pin>,
     /// The items that a cancel took off sale.
     missing: Vec<PromotionId>,
     /// The unit prices of its items and pools, from when it got their first units.
@@ -131,6 +133,12 @@ fn is_offer(order: &SubOrder) -> bool {
     listing.is_some_and(|listing| listing.is_offer)
 }
 
+/// The account that the order was granted to.
+fn first_pin(order: &SubOrder) -> &qiang_engine::Pin {
+    let granted = order.as_granted.as_ref().map(|granted| &granted.pin);
+    granted.unwrap_or(&order.buyer.as_ref().unwrap().pin)
+}
+
 fn live(order: &SubOrder) -> bool {
     holds_units(order) || waits(order)
 }
@@ -146,7 +154,8 @@ impl Model {
                 order_id,
                 payment: Since(Some(payment)),
                 ..
-            } => self.state_items(order_id, |model| model.pay(order_id, payment, now)),
+            } => self.state_items(order_id, |model| model.pay(order_id, payment, &[], now)),
+            Command::Settle(settle) => self.settle(settle, now),
             Command::Confirm { order_id, .. } => {
                 let order = self.known(order_id)?;
                 match order.state {

@@ -11,7 +11,7 @@ use qiang_engine::{PromotionId, Rejection, UnixMs};
 
 use super::limits::Demand;
 use super::pools::difference;
-use super::{Model, Outcome, live, open, refuse, requested, waits};
+use super::{Model, Outcome, first_pin, live, open, refuse, requested, waits};
 
 /// How long after its grant an order may be due at the latest.
 const PAY_WITHIN_MS_MAX: u64 = 30 * 24 * 3_600_000;
@@ -195,8 +195,10 @@ impl Model {
         let notes = self.notes.get_mut(&order.order_id).unwrap();
         let owner = changed.buyer.as_ref().unwrap();
         keys.retain(|_| !owner.pin.is_erased());
-        if keys.iter().any(|key| !notes.keys.contains(key)) {
-            notes.key_owners.push(owner.pin.clone());
+        for (id, key) in &keys {
+            if owner.pin != *first_pin(&order) && !notes.keys.contains(&(id.clone(), key.clone())) {
+                (notes.key_owners).insert((id.clone(), key.name.clone()), owner.pin.clone());
+            }
         }
         notes.keys.extend(keys);
         if changed != order {

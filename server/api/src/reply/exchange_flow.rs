@@ -40,7 +40,7 @@ pub(super) struct ExchangedJson<'a> {
     /// lines of the other shards have no prices here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     order_lines: Vec<LineJson<'a>>,
-    /// The keys that the exchange added.
+    /// The keys that were added or got another value.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     key_hashes: Vec<KeyHashJson<'a>>,
     #[serde(flatten)]

@@ -9,6 +9,7 @@ use super::channels::DeclaredChannels;
 use super::grab_body::{parse_grab, parse_plain_requests};
 use super::json::{List, Object, parse, present};
 use super::order_body::{parse_batch_cancel, parse_batch_confirm};
+use super::settle_body::parse_batch_settle;
 use crate::Problem;
 use crate::limits::BATCH_GRABS_MAX;
 use crate::request::sale_request::{Operation, SaleRequest};
@@ -29,9 +30,11 @@ struct ElementBody<'a> {
     confirm: Option<&'a RawValue>,
     #[serde(borrow, default, deserialize_with = "present")]
     cancel: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    settle: Option<&'a RawValue>,
 }
 
-/// Parses a batch of grabs, confirms and cancels.
+/// Parses a batch of grabs, confirms, cancels and settles.
 ///
 /// # Errors
 /// 400 `invalid_request` if the batch itself is malformed.
@@ -40,7 +43,7 @@ pub fn parse_requests(
     declared: &dyn DeclaredChannels,
 ) -> Result<Vec<SaleRequest>, Problem> {
     let on_other = |element: &RawValue| parse_element(element, declared);
-    match parse_plain_requests(body, declared, SaleRequest::grab, on_other) {
+    match parse_plain_requests(body, declared, on_other) {
         Some(elements) => Ok(elements),
         None => parse_any_requests(body, declared),
     }
@@ -58,17 +61,23 @@ fn parse_any_requests(
 
 fn parse_element(element: &RawValue, declared: &dyn DeclaredChannels) -> SaleRequest {
     let body = parse::<Object<ElementBody<'_>>>(element.get().as_bytes());
-    let fields = body.map(|Object(body)| [body.grab, body.confirm, body.cancel]);
+    let fields = body.map(|Object(body)| [body.grab, body.confirm, body.cancel, body.settle]);
     let (operation, command) = match fields {
-        Ok([Some(grab), None, None]) => {
+        Ok([Some(grab), None, None, None]) => {
             return SaleRequest::grab(parse_grab(grab.get().as_bytes(), declared));
         }
-        Ok([None, Some(it), None]) => {
+        Ok([None, Some(it), None, None]) => {
             (Operation::Confirm, parse_batch_confirm(it.get().as_bytes()))
         }
-        Ok([None, None, Some(it)]) => (Operation::Cancel, parse_batch_cancel(it.get().as_bytes())),
+        Ok([None, None, Some(it), None]) => {
+            (Operation::Cancel, parse_batch_cancel(it.get().as_bytes()))
+        }
+        Ok([None, None, None, Some(it)]) => {
+            (Operation::Settle, parse_batch_settle(it.get().as_bytes()))
+        }
         Ok(_) => {
-            let what = "a request must have exactly one of the fields grab, confirm and cancel";
+            let what =
+                "a request must have exactly one of the fields grab, confirm, cancel and settle";
             (Operation::Other, Err(Problem::invalid("", what)))
         }
         Err(problem) => (Operation::Other, Err(problem)),
@@ -86,14 +95,20 @@ mod tests {
         {"grab":{"order_id":"\u006f","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":2}]}},
         {"grab":{"order_id":"..","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":1}]}},
         {"grab":{"order_id":"o","pin":"p","ip":"::1","channel":"app","items":[{"promotion_id":"A","quantity":1}]},"confirm":{}},
+        {"settle":{"order_id":"o","items":[{"promotion_id":"A","quantity":1,"total_cents":5,"currency":"CNY"}],"keys":{"k":"v"}}},
         {"cancel":{"order_id":"o","reason":"user"}}]} "#;
 
     #[test]
     fn one_pass_gives_the_full_parsers_result_whichever_byte_is_wrong() {
         let declared = Vec::new();
         let batch = BATCH.as_bytes();
-        let plain = parse_plain_requests(batch, &declared, |_| "grab", |_| "other").unwrap();
-        assert_eq!(plain.iter().filter(|kind| **kind == "grab").count(), 2);
+        let other = |_: &RawValue| SaleRequest {
+            operation: Operation::Other,
+            command: Err(Problem::unavailable()),
+        };
+        let plain = parse_plain_requests(batch, &declared, other).unwrap();
+        let count = |kind| plain.iter().filter(|it| it.operation == kind).count();
+        assert_eq!((count(Operation::Grab), count(Operation::Settle)), (2, 1));
         for at in 0..batch.len() {
             for wrong in [&b""[..], b" ", b",", b"}", b"]", b"\"", b"1", b"\xff"] {
                 let body = [&batch[..at], wrong, &batch[at + 1..]].concat();

@@ -25,6 +25,7 @@ use crate::Problem;
 use crate::limits::BATCH_GRABS_MAX;
 
 pub use args::{GrabFields, parse_grab_fields, parse_id_arg};
+pub(super) use plain::read_settle as read_plain_settle;
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -140,15 +141,15 @@ pub fn parse_batch(
     Ok(grabs.map(SaleRequest::grab).collect())
 }
 
-/// Parses a mixed batch in one pass. `on_grab` converts each grab that is in the simple form, and
-/// `on_other` gets the JSON of any other element. `None` if the full parser must read the batch.
-pub(super) fn parse_plain_requests<T>(
+/// Parses a mixed batch in one pass. `on_other` gets the JSON of each element that is not a grab or
+/// a settle in the simple form. `None` if the full parser must read the batch.
+pub(super) fn parse_plain_requests(
     body: &[u8],
     declared: &dyn DeclaredChannels,
-    on_grab: impl Fn(Result<Grab, Problem>) -> T,
-    on_other: impl Fn(&RawValue) -> T,
-) -> Option<Vec<T>> {
-    plain::read_requests(body, |grab| on_grab(grab_of(grab, declared)), on_other)
+    on_other: impl Fn(&RawValue) -> SaleRequest,
+) -> Option<Vec<SaleRequest>> {
+    let on_grab = |grab| SaleRequest::grab(grab_of(grab, declared));
+    plain::read_requests(body, on_grab, on_other)
 }
 
 #[cfg(test)]

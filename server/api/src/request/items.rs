@@ -1,4 +1,4 @@
-//! The items of a grab or a confirm, with the totals that the buyer was shown.
+//! The items of a grab, a confirm or a settle, with the totals that the buyer was shown.
 //!
 //! Invariant: items of the same promotion are summed, and so are their totals.
 

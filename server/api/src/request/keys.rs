@@ -85,7 +85,7 @@ impl fmt::Debug for KeyValue {
     }
 }
 
-/// The `keys` of a grab or an exchange.
+/// The `keys` of a grab, an exchange or a settle.
 pub type KeysBody = ByKeyName<KeyValue, KEYS_MAX>;
 
 impl KeysBody {

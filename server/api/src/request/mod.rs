@@ -16,3 +16,4 @@ pub mod promotion_body;
 pub mod query;
 pub mod route;
 pub mod sale_request;
+pub mod settle_body;

@@ -14,6 +14,7 @@ pub enum Operation {
     Grab,
     Confirm,
     Cancel,
+    Settle,
     /// Any other change of an order.
     Change,
     /// A read, or an element of a batch that names no operation.
@@ -28,6 +29,7 @@ impl Operation {
             Route::Grabs => Operation::Grab,
             Route::OrderConfirm(_) => Operation::Confirm,
             Route::OrderCancel(_) => Operation::Cancel,
+            Route::OrderSettle(_) => Operation::Settle,
             Route::Order(_) if method == Method::PATCH => Operation::Change,
             _ => Operation::Other,
         }

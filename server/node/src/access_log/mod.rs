@@ -133,6 +133,7 @@ impl AccessLog {
             Operation::Grab => Route::Grabs,
             Operation::Confirm => Route::OrderConfirm(""),
             Operation::Cancel => Route::OrderCancel(""),
+            Operation::Settle => Route::OrderSettle(""),
             Operation::Change | Operation::Other => Route::Batch,
         };
         let mut orders = LoggedOrders::one(order_id.cloned());

@@ -17,7 +17,7 @@ fn required_permission(route: Route<'_>, method: &Method) -> Option<Permission> 
     let reads = matches!(*method, Method::GET | Method::HEAD);
     Some(match route {
         Route::Grabs | Route::GrabsBatch => Permission::Grab,
-        Route::OrderConfirm(_) => Permission::ConfirmOrders,
+        Route::OrderConfirm(_) | Route::OrderSettle(_) => Permission::ConfirmOrders,
         Route::Order(_) if reads => Permission::ReadOrder,
         // For a batch or an order change, this is only a first check. Every role that may send one
         // has `CancelOrders`. `Sale::prepare` then authorizes each command.
@@ -175,6 +175,7 @@ mod tests {
             ("PATCH", "/v1/orders/o-1", 200),
             ("POST", "/v1/orders/o-1/confirm", 200),
             ("POST", "/v1/orders/o-1/cancel", 200),
+            ("POST", "/v1/orders/o-1/settle", 200),
             ("GET", "/v1/promotions", 200),
             ("HEAD", "/v1/promotions/A", 200),
             ("GET", "/v1/availability", 200),

@@ -1,5 +1,5 @@
-//! Sale requests: grab, confirm, cancel, order lookup and promotion read. They are nearly all the
-//! traffic of a sale, so the fast path serves them.
+//! Sale requests: grab, confirm, cancel, settle, order lookup and promotion read. They are nearly
+//! all the traffic of a sale, so the fast path serves them.
 //!
 //! Invariant: hyper and the fast path parse them with [`parse`] and respond with [`reply`].
 
@@ -9,10 +9,12 @@ use qiang_api::reply::json_writer::write_json;
 use qiang_api::reply::order_view::{GrantedJson, OrderJson, WaitingJson};
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
+use qiang_api::reply::settlement_view::SettlementJson;
 use qiang_api::request::grab_body::parse_grab;
 use qiang_api::request::order_body::{parse_cancel, parse_confirm, parse_order_target};
 use qiang_api::request::query::{Query, path_id};
 use qiang_api::request::sale_request::{Operation, SaleRequest};
+use qiang_api::request::settle_body::parse_settle;
 use qiang_api::{Problem, Route};
 use qiang_engine::command::{Code, Rejection};
 use qiang_engine::order::{Order, OrderState};
@@ -32,7 +34,9 @@ pub(crate) const RESULT_BYTES: usize = 256;
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
     let reads = matches!(*method, Method::GET | Method::HEAD);
     match route {
-        Route::Grabs | Route::OrderConfirm(_) | Route::OrderCancel(_) => method == Method::POST,
+        Route::Grabs | Route::OrderConfirm(_) | Route::OrderCancel(_) | Route::OrderSettle(_) => {
+            method == Method::POST
+        }
         Route::Order(_) => reads,
         // A read with a query string is a stale read. Its response has a different format, so it is
         // not a sale request.
@@ -64,9 +68,10 @@ pub(crate) fn needs_hyper(name: &str, value: &[u8]) -> bool {
 /// The order that a route names in its path.
 pub(crate) fn order_in_path(route: Route<'_>) -> Option<OrderId> {
     match route {
-        Route::Order(id) | Route::OrderConfirm(id) | Route::OrderCancel(id) => {
-            path_id("order_id", id).ok()
-        }
+        Route::Order(id)
+        | Route::OrderConfirm(id)
+        | Route::OrderCancel(id)
+        | Route::OrderSettle(id) => path_id("order_id", id).ok(),
         _ => None,
     }
 }
@@ -96,6 +101,10 @@ pub(crate) fn parse(
         Route::OrderCancel(id) => {
             let (order_id, promotion_id) = parse_order_target(id, query)?;
             parse_cancel(order_id, promotion_id, body)?.into_command()
+        }
+        Route::OrderSettle(id) => {
+            Query::parse(query)?.finish()?;
+            parse_settle(path_id("order_id", id)?, body)?
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
@@ -167,6 +176,7 @@ pub(crate) fn write_answer(
         }
         Answer::Waiting(waiting) => write_json(&WaitingJson::from(waiting), out),
         Answer::Order(order) => write_json(&order_json(order)?, out),
+        Answer::Settled(settlement) => write_json(&SettlementJson::from(&**settlement), out),
         Answer::Promotion { view, .. } => write_json(&PromotionJson::new(view, now()), out),
         _ => return Err(Problem::outcome_unknown()),
     }

@@ -42,9 +42,11 @@ pub(super) async fn dispatch(
         Route::Order(id) if method == Method::PATCH => {
             sale::serve(context, route, request, orders::parse_change(id, request)).await
         }
-        Route::Grabs | Route::Order(_) | Route::OrderConfirm(_) | Route::OrderCancel(_) => {
-            serve_sale().await
-        }
+        Route::Grabs
+        | Route::Order(_)
+        | Route::OrderConfirm(_)
+        | Route::OrderCancel(_)
+        | Route::OrderSettle(_) => serve_sale().await,
         Route::Promotion(_) if is_sale_request(route, method, query) => serve_sale().await,
         Route::GrabsBatch | Route::Batch => {
             Query::parse(query)?.finish()?;

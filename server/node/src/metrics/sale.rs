@@ -10,7 +10,7 @@ use super::labelled::{Label, Labelled};
 use super::{Durations, Latency};
 
 /// The labels of the counted operations, in the order of [`Operation`].
-const OPERATIONS: [&str; 4] = ["grab", "confirm", "cancel", "change"];
+const OPERATIONS: [&str; 5] = ["grab", "confirm", "cancel", "settle", "change"];
 
 /// The results that alerts watch. They are exported from the start, so that `rate()` does not miss
 /// the first burst.
@@ -56,10 +56,11 @@ impl SaleMetrics {
         for result in ["ok"].into_iter().chain(FAILURES) {
             self.with_count(Operation::Confirm, result, |_| {});
             self.with_count(Operation::Cancel, result, |_| {});
+            self.with_count(Operation::Settle, result, |_| {});
         }
         let help = "Grabs completed, by result; each grab of a batch counts";
         registry.register("grabs", help, self.grabs.family());
-        let help = "Confirms, cancels and changes of orders, by result; each one of a batch counts";
+        let help = "Confirms, settles, cancels and changes of orders, by result; each one of a batch counts";
         registry.register("order_updates", help, self.updates.family());
         let help = "Latency of grabs and order updates; each one of a batch counts";
         registry.register("sale_duration_seconds", help, self.latency.clone());

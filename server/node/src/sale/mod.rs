@@ -299,7 +299,7 @@ fn is_grab(command: &Command) -> bool {
 fn authorize(identity: &ClientIdentity, command: &Command) -> Result<(), Denied> {
     let (permission, refund) = match command {
         Command::Grab(_) => return identity.check(Permission::Grab),
-        Command::Confirm { .. } => (Permission::ConfirmOrders, false),
+        Command::Confirm { .. } | Command::Settle(_) => (Permission::ConfirmOrders, false),
         Command::Cancel { refund, .. } => (Permission::CancelOrders, *refund),
         // A cancel and a new grab would have the same result as an exchange.
         Command::ChangeOrder(change)

@@ -1,4 +1,4 @@
-//! Executes a batch of grabs, confirms and cancels in request order.
+//! Executes a batch of grabs, confirms and cancels in request order. A settle counts as a confirm.
 //!
 //! The node passes a list of commands to the leader in order, but a command can fail while a later
 //! one succeeds. This happens if a full mailbox refuses some chunks of the list, if a follower

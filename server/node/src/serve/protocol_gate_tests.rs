@@ -225,6 +225,22 @@ async fn stated_items_wait_for_protocol_17() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_settle_waits_for_protocol_18_and_says_so() {
+    let payment = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
+    let element = merged(json!({"order_id": "held"}), &payment);
+    let requests = [
+        request("POST /v1/orders/held/settle", &payment),
+        request(
+            "POST /v1/batch",
+            &json!({"requests": [{"settle": element}]}),
+        ),
+    ];
+    let is_refused = |response: &str| response.contains(r#""required_protocol":18"#);
+    assert_all(17, &requests, is_refused).await;
+    assert_all(18, &requests, is_success).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_waiting_lists_wait_for_protocol_15() {
     let is_refused = |response: &str| response.contains("needs peer protocol 15");
     assert_all(14, &list_option_requests(), is_refused).await;

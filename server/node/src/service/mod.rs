@@ -443,6 +443,7 @@ fn upgrade_needed(protocol: u16) -> Problem {
     Problem::unavailable_because(format!(
         "this request needs peer protocol {protocol}, which the cluster uses only after all its nodes are upgraded; nothing was done"
     ))
+    .with_member("required_protocol", &protocol)
 }
 
 /// All shards.

@@ -39,6 +39,7 @@ impl RequestKind {
                 Route::Grabs
                 | Route::OrderConfirm(_)
                 | Route::OrderCancel(_)
+                | Route::OrderSettle(_)
                 | Route::Promotions
                 | Route::Promotion(IMPORT)
                 | Route::PromotionCallOff(_),

@@ -118,6 +118,8 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
         let order = format!("o-{number}");
         let grab = node.grab(&order, "alice").of("A", 1).body().to_string();
         let confirm = format!("POST /v1/orders/{order}/confirm");
+        let settle = format!("POST /v1/orders/{order}/settle");
+        let payment = r#"{"items":[{"promotion_id":"A","quantity":1}]}"#;
         let read = format!("GET /v1/orders/{order}");
         for (role, request, body, route, status, code) in [
             (
@@ -129,6 +131,7 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
                 "granted",
             ),
             ("checkout", &confirm, "", "order_confirm", 200, "ok"),
+            ("checkout", &settle, payment, "order_settle", 200, "ok"),
             ("monitor", &read, "", "order", 403, "forbidden"),
             ("unknown", &read, "", "order", 401, "unauthorised"),
             ("client", "GET /v1/promotions/A", "", "promotion", 200, "ok"),

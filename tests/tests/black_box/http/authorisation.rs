@@ -25,6 +25,7 @@ const FOR_CLIENTS: [(&str, &str); 21] = [
     ("POST", "/v1/batch"),
     ("GET", "/v1/orders/o-1"),
     ("POST", "/v1/orders/o-1/confirm"),
+    ("POST", "/v1/orders/o-1/settle"),
     ("POST", "/v1/orders/o-1/cancel"),
     ("GET", "/v1/promotions"),
     ("GET", "/v1/promotions/A"),

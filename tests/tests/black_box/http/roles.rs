@@ -44,6 +44,7 @@ const TABLE: &[(&str, &str)] = &[
     ("GET /v1/orders/{}", "checkout support feed client"),
     ("PATCH /v1/orders/{}", "support client"),
     ("POST /v1/orders/{}/confirm", "checkout client"),
+    ("POST /v1/orders/{}/settle", "checkout client"),
     ("POST /v1/orders/{}/cancel", "checkout support client"),
     ("POST /v1/pins/{}/erase", "support"),
     ("GET /v1/promotions", EVERY_ROLE),

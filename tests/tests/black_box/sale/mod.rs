@@ -23,5 +23,6 @@ mod promotion_changes;
 mod promotion_search;
 mod promotion_warnings;
 mod promotions;
+mod settle;
 mod timeline;
 mod workload;

@@ -1,6 +1,6 @@
-//! A fast hand-written parser for grabs in the simple JSON form that nearly all clients send. Every
-//! request of a traffic spike is parsed here. Any other input, valid or not, falls back to the full
-//! JSON parser, which also reports errors.
+//! A fast hand-written parser for grabs and settles in the simple JSON form that nearly all clients
+//! send. Every request of a traffic spike is parsed here. Any other input, valid or not, falls back
+//! to the full JSON parser, which also reports errors.
 //!
 //! Invariant: the full parser accepts every input that this parser accepts, with the same result.
 
@@ -16,6 +16,8 @@ use crate::limits::BATCH_GRABS_MAX;
 use crate::request::items::{CurrencyCode, EXACT_MAX};
 use crate::request::json::BoundedUint;
 use crate::request::keys::{KeyValue, KeysBody};
+use crate::request::sale_request::{Operation, SaleRequest};
+use crate::request::settle_body::SettleBody;
 
 /// Parses `body` as one grab.
 pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
@@ -23,6 +25,14 @@ pub(super) fn read_grab(body: &[u8]) -> Option<GrabBody> {
     let grab = reader.grab()?;
     reader.end()?;
     Some(grab)
+}
+
+/// Parses `body` as one settle, whose order is in the path.
+pub(in crate::request) fn read_settle(body: &[u8]) -> Option<SettleBody> {
+    let mut reader = Scanner::of(body)?;
+    let (order_id, settle) = reader.settle()?;
+    reader.end()?;
+    order_id.is_none().then_some(settle)
 }
 
 /// Parses `body` as a batch of grabs. `on_grab` converts each grab.
@@ -42,12 +52,12 @@ pub(super) fn read_batch<T>(body: &[u8], on_grab: impl Fn(GrabBody) -> T) -> Opt
 }
 
 /// Parses `body` as a mixed batch. `on_grab` converts each grab that is in the simple form, and
-/// `on_other` gets the JSON of any other element.
-pub(super) fn read_requests<T>(
+/// `on_other` gets the JSON of any element that is neither such a grab nor such a settle.
+pub(super) fn read_requests(
     body: &[u8],
-    on_grab: impl Fn(GrabBody) -> T,
-    on_other: impl Fn(&RawValue) -> T,
-) -> Option<Vec<T>> {
+    on_grab: impl Fn(GrabBody) -> SaleRequest,
+    on_other: impl Fn(&RawValue) -> SaleRequest,
+) -> Option<Vec<SaleRequest>> {
     let mut reader = Scanner::of(body)?;
     let mut elements = Vec::with_capacity(BATCH_GRABS_MAX.min(body.len() / GRAB_BYTES_MIN));
     reader.take("{")?;
@@ -59,7 +69,11 @@ pub(super) fn read_requests<T>(
             elements.push(on_grab(grab));
         } else {
             reader.rest = start;
-            elements.push(on_other(reader.any_value()?));
+            let element = reader.settle_element().or_else(|| {
+                reader.rest = start;
+                reader.any_value().map(&on_other)
+            });
+            elements.push(element?);
         }
         (elements.len() <= BATCH_GRABS_MAX).then_some(())
     })?;
@@ -94,6 +108,36 @@ impl<'a> Scanner<'a> {
         let grab = self.grab()?;
         self.take("}")?;
         Some(grab)
+    }
+
+    /// Parses an element of a mixed batch that has only the field `settle`.
+    fn settle_element(&mut self) -> Option<SaleRequest> {
+        self.take("{")?;
+        self.take("\"settle\"")?;
+        self.take(":")?;
+        let (order_id, settle) = self.settle()?;
+        self.take("}")?;
+        Some(SaleRequest {
+            operation: Operation::Settle,
+            command: settle.for_order(order_id?),
+        })
+    }
+
+    fn settle(&mut self) -> Option<(Option<OrderId>, SettleBody)> {
+        let (mut order_id, mut items, mut keys) = (None, None, None);
+        self.object(|reader| {
+            if reader.field("\"order_id\"") {
+                set_once(&mut order_id, reader.id(OrderId::at_start_of))
+            } else if reader.field("\"items\"") {
+                set_once(&mut items, reader.items())
+            } else if reader.field("\"keys\"") {
+                set_once(&mut keys, reader.keys())
+            } else {
+                None
+            }
+        })?;
+        let (items, keys) = (items?, keys.unwrap_or_default());
+        Some((order_id, SettleBody { items, keys }))
     }
 
     /// Consumes any JSON value, with the full parser.

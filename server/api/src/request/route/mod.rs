@@ -22,6 +22,7 @@ pub enum Route<'a> {
     Order(&'a str),
     OrderConfirm(&'a str),
     OrderCancel(&'a str),
+    OrderSettle(&'a str),
     OrdersCsv,
     PinErase(&'a str),
     PromotionsCsv,
@@ -100,6 +101,7 @@ impl<'a> Route<'a> {
                 (id, "") => Some(Route::Order(id)),
                 (id, "/confirm") => Some(Route::OrderConfirm(id)),
                 (id, "/cancel") => Some(Route::OrderCancel(id)),
+                (id, "/settle") => Some(Route::OrderSettle(id)),
                 _ => None,
             };
         }
@@ -131,6 +133,7 @@ impl<'a> Route<'a> {
             Route::Order(_) => "order",
             Route::OrderConfirm(_) => "order_confirm",
             Route::OrderCancel(_) => "order_cancel",
+            Route::OrderSettle(_) => "order_settle",
             Route::OrdersCsv => "orders_csv",
             Route::PinErase(_) => "pin_erase",
             Route::PromotionsCsv => "promotions_csv",
@@ -173,6 +176,7 @@ impl<'a> Route<'a> {
             | Route::Batch
             | Route::OrderConfirm(_)
             | Route::OrderCancel(_)
+            | Route::OrderSettle(_)
             | Route::PinErase(_)
             | Route::SheetPreview
             | Route::PromotionStop(_)
@@ -248,6 +252,7 @@ mod tests {
             ("/v1/orders/a%20b", Route::Order("a%20b")),
             ("/v1/orders/o-1/confirm", Route::OrderConfirm("o-1")),
             ("/v1/orders/o-1/cancel", Route::OrderCancel("o-1")),
+            ("/v1/orders/o-1/settle", Route::OrderSettle("o-1")),
             ("/v1/promotions", Route::Promotions),
             ("/v1/promotions/A", Route::Promotion("A")),
             ("/v1/promotions/A/stop", Route::PromotionStop("A")),

@@ -768,6 +768,18 @@ public final class Details {
             return currency();
         }
 
+        /**
+         * With <code>unavailable</code>: present if the cluster is healthy, but supports this request only
+         * after all its nodes are upgraded.
+         */
+        public Long requiredProtocol() {
+            return json.longOrNull("required_protocol");
+        }
+
+        public Long getRequiredProtocol() {
+            return requiredProtocol();
+        }
+
         /** Names the request in the logs. */
         public String requestId() {
             return json.string("request_id");
@@ -2088,7 +2100,10 @@ public final class Details {
             return poolItems();
         }
 
-        /** The order's limited keys. Only when it is granted, joins a list, or is exchanged. */
+        /**
+         * The order's limited keys, when it is granted or joins a list. In <code>order.changed</code>, only the
+         * keys that were added or got another value.
+         */
         public List<KeyHash> keyHashes() {
             return json.objects("key_hashes", KeyHash::new);
         }

@@ -1,0 +1,84 @@
+//! The keys that a grab with `replace` or a settle states for an existing order. If a key has
+//! another value, all units that it limits move to that value. An omitted key keeps its value.
+//!
+//! Invariant: the keys of a paid or erased order never change.
+
+use super::checks::known_promotion;
+use super::purchase_limits::LimitRules;
+use super::shard_set::ShardSet;
+use crate::command::Rejection;
+use crate::ids::UnixMs;
+use crate::keys::{OrderKey, RequestKey};
+use crate::order::pool::units_in;
+use crate::order::{ERASED_IP, Item, Order};
+
+impl ShardSet<'_> {
+    /// The keys of an unpaid order that get another value. An expired order takes its units anew,
+    /// so it also gets the keys that its promotions have begun to limit since its grant.
+    pub(super) fn changed_keys(&self, order: &Order, stated: &[RequestKey]) -> Vec<OrderKey> {
+        let mut changed = Vec::new();
+        let owner = order.buyer.as_ref().filter(|buyer| buyer.ip != ERASED_IP);
+        let Some(owner) = owner.filter(|_| !stated.is_empty()) else {
+            return changed;
+        };
+        for id in order.lines().iter().map(|line| &line.promotion_id) {
+            let Some(promotion) = self.shard_of(id).promotion(id) else {
+                continue;
+            };
+            for key in stated {
+                let is_changed = match order.key(id, &key.name) {
+                    Some(known) => known.hash != key.hash_for(promotion),
+                    None => {
+                        !order.state.live() && promotion.terms.limits.of_key(&key.name).is_some()
+                    }
+                };
+                if is_changed {
+                    let is_transferred = order.granted_pin.is_some();
+                    changed.push(OrderKey {
+                        added_by: is_transferred.then(|| Box::new(owner.pin.clone())),
+                        ..key.hashed_for(promotion)
+                    });
+                }
+            }
+        }
+        changed
+    }
+
+    /// Checks that each changed key may have all units of its line.
+    pub(super) fn check_changed_keys(
+        &self,
+        changed: &[OrderKey],
+        lines: &[Item],
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
+        for key in changed {
+            let (id, shard) = (&key.promotion_id, self.shard_of(&key.promotion_id));
+            let units = units_in(lines, id);
+            if units > 0 {
+                let number = known_promotion(&shard.promotions, id)?;
+                LimitRules::of(shard).check_key(number, key, units, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The keys that a returned order keeps when it is held again: those that are still limited,
+    /// and that the grab omits. A key that a former owner added is not the buyer's, and is dropped.
+    pub(super) fn omitted_keys(&self, order: &Order, stated: &[RequestKey]) -> Vec<OrderKey> {
+        let is_kept = |known: &&OrderKey| {
+            let promotion = self
+                .shard_of(&known.promotion_id)
+                .promotion(&known.promotion_id);
+            promotion.is_some_and(|it| it.terms.limits.of_key(&known.name).is_some())
+                && known.added_by.is_none()
+                && stated.iter().all(|key| key.name != known.name)
+        };
+        order
+            .extras()
+            .keys
+            .iter()
+            .filter(is_kept)
+            .cloned()
+            .collect()
+    }
+}
