@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use super::database::{Sink, WITHIN};
+use super::database::{Sink, WITHIN, wait_for_all};
 use super::recovery::assert_rebuilds_exactly;
 use qiang_tests::{Database, DatabaseKind, Node, id_on_shard, rfc3339, wait_until};
 use serde_json::json;
@@ -11,6 +11,40 @@ use serde_json::json;
 const SOLD: &str = "SELECT order_id, quantity, unit_price_cents FROM orders \
     JOIN order_lines USING (order_id) \
     WHERE state = 'confirmed' AND reason IS NULL AND quantity > 0 ORDER BY 1";
+
+/// One key changes after the sink has stored it, and one within the sink's batch. The others stay.
+fn changes_keys(database: &Database, node: &Node) {
+    let limits = json!({"per_key": {"card": 2, "device": 2}});
+    node.promotion("keyed").with("limits", limits).create();
+    let cart = |id, revision, keys| {
+        let cart = node.grab(id, id).replace(revision).of("keyed", 1);
+        cart.with("keys", keys).body()
+    };
+    let (first, second) = (
+        json!({"card": "old", "device": "d"}),
+        json!({"card": "new"}),
+    );
+    node.post("/v1/grabs", &cart("stored", 1, first.clone()))
+        .expect(200);
+    wait_for_all(database, node);
+    let grabs = [
+        cart("stored", 2, second.clone()),
+        cart("queued", 1, first),
+        cart("queued", 2, second),
+    ];
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
+        .expect(200);
+    wait_for_all(database, node);
+    let changes = node.changes("&order_id=queued");
+    let hash = |change: usize, key: usize| changes[change]["key_hashes"][key]["hash"].as_str();
+    let expected = format!(
+        "card={} device={}",
+        hash(1, 0).unwrap(),
+        hash(0, 1).unwrap()
+    );
+    let rows = database.query("SELECT key_hashes FROM order_lines WHERE promotion_id = 'keyed'");
+    assert_eq!(rows.concat(), [expected.as_str(); 2]);
+}
 
 fn holds_again(kind: DatabaseKind) {
     let Some(database) = Database::start(kind) else {
@@ -42,6 +76,8 @@ fn holds_again(kind: DatabaseKind) {
         .expect(200);
     }
     node.order("paid").pay(&[(&high, 2)]).expect(200);
+
+    changes_keys(&database, &node);
 
     let short = node
         .promotion("short")

@@ -8,11 +8,12 @@ use qiang_api::reply::flow_kind::FlowKind;
 
 use super::changes::Changes;
 use super::columns::params;
-use super::database::{Database, RowParams};
+use super::database::{Database, DatabaseError, RowParams};
 use super::dialect::{Statement, Statements};
 use super::erasure::BatchBuyers;
+use super::line_changes::LineChanges;
 use super::position::TablePosition;
-use super::rows::time;
+use super::rows::{merged_keys, time};
 use super::schema::SqlSchema;
 use super::stocks::Stocks;
 use super::tables::{CursorMove, KeyRow, LineRow, OrderRow};
@@ -26,6 +27,8 @@ pub(super) struct SqlBatch<'a> {
     moves: [(&'a Statement, Vec<RowParams>); 2],
     /// The statements to run afterwards, in order.
     steps: Vec<(&'a Statement, Vec<RowParams>)>,
+    /// The lines that get new keys. They are merged with their stored keys after the steps.
+    rekeyed: Vec<LineRow>,
     /// The accounts to index or to overwrite after the steps.
     buyers: BatchBuyers,
     statements: &'a Statements,
@@ -89,6 +92,9 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
             buyers: std::mem::take(&mut changes.buyers),
+            rekeyed: (changes.lines.values_mut())
+                .flat_map(LineChanges::take_rekeyed)
+                .collect(),
             statements: self.statements,
             steps: steps(changes, self.statements),
             cursor: next,
@@ -168,6 +174,25 @@ impl SqlBatch<'_> {
         for (statement, rows) in self.steps {
             database.run(statement, rows)?;
         }
+        let rekeyed = with_stored_keys(self.rekeyed, database, schema)?;
+        database.run(&self.statements.put_lines, params(rekeyed))?;
         Ok(self.buyers.write(database, schema, self.statements)?)
     }
+}
+
+/// Adds to each line those of its stored keys that it does not replace.
+fn with_stored_keys(
+    mut lines: Vec<LineRow>,
+    database: &mut dyn Database,
+    schema: &SqlSchema,
+) -> Result<Vec<LineRow>, DatabaseError> {
+    let order_ids = lines.iter().map(|line| line.order_id.as_str());
+    let stored: Vec<LineRow> = schema.select_by(database, "order_id", order_ids)?;
+    let keys_of = |line: LineRow| Some(((line.order_id, line.promotion_id), line.key_hashes?));
+    let stored: BTreeMap<_, _> = stored.into_iter().filter_map(keys_of).collect();
+    for line in &mut lines {
+        let known = stored.get(&(line.order_id.clone(), line.promotion_id.clone()));
+        line.key_hashes = merged_keys(known.into_iter().chain(&line.key_hashes));
+    }
+    Ok(lines)
 }

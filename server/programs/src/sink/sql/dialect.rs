@@ -77,7 +77,7 @@ pub(super) struct Statements {
     pub(super) remove_former_lines: Statement,
     pub(super) remove_lines: Statement,
     pub(super) put_lines: Statement,
-    /// Like `put_lines`, but adds to the stored `key_hashes`.
+    /// Like `put_lines`, but keeps the stored `key_hashes`.
     pub(super) exchange_lines: Statement,
     /// Subtracts released units from lines, and sets their flags and `refunds`.
     pub(super) give_back: Statement,
@@ -407,14 +407,9 @@ fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
 }
 
 fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
-    let value = |column: &SqlColumn| match column.name {
-        name @ "key_hashes" => {
-            let both = format!("CONCAT_WS(' ', order_lines.{name}, {})", new(name));
-            (name, format!("NULLIF({both}, '')"))
-        }
-        name => (name, new(name)),
-    };
-    LINES.columns.iter().map(value).collect()
+    let names = LINES.columns.iter().map(|column| column.name);
+    let written = names.filter(|name| *name != "key_hashes");
+    written.map(|name| (name, new(name))).collect()
 }
 
 fn line_releases() -> [(&'static str, String); 5] {

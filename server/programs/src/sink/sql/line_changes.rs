@@ -9,7 +9,7 @@ use qiang_api::reply::flow_kind::FlowKind;
 use qiang_api::reply::flow_lines::FlowItemJson;
 
 use super::pools::count_pooled;
-use super::rows::{key_hashes, return_reason, time};
+use super::rows::{key_hashes, merged_keys, return_reason, time};
 use super::stocks::Stocks;
 use super::tables::LineRow;
 use crate::sink::flow::SinkFlow;
@@ -19,8 +19,8 @@ use crate::sink::flow::SinkFlow;
 pub(super) struct LineChanges {
     /// Whole rows.
     pub(super) granted: Vec<LineRow>,
-    /// Identifies rows in `granted` by promotion id. These rows append to the stored `key_hashes`
-    /// instead of replacing them.
+    /// Identifies rows in `granted` by promotion id. These rows have only their new keys, and keep
+    /// the other stored `key_hashes`.
     pub(super) keeping_keys: Vec<String>,
     /// Deltas for lines that are already in the tables. A delta subtracts units, and may set
     /// flags and the refunds.
@@ -100,14 +100,21 @@ impl LineChanges {
                 .find(|queued| queued.promotion_id == line.promotion_id)
             {
                 Some(queued) => {
-                    let keys = queued.key_hashes.clone().into_iter().chain(row.key_hashes);
-                    row.key_hashes = keys.reduce(|known, new| format!("{known} {new}"));
+                    row.key_hashes = merged_keys(queued.key_hashes.iter().chain(&row.key_hashes));
                 }
                 None => self.keeping_keys.push(line.promotion_id.to_string()),
             }
             self.put(row);
         }
         self.complete();
+    }
+
+    /// Removes and returns the rows whose new keys must be merged with the stored ones.
+    pub(super) fn take_rekeyed(&mut self) -> impl Iterator<Item = LineRow> {
+        let keeping_keys = &self.keeping_keys;
+        self.granted.extract_if(.., move |line| {
+            line.key_hashes.is_some() && keeping_keys.contains(&line.promotion_id)
+        })
     }
 
     fn put(&mut self, row: LineRow) {

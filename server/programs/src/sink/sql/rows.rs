@@ -149,6 +149,19 @@ pub(super) fn key_hashes(keys: &[KeyHashJson<'_>], promotion_id: &str) -> Option
     (!hashes.is_empty()).then(|| hashes.join(" "))
 }
 
+/// Joins values of `key_hashes`. A key replaces an earlier one of the same name.
+pub(super) fn merged_keys<'a>(values: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let mut merged: Vec<&str> = Vec::new();
+    for key in values.into_iter().flat_map(|keys| keys.split(' ')) {
+        let has_same_name = |known: &&mut &str| known.split('=').next() == key.split('=').next();
+        match merged.iter_mut().find(has_same_name) {
+            Some(known) => *known = key,
+            None => merged.push(key),
+        }
+    }
+    (!merged.is_empty()).then(|| merged.join(" "))
+}
+
 /// Parses the `reason` of a returned order.
 pub(super) fn return_reason(name: Option<&str>) -> Option<ReturnReason> {
     serde_json::from_value(name?.into()).ok()

@@ -102,6 +102,11 @@ impl Step<'_> {
         Some(self.sale.node.post("/v1/grabs", &grab))
     }
 
+    /// Keys with the card of some buyer, or with one that no grab uses.
+    fn any_card(&mut self) -> Value {
+        json!({"card": format!("card-{}", self.between(0, 7))})
+    }
+
     /// Pays for some of the units that the order lists.
     fn pay(&mut self, order: &Value) -> Response {
         let items = self.pick_several(list(&order["items"]), 2);
@@ -202,6 +207,55 @@ pub fn pay_late(step: &mut Step<'_>) -> Option<Response> {
         it["reusable"] == true && it["reason"] == "expired"
     })?;
     Some(step.pay(&order))
+}
+
+pub fn change_card(step: &mut Step<'_>) -> Option<Response> {
+    let order = step.pick_in("held", |order| order["pin"].is_string())?;
+    let buyer = PINS.iter().position(|pin| order["pin"] == *pin)?;
+    let same = |old: &Value| item(text(&old["promotion_id"]), number(&old["quantity"]));
+    let items: Vec<Value> = list(&order["items"]).iter().map(same).collect();
+    let mut grab = grab_body(text(&order["order_id"]), buyer, &items);
+    let revision = number(&order["revision"]) + 1;
+    merge(
+        &mut grab,
+        json!({"replace": true, "revision": revision, "keys": step.any_card()}),
+    );
+    Some(step.sale.node.post("/v1/grabs", &grab))
+}
+
+/// Pays with any card, for a few units more or less than the order lists.
+pub fn settle(step: &mut Step<'_>) -> Option<Response> {
+    let state = step.pick(&["held", "held", "held", "returned", "waiting", "confirmed"])?;
+    let order = step.pick_in(state, |it| state != "returned" || it["reusable"] == true)?;
+    let paid = |old: &Value| {
+        let units = (number(&old["quantity"]) + step.between(-1, 1)).max(1);
+        let mut paid = item(text(&old["promotion_id"]), units);
+        if old["currency"].is_string() {
+            let cents = (units * number(&old["price_cents"]) + step.between(-1, 4)).max(0);
+            merge(
+                &mut paid,
+                json!({"total_cents": cents, "currency": old["currency"]}),
+            );
+        }
+        paid
+    };
+    let items: Vec<Value> = list(&order["items"]).iter().map(paid).collect();
+    let payment = json!({"items": items, "keys": step.any_card()});
+    Some(
+        step.sale
+            .node
+            .order(text(&order["order_id"]))
+            .settle(&payment),
+    )
+}
+
+/// The grant, the change of the card and the payment share one log entry.
+pub fn settle_in_batch(step: &mut Step<'_>) -> Option<Response> {
+    let items = step.active_items(2)?;
+    let grab = step.new_grab(&items);
+    let settle = json!({"order_id": grab["order_id"], "items": items, "keys": step.any_card()});
+    let batch = json!({"requests": [{"grab": grab}, {"settle": settle}]});
+    Some(step.sale.node.post("/v1/batch", &batch))
 }
 
 pub fn make_final(step: &mut Step<'_>) -> Option<Response> {

@@ -14,6 +14,7 @@ use qiang_engine::waiting_list::Listing;
 
 use super::invalid;
 use crate::program::Failure;
+use crate::sink::sql::rows::merged_keys;
 use crate::sink::sql::snapshot::OrderRows;
 use crate::sink::sql::tables::OrderRow;
 
@@ -47,7 +48,9 @@ pub(super) fn extras_of(
             member: promotion_id.clone(),
             pool: pool.clone(),
         }));
-        for key in line.key_hashes.iter().flat_map(|keys| keys.split(' ')) {
+        // An older sink stores both values of a changed key.
+        let keys = merged_keys(&line.key_hashes);
+        for key in keys.iter().flat_map(|keys| keys.split(' ')) {
             let (name, hash) = key.split_once('=').unwrap_or_default();
             let (name, hash): (_, Option<KeyHash>) = (name.to_owned(), parse_hex(hash));
             extras.keys.push(OrderKey {
