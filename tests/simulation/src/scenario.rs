@@ -27,6 +27,7 @@ use crate::sim::{MACHINES, Sim};
 use crate::trace::Trace;
 use crate::workloads::backups;
 use crate::workloads::buyers::{self, ObservedOrder};
+use crate::workloads::card_changes;
 use crate::workloads::checkouts;
 use crate::workloads::concurrent_edits;
 use crate::workloads::draws;
@@ -140,6 +141,7 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Re
     users.push(tokio::spawn(buyers::watch(sim.clone())));
     users.push(tokio::spawn(fair_sales::run(sim.clone())));
     users.push(tokio::spawn(checkouts::run(sim.clone())));
+    users.push(tokio::spawn(card_changes::run(sim.clone())));
     users.push(tokio::spawn(feed_reader::follow(sim.clone())));
     users.push(tokio::spawn(backups::run(sim.clone())));
     users.push(tokio::spawn(ticket_sales::run(sim.clone())));

@@ -3,6 +3,7 @@
 pub mod arrivals;
 pub mod backups;
 pub mod buyers;
+pub mod card_changes;
 pub mod checkouts;
 pub mod concurrent_edits;
 pub mod draws;
