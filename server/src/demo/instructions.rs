@@ -35,9 +35,15 @@ impl Shell {
         }
     }
 
-    fn grab(&self, server: &NodeSpec, order: &str, pin: &str, items: &str) -> String {
-        let (program, at) = (&self.program, self.at(server));
-        format!("{program} grab{at} --order {order} --pin {pin} --ip 203.0.113.9 {items}")
+    /// A first grab on `node`, in each of its protocols.
+    fn first_grabs(&self, node: &NodeSpec) -> Vec<String> {
+        let (program, at) = (&self.program, self.at(node));
+        let http = format!("{program} grab{at} --order o-1 --pin alice --ip 203.0.113.9 open:1");
+        let redis = node.redis.map(|redis| {
+            let port = redis.port();
+            format!("redis-cli -p {port} GRAB o-7 grace 203.0.113.11 app open 1")
+        });
+        std::iter::once(http).chain(redis).collect()
     }
 
     fn restart(&self, node: &NodeSpec) -> String {
@@ -53,7 +59,15 @@ pub(super) fn render(
     has_traffic: bool,
     shell: &Shell,
 ) -> String {
-    let mut lines = Vec::new();
+    let first = &nodes[0].spec;
+    let mut lines = vec![if has_traffic {
+        format!(
+            "Web console, with simulated buyers: http://{}/console#promotion?id={PROMOTION}",
+            first.http
+        )
+    } else {
+        format!("Web console: http://{}", first.http)
+    }];
     for node in nodes {
         let spec = &node.spec;
         lines.push(format!(
@@ -73,19 +87,9 @@ pub(super) fn render(
     } else {
         format!("data in {}", home.path().display())
     });
-    let specs: Vec<(&NodeSpec, u32)> = nodes.iter().map(|node| (&node.spec, node.pid())).collect();
-    for (title, commands) in to_try(&specs, shell) {
-        lines.push(String::new());
-        lines.push(format!("{title}:"));
-        lines.extend(commands.into_iter().map(|command| format!("  {command}")));
-    }
-    lines.push(String::new());
-    if has_traffic {
-        let node = nodes[0].spec.http;
-        lines.push(format!(
-            "Simulated buyers are running. Watch them at http://{node}/console#promotion?id={PROMOTION}"
-        ));
-    }
+    lines.push("Try a grab in another terminal, or follow docs/getting-started.md:".to_owned());
+    let grabs = shell.first_grabs(first);
+    lines.extend(grabs.iter().map(|command| format!("  {command}")));
     lines.push("Ctrl-C stops the demo.".to_owned());
     lines.join("\n")
 }
@@ -98,85 +102,6 @@ pub(super) fn exit_notice(node: &NodeProcess, status: ExitStatus, shell: &Shell)
         node.pid(),
         shell.restart(&node.spec)
     )
-}
-
-/// The suggested commands, in titled sections.
-fn to_try(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<(&'static str, Vec<String>)> {
-    let mut shown = vec![("Try in another terminal", first_steps(nodes[0].0, shell))];
-    if nodes.len() >= 3 {
-        shown.push((
-            "Kill node 1, query another node, and restart node 1",
-            failover(nodes, shell),
-        ));
-    }
-    let (lost, left): (Vec<_>, Vec<_>) = nodes.iter().partition(|(spec, _)| spec.dc == "a");
-    if lost.len() > 1 && left.len() > 1 {
-        shown.push((
-            "Lose data centre a permanently, and recover in b",
-            recovery(&lost, left[0].0, shell),
-        ));
-        shown.push((
-            "Or make a the primary data centre, lose b, and keep selling",
-            primary(lost[0].0, &left, shell),
-        ));
-    }
-    shown
-}
-
-fn first_steps(first: &NodeSpec, shell: &Shell) -> Vec<String> {
-    let (program, at, server) = (&shell.program, shell.at(first), first.http);
-    let redis = first.redis.map(|redis| {
-        let port = redis.port();
-        format!("redis-cli -p {port} GRAB o-7 grace 203.0.113.11 app open 1")
-    });
-    let body = r#"{"order_id":"o-4","pin":"dave","ip":"203.0.113.10","channel":"web","items":[{"promotion_id":"by-ip-and-pin","quantity":1}]}"#;
-    let steps = [
-        format!("{program} promo list{at}"),
-        shell.grab(first, "o-1", "alice", "open:1"),
-        shell.grab(first, "o-2", "bob", "by-pin:2"),
-        shell.grab(first, "o-3", "carol", "phone:1 case:2"),
-        format!("{program} order get o-3{at}"),
-        format!("{program} order confirm o-3{at}"),
-        format!("{program} flows tail{at} --promotion phone"),
-        format!(
-            "curl -sS -X POST http://{server}/v1/grabs -H 'content-type: application/json' -d '{body}'"
-        ),
-        format!("curl -sS http://{server}/v1/promotions/open"),
-        format!("{program} raft status{at}"),
-    ];
-    steps.into_iter().chain(redis).collect()
-}
-
-fn failover(nodes: &[(&NodeSpec, u32)], shell: &Shell) -> Vec<String> {
-    let ((first, pid), (other, _)) = (nodes[0], nodes[1]);
-    vec![
-        format!("kill -9 {pid}"),
-        shell.grab(other, "o-5", "erin", "open:1"),
-        format!("{} raft status{}", shell.program, shell.at(other)),
-        shell.restart(first),
-    ]
-}
-
-fn recovery(lost: &[&(&NodeSpec, u32)], survivor: &NodeSpec, shell: &Shell) -> Vec<String> {
-    let pids: Vec<String> = lost.iter().map(|(_, pid)| pid.to_string()).collect();
-    let (program, at) = (&shell.program, shell.at(survivor));
-    vec![
-        format!("kill -9 {}", pids.join(" ")),
-        format!("{program} raft status{at}"),
-        format!("{program} raft recover --dc {}{at}", survivor.dc),
-        shell.grab(survivor, "o-6", "frank", "open:1"),
-    ]
-}
-
-fn primary(first: &NodeSpec, lost: &[&(&NodeSpec, u32)], shell: &Shell) -> Vec<String> {
-    let pids: Vec<String> = lost.iter().map(|(_, pid)| pid.to_string()).collect();
-    let (program, at) = (&shell.program, shell.at(first));
-    vec![
-        format!("{program} raft primary --dc {}{at}", first.dc),
-        format!("kill -9 {} && sleep 6", pids.join(" ")),
-        shell.grab(first, "o-8", "heidi", "open:1"),
-        format!("{program} raft status{at}"),
-    ]
 }
 
 /// Quotes an argument for a POSIX shell, if necessary.
@@ -233,51 +158,22 @@ mod tests {
         }
     }
 
-    fn sections(nodes: u16, base_port: u16, program: &str) -> Vec<(&'static str, Vec<String>)> {
-        let specs = specs(nodes, base_port);
-        let specs: Vec<(&NodeSpec, u32)> = specs.iter().zip(101..).collect();
-        to_try(&specs, &shell(program))
-    }
-
     #[test]
     fn commands_name_the_server_unless_it_is_the_default() {
         let grab = "--order o-1 --pin alice --ip 203.0.113.9 open:1";
-        let first = &sections(1, 7400, "qiang")[0].1;
-        assert!(first.contains(&format!("qiang grab {grab}")), "{first:?}");
-        let first = &sections(1, 8400, "./qiang")[0].1;
+        let first = |port, program| shell(program).first_grabs(&specs(1, port)[0]);
+        assert_eq!(first(7400, "qiang"), [format!("qiang grab {grab}")]);
         let named = format!("./qiang grab --server 127.0.0.1:8400 {grab}");
-        assert!(first.contains(&named), "{first:?}");
+        assert_eq!(first(8400, "./qiang"), [named]);
     }
 
     #[test]
-    fn a_failover_and_the_loss_of_a_data_centre_can_be_typed_as_printed() {
-        let shown = sections(4, 7400, "qiang");
-        let [_, (_, failover), (_, recovery), (_, primary)] = &shown[..] else {
-            panic!("four parts: {shown:?}");
-        };
-        assert_eq!(failover[0], "kill -9 101");
-        assert!(
-            failover[1].contains("--server 127.0.0.1:7401"),
-            "{failover:?}"
-        );
+    fn the_command_that_restarts_a_node_can_be_typed_as_printed() {
         assert_eq!(
-            failover[3],
+            shell("qiang").restart(&specs(4, 7400)[0]),
             "qiang serve --node-id 1 --dc a --data-dir '/data of mine/node-1' --listen 127.0.0.1:7400 \
              --peer-listen 127.0.0.1:7500"
         );
-        assert_eq!(recovery[0], "kill -9 101 102");
-        assert_eq!(
-            recovery[2],
-            "qiang raft recover --dc b --server 127.0.0.1:7402"
-        );
-        let expected = ["qiang raft primary --dc a", "kill -9 103 104 && sleep 6"];
-        assert_eq!(primary[..2], expected);
-    }
-
-    #[test]
-    fn a_demo_of_one_node_has_no_failover_to_try() {
-        assert_eq!(sections(1, 7400, "qiang").len(), 1);
-        assert_eq!(sections(3, 7400, "qiang").len(), 2);
     }
 
     #[test]

@@ -1,15 +1,21 @@
 //! The demo's sample promotions.
 
+use jiff::{SignedDuration, Timestamp};
 use qiang_programs::client::Client;
 use qiang_programs::program::Failure;
 use serde_json::{Value, json};
 
+/// How long the demo's promotions run. Without an end, their paid orders would never be purged.
+const SALE_DURATION: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// The time `delay` from now, in the API's format.
+fn later(delay: SignedDuration) -> Value {
+    let time = Timestamp::now().saturating_add(delay);
+    time.map_or(Value::Null, |time| json!(format!("{time:.3}")))
+}
+
 /// One promotion of each kind. `phone` and `case` are on different shards, for the cart example.
-fn samples(now: jiff::Timestamp) -> Vec<Value> {
-    let later = |seconds: i64| {
-        let time = now.saturating_add(jiff::SignedDuration::from_secs(seconds));
-        time.map_or(Value::Null, |time| json!(format!("{time:.3}")))
-    };
+fn samples() -> Vec<Value> {
     let price = json!({"original_cents": 499_900, "promotion_cents": 449_900, "currency": "CNY"});
     vec![
         json!({"promotion_id": "open", "title": "Stainless steel water bottle, 750 ml", "quantity": 1000}),
@@ -21,7 +27,7 @@ fn samples(now: jiff::Timestamp) -> Vec<Value> {
         }),
         json!({
             "promotion_id": "later", "title": "Tablet 11-inch, 256 GB", "quantity": 10,
-            "starts_at": later(600), "ends_at": later(86_400), "price": price
+            "starts_at": later(SignedDuration::from_mins(10)), "price": price
         }),
         json!({"promotion_id": "phone", "title": "Smartphone Pro, 256 GB", "quantity": 100, "price": price}),
         json!({"promotion_id": "case", "title": "Leather phone case", "quantity": 100}),
@@ -30,15 +36,21 @@ fn samples(now: jiff::Timestamp) -> Vec<Value> {
 
 /// Creates the samples that do not exist yet.
 pub(super) async fn create_samples(client: &Client) -> Result<(), Failure> {
-    for body in samples(jiff::Timestamp::now()) {
-        match client.post("/v1/promotions", Some(&body)).await {
-            // A refusal is harmless. It means that an earlier demo already created the promotion in
-            // this data directory, with different times.
-            Ok(_) | Err(Failure::Refused(_)) => {}
-            Err(failure) => return Err(failure),
-        }
+    for body in samples() {
+        create(client, body).await?;
     }
     Ok(())
+}
+
+/// Creates a promotion with an end, unless it exists.
+pub(super) async fn create(client: &Client, mut body: Value) -> Result<(), Failure> {
+    body["ends_at"] = later(SALE_DURATION);
+    match client.post("/v1/promotions", Some(&body)).await {
+        // A refusal is harmless. It means that an earlier demo already created the promotion in
+        // this data directory, with different times.
+        Ok(_) | Err(Failure::Refused(_)) => Ok(()),
+        Err(failure) => Err(failure),
+    }
 }
 
 #[cfg(test)]

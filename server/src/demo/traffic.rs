@@ -50,10 +50,7 @@ pub(super) async fn create_promotion(client: &Client) -> Result<(), Failure> {
         "limits": {"per_pin": 1}, "payment_timeout_ms": PAYMENT_TIMEOUT.as_millis(),
         "price": {"original_cents": 39_900, "promotion_cents": 19_900, "currency": "CNY"}
     });
-    match client.post("/v1/promotions", Some(&body)).await {
-        Ok(_) | Err(Failure::Refused(_)) => Ok(()),
-        Err(failure) => Err(failure),
-    }
+    super::samples::create(client, body).await
 }
 
 /// Runs the buyers until the future is dropped.

@@ -318,6 +318,11 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
         .client(1)
         .get("/v1/promotions?state=active")
         .expect(200);
+    let mut active = promotions["promotions"].as_array().expect("a list").iter();
+    assert!(
+        active.all(|sale| sale["ends_at"].is_string()),
+        "{promotions}"
+    );
     let first = promotions["promotions"][0]["promotion_id"].as_str();
     let first = first.unwrap_or_else(|| panic!("no active sample promotion: {promotions}"));
     demo.client(4).grab("o-1", "alice").of(first, 1).granted();
@@ -352,6 +357,8 @@ fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
             Err(printed)
         }
     });
+    let console = format!("Web console: http://127.0.0.1:{base_port}\n");
+    assert!(printed.contains(&console), "{printed}");
     let (port, command) = printed
         .lines()
         .find_map(|line| line.trim().strip_prefix("redis-cli -p ")?.split_once(' '))

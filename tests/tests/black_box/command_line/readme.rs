@@ -14,8 +14,9 @@
 //! - Commands run in order in the repository's root, with the binary under test first in `PATH`.
 //!   `./dev demo` is replaced by `qiang demo` to avoid another build. Port 7400 and the ports after
 //!   it are replaced by free ports. Data goes to a temporary folder unless the command names one.
-//! - `kill -9 PID` and `qiang serve --node-id 1 …` are completed from the output of the demo.
-//! - `qiang raft status` is repeated until it prints the expected output.
+//! - `PID1` to `PID4`, `DATA` and `qiang serve --node-id 1 …` are completed from the output of the
+//!   demo.
+//! - `qiang status` is repeated until it prints the expected output.
 //! - A command must exit with 0, unless its output ends with a line such as `# exits with 1`.
 
 use super::manual::examples;
@@ -34,8 +35,8 @@ use tempfile::TempDir;
 
 /// The first port that the pages use. The test replaces it and the ports that follow it.
 const README_PORT: u16 = 7400;
-/// The number of consecutive ports to replace: an HTTP port and a peer port for each of four nodes.
-const PORTS: u16 = 8;
+/// The number of consecutive HTTP ports to replace. Their peer ports, 100 higher, are replaced too.
+const PORTS: u16 = 5;
 const COMES_UP_WITHIN: Duration = Duration::from_mins(1);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 
@@ -170,6 +171,13 @@ impl Reader {
         rest.lines().next().expect(start).to_owned()
     }
 
+    /// The process id that the demo has printed for node `id`.
+    fn pid_of(&self, id: u8) -> String {
+        let line = self.printed_after(&format!("node {id}   http://"));
+        let mut words = line.split_whitespace().skip_while(|word| *word != "pid");
+        words.nth(1).expect("a process id").to_owned()
+    }
+
     /// The Redis port that the demo has printed.
     fn redis_port(&self) -> String {
         let rest = self.printed_after("redis-cli -p ");
@@ -191,7 +199,7 @@ impl Reader {
                 printed.join("\n")
             ))
         };
-        if step.command == "qiang raft status" {
+        if step.command == "qiang status" {
             wait_until(COMES_UP_WITHIN, "the expected status", attempt);
         } else if let Err(why) = attempt() {
             panic!("{why}");
@@ -264,29 +272,35 @@ impl Reader {
                 format!(" --data-dir '{}'", self.home.path().join("demo").display())
             };
             let port = if after.contains("--base-port") {
-                ""
+                String::new()
             } else {
-                " --base-port 7400"
+                format!(" --base-port {}", self.base_port)
             };
             command = format!("{before}qiang demo{data}{port}{after}");
         }
         // Replace the ports first, because the demo's own numbers may contain the same digits.
         command = self.on_my_ports(&command);
-        for (start, placeholder) in [("kill -9 ", "PID"), ("qiang serve --node-id 1 ", "…")] {
-            let shown = format!("{start}{placeholder}");
-            if command.contains(&shown) {
-                let copied = format!("{start}{}", self.printed_after(start));
-                command = command.replace(&shown, &copied);
+        for id in 1..=4 {
+            let placeholder = format!("PID{id}");
+            if command.contains(&placeholder) {
+                command = command.replace(&placeholder, &self.pid_of(id));
             }
+        }
+        let demo = self.home.path().join("demo");
+        command = command.replace("DATA/", &format!("{}/", demo.display()));
+        let restart = "qiang serve --node-id 1 ";
+        if command == format!("{restart}…") {
+            command = format!("{restart}{}", self.printed_after(restart));
         }
         command
     }
 
     fn on_my_ports(&self, text: &str) -> String {
-        (0..PORTS).fold(text.to_owned(), |text, step| {
+        let steps = (0..PORTS).flat_map(|step| [step, step + 100]);
+        steps.fold(text.to_owned(), |text, step| {
             text.replace(
-                &(README_PORT + step).to_string(),
-                &(self.base_port + step).to_string(),
+                &format!(":{}", README_PORT + step),
+                &format!(":{}", self.base_port + step),
             )
         })
     }
