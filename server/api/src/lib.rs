@@ -9,6 +9,7 @@ pub mod reply;
 pub mod request;
 pub mod secret_file;
 pub mod tokens;
+pub mod units;
 
 pub use reply::problem::Problem;
 pub use request::route::Route;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use qiang_api::reply::time::Time;
+use qiang_api::units;
 use qiang_programs::archive::{self, ArchiveOptions, SeriesReport, cursor_text, time_text};
 use qiang_programs::client::Client;
 use qiang_programs::program::Failure;
-use qiang_programs::program::durations;
 use qiang_programs::program::terminal::print_stderr;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ enum ArchiveCommand {
 
 /// Parses a positive duration such as `500ms`, `12h` or `7d`.
 fn duration(text: &str) -> Result<Duration, String> {
-    durations::duration(text)
+    units::duration(text)
         .ok()
         .filter(|duration| !duration.is_zero() && *duration <= DURATION_MAX)
         .ok_or_else(|| {

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use qiang_api::units;
 use qiang_programs::client::{Client, ClientResponse};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, pairs, print_stderr};
@@ -28,9 +29,10 @@ pub(crate) enum ConfigCommand {
     /// Change the cluster's configuration
     #[command(
         after_help = "Example:\n  qiang config set degraded=true\n  qiang config set expiry_held_until=+30m\n  \
-        qiang config set rate.window_ms=1000 rate.attempts=60000\n  qiang config set --file config.json\n\n\
+        qiang config set rate.window_ms=1s rate.attempts=60000\n  qiang config set --file config.json\n\n\
         Values are parsed as JSON; anything else is a string. Other fields keep their values. If another client\n\
         changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
+        A duration takes a unit, as in flow_retention_ms=7d.\n\
         The field channels also accepts names separated by commas. The field expiry_held_until accepts a time,\n\
         or a time from now such as +30m; null ends the hold."
     )]
@@ -104,6 +106,9 @@ impl std::str::FromStr for SettingArg {
             }
             Value::String(time) if path == ["expiry_held_until"] => {
                 time.parse::<TimeArg>()?.to_json()
+            }
+            Value::String(duration) if path.iter().any(|name| units::is_in("ms", name)) => {
+                units::milliseconds(&duration)?.into()
             }
             value => value,
         };
@@ -227,6 +232,8 @@ mod tests {
     #[test]
     fn values_are_json_or_else_strings() {
         assert_eq!(setting("degraded=true").value, json!(true));
+        assert_eq!(setting("rate.window_ms=2s").value, json!(2000));
+        assert_eq!(setting("outage_hold_ms_max=10m").value, json!(600_000));
         assert_eq!(setting("x=12").value, json!(12));
         assert_eq!(setting("x=abc=d").value, json!("abc=d"));
         assert_eq!(setting("x={\"a\":1}").value, json!({"a": 1}));

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use qiang_api::units;
 use qiang_programs::program::Failure;
-use qiang_programs::program::durations;
 use qiang_programs::sink::{
     self, DATABASE_TIMEOUT_S, DatabaseLogin, DatabaseOptions, DatabaseUrl, Destination, FlowOptions,
 };
@@ -52,7 +52,7 @@ struct DatabaseArgs {
     /// Reconnect if the database does not respond to a statement within this time: seconds, or a
     /// duration such as 2m
     #[arg(long, value_name = "SECONDS", default_value_t = DATABASE_TIMEOUT_S,
-        value_parser = durations::seconds)]
+        value_parser = units::seconds)]
     database_timeout: u32,
     #[command(flatten)]
     flows: FlowOptions,

@@ -2,7 +2,6 @@
 //! signals, a metrics endpoint, and output files that appear only when they are complete.
 
 mod atomic_file;
-pub mod durations;
 pub mod failure;
 mod metrics_server;
 mod signals;

@@ -9,9 +9,9 @@ mod tail;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use qiang_api::units;
 use qiang_engine::{OrderId, PromotionId};
 use qiang_programs::program::Failure;
-use qiang_programs::program::durations;
 use qiang_programs::sink;
 use qiang_programs::verify::{offline, online};
 
@@ -124,7 +124,7 @@ pub(crate) struct RebuildArgs {
     /// Fail if the database does not respond to a query within this time: seconds, or a duration
     /// such as 2m
     #[arg(long, hide = true, value_name = "SECONDS", default_value_t = sink::DATABASE_TIMEOUT_S,
-        value_parser = durations::seconds, requires = "from_sql")]
+        value_parser = units::seconds, requires = "from_sql")]
     database_timeout: u32,
     #[command(flatten)]
     purpose: PurposeArgs,

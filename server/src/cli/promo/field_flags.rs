@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use qiang_api::fields::{Field, Flag, Form, Spec, collapse_removals};
+use qiang_api::units;
 use qiang_engine::ids::check_id;
 use qiang_engine::promotion::Channel;
-use qiang_programs::program::durations;
 use serde_json::{Value, json};
 
 use super::terms::merged;
@@ -99,7 +99,7 @@ fn parse(spec: &Spec, text: &str) -> Result<Value, String> {
         }
         (_, Some(_)) if is_optional && text == "none" => Value::Null,
         (Form::Duration(max), Some(range)) => {
-            let ms = durations::duration_in(text, Duration::from_millis(1))?.as_millis();
+            let ms = units::duration_in(text, Duration::from_millis(1))?.as_millis();
             let ms = u64::try_from(ms).ok().filter(|ms| range.contains(ms));
             let days = max / DAY_MS;
             json!(ms.ok_or_else(|| format!("write a duration from 1ms to {days}d"))?)

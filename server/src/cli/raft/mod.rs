@@ -82,7 +82,7 @@ pub(crate) enum RaftCommand {
     MoveLeaders(leaders::MoveArgs),
     /// Choose the data centre that keeps selling alone if the other one fails
     #[command(
-        after_help = "Example:\n  qiang raft primary --dc a\n  qiang raft primary --dc a --timeout-ms 3000\n  \
+        after_help = "Example:\n  qiang raft primary --dc a\n  qiang raft primary --dc a --timeout-ms 3s\n  \
         qiang raft primary --none\n\n\
         Grabs are stored in both data centres while both work. The other data centre never continues by itself.\n\
         To maintain the primary data centre, first make the other one primary."

@@ -20,8 +20,9 @@ pub(crate) struct PrimaryArgs {
     #[arg(long, value_name = "NAME", group = "action")]
     dc: Option<String>,
     /// With --dc: how long the other data centre may store nothing before the primary continues
-    /// alone [default: unchanged, at first 5000]
-    #[arg(long, value_name = "MS", conflicts_with_all = ["none", "continue_alone"])]
+    /// alone [default: unchanged, at first 5s]
+    #[arg(long, value_name = "DURATION", value_parser = qiang_api::units::milliseconds,
+        conflicts_with_all = ["none", "continue_alone"])]
     timeout_ms: Option<u64>,
     /// Return to the layout without a primary, in which sales need both data centres
     #[arg(long, group = "action")]

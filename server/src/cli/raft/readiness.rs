@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use qiang_api::reply::restart_safety::obstacle;
+use qiang_api::units;
 use qiang_programs::client::Client;
+use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
-use qiang_programs::program::{Failure, durations};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::Session;
@@ -19,7 +20,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 #[derive(Debug, Args)]
 pub(crate) struct ReadinessArgs {
     /// Fail after this time: seconds, or a duration such as 30m
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = durations::seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = units::seconds)]
     timeout: u32,
     /// Also wait until the cluster has at least this many nodes, while new ones join
     #[arg(long, value_name = "COUNT", default_value_t = 1)]

@@ -10,8 +10,9 @@ mod new_node;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use qiang_api::units;
 use qiang_programs::client::Client;
-use qiang_programs::program::{Failure, durations};
+use qiang_programs::program::Failure;
 use qiang_programs::sink::{DATABASE_TIMEOUT_S, DatabaseUrl};
 
 use self::archive::ArchiveArgs;
@@ -45,7 +46,7 @@ pub(crate) struct RestoreArgs {
     password_file: Option<PathBuf>,
     /// Fail if the database does not respond to a query within this time: seconds, or a duration
     /// such as 2m. The default is that of `qiang sink`
-    #[arg(long, value_name = "SECONDS", value_parser = durations::seconds, help_heading = "From a database")]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds, help_heading = "From a database")]
     database_timeout: Option<u32>,
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use qiang_api::tokens;
+use qiang_api::{tokens, units};
 use serde::Deserialize;
 
 use super::service_links::is_service_link;
@@ -240,7 +240,8 @@ impl EffectiveConfig {
         let table = self.config.to_table();
         let mut out = String::from(
             "# Settings of one node. Flags override environment variables (QIANG_SECTION__KEY, such as\n\
-             # QIANG_HTTP__LISTEN), which override this file. Unknown keys are errors.\n",
+             # QIANG_HTTP__LISTEN), which override this file. Unknown keys are errors.\n\
+             # Durations and sizes also take units, such as \"30s\" or \"8GiB\".\n",
         );
         for (section, docs) in &SECTIONS {
             out.push('\n');
@@ -314,6 +315,10 @@ fn set(
     };
     let (section, field) = key.split_once('.').expect("a key is a section and a field");
     let value = match NodeConfig::default().to_table()[section][field] {
+        toml::Value::Integer(_) if units::is_in("ms", field) || units::is_in("bytes", field) => {
+            let number = text.trim().parse();
+            number.map_or_else(|_| text.into(), toml::Value::Integer)
+        }
         toml::Value::Integer(_) => {
             let number = text.trim().parse();
             let number = number.map_err(|_| wrong("must be a whole number".to_owned()))?;

@@ -23,23 +23,25 @@ use serde::{Deserialize, Serialize};
 use crate::settings::maybe_number::MaybeNumber;
 use crate::settings::origins::Origins;
 use crate::settings::peer_list::PeerList;
+use crate::settings::with_unit::{bytes, maybe_milliseconds, milliseconds};
 
 pub use effective::{EffectiveConfig, FlagSetting, NodeConfigError, SettingSource};
 pub(crate) use shared::SHOULD_BE_EQUAL;
 
-/// Declares a section: its type, its defaults and its documentation in one place.
+/// Declares a section: its type, its defaults and its documentation in one place. A duration or a
+/// size names the function that reads its units after `as`.
 macro_rules! section {
     (
         $(#[doc = $about:literal])+
         $name:ident {
-            $( $(#[doc = $doc:literal])+ $field:ident: $type:ty = $default:expr, )+
+            $( $(#[doc = $doc:literal])+ $field:ident: $type:ty $(as $unit:literal)? = $default:expr, )+
         }
     ) => {
         $(#[doc = $about])+
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct $name {
-            $( $(#[doc = $doc])+ pub $field: $type, )+
+            $( $(#[doc = $doc])+ $(#[serde(deserialize_with = $unit)])? pub $field: $type, )+
         }
 
         impl Default for $name {
@@ -108,19 +110,19 @@ section! {
         /// The maximum number of open connections. Further connections are closed immediately.
         connections_max: usize = 16_384,
         /// How long a client may take to send the request headers before its connection is closed.
-        header_timeout_ms: u64 = 10_000,
+        header_timeout_ms: u64 as "milliseconds" = 10_000,
         /// How long a request may wait for its outcome before it fails with 504
         /// `outcome_unknown`. The request body must arrive within the same time.
-        request_timeout_ms: u64 = REQUEST_TIMEOUT_MS_DEFAULT,
+        request_timeout_ms: u64 as "milliseconds" = REQUEST_TIMEOUT_MS_DEFAULT,
         /// How long requests in flight may take to finish during a graceful shutdown.
-        drain_timeout_ms: u64 = 10_000,
+        drain_timeout_ms: u64 as "milliseconds" = 10_000,
         /// Whether anyone may read GET /v1/availability and /v1/availability/list, without a token
         /// and under any host name. All other routes stay protected.
         availability_public: bool = false,
         /// If availability is public, a caller without a token finds by SKU the running sales and
         /// those that start within this time, and sees their prices. If empty, it finds no sale by
         /// SKU, and sees a sale's price only from its start.
-        availability_preview_ms: MaybeNumber = MaybeNumber(None),
+        availability_preview_ms: MaybeNumber as "maybe_milliseconds" = MaybeNumber(None),
         /// If availability is public, a caller without a token sees higher counts as this number.
         /// If empty, it sees the exact counts.
         availability_count_max: MaybeNumber = MaybeNumber(None),
@@ -161,7 +163,7 @@ section! {
         /// How long followers wait without hearing from the leader before they start an election.
         /// Each follower waits between 1 and 1.5 times this long. About three heartbeats are sent
         /// in this time. Set it to at least five round trips between the data centres.
-        election_timeout_ms: u64 = 200,
+        election_timeout_ms: u64 as "milliseconds" = 200,
         /// A PEM file with the node's certificate and any intermediate certificates. Set it
         /// together with `tls_key` and `tls_authority` to enable mutual TLS between nodes. It must
         /// be valid for the host in `advertise`, both as a server and as a client certificate.
@@ -208,27 +210,27 @@ section! {
         logs: u16 = 0,
         /// The size of one RocksDB memtable, and so roughly of one write-ahead log file. Up to
         /// four memtables exist when the disk falls behind.
-        memtable_bytes: usize = qiang_storage::Options::default().memtable_bytes,
+        memtable_bytes: usize as "bytes" = qiang_storage::Options::default().memtable_bytes,
         /// The number of write-ahead log files kept for reuse. Overwriting a file makes a sync
         /// several times cheaper than appending to it.
         recycled_wals: usize = qiang_storage::Options::default().recycled_wals,
         /// How many bytes of the first write-ahead log files are pre-written at each start. It
         /// should equal `memtable_bytes`. 0 turns this off.
-        wal_warm_bytes: usize = qiang_storage::Options::default().wal_warm_bytes,
+        wal_warm_bytes: usize as "bytes" = qiang_storage::Options::default().wal_warm_bytes,
         /// The size of each log's in-memory cache of its newest entries. It lets the node apply
         /// and replicate entries without reading from disk.
-        tail_bytes_per_group: usize = qiang_storage::Options::default().tail_bytes_per_group,
+        tail_bytes_per_group: usize as "bytes" = qiang_storage::Options::default().tail_bytes_per_group,
         /// The maximum number of writes queued for the disk. Beyond it, new commands first wait
         /// and are then refused.
         queue_operations_max: usize = qiang_storage::Options::default().queue_operations_max,
         /// The size at which a batch of writes is synced. It keeps one large batch from delaying
         /// all requests.
-        batch_bytes_max: usize = qiang_storage::Options::default().batch_bytes_max,
+        batch_bytes_max: usize as "bytes" = qiang_storage::Options::default().batch_bytes_max,
         /// The number of log entries after which the next snapshot is built, unless the log's
         /// growth in bytes triggers one earlier. After a large snapshot, more entries are needed.
         snapshot_entries: u64 = 100_000,
         /// The size of the cache for reading old flows from disk.
-        block_cache_bytes: usize = qiang_storage::Options::default().block_cache_bytes,
+        block_cache_bytes: usize as "bytes" = qiang_storage::Options::default().block_cache_bytes,
     }
 }
 
@@ -238,7 +240,7 @@ section! {
         /// The most memory that the node should use. Near it, the cluster refuses new grabs with
         /// `memory_full`. 0 means the lowest of the cgroup's limit, the machine's memory, and the
         /// limits on the address space. Set it if other programs share that memory.
-        budget_bytes: u64 = 0,
+        budget_bytes: u64 as "bytes" = 0,
     }
 }
 
@@ -271,7 +273,7 @@ section! {
         /// request. With 0, it has only the slow and failed requests.
         access_sample: u32 = 1,
         /// A request that takes at least this long counts as slow.
-        access_slow_ms: u64 = 1_000,
+        access_slow_ms: u64 as "milliseconds" = 1_000,
         /// The line of a batch names up to this many of its orders. The client libraries send
         /// grabs in batches. With 0, no orders are named, and a logged batch is not parsed again.
         access_batch_orders_max: usize = 0,

@@ -292,6 +292,35 @@ fn availability_settings_are_validated() {
 }
 
 #[test]
+fn every_duration_and_size_takes_a_unit_in_the_file_and_in_a_variable() {
+    let mut checked = 0;
+    for (section, docs) in &SECTIONS {
+        for (field, _) in docs.fields {
+            let (text, number) = match field {
+                _ if field.contains("_ms") => ("2s", 2000),
+                _ if field.contains("_bytes") => ("32MiB", 32 << 20),
+                _ => continue,
+            };
+            // A memory budget of 32 MiB is too small.
+            let (text, number) = match *section {
+                "memory" => ("8GiB", 8_i64 << 30),
+                _ => (text, number),
+            };
+            let variable = format!("QIANG_{section}__{field}").to_ascii_uppercase();
+            let in_file = load(&format!("[{section}]\n{field} = {text:?}"), &[], &[]);
+            for effective in [in_file, load("", &[(&variable, text)], &[])] {
+                let table = effective.unwrap().config.to_table();
+                assert_eq!(table[*section][*field], number.into(), "{field}");
+            }
+            let wrong = load(&format!("[{section}]\n{field} = \"2x\""), &[], &[]);
+            refused(wrong, &["line 2", "such as"]);
+            checked += 1;
+        }
+    }
+    assert!(checked >= 12, "{checked}");
+}
+
+#[test]
 fn tls_files_must_be_set_together() {
     let certificate = "[http]\ntls_certificate = \"/a.pem\"\n";
     refused(load(certificate, &[], &[]), &["http.tls_key", "both"]);

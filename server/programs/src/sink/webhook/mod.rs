@@ -47,8 +47,8 @@ use super::progress::SinkProgress;
 use super::state::StateFile;
 use crate::client::{Client, trust};
 use crate::program::Failure;
-use crate::program::durations::duration_in;
 use crate::program::terminal::print_stderr;
+use qiang_api::units::duration_in;
 
 /// The response timeout, within the range that the standard recommends.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! Parses the durations that flags take.
+//! Parses the durations and sizes that flags and settings take.
 
 use std::time::Duration;
 
@@ -33,9 +33,53 @@ pub fn seconds(text: &str) -> Result<u32, String> {
     seconds.ok_or_else(|| format!("write a duration from 1s to {}s", u32::MAX))
 }
 
+/// Parses a duration into milliseconds. A bare number is in milliseconds.
+pub fn milliseconds(text: &str) -> Result<u64, String> {
+    let duration = duration_in(text.trim(), Duration::from_millis(1)).ok();
+    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
+    ms.ok_or_else(|| {
+        "write a whole number of milliseconds, or a duration such as 500ms, 30s or 7d".to_owned()
+    })
+}
+
+/// Parses a size into bytes. `G`, `Gi` and `GiB` are powers of 1024, as in systemd and Kubernetes'
+/// `Gi`, and `GB` is a power of 1000. A bare number is in bytes.
+pub fn bytes(text: &str) -> Result<u64, String> {
+    let text = text.trim().to_ascii_uppercase();
+    let count = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = &text[count.len()..];
+    let of_prefix = |(prefix, power): (char, u32)| match unit.strip_prefix(prefix)? {
+        "" | "I" | "IB" => Some(1024_u64.pow(power)),
+        "B" => Some(1000_u64.pow(power)),
+        _ => None,
+    };
+    let factor = match unit {
+        "" | "B" => Some(1),
+        _ => "KMGT".chars().zip(1..).find_map(of_prefix),
+    };
+    let size = factor.and_then(|factor| factor.checked_mul(count.trim_end().parse().ok()?));
+    size.ok_or_else(|| "write a whole number of bytes, or a size such as 512MiB or 8GiB".to_owned())
+}
+
+/// Whether a setting's name has this unit, as `outage_hold_ms_max` has `ms`.
+pub fn is_in(unit: &str, setting: &str) -> bool {
+    setting.split('_').any(|word| word == unit)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_size_has_a_binary_or_a_decimal_unit_or_none() {
+        for text in ["2147483648", "2G", "2Gi", "2GiB", "2 gib", "2048M"] {
+            assert_eq!(bytes(text), Ok(2 << 30), "{text}");
+        }
+        assert_eq!((bytes("2GB"), bytes("7B")), (Ok(2_000_000_000), Ok(7)));
+        for wrong in ["", "G", "-1", "1.5G", "2X", "2GiBs", "99999999T", "2兆"] {
+            assert!(bytes(wrong).is_err(), "{wrong:?} was accepted");
+        }
+    }
 
     #[test]
     fn a_duration_has_a_unit_unless_its_flag_has_one() {
