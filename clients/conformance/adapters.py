@@ -12,6 +12,9 @@ have the field names of the HTTP API. `error` is "api", "unavailable", "unknown"
 A client that is opened with `hook` records its attempts, which the op "attempts" returns. With `"hook": "fail"`, the
 hook throws. With `token_file`, the token is a callback that reads this file. With `traceparent`, the client's callback
 for the trace context returns that value.
+
+"open_view" gives a client its one view, which "wait_for_view" and "close_view" then use. "read_view" returns the view's
+state, with the `sales` of the SKU `id` and its `best` offer in `currency`.
 """
 
 import asyncio
@@ -72,9 +75,9 @@ class Adapter:
         )
         return cls(name, process, log, command)
 
-    async def another(self) -> Self:
+    async def another(self, **env: str) -> Self:
         """A new process, which no other case uses."""
-        return await self.start(self.name, self._command, dict(os.environ), self._log)
+        return await self.start(self.name, self._command, os.environ | env, self._log)
 
     async def stop(self) -> None:
         if self._process.returncode is None:

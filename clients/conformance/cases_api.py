@@ -301,6 +301,11 @@ async def test_nothing_is_sent_to_an_untrusted_certificate_or_name(t: Fixture) -
         assert not mock.requests
 
 
+async def test_a_host_name_may_have_an_underscore(t: Fixture) -> None:
+    # Opening a client sends nothing. Compose gives its containers such names.
+    await t.client("http://qiang_1.test:7400", "http://qiang_2.test")
+
+
 async def test_invalid_settings_are_rejected_at_once(t: Fixture) -> None:
     url = t.cluster.urls[0]
     settings: list[Json] = [

@@ -10,6 +10,9 @@ from fixture import Fixture, expect
 from mock_node import TIME, Mock, Request, problem
 
 PRICE = {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}
+# How a node of 0.4.0 rejects a settle, and a newer node before the whole cluster is upgraded.
+OLD_NODE = problem(400, "invalid_request", field="settle")
+OLD_PROTOCOL = problem(503, "unavailable", required_protocol=18)
 
 
 def line(promotion_id: str, quantity: int, total_cents: int | None = None) -> Json:
@@ -72,6 +75,62 @@ async def test_a_late_payment_takes_the_remaining_units_or_makes_the_order_final
     expect(await c("settle", second, items=[line(sale, 1)]), sold=[], order={"state": "returned", "reusable": False})
 
 
+async def test_a_payment_sells_the_held_units_after_a_price_cut(t: Fixture) -> None:
+    c, order = await t.client(), unique("o")
+    sale = await t.promotion(c, price=PRICE)
+    expect(await reserve(c, order, line(sale, 2)), granted=True)
+    await c("change_promotion", sale, price=PRICE | {"promotion_cents": 200})
+    for cart in (line(sale, 3, 1200), line(sale, 2)):
+        expect(await reserve(c, order, cart), granted=True)
+    expect(await c("settle", order, items=[line(sale, 3, 1200)]), sold=[line(sale, 2)], unsold=[line(sale, 1, 200)])
+
+
+async def test_a_payment_is_checked_against_the_keys_that_paid(t: Fixture) -> None:
+    c = await t.client()
+    sale = await t.promotion(c, price=PRICE, limits={"per_key": {"card": 1}})
+    paid = [line(sale, 1)]
+    for sold, unsold in ((paid, []), ([], paid)):
+        order = unique("o")
+        expect(await reserve(c, order, *paid, keys={"card": order}), granted=True)
+        expect(await c("settle", order, items=paid, keys={"card": "good"}), sold=sold, unsold=unsold)
+
+
+async def test_a_payment_is_one_request_whose_result_comes_from_the_node(t: Fixture) -> None:
+    mock = await t.mock()
+    c = await t.client(mock)
+    call = c("settle", "o", items=[line("A", 1), line("B", 1), line("A", 2)], keys={"card": "7"})
+    (await mock.next()).results(problem(503, "unavailable"))
+    request = await mock.next()
+    assert request.batch == [
+        {"settle": {"order_id": "o", "items": [line("A", 3), line("B", 1)], "keys": {"card": "7"}}}
+    ]
+    result = {"status": 200, "sold": [line("A", 3, 7)], "unsold": [line("B", 0, 8)], "order": order_of("confirmed")}
+    request.results(result)
+    expect(await call, sold=result["sold"], unsold=result["unsold"], order={"state": "confirmed"})
+    del result["unsold"]
+    mock.handler = lambda request: request.results(result)
+    await c("settle", "o", items=[line("A", 1)]).fails("unknown")
+
+
+async def test_a_cluster_that_lacks_settle_never_gets_a_payment_without_its_keys(t: Fixture) -> None:
+    for lacks in (OLD_NODE, OLD_PROTOCOL):
+        mock, other, paid = await t.mock(), await t.mock(), [line("A", 1)]
+        c = await t.client(mock, other)
+        call = c("settle", "o", items=paid, keys={"card": "7"})
+        (await mock.next()).results(lacks)
+        assert "0.5.0" in (await call.fails("unavailable"))["message"]
+        call = c("settle", "o", items=paid, keys={})
+        await step_back(mock, lacks)
+        await step(mock, paid, order_of("confirmed", A={"quantity": 1}))
+        expect(await call, sold=paid, unsold=[])
+        # The node has not counted as failed. After this lost attempt, it does.
+        assert not other.requests
+        call = c("settle", "o", items=paid, keys={"card": "7"})
+        (await mock.next()).drop()
+        (await other.next()).results(lacks)
+        await call.fails("unknown")
+
+
 async def test_a_reservation_keeps_its_revision_in_retries_and_is_never_cancelled(t: Fixture) -> None:
     mock = await t.mock()
     c = await t.client(mock, cancel_abandoned=True)
@@ -93,6 +152,13 @@ def order_of(state: str, **items: Json) -> Json:
     return {"status": 200, "order_id": "o", "state": state, "items": lines}
 
 
+async def step_back(mock: Mock, lacks: Json = OLD_NODE) -> None:
+    """Expects a settle without keys, and makes the client fall back to confirms and a cancel."""
+    request = await mock.next()
+    assert request.batch[0]["settle"].keys() == {"order_id", "items"}, request.batch
+    request.results(lacks)
+
+
 async def step(mock: Mock, items: list[Json], result: Json) -> None:
     """Expects a confirm of these items, or a cancel if there are none."""
     request = await mock.next()
@@ -110,10 +176,13 @@ async def test_each_refusal_of_a_payment_reduces_one_line(t: Fixture) -> None:
     def refusal(code: str, promotion_id: str, **fields: object) -> Json:
         return problem(409, code, promotion_id=promotion_id, order=order, **fields)
 
+    await step_back(mock)
     await step(mock, [a, b, c, d], refusal("newer_refusal", "D"))
     await step(mock, [a, b, c], refusal("price_changed", "C", total_cents=500, currency="CNY"))
     await step(mock, [a, b], refusal("not_held", "A"))
-    await step(mock, [line("A", 2), b], refusal("sold_out", "hall", remaining=1))
+    # A smaller line keeps the whole total, until the node names its price.
+    await step(mock, [line("A", 2, 1500), b], refusal("sold_out", "hall", remaining=1))
+    await step(mock, [line("A", 1, 1500), b], refusal("price_changed", "A", total_cents=500, currency="CNY"))
     await step(mock, [line("A", 1), b], refusal("price_changed", "B", total_cents=950, currency="CNY"))
     added = [{"quantity": 1, "price_cents": 450, "currency": "CNY", "at": TIME}]
     sold = [line("A", 1), line("B", 2, 950)]
@@ -126,16 +195,20 @@ async def test_a_payment_has_no_result_until_its_order_is_final(t: Fixture) -> N
     c = await t.client(mock)
     sold_out = problem(409, "sold_out", promotion_id="P", remaining=0, order=order_of("returned", P={"quantity": 1}))
     call = c("settle", "o", items=paid)
+    await step_back(mock)
     await step(mock, paid, sold_out)
     (await mock.next()).reject(504, "outcome_unknown", retry_after="3600")
     await call.fails("unknown")
     # A delayed copy of the confirm succeeds just before the cancel.
     call = c("settle", "o", items=paid)
+    await step_back(mock)
     await step(mock, paid, sold_out)
     await step(mock, [], problem(409, "order_confirmed"))
     await step(mock, paid, order_of("confirmed", P={"quantity": 1}))
     expect(await call, sold=[{"quantity": 1, "total_cents": None}], unsold=[])
-    mock.handler = lambda request: request.results(problem(409, "order_returned"))
+    mock.handler = lambda request: request.results(
+        OLD_NODE if "settle" in request.batch[0] else problem(409, "order_returned")
+    )
     await c("settle", "o", items=paid).fails("unknown")
     for invalid in ([], [line("P", 0)], [line("P", 1), *paid]):
         await c("settle", "o", items=invalid).is_rejected("invalid_request")

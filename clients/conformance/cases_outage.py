@@ -1,9 +1,12 @@
 """Failing fast while no node is ready, against mocks."""
 
 import asyncio
+import re
 import time
+from functools import partial
 
 from adapters import Call, Client, unique
+from cases_storefront import respond
 from fixture import Fixture, expect
 from mock_node import Mock, Request, problem
 
@@ -38,6 +41,57 @@ async def probed(mock: Mock, count: int) -> None:
 async def until_refused(c: Client) -> None:
     while not await is_refused(c.grab(unique("o"), timeout_ms=1000)):
         pass
+
+
+async def test_only_its_own_health_check_brings_a_failed_node_back(t: Fixture) -> None:
+    silent, healthy = await silent_node(t), await t.mock()
+    silent.handler, healthy.handler = Request.drop, respond
+    c = await t.client(silent, healthy, hedge_delay_ms=4000)
+    await c.grab("o")
+    silent.handler, failed_at = None, time.monotonic()
+    # A node is skipped for 10 s in any case. The first reads after that would go to all nodes in turn.
+    await asyncio.sleep(9)
+    while time.monotonic() < failed_at + 11:
+        await c("availability", "P")
+        await asyncio.sleep(0.5)
+    assert len(silent.requests) == 1
+    silent.ready = 200
+    silent.handler = healthy.handler = lambda request: request.succeed(qiang_leader=silent.address)
+    while len(silent.requests) == 1:
+        await c.grab("o")
+        await asyncio.sleep(0.1)
+
+
+async def test_a_wrong_ca_or_scheme_is_not_reported_as_an_outage(t: Fixture) -> None:
+    async def check(url: str, cause: str) -> None:
+        c, message = await t.client(url, timeout_ms=DEFAULT_TIMEOUT_MS), ""
+        while "no node is reachable" not in message:
+            message = (await c.grab(unique("o")).fails("unavailable", "unknown"))["message"]
+            assert re.search(cause, message, re.IGNORECASE) and "outage" not in message, message
+            # A call gives up shortly before its deadline. The next should find the outage known.
+            await asyncio.sleep(0 if "reachable" in message else 1)
+        await c("close")
+
+    # The other cases give their clients this node's CA, in the same process.
+    plain = t.cluster.urls[0].replace("http", "https")
+    await asyncio.gather(check(t.secure.url, "certifica"), check(plain, "SSL|HTTPS client"))
+
+
+def reject_once(mock: Mock, request: Request) -> None:
+    mock.handler = None
+    request.reject(503, "disk_on_fire")
+
+
+async def test_an_attempt_that_the_deadline_cuts_off_does_not_hide_the_earlier_failure(t: Fixture) -> None:
+    # On a busy machine, the deadline may come before the second attempt.
+    for timeout_ms in (1000, 4000, 16_000):
+        mock = await t.mock()
+        read = (await t.client(mock, hedge_delay_ms=30_000))("get_promotion", "P", timeout_ms=timeout_ms)
+        mock.handler = partial(reject_once, mock)
+        message = (await read.fails("unavailable"))["message"]
+        if len(mock.requests) == 2:
+            break
+    assert "disk_on_fire" in message, message
 
 
 async def test_only_new_grabs_are_refused_in_an_outage_and_sales_resume_by_themselves(t: Fixture) -> None:

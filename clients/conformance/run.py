@@ -20,6 +20,7 @@ import cases_outage
 import cases_production
 import cases_runtime
 import cases_storefront
+import cases_view
 import failover
 from adapters import Adapter
 from cluster import demo, secure_node
@@ -35,6 +36,7 @@ CASES: dict[str, Case] = {
     for group, module in (
         # These wait longest, so they start first.
         ("outage", cases_outage),
+        ("view", cases_view),
         ("api", cases_api),
         ("checkout", cases_checkout),
         ("fair", cases_fair),
@@ -57,6 +59,10 @@ ONLY_FOR: dict[Case, str] = {
     cases_runtime.test_the_blocking_client_runs_no_event_loop_on_a_gevent_worker: "python_blocking",
     cases_runtime.test_a_supplied_fetch_sends_the_requests: "typescript",
     cases_runtime.test_probes_do_not_keep_a_process_alive: "typescript",
+    cases_runtime.test_a_view_does_not_keep_a_process_alive: "typescript",
+    cases_runtime.test_a_forked_worker_inherits_the_view_and_polls_by_itself: "python_blocking",
+    # The runtimes of the others do this themselves, and cannot be given a hosts file.
+    cases_runtime.test_every_address_of_a_name_is_tried: "java_async",
     # The results of the others are immutable.
     cases_storefront.test_each_caller_of_a_shared_read_gets_its_own_copy: "go typescript",
 }
@@ -130,7 +136,7 @@ async def run_all(qiang: str, commands: dict[str, str], wanted: str, report: Rep
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="qiang-clients-")))
         cluster = await stack.enter_async_context(demo(qiang, folder, 4))
         secure = await stack.enter_async_context(secure_node(qiang, folder))
-        env = os.environ | {"NODE_EXTRA_CA_CERTS": str(secure.authority)} | dead_proxy(stack)
+        env = os.environ | dead_proxy(stack)
         adapters, cases, fixtures = [], [], []
         log = stack.enter_context((folder / "adapters.log").open("w+"))
         for adapter_name, command in commands.items():

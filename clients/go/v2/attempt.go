@@ -9,7 +9,8 @@ import (
 type Attempt struct {
 	_ extensible
 
-	// Operation is "grab", "confirm", "cancel", or a route such as "GET /v1/orders/{id}".
+	// Operation is "grab", "settle", "confirm", "cancel", or a route such as
+	// "GET /v1/orders/{id}".
 	Operation string `json:"operation"`
 	// Node is the URL of the node that responded, or else of the last one that was tried. Node and
 	// RequestID are empty if none was tried.

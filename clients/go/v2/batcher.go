@@ -41,7 +41,8 @@ type entry struct {
 	trace        *atomic.Pointer[trace] // that of its batch; nil while it is queued
 }
 
-// batcher combines concurrent grabs, confirms and cancels into requests to POST /v1/batch.
+// batcher combines concurrent grabs, settles, confirms and cancels into requests to
+// POST /v1/batch.
 type batcher struct {
 	transport *transport
 	mu        sync.Mutex
@@ -256,7 +257,7 @@ func (b *batcher) deliverResults(batch []*entry, whole reply) {
 	for i, e := range batch {
 		result := &replies[i]
 		*result = resultReply(results[i])
-		if result.isNodeFailure() {
+		if result.isNodeFailure() && !result.needsUpgrade {
 			b.transport.health.failed(whole.node)
 		}
 		result.uncertain = result.uncertain || whole.uncertain
@@ -274,6 +275,11 @@ func resultReply(body []byte) reply {
 	// A type error skips only its field, and any other error leaves the status 0.
 	_ = json.Unmarshal(body, &problem)
 	switch {
+	case problem.Status == http.StatusServiceUnavailable:
+		var fields map[string]json.RawMessage
+		result := rejection(problem)
+		result.needsUpgrade = json.Unmarshal(body, &fields) == nil && fields["required_protocol"] != nil
+		return result
 	case problem.Status >= 300:
 		return rejection(problem)
 	case problem.Status >= 200:

@@ -46,23 +46,61 @@ func (c *Client) Reserve(ctx context.Context, cart Grab) (GrabResult, error) {
 // possible, and cancels the order if that is nothing. It never cancels a confirmed order.
 //
 // Repeating it is safe. An error, also order_not_found, is no reason for a refund.
-func (c *Client) Settle(ctx context.Context, orderID string, items []Units) (settlement Settlement, _ error) {
+func (c *Client) Settle(ctx context.Context, orderID string, items []Units) (Settlement, error) {
+	return c.SettleWithKeys(ctx, orderID, items, nil)
+}
+
+// SettleWithKeys is like Settle, and names the keys that paid, such as the fingerprint of a card.
+func (c *Client) SettleWithKeys(ctx context.Context, orderID string, items []Units, keys map[string]string) (settlement Settlement, _ error) {
 	paid, err := summed(items)
 	if err != nil {
 		return settlement, err
 	}
-	_, err = c.onOrder(ctx, orderID, func(deadline time.Time) (reply, error) {
-		order, err := c.finalize(ctx, deadline, orderID, paid)
-		if err == nil {
-			settlement = settlementOf(order, paid)
-		}
+	_, err = c.onOrder(ctx, orderID, func(deadline time.Time) (_ reply, err error) {
+		settlement, err = c.settle(ctx, deadline, closingRequest{OrderID: orderID, Items: paid, Keys: keys})
 		return reply{}, err
 	})
 	return settlement, err
 }
 
-func (c *Client) finalize(ctx context.Context, deadline time.Time, orderID string, paid []Units) (Order, error) {
-	wanted, uncertain := slices.Clone(paid), false
+func (c *Client) settle(ctx context.Context, deadline time.Time, req closingRequest) (Settlement, error) {
+	last, err := c.closeOrder(ctx, deadline, "settle", req)
+	switch {
+	case err != nil:
+		return Settlement{}, err
+	case !last.lacksSettle():
+		return decodeSettlement(last)
+	case len(req.Keys) > 0:
+		// A confirm cannot carry keys, so finalize would sell units beyond their limit.
+		class := ErrUnavailable
+		if last.uncertain {
+			class = ErrOutcomeUnknown
+		}
+		return Settlement{}, &requestError{fmt.Errorf("%w: settle with keys needs qiang 0.5.0 on every node", class), last.requestID}
+	}
+	order, err := c.finalize(ctx, deadline, req.OrderID, req.Items, last.uncertain)
+	if err != nil {
+		return Settlement{}, err
+	}
+	return settlementOf(order, req.Items), nil
+}
+
+// decodeSettlement rejects a response that lacks a list, which must not read as nothing to refund.
+func decodeSettlement(last reply) (Settlement, error) {
+	var sent Settlement
+	if err := decode(http.MethodPost, last, &sent); err != nil {
+		return Settlement{}, err
+	}
+	if sent.Sold == nil || sent.Unsold == nil || sent.Order.State == "" {
+		return Settlement{}, &requestError{fmt.Errorf("%w: the response is malformed", ErrOutcomeUnknown), last.requestID}
+	}
+	// A list without lines is nil, as in settlementOf.
+	return Settlement{Order: sent.Order, Sold: append([]Units(nil), sent.Sold...), Unsold: append([]Units(nil), sent.Unsold...)}, nil
+}
+
+// finalize settles with confirms and a cancel, for a cluster that lacks the request "settle".
+func (c *Client) finalize(ctx context.Context, deadline time.Time, orderID string, paid []Units, uncertain bool) (Order, error) {
+	wanted := slices.Clone(paid)
 	for range stepsPerLine*len(paid) + stepsSpare {
 		kind, req := "confirm", closingRequest{OrderID: orderID, Items: wanted}
 		if len(wanted) == 0 {
@@ -117,7 +155,8 @@ func reduced(wanted []Units, refusal *Problem) ([]Units, error) {
 	}
 	switch total := refusal.TotalCents; {
 	case quantity > 0 && quantity < line.Quantity:
-		wanted[at] = line.part(quantity)
+		// The whole total stays, because the remaining units may cost more than their share.
+		wanted[at].Quantity = quantity
 	case total != nil && refusal.Currency == line.Currency && *total < orZero(line.TotalCents):
 		wanted[at] = line.resized(line.Quantity, *total)
 	default:

@@ -110,7 +110,7 @@ func NewClient(config Config) (*Client, error) {
 }
 
 // Close rejects new calls, and waits up to the timeout for calls on orders and for background
-// cancels. It always returns nil.
+// cancels. Then it closes the views. It always returns nil.
 func (c *Client) Close() error {
 	c.closing.Store(true)
 	ctx, cancel := context.WithTimeout(context.Background(), c.config.Timeout)

@@ -3,9 +3,9 @@ package qiang
 import (
 	"context"
 	"encoding/json"
-	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +34,12 @@ const (
 	readinessOutage
 )
 
+// report is the result of a probe.
+type report struct {
+	readiness readiness
+	cause     string // why the node sent no response, or empty
+}
+
 // check is a health check that all slow requests to one node share.
 type check struct {
 	until  time.Time
@@ -51,7 +57,7 @@ type health struct {
 	mu      sync.Mutex
 	checks  map[*node]check
 	probed  map[*node]bool
-	reports map[*node]readiness
+	reports map[*node]report
 	// failingSince is the first failed call since the probes began, or zero. Failed probes alone
 	// prove no outage, because a gateway may block them, or a platform may pause an idle process.
 	failingSince, neededAt time.Time
@@ -60,7 +66,7 @@ type health struct {
 }
 
 func newHealth(t *transport) *health {
-	h := &health{transport: t, checks: map[*node]check{}, probed: map[*node]bool{}, reports: map[*node]readiness{}}
+	h := &health{transport: t, checks: map[*node]check{}, probed: map[*node]bool{}, reports: map[*node]report{}}
 	h.idleWatch = newIdleWatch(t.open, h.checkCurrentNode)
 	return h
 }
@@ -71,7 +77,7 @@ func (h *health) isReady(target *node) bool {
 	h.mu.Lock()
 	shared := h.checks[target]
 	if !time.Now().Before(shared.until) {
-		shared = check{time.Now().Add(delay), sync.OnceValue(func() readiness { return h.readiness(target, delay) })}
+		shared = check{time.Now().Add(delay), sync.OnceValue(func() readiness { return h.ask(target, delay).readiness })}
 		h.checks[target] = shared
 	}
 	h.mu.Unlock()
@@ -86,6 +92,12 @@ func (h *health) failed(failed *node) {
 	h.neededAt = time.Now()
 	if h.failingSince.IsZero() {
 		h.failingSince = h.neededAt
+	}
+}
+
+func (h *health) readmit(failed *node) {
+	if h.ask(failed, h.probeTimeout()).readiness == readinessReady {
+		h.transport.nodes.recovered(failed)
 	}
 }
 
@@ -131,6 +143,9 @@ func (h *health) reset() {
 }
 
 func (h *health) beginRequest() {
+	for _, failed := range h.transport.nodes.takeDue(h.probeTimeout()) {
+		go h.readmit(failed)
+	}
 	if h.idleWatch.isStale() {
 		h.startProbes()
 	}
@@ -158,6 +173,22 @@ func (h *health) refuses(refusableUntil time.Time) bool {
 	defer h.mu.Unlock()
 	h.neededAt = time.Now()
 	return true
+}
+
+// refusal is the reply to a refused grab. If no node responds, the fault may be in the client's
+// settings.
+func (h *health) refusal() reply {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var causes []string
+	for _, one := range h.transport.nodes.all {
+		causes = append(causes, h.reports[one].cause)
+	}
+	detail := "no node is reachable: " + strings.Join(causes, "; ")
+	if slices.Contains(causes, "") {
+		detail = "the cluster has an outage: no node is ready"
+	}
+	return reply{problem: &Problem{Detail: detail}, refused: true}
 }
 
 // refusesAfterProbes is like refuses, but a new grab waits for the first probes. Sent to a silent
@@ -198,7 +229,7 @@ func (h *health) probeTimeout() time.Duration {
 func (h *health) probe(target *node) {
 	for isNeeded := true; isNeeded; isNeeded = h.keepsProbing(target) {
 		nextAt := time.Now().Add(probeInterval)
-		h.record(target, h.readiness(target, h.probeTimeout()))
+		h.record(target, h.ask(target, h.probeTimeout()))
 		sleep(h.transport.open, time.Until(nextAt))
 	}
 }
@@ -212,42 +243,47 @@ func (h *health) keepsProbing(target *node) bool {
 	return h.probed[target]
 }
 
-func (h *health) record(target *node, report readiness) {
+func (h *health) record(target *node, last report) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if report == readinessReady && h.isOutage.Load() {
+	if last.readiness == readinessReady && h.isOutage.Load() {
 		h.transport.nodes.responded(target, "")
 	}
-	if report == readinessReady || time.Since(h.neededAt) > probeIdle {
+	if last.readiness == readinessReady || time.Since(h.neededAt) > probeIdle {
 		h.isProbing.Store(false)
 	}
-	h.reports[target] = report
-	reports := slices.Collect(maps.Values(h.reports))
+	h.reports[target] = last
+	var reports []readiness
+	for _, one := range h.reports {
+		reports = append(reports, one.readiness)
+	}
 	hasFailedLong := !h.failingSince.IsZero() && time.Since(h.failingSince) >= outageAfter
 	isLong := slices.Contains(reports, readinessOutage) || hasFailedLong
 	isEverywhere := len(reports) == len(h.transport.nodes.all) && !slices.Contains(reports, readinessRecovering)
 	h.isOutage.Store(h.isProbing.Load() && isLong && isEverywhere)
-	if !h.isProbing.Load() || isEverywhere || report == readinessRecovering {
+	if !h.isProbing.Load() || isEverywhere || last.readiness == readinessRecovering {
 		h.endFirstProbes()
 	}
 }
 
-func (h *health) readiness(target *node, timeout time.Duration) readiness {
+func (h *health) ask(target *node, timeout time.Duration) report {
 	token, err := h.transport.token()
 	if err != nil {
-		return readinessUnknown
+		return report{cause: err.Error()}
 	}
 	ctx, cancel := context.WithTimeout(h.transport.open, timeout)
 	defer cancel()
 	response, content, err := h.transport.fetch(ctx, http.MethodGet, target.url+"/readyz", request{}.header(token), nil)
 	var problem struct{ Outage *bool }
 	switch {
-	case err == nil && response.StatusCode < 500:
-		return readinessReady
-	case err != nil || json.Unmarshal(content, &problem) != nil || problem.Outage == nil:
-		return readinessUnknown
+	case err != nil:
+		return report{cause: err.Error()}
+	case response.StatusCode < 500:
+		return report{readiness: readinessReady}
+	case json.Unmarshal(content, &problem) != nil || problem.Outage == nil:
+		return report{readiness: readinessUnknown}
 	case *problem.Outage:
-		return readinessOutage
+		return report{readiness: readinessOutage}
 	}
-	return readinessRecovering
+	return report{readiness: readinessRecovering}
 }

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// avoidFor is how long a node is skipped after a failure, even if it is named as the leader.
+	// A failed node is skipped for at least avoidFor, even if it is named as the leader. Then a probe
+	// must find it ready.
 	avoidFor = 10 * time.Second
 	// A node is near if its latency is at most nearFactor times the lowest one, plus the margin.
 	nearFactor        = 1.5
@@ -29,9 +30,9 @@ const (
 )
 
 type node struct {
-	url            string // without a trailing slash
-	address        string // host:port, as in the qiang-leader header
-	avoidUntil     time.Time
+	url            string    // without a trailing slash
+	address        string    // host:port, as in the qiang-leader header
+	avoidUntil     time.Time // zero unless the node has failed; then the time of its next probe
 	latencySeconds float64
 }
 
@@ -61,18 +62,18 @@ func parseNodes(urls []string) (*nodes, error) {
 	return &nodes{all: all, preferred: all[0], turn: uint(rand.N(len(all)))}, nil
 }
 
-// pick returns the wanted or the preferred node, unless it failed recently. Otherwise it returns
+// pick returns the wanted or the preferred node, unless it has failed. Otherwise it returns
 // the node whose last failure is oldest.
 func (n *nodes) pick(wanted *node) *node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if choice := cmp.Or(wanted, n.preferred); choice.avoidUntil.Before(time.Now()) {
+	if choice := cmp.Or(wanted, n.preferred); choice.avoidUntil.IsZero() {
 		return choice
 	}
 	return slices.MinFunc(n.all, func(a, b *node) int { return a.avoidUntil.Compare(b.avoidUntil) })
 }
 
-// pickNear mostly returns a random near node. If all nodes have failed recently, it returns the one
+// pickNear mostly returns a random near node. If all nodes have failed, it returns the one
 // whose last failure is oldest.
 func (n *nodes) pickNear() *node {
 	healthy := n.healthy()
@@ -96,8 +97,26 @@ func (n *nodes) pickNear() *node {
 func (n *nodes) healthy() []*node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	now := time.Now()
-	return slices.DeleteFunc(slices.Clone(n.all), func(one *node) bool { return one.avoidUntil.After(now) })
+	return slices.DeleteFunc(slices.Clone(n.all), func(one *node) bool { return !one.avoidUntil.IsZero() })
+}
+
+// takeDue returns the failed nodes whose probe is due. Their next one is due after the interval.
+func (n *nodes) takeDue(interval time.Duration) (due []*node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, one := range n.all {
+		if !one.avoidUntil.IsZero() && time.Until(one.avoidUntil) <= 0 {
+			one.avoidUntil = time.Now().Add(interval)
+			due = append(due, one)
+		}
+	}
+	return due
+}
+
+func (n *nodes) recovered(ready *node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	ready.avoidUntil = time.Time{}
 }
 
 // served records a response from the node's own replica.

@@ -20,10 +20,11 @@ type grabRequest struct {
 	Replace bool `json:"replace,omitempty"`
 }
 
-// closingRequest is a confirm or a cancel in a batch.
+// closingRequest is a settle, a confirm or a cancel in a batch.
 type closingRequest struct {
-	OrderID string  `json:"order_id"`
-	Items   []Units `json:"items,omitempty"`
+	OrderID string            `json:"order_id"`
+	Items   []Units           `json:"items,omitempty"`
+	Keys    map[string]string `json:"keys,omitempty"`
 	*Cancel
 }
 
@@ -54,7 +55,7 @@ func (c *Client) grab(ctx context.Context, grab grabRequest) (GrabOrWaitResult, 
 	deadline := c.deadline(ctx)
 	newUntil := c.transport.health.beginGrab(deadline)
 	if c.transport.health.refuses(newUntil) {
-		_, err := c.transport.retry(ctx, deadline, "grab", idempotent, outageRefusal)
+		_, err := c.transport.retry(ctx, deadline, "grab", idempotent, c.transport.health.refusal)
 		return GrabOrWaitResult{GrabResult: GrabResult{OrderID: grab.OrderID}}, err
 	}
 	leave := c.orders.enter(ctx, deadline, grab.OrderID)
@@ -78,7 +79,7 @@ func (c *Client) sendGrab(ctx context.Context, deadline, newUntil time.Time, bod
 	uncertain := false
 	return c.transport.retry(ctx, deadline, "grab", idempotent, func() reply {
 		if !uncertain && c.transport.health.refusesAfterProbes(ctx, deadline, newUntil) {
-			return outageRefusal()
+			return c.transport.health.refusal()
 		}
 		result := c.batcher.send(ctx, deadline, body)
 		uncertain = uncertain || result.uncertain

@@ -37,19 +37,19 @@ type reply struct {
 	shared *sharedBody
 	// refused means that the client has refused a grab in an outage.
 	refused bool
+	// needsUpgrade means that the node is healthy, but the request needs a newer version on all nodes.
+	needsUpgrade bool
 	// uncertain means that a copy of the request may have taken effect without a response, or may
 	// still do so.
 	uncertain  bool
 	retryAfter *time.Duration
+	// etag and serverTime are the headers of a read from any node.
+	etag, serverTime string
 	trace
 }
 
 func failure(detail string, uncertain bool) reply {
 	return reply{problem: &Problem{Detail: detail}, uncertain: uncertain}
-}
-
-func outageRefusal() reply {
-	return reply{problem: &Problem{Detail: "the cluster has an outage: no node is ready"}, refused: true}
 }
 
 func malformed() reply { return failure("the response is malformed", true) }
@@ -97,6 +97,11 @@ func (r reply) hasStatus(statuses ...int) bool {
 func (r reply) isNodeFailure() bool {
 	return r.problem != nil && (r.problem.Status == 0 || r.problem.Status >= 500 || r.problem.Code == "not_found" ||
 		(r.problem.Status == http.StatusNotFound && r.problem.Code == ""))
+}
+
+// lacksSettle reports whether the cluster is too old for the settle that this reply belongs to.
+func (r reply) lacksSettle() bool {
+	return r.needsUpgrade || (r.hasStatus(http.StatusBadRequest) && r.problem.Field == "settle")
 }
 
 func (r reply) isRetryable() bool {

@@ -63,7 +63,7 @@ type Settlement struct {
 	Order Order `json:"order"`
 	// Sold has the paid units that are confirmed, with their value.
 	Sold []Units `json:"sold"`
-	// Unsold is the rest of the payment. You owe the buyer its totals, minus your earlier refunds.
+	// Unsold is the rest of the payment. Store the first result, and refund its totals once.
 	// A line without units is an overpayment.
 	Unsold []Units `json:"unsold"`
 }

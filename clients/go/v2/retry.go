@@ -28,6 +28,7 @@ const (
 // if any attempt was.
 func (t *transport) retry(ctx context.Context, deadline time.Time, operation string, kind effect, attempt func() reply) (reply, error) {
 	uncertain, requestID := false, ""
+	var earlier *Problem
 	for attempts := 1; ; attempts++ {
 		result := t.observed(ctx, operation, attempt)
 		requestID = cmp.Or(result.requestID, requestID)
@@ -38,13 +39,14 @@ func (t *transport) retry(ctx context.Context, deadline time.Time, operation str
 		if result.problem == nil && kind != read {
 			t.health.reset()
 		}
-		if !inconclusive && !result.isRetryable() {
+		if (!inconclusive && !result.isRetryable()) || (operation == "settle" && result.lacksSettle()) {
 			return result, nil
 		}
 
 		delay := backoff(result, attempts, len(t.nodes.all))
 		forbidden := inconclusive || result.refused || t.open.Err() != nil || (uncertain && kind == once)
 		if !forbidden && delay < time.Until(deadline) && t.pause(ctx, delay) {
+			earlier = result.problem
 			continue
 		}
 		class := ErrUnavailable
@@ -54,6 +56,10 @@ func (t *transport) retry(ctx context.Context, deadline time.Time, operation str
 		cause := ctx.Err()
 		if cause == nil && !time.Now().Before(deadline) {
 			cause = context.DeadlineExceeded
+		}
+		if cause != nil && earlier != nil && result.hasStatus(0) {
+			// An attempt that the deadline has cut off does not show why the call failed.
+			return reply{}, &requestError{fmt.Errorf("%w: %s, after %s: %w", class, result.problem, earlier, cause), requestID}
 		}
 		if cause != nil {
 			return reply{}, &requestError{fmt.Errorf("%w: %s: %w", class, result.problem, cause), requestID}

@@ -44,6 +44,8 @@ type request struct {
 	// anyNode means that every node answers it from its own replica. So it goes to a near node, and
 	// calls may share it.
 	anyNode bool
+	// The node sends no body if it still has this etag. Such a request must not be shared.
+	etag string
 	// traceparent is the W3C trace context of the caller, or empty.
 	traceparent string
 	// contentType is application/json if it is empty.
@@ -127,7 +129,7 @@ func (t *transport) exchangeAs(ctx context.Context, req request, token string) r
 }
 
 func (t *transport) target(req request) *node {
-	if req.anyNode {
+	if req.anyNode && req.node == nil {
 		return t.nodes.pickNear()
 	}
 	return t.nodes.pick(req.node)
@@ -167,6 +169,9 @@ func (r request) header(token string) http.Header {
 	}
 	if r.traceparent != "" {
 		header.Set("Traceparent", r.traceparent)
+	}
+	if r.etag != "" {
+		header.Set("If-None-Match", r.etag)
 	}
 	if token != "" {
 		header.Set("Authorization", "Bearer "+token)
@@ -210,7 +215,9 @@ func (t *transport) send(ctx context.Context, target *node, req request, header 
 		return result
 	}
 	result := reply{status: response.StatusCode, body: content}
-	if response.StatusCode >= 300 {
+	if response.StatusCode == http.StatusNotModified && req.etag != "" {
+		result.body = nil
+	} else if response.StatusCode >= 300 {
 		var problem problemJSON
 		// A body that is not a problem leaves the code empty.
 		_ = json.Unmarshal(content, &problem)
@@ -227,6 +234,7 @@ func (t *transport) send(ctx context.Context, target *node, req request, header 
 	if result.isNodeFailure() {
 		t.health.failed(target)
 	} else if req.anyNode {
+		result.etag, result.serverTime = response.Header.Get("Etag"), response.Header.Get("Qiang-Server-Time")
 		t.nodes.served(target, time.Since(start))
 	} else {
 		t.nodes.responded(target, response.Header.Get("Qiang-Leader"))

@@ -35,6 +35,7 @@ CONVERSIONS: dict[str, Any] = {
 }
 
 clients: dict[str, Any] = {}
+views: dict[str, Any] = {}
 attempts: dict[str, list[dict[str, Any]]] = {}
 running: dict[int, asyncio.Task[None]] = {}
 threads = ThreadPoolExecutor(1024)
@@ -74,6 +75,20 @@ async def collect(iterator: Any, count: int | None) -> list[Any]:
     return values
 
 
+async def use_view(op: str, client: str, args: dict[str, Any]) -> Any:
+    if op == "open_view":
+        views[client] = clients[client].sales_view(args["channel"])
+        return None
+    view = views[client]
+    if op == "close_view":
+        return view.close()
+    if op == "wait_for_view":
+        seconds = args["wait_ms"] / 1000
+        return await (in_thread(view.wait_until_fresh, seconds) if IS_BLOCKING else view.wait_until_fresh(seconds))
+    state = {"loaded": view.loaded, "stale": view.stale, "error": str(view.error or ""), "time": view.server_time}
+    return state | {"sales": view.sales(args["id"]), "best": view.best_offer(args["id"], args["currency"])}
+
+
 async def execute(command: dict[str, Any]) -> Any:
     op, args = command["op"], command["args"]
     if op == "abort":
@@ -83,10 +98,12 @@ async def execute(command: dict[str, Any]) -> Any:
         return None
     if op == "attempts":
         return attempts.get(command["client"])
+    if op.endswith("_view"):
+        return await use_view(op, command["client"], args)
     if op == "confirm_in_another_loop":
         return await in_thread(asyncio.run, clients[command["client"]].confirm(args["id"]))
-    if op == "run_under_gevent":
-        worker = [sys.executable, str(Path(__file__).with_name("gevent_worker.py")), args["url"]]
+    if op == "run_worker":
+        worker = [sys.executable, str(Path(__file__).with_name(args["program"])), args["url"]]
         done = await in_thread(subprocess.run, worker, capture_output=True, text=True, timeout=50)
         return {"status": done.returncode, "output": done.stdout + done.stderr}
     if op in ("reserve", "settle", "confirm") and "items" in args:

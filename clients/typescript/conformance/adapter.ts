@@ -8,6 +8,7 @@ import * as qiang from "../src/index.js";
 type Arguments = any;
 
 const clients = new Map<string, qiang.Client>();
+const views = new Map<string, qiang.SalesView>();
 const attempts = new Map<string, object[]>();
 const running = new Map<number, AbortController>();
 
@@ -35,6 +36,7 @@ function open(name: string, args: Arguments): qiang.Client {
   };
   return new qiang.Client(args.nodes, {
     token: args.token,
+    ca: args.ca ? readFileSync(args.ca) : undefined,
     getToken: args.token_file ? () => readFileSync(args.token_file, "utf8") : undefined,
     timeoutMs: args.timeout_ms,
     hedgeDelayMs: args.hedge_delay_ms,
@@ -43,6 +45,11 @@ function open(name: string, args: Arguments): qiang.Client {
     fetch: args.own_fetch ? (url, init) => fetch(`${url}?own=fetch`, init) : undefined,
     getTraceparent: () => args.traceparent,
   });
+}
+
+function readView(view: qiang.SalesView, skuId: string, currency: string): object {
+  const state = { loaded: view.loaded, stale: view.stale, error: view.error?.message, time: view.serverTime };
+  return { ...state, sales: view.sales(skuId), best: view.bestOffer(skuId, currency) };
 }
 
 async function execute(
@@ -57,10 +64,11 @@ async function execute(
   const client = clients.get(name);
   if (!client) throw new Error(`no client ${name}`);
   const { id, ...body } = args;
+  const view = views.get(name) as qiang.SalesView;
   const operations: Record<string, () => Promise<unknown>> = {
     close: () => client.close(),
     reserve: () => client.reserve(body, options),
-    settle: () => client.settle(id, body.items, options),
+    settle: () => client.settle(id, body.items, { ...options, keys: body.keys }),
     grab: () => client.grab(body, options),
     grab_or_wait: () => client.grabOrWait(body, options),
     confirm: () => (body.items ? client.confirmItems(id, body.items, options) : client.confirm(id, options)),
@@ -86,6 +94,10 @@ async function execute(
       for (const { price } of list.promotions) if (price) price.promotion_cents++;
       return list;
     },
+    open_view: async () => void views.set(name, client.salesView(body.channel)),
+    read_view: async () => readView(view, id, body.currency),
+    wait_for_view: () => view.waitUntilFresh(body.wait_ms),
+    close_view: async () => view.close(),
     changes: () => readFeed(client, body, options.signal),
   };
   const operation = operations[op];

@@ -27,9 +27,14 @@ export interface CallOptions {
   signal?: AbortSignal | undefined;
 }
 
+export interface SettleOptions extends CallOptions {
+  /** The keys that paid, such as `{ card: fingerprint }`. */
+  keys?: Readonly<Record<string, string>> | undefined;
+}
+
 /** One attempt of a call. */
 export interface Attempt {
-  /** `grab`, `confirm`, `cancel`, or a route such as `GET /v1/orders/{id}`. */
+  /** `grab`, `settle`, `confirm`, `cancel`, or a route such as `GET /v1/orders/{id}`. */
   operation: string;
   /** The URL of the node that responded, or else of the last one that was tried. Undefined if none was tried. */
   node: string | undefined;
@@ -64,7 +69,7 @@ export interface Settlement {
   order: Order;
   /** The paid units that are confirmed, with their value. */
   sold: Units[];
-  /** You owe the buyer these totals, minus your earlier refunds. A line without units is an overpayment. */
+  /** Store the first result, and refund these totals once. A line without units is an overpayment. */
   unsold: Units[];
 }
 

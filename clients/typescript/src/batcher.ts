@@ -1,6 +1,6 @@
 import { Call, type Trace } from "./call.js";
 import { invalidRequest } from "./errors.js";
-import { failure, isNodeFailure, type Reply, toReply } from "./reply.js";
+import { failure, isNodeFailure, needsUpgrade, type Reply, toReply } from "./reply.js";
 import type { Transport } from "./transport.js";
 
 /** While fewer batches are in flight, a call is sent at once. */
@@ -28,7 +28,7 @@ export function encode(request: object): string {
   return json;
 }
 
-/** Combines concurrent grabs, confirms and cancels into requests to `POST /v1/batch`. */
+/** Combines concurrent grabs, settles, confirms and cancels into requests to `POST /v1/batch`. */
 export class Batcher {
   #queue: Entry[] = [];
   #senders = 0;
@@ -42,7 +42,7 @@ export class Batcher {
   async send(json: string, call: Call): Promise<Reply> {
     const { health } = this.transport;
     if (health.delays(call)) await health.waitForProbes(call);
-    if (health.refuses(call)) return failure("the cluster has an outage: no node is ready", false);
+    if (health.refuses(call)) return failure(health.refusal(), false);
     let entry: Entry | undefined;
     const reply = await call.wait<Reply>((deliver) => {
       entry = { json, call, deliver, batchSizeMax: BATCH_REQUESTS_MAX, inFlight: false };
@@ -118,7 +118,7 @@ export class Batcher {
     batch.forEach((entry, position) => {
       const json = complete ? results[position] : undefined;
       const result = toReply(Number(json?.status) || 0, json);
-      if (trace.node && isNodeFailure(result)) this.transport.health.failed(trace.node);
+      if (trace.node && isNodeFailure(result) && !needsUpgrade(result)) this.transport.health.failed(trace.node);
       result.uncertain ||= reply.uncertain;
       result.retryAfterMs = reply.retryAfterMs;
       entry.deliver(result);

@@ -23,6 +23,8 @@ export class Call {
   uncertain = false;
   /** That of the last attempt that left the client's queues. */
   trace: Trace | undefined;
+  /** Its timers do not keep the process alive. */
+  isBackground = false;
   readonly #timer: ReturnType<typeof setTimeout> | undefined;
   #interrupt: ((value: undefined) => void) | undefined;
 
@@ -40,6 +42,13 @@ export class Call {
   }
 
   readonly #expire = (): void => this.expire(this.signal?.aborted ?? false);
+
+  inBackground(): this {
+    this.isBackground = true;
+    // In some runtimes, a timer is a number.
+    this.#timer?.unref?.();
+    return this;
+  }
 
   expire(aborted: boolean): void {
     this.expired = true;

@@ -16,7 +16,16 @@ export function nextRevision(): number {
   return lastRevision;
 }
 
-/** Confirms as much of the paid lines as possible, and cancels the order if that is nothing. */
+/** Checks the response to a `settle`. A missing list must not read as nothing to refund. */
+export function settlementOf({ order, sold, unsold }: Partial<Settlement>, requestId: string | undefined): Settlement {
+  if (order && Array.isArray(sold) && Array.isArray(unsold)) return { order, sold, unsold };
+  throw new OutcomeUnknownError("the response is malformed", { requestId });
+}
+
+/**
+ * Settles with confirms and a cancel, for a cluster that lacks the request `settle`. It confirms as much of the paid
+ * lines as possible, and cancels the order if that is nothing.
+ */
 export class Payment {
   readonly #paid: Map<string, Units>;
   #wanted: Map<string, Units>;
@@ -24,9 +33,9 @@ export class Payment {
 
   constructor(
     readonly orderId: string,
-    items: readonly Units[],
+    paid: Map<string, Units>,
   ) {
-    this.#paid = summed(items);
+    this.#paid = paid;
     this.#wanted = new Map(this.#paid);
     this.#stepsLeft = STEPS_PER_LINE * this.#paid.size + STEPS_SPARE;
   }
@@ -62,7 +71,8 @@ export class Payment {
     if (refusal.code === "not_held") quantity = itemOf(order, line)?.quantity ?? 0;
     if (refusal.code === "sold_out") quantity = refusal.remaining ?? 0;
     if (quantity > 0 && quantity < line.quantity) {
-      this.#wanted.set(line.promotion_id, partOf(line, quantity));
+      // The whole total stays, because the remaining units may cost more than their share.
+      this.#wanted.set(line.promotion_id, { ...line, quantity });
     } else if (total !== undefined && refusal.currency === line.currency && total < (line.total_cents ?? 0)) {
       this.#wanted.set(line.promotion_id, resized(line, line.quantity, total));
     } else {
@@ -83,7 +93,7 @@ export class Payment {
   }
 }
 
-function summed(lines: readonly Units[]): Map<string, Units> {
+export function summed(lines: readonly Units[]): Map<string, Units> {
   if (!lines.length || !lines.every((line) => line.quantity >= 1)) {
     throw invalidRequest("a payment needs at least one item, and each item at least one unit");
   }

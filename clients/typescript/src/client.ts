@@ -2,15 +2,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type * as api from "./api.js";
 import { Batcher, encode } from "./batcher.js";
 import { Call, checkDuration, TIMER_MS_MAX } from "./call.js";
-import { nextRevision, Payment } from "./checkout.js";
+import { nextRevision, Payment, settlementOf, summed } from "./checkout.js";
 import { ApiError, invalidRequest, OutcomeUnknownError, UnavailableError } from "./errors.js";
 import { ChangeFeed, type ChangePage, type FeedOptions } from "./feed.js";
 import { newHttp } from "./http.js";
 import { type Node, Nodes } from "./nodes.js";
 import { OrderQueues } from "./order-queues.js";
 import { LEADER_READS_MAX, PAGE_READS_MAX, Reads } from "./reads.js";
-import { isRefusal, type Reply } from "./reply.js";
+import { isRefusal, lacksSettle, type Reply } from "./reply.js";
 import { Retrier } from "./retry.js";
+import { SalesPages } from "./sales-pages.js";
+import { PolledView, type SalesView } from "./sales-view.js";
 import { type Request, Transport } from "./transport.js";
 
 /** How long the cancel of an abandoned grab is retried in the background. */
@@ -34,7 +36,9 @@ export interface ClientOptions {
    * only if you never repeat a grab, because an aborted repeat would cancel the first grant.
    */
   cancelAbandoned?: boolean | undefined;
-  /** Sends the requests in place of `node:http`, for example to set a CA or a proxy. It costs more CPU time. */
+  /** The content of a PEM file. This client then trusts only these certificate authorities. */
+  ca?: string | Uint8Array | undefined;
+  /** Sends the requests in place of `node:http`, for example through a proxy. It costs more CPU time. */
   fetch?: typeof fetch | undefined;
   /** Receives each attempt, for your metrics or traces. */
   onAttempt?: ((attempt: api.Attempt) => void) | undefined;
@@ -62,6 +66,7 @@ export class Client {
   readonly #pageReads: Reads;
   readonly #retrier: Retrier;
   readonly #orders = new OrderQueues();
+  readonly #views = new Set<SalesView>();
   #closing = false;
 
   /** `nodes` has the URL of each node, such as `http://10.0.0.1:7400`. */
@@ -70,7 +75,7 @@ export class Client {
     this.#timeoutMs = checkDuration("timeoutMs", options.timeoutMs ?? 10_000);
     const hedgeDelayMs = Math.min(checkDuration("hedgeDelayMs", options.hedgeDelayMs ?? 300), TIMER_MS_MAX);
     const token = options.getToken ?? options.token;
-    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, newHttp(options.fetch), token);
+    this.#transport = new Transport(new Nodes(nodes), hedgeDelayMs, newHttp(options.fetch, options.ca), token);
     this.#batcher = new Batcher(this.#transport);
     this.#leaderReads = new Reads(this.#transport, LEADER_READS_MAX);
     this.#pageReads = new Reads(this.#transport, PAGE_READS_MAX);
@@ -91,10 +96,20 @@ export class Client {
    * order if that is nothing. It never cancels a confirmed order. Repeating it is safe. An error, also
    * `order_not_found`, is no reason for a refund.
    */
-  async settle(orderId: string, items: readonly api.Units[], options?: api.CallOptions): Promise<api.Settlement> {
-    const payment = new Payment(orderId, items);
+  async settle(orderId: string, items: readonly api.Units[], options?: api.SettleOptions): Promise<api.Settlement> {
+    const paid = summed(items);
+    const keys = Object.keys(options?.keys ?? {}).length ? options?.keys : undefined;
+    const json = encode({ settle: { order_id: orderId, items: [...paid.values()], keys } });
     return this.#onOrder(orderId, options, async (call) => {
-      for (;;) {
+      const reply = await this.#batched("settle", json, call);
+      const requestId = call.trace?.requestId;
+      if (!lacksSettle(reply)) return settlementOf(bodyOf(reply), requestId);
+      if (keys) {
+        // A confirm cannot carry keys, so the steps below would sell units beyond their limit.
+        const message = "settle with keys needs qiang 0.5.0 on every node";
+        throw new (call.uncertain ? OutcomeUnknownError : UnavailableError)(message, { requestId });
+      }
+      for (const payment = new Payment(orderId, paid); ; ) {
         const [kind, body] = payment.request();
         const settlement = payment.advance(orderResult(await this.#batched(kind, encode({ [kind]: body }), call)));
         if (settlement) return settlement;
@@ -303,6 +318,18 @@ export class Client {
   }
 
   /**
+   * Keeps the running and next sales of a channel in memory, and polls them every second. Create one view for each
+   * channel. It does not wait for the first load.
+   */
+  salesView(channel: api.Channel): SalesView {
+    if (this.#closing) throw new UnavailableError("the request was not executed: the client is closed");
+    const pages = new SalesPages(this.#transport, this.#retrier, this.#timeoutMs, channel);
+    const view: SalesView = new PolledView(pages, this.#warn.bind(this), () => this.#views.delete(view));
+    this.#views.add(view);
+    return view;
+  }
+
+  /**
    * Removes a buyer's account from its orders, and returns their number. It cannot be undone. While the account has
    * held or waiting orders, it throws an `ApiError` with the code `open_orders`.
    */
@@ -331,9 +358,10 @@ export class Client {
     });
   }
 
-  /** Rejects new calls, and waits up to the timeout for calls on orders and for background cancels. */
+  /** Closes the views, and rejects new calls. Waits up to the timeout for calls on orders and for cancels. */
   async close(): Promise<void> {
     this.#closing = true;
+    for (const view of this.#views) view.close();
     const call = new Call(this.#timeoutMs);
     await call.wait((deliver) => void this.#orders.drained().then(deliver));
     call.finish();

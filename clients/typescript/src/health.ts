@@ -20,15 +20,21 @@ const PROBE_IDLE_MS = 60_000;
 /** A node that is not ready reports an "outage", or is "recovering". An older or unreachable node is "unknown". */
 type Readiness = "ready" | "outage" | "recovering" | "unknown";
 
+interface Report {
+  readiness: Readiness;
+  /** Why the node sent no response. */
+  cause?: string | undefined;
+}
+
 function isNewGrab(call: Call): boolean {
   return !call.uncertain && performance.now() < call.refusableUntil;
 }
 
 /** Checks silent nodes. On suspicion, probes all nodes until one is ready, and so detects an outage. */
 export class Health {
-  readonly #checks = new Map<Node, { until: number; result: Promise<Readiness> }>();
+  readonly #checks = new Map<Node, { until: number; result: Promise<Report> }>();
   readonly #probed = new Set<Node>();
-  readonly #reports = new Map<Node, Readiness>();
+  readonly #reports = new Map<Node, Report>();
   readonly idleWatch: IdleWatch = new IdleWatch(() => void this.#checkCurrentNode());
   #isProbing = false;
   /**
@@ -52,7 +58,7 @@ export class Health {
       check = { until: performance.now() + hedgeDelayMs, result: this.#readiness(node, hedgeDelayMs) };
       this.#checks.set(node, check);
     }
-    return (await check.result) === "ready";
+    return (await check.result).readiness === "ready";
   }
 
   failed(node: Node): void {
@@ -73,6 +79,7 @@ export class Health {
   }
 
   beginRequest(): void {
+    for (const node of this.transport.nodes.takeDue(this.#probeTimeoutMs())) void this.#readmit(node);
     if (!this.transport.http.supportsBackground) return;
     if (this.idleWatch.isStale()) this.#startProbes();
     this.idleWatch.recordRequest();
@@ -93,6 +100,13 @@ export class Health {
     return call.refused;
   }
 
+  /** Why new grabs are refused. If no node responds, the fault may be in the client's settings. */
+  refusal(): string {
+    const causes = [...this.#reports.values()].map((report) => report.cause);
+    if (causes.length && causes.every(Boolean)) return `no node is reachable: ${causes.join("; ")}`;
+    return "the cluster has an outage: no node is ready";
+  }
+
   /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
   delays(call: Call): boolean {
     if (!this.#waiters || !isNewGrab(call)) return false;
@@ -104,6 +118,11 @@ export class Health {
   async waitForProbes(call: Call): Promise<void> {
     await call.wait<void>((resume) => this.#waiters?.push(resume));
     call.refused ||= this.#isOutage;
+  }
+
+  async #readmit(node: Node): Promise<void> {
+    const { readiness } = await this.#readiness(node, this.#probeTimeoutMs());
+    if (readiness === "ready") this.transport.nodes.recovered(node);
   }
 
   async #checkCurrentNode(): Promise<void> {
@@ -134,12 +153,13 @@ export class Health {
     this.#probed.delete(node);
   }
 
-  #record(node: Node, readiness: Readiness): void {
+  #record(node: Node, report: Report): void {
+    const { readiness } = report;
     const { nodes } = this.transport;
     if (readiness === "ready" && this.#isOutage) nodes.responded(node, undefined);
     if (readiness === "ready" || performance.now() - this.#neededAt > PROBE_IDLE_MS) this.reset();
     if (!this.#isProbing) return;
-    const reports = [...this.#reports.set(node, readiness).values()];
+    const reports = [...this.#reports.set(node, report).values()].map((one) => one.readiness);
     const failingMs = this.#failingSince === undefined ? 0 : performance.now() - this.#failingSince;
     const isLong = reports.includes("outage") || failingMs >= OUTAGE_MS;
     this.#isOutage = isLong && reports.length === nodes.all.length && !reports.includes("recovering");
@@ -151,21 +171,22 @@ export class Health {
     this.#waiters = undefined;
   }
 
-  #readiness(node: Node, timeoutMs: number): Promise<Readiness> {
-    return new Promise((resolve) => {
+  #readiness(node: Node, timeoutMs: number): Promise<Report> {
+    return new Promise((deliver) => {
+      const resolve = (readiness: Readiness, cause?: string) => deliver({ readiness, cause });
       const token = this.transport.token();
-      if (typeof token !== "string") return resolve("unknown");
+      if (typeof token !== "string") return resolve("unknown", token.problem?.detail);
       const message = { method: "GET", path: "/readyz", background: true };
       const abort = this.transport.http.send(node, message, newHeaders(token), (response) => {
         clearTimeout(timer);
-        if ("error" in response) return resolve("unknown");
+        if ("error" in response) return resolve("unknown", `${node.url}: ${response.error}`);
         if (response.status < 500) return resolve("ready");
         const outage = (response.json as { outage?: unknown } | undefined)?.outage;
         resolve(outage === true ? "outage" : outage === false ? "recovering" : "unknown");
       });
       const timer = setTimeout(() => {
         abort();
-        resolve("unknown");
+        resolve("unknown", `${node.url} did not respond`);
       }, timeoutMs);
       // In some runtimes, a timer is a number.
       timer.unref?.();

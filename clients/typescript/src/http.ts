@@ -44,7 +44,13 @@ export interface Http {
   close(): void;
 }
 
-export function newHttp(fetcher: typeof fetch | undefined): Http {
+export function newHttp(fetcher: typeof fetch | undefined, ca: string | Uint8Array | undefined): Http {
+  if (ca !== undefined) {
+    const pem = typeof ca === "string" ? ca : new TextDecoder().decode(ca);
+    if (fetcher) throw new TypeError("ca cannot be combined with fetch, which has its own TLS settings");
+    if (!pem.includes("-----BEGIN ")) throw new TypeError("ca must be the content of a PEM file");
+    return new NodeHttp(pem);
+  }
   // Deno, Bun and edge runtimes name themselves here. Node.js 20 has no navigator.
   const runtime = (globalThis as { navigator?: { userAgent?: string } }).navigator?.userAgent ?? "Node.js";
   return fetcher || !runtime.startsWith("Node.js") ? new FetchHttp(fetcher ?? fetch) : new NodeHttp();
@@ -61,7 +67,11 @@ class NodeHttp implements Http {
   readonly supportsBackground = true;
   // Reads and batches have their own limits, so that neither waits for the other.
   readonly #plain = new http.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS });
-  readonly #secure = new https.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS });
+  readonly #secure: https.Agent;
+
+  constructor(ca?: string) {
+    this.#secure = new https.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS, ca });
+  }
 
   send(node: Node, { method, path, body, background }: Message, headers: Headers, deliver: Deliver): () => void {
     const agent = node.secure ? this.#secure : this.#plain;
@@ -120,7 +130,8 @@ class FetchHttp implements Http {
 
 function noResponse(cause: unknown): NoResponse {
   const { code, syscall } = (cause ?? {}) as { code?: unknown; syscall?: unknown };
-  const error = String(cause);
+  // If all addresses of a name fail, only the nested errors have a message.
+  const error = cause instanceof AggregateError ? cause.errors.join(", ") : String(cause).trim();
   const notSent = syscall === "connect" || NOT_SENT.test(String(code)) || error.includes("wrong version number");
   return { error, sent: !notSent };
 }

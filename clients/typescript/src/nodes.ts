@@ -1,4 +1,4 @@
-/** How long a node is skipped after a failure, even if it is named as the leader. */
+/** A failed node is skipped at least this long, even if it is named as the leader. Then a probe must find it ready. */
 const AVOID_MS = 10_000;
 /** A node is near if its latency is at most this factor of the lowest one, plus the margin. */
 const NEAR_FACTOR = 1.5;
@@ -19,6 +19,7 @@ export interface Node {
   readonly port: number;
   /** The path under which a gateway serves the API, or an empty string. */
   readonly prefix: string;
+  /** Zero unless the node has failed. Then it is the time of its next probe. */
   avoidUntil: number;
   latencyMs: number;
 }
@@ -38,13 +39,13 @@ export class Nodes {
     this.#turn = Math.floor(Math.random() * this.all.length);
   }
 
-  /** The given or the preferred node, unless it failed recently. Otherwise the node whose last failure is oldest. */
+  /** The given or the preferred node, unless it has failed. Otherwise the node whose last failure is oldest. */
   pick(node: Node = this.#preferred): Node {
-    if (node.avoidUntil <= performance.now()) return node;
+    if (!node.avoidUntil) return node;
     return this.all.reduce((best, other) => (other.avoidUntil < best.avoidUntil ? other : best));
   }
 
-  /** Mostly a random near node. If all nodes have failed recently, the one whose last failure is oldest. */
+  /** Mostly a random near node. If all nodes have failed, the one whose last failure is oldest. */
   pickNear(): Node {
     const healthy = this.healthy();
     if (++this.#reads <= FIRST_SAMPLES * this.all.length || this.#reads % SAMPLE_EVERY === 0) {
@@ -56,8 +57,18 @@ export class Nodes {
   }
 
   healthy(): Node[] {
-    const now = performance.now();
-    return this.all.filter((node) => node.avoidUntil <= now);
+    return this.all.filter((node) => !node.avoidUntil);
+  }
+
+  /** The failed nodes whose probe is due. Their next one is due after the interval. */
+  takeDue(intervalMs: number): Node[] {
+    const due = this.all.filter((node) => node.avoidUntil && node.avoidUntil <= performance.now());
+    for (const node of due) node.avoidUntil = performance.now() + intervalMs;
+    return due;
+  }
+
+  recovered(node: Node): void {
+    node.avoidUntil = 0;
   }
 
   /** Records a response from the node's own replica. */

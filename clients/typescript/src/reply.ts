@@ -3,7 +3,16 @@ import type { Attempt, Problem } from "./api.js";
 /** The start of the `type` of every error that a node writes. */
 const PROBLEM_TYPE = "urn:problem-type:qiang:";
 /** Every successful response of a node has one of these fields. */
-const SUCCESS_FIELDS = ["order_id", "results", "promotion_id", "orders", "promotions", "changes", "erased_orders"];
+const SUCCESS_FIELDS = [
+  "order_id",
+  "results",
+  "sold",
+  "promotion_id",
+  "orders",
+  "promotions",
+  "changes",
+  "erased_orders",
+];
 
 /** The result of one attempt: a response, one result of a batch, or a failure. */
 export interface Reply {
@@ -16,6 +25,9 @@ export interface Reply {
   /** A copy of the request may have taken effect without a response, or may still do so. */
   uncertain: boolean;
   retryAfterMs?: number | undefined;
+  /** The headers of a read from any node. */
+  etag?: string | undefined;
+  serverTime?: string | undefined;
 }
 
 export function failure(detail: string, uncertain: boolean): Reply {
@@ -40,6 +52,16 @@ export function toReply(status: number, json: unknown): Reply {
 /** Whether another node may do better. An older node or a gateway may lack the route. */
 export function isNodeFailure({ status, problem }: Reply): boolean {
   return status === 0 || status >= 500 || (status === 404 && (problem?.code === "not_found" || problem?.code === ""));
+}
+
+/** Whether the node is healthy, but the request needs a newer version on all nodes. */
+export function needsUpgrade({ status, problem }: Reply): boolean {
+  return status === 503 && problem !== undefined && "required_protocol" in problem;
+}
+
+/** Whether the cluster is too old for the `settle` that this reply belongs to. */
+export function lacksSettle(reply: Reply): boolean {
+  return needsUpgrade(reply) || (reply.status === 400 && reply.problem?.field === "settle");
 }
 
 export function isRetryable(reply: Reply): boolean {

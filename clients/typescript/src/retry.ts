@@ -1,7 +1,7 @@
 import type { Attempt, Problem } from "./api.js";
 import type { Call } from "./call.js";
 import { ApiError, OutcomeUnknownError, UnavailableError } from "./errors.js";
-import { isInconclusive, isRetryable, outcomeOf, type Reply } from "./reply.js";
+import { isInconclusive, isRetryable, lacksSettle, outcomeOf, type Reply } from "./reply.js";
 import { type Request, routeOf, type Transport } from "./transport.js";
 
 const BACKOFF_FIRST_MS = 20;
@@ -21,6 +21,7 @@ export class Retrier {
   /** Repeats `attempt` until its reply is a success or a final rejection. Throws if that does not happen in time. */
   async run(operation: string | Request, call: Call, effect: Effect, attempt: () => Promise<Reply>): Promise<Reply> {
     const { transport } = this;
+    let earlier: Problem | undefined;
     for (let attempts = 1; ; attempts++) {
       const reply = await (this.onAttempt ? this.#observed(operation, call, attempt) : attempt());
       call.uncertain ||= reply.uncertain && effect !== "read";
@@ -32,15 +33,19 @@ export class Retrier {
       if (requestId) reply.problem.request_id = requestId;
       // A rejected token, or a gateway's rejection, says nothing about an earlier attempt.
       const inconclusive = call.uncertain && isInconclusive(reply);
-      if (!(inconclusive || isRetryable(reply))) return reply;
+      if (!(inconclusive || isRetryable(reply)) || (operation === "settle" && lacksSettle(reply))) return reply;
 
       const delayMs = backoffMs(reply, attempts, transport.nodes.all.length);
       const forbidden = inconclusive || call.refused || transport.closed || (call.uncertain && effect === "once");
       if (!forbidden && performance.now() + delayMs < call.deadline) {
         await transport.pause(call, delayMs);
-        if (!call.expired) continue;
+        if (call.expired) throw giveUp(call, reply.problem, undefined);
+        earlier = reply.problem;
+        continue;
       }
-      throw giveUp(call, reply.problem);
+      // An attempt that the deadline has cut off does not show why the call failed.
+      const isCutOff = !reply.status && (call.expired || performance.now() >= call.deadline);
+      throw giveUp(call, reply.problem, isCutOff ? earlier : undefined);
     }
   }
 
@@ -61,9 +66,13 @@ export class Retrier {
   }
 }
 
-function giveUp(call: Call, problem: Problem): Error {
+function summary({ status, code, detail }: Problem): string {
+  return status ? `${status} ${code}: ${detail}` : detail;
+}
+
+function giveUp(call: Call, problem: Problem, earlier: Problem | undefined): Error {
   const last = problem.status ? new ApiError(problem) : undefined;
-  const detail = last ? `${problem.status} ${problem.code}: ${problem.detail}` : problem.detail;
+  const detail = earlier ? `${summary(problem)}, after ${summary(earlier)}` : summary(problem);
   const options = { cause: call.signal?.aborted ? call.signal.reason : last, requestId: problem.request_id };
   return call.uncertain
     ? new OutcomeUnknownError(`the request may or may not have taken effect: ${detail}`, options)

@@ -25,6 +25,10 @@ export interface Request {
   contentType?: string;
   /** Every node answers it from its own replica, so it goes to a near node, and calls may share it. */
   anyNode?: boolean;
+  /** The node sends no body if it still has this tag. Such a request must not be shared. */
+  etag?: string | undefined;
+  /** The request must not keep the process alive. */
+  background?: boolean;
 }
 
 /** The method and the path, without ids. */
@@ -63,6 +67,7 @@ export class Transport {
     if (this.closed) return failure("the client is closed", false);
     if (typeof token !== "string") return token;
     const headers = newHeaders(token, call.traceparent, request.contentType);
+    if (request.etag) headers["if-none-match"] = request.etag;
     this.health.beginRequest();
     let exchange: Exchange | undefined;
     const first = await call.wait<Reply>((deliver) => {
@@ -83,6 +88,7 @@ export class Transport {
       end = resolve;
     });
     const timer = setTimeout(end, Math.min(delayMs, TIMER_MS_MAX));
+    if (call.isBackground) timer.unref?.();
     this.#pauses.add(end);
     await call.waitFor(ended);
     this.#pauses.delete(end);
@@ -124,7 +130,7 @@ class Exchange {
   #sendCopy(): void {
     const { request } = this;
     const { nodes, http, hedgeDelayMs } = this.transport;
-    const node = request.anyNode ? nodes.pickNear() : nodes.pick(request.node);
+    const node = request.anyNode && !request.node ? nodes.pickNear() : nodes.pick(request.node);
     const start = performance.now();
     this.trace.node = node;
     this.#aborts.push(http.send(node, request, this.headers, (response) => this.#onResponse(node, start, response)));
@@ -139,7 +145,12 @@ class Exchange {
     if ("error" in response) {
       reply = failure(`${node.url}: ${response.error}`, response.sent);
     } else {
-      reply = toReply(response.status, response.json);
+      const isUnchanged = response.status === 304 && this.request.etag;
+      reply = isUnchanged ? { status: 304, uncertain: false } : toReply(response.status, response.json);
+      if (this.request.anyNode) {
+        reply.etag = response.header("etag");
+        reply.serverTime = response.header("qiang-server-time");
+      }
       const retryAfter = response.header("retry-after");
       if (retryAfter && /^\d{1,9}$/.test(retryAfter)) reply.retryAfterMs = Number(retryAfter) * 1000;
       leader = response.header("qiang-leader");
@@ -157,6 +168,7 @@ class Exchange {
   #watch(node: Node, stalledAt: number): void {
     const intervalMs = Math.max(this.transport.hedgeDelayMs, this.request.waitMs ? LONG_POLL_CHECK_MS : 0);
     this.#timer = setTimeout(() => void this.#check(node, stalledAt), intervalMs);
+    if (this.request.background) this.#timer.unref?.();
   }
 
   /** Sends a copy if the node fails a health check, or if its copy has stalled. */

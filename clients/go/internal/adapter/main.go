@@ -29,7 +29,9 @@ type arguments struct {
 	Nodes, Types              []string
 	Call, Count               int
 	Items                     []qiang.Units
-	Channel                   string
+	Channel, Currency         string
+	Keys                      map[string]string
+	WaitMs                    time.Duration `json:"wait_ms"`
 	Refund, Current           bool
 	Follow                    *bool
 	After                     qiang.FeedPosition
@@ -54,9 +56,9 @@ type timedAttempt struct {
 }
 
 var (
-	clients, running sync.Map
-	attemptsLock     sync.Mutex
-	attempts         = map[string][]timedAttempt{}
+	clients, views, running sync.Map
+	attemptsLock            sync.Mutex
+	attempts                = map[string][]timedAttempt{}
 )
 
 func parse[T any](data []byte) (value T) {
@@ -137,6 +139,27 @@ func order(result qiang.OrderResult, err error) (any, error) {
 	}{result.OK, result.Refusal}, err
 }
 
+func useView(ctx context.Context, op string, view *qiang.SalesView, args arguments) any {
+	switch op {
+	case "close_view":
+		view.Close()
+		return nil
+	case "wait_for_view":
+		ctx, cancel := context.WithTimeout(ctx, args.WaitMs*time.Millisecond)
+		defer cancel()
+		return view.WaitUntilFresh(ctx)
+	}
+	state := object{"loaded": view.Loaded(), "stale": view.Stale(), "time": view.ServerTime()}
+	if err := view.Err(); err != nil {
+		state["error"] = err.Error()
+	}
+	state["sales"] = view.Sales(args.ID)
+	if best, found := view.BestOffer(args.ID, args.Currency); found {
+		state["best"] = best
+	}
+	return state
+}
+
 func execute(ctx context.Context, cmd command) (any, error) {
 	args := parse[arguments](cmd.Args)
 	switch cmd.Op {
@@ -159,7 +182,16 @@ func execute(ctx context.Context, cmd command) (any, error) {
 	case "reserve":
 		return grab(c.Reserve(ctx, parse[qiang.Grab](cmd.Args)))
 	case "settle":
+		if args.Keys != nil {
+			return c.SettleWithKeys(ctx, args.ID, args.Items, args.Keys)
+		}
 		return c.Settle(ctx, args.ID, args.Items)
+	case "open_view":
+		views.Store(cmd.Client, c.SalesView(args.Channel))
+		return nil, nil
+	case "read_view", "wait_for_view", "close_view":
+		view, _ := views.Load(cmd.Client)
+		return useView(ctx, cmd.Op, view.(*qiang.SalesView), args), nil
 	case "grab":
 		return grab(c.Grab(ctx, parse[qiang.Grab](cmd.Args)))
 	case "grab_or_wait":

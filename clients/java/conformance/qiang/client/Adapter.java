@@ -13,6 +13,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -40,6 +41,7 @@ import java.util.stream.Stream;
  */
 final class Adapter {
     private final Map<String, QiangClient> clients = new ConcurrentHashMap<>();
+    private final Map<String, SalesView> views = new ConcurrentHashMap<>();
     private final Set<String> clientsWithDetails = ConcurrentHashMap.newKeySet();
     private final Map<Long, Runnable> aborts = new ConcurrentHashMap<>();
     private final Map<String, List<Attempt>> attempts = new ConcurrentHashMap<>();
@@ -151,6 +153,10 @@ final class Adapter {
 
     private record FeedResult(List<Change> changes, FeedPosition position) {}
 
+    private record ViewState(
+            boolean loaded, boolean stale, String error, Instant time, List<Details.Availability> sales,
+            Details.Availability best) {}
+
     private final class Command {
         private final JsonObject command;
         private final JsonObject args;
@@ -191,7 +197,15 @@ final class Adapter {
                 case "grab" -> either(() -> c.grab(grab()), () -> a.grab(grab()));
                 case "grab_or_wait" -> either(() -> c.grabOrWait(grab()), () -> a.grabOrWait(grab()));
                 case "reserve" -> either(() -> c.reserve(grab()), () -> a.reserve(grab()));
-                case "settle" -> either(() -> c.settle(id, lines()), () -> a.settle(id, lines()));
+                case "settle" -> args.has("keys")
+                        ? either(() -> c.settle(id, lines(), keys()), () -> a.settle(id, lines(), keys()))
+                        : either(() -> c.settle(id, lines()), () -> a.settle(id, lines()));
+                case "open_view" -> inThread(
+                        () -> run(() -> views.put(command.string("client"), c.salesView(args.string("channel")))));
+                case "read_view" -> inThread(() -> readView(view(), id));
+                case "wait_for_view" -> inThread(
+                        () -> view().waitUntilFresh(Duration.ofMillis(args.number("wait_ms"))));
+                case "close_view" -> inThread(() -> run(view()::close));
                 case "confirm" -> either(() -> c.confirm(id), () -> a.confirm(id));
                 case "cancel" -> either(() -> c.cancel(id, cancel()), () -> a.cancel(id, cancel()));
                 case "abandon" -> either(() -> c.abandon(id, promotionIds), () -> a.abandon(id, promotionIds));
@@ -220,6 +234,23 @@ final class Adapter {
                 case "changes" -> inThread(() -> readFeed(c));
                 default -> throw new IllegalStateException("no operation " + op);
             };
+        }
+
+        private SalesView view() {
+            return views.get(command.string("client"));
+        }
+
+        private ViewState readView(SalesView view, String skuId) {
+            QiangException error = view.error();
+            return new ViewState(
+                    view.loaded(), view.stale(), error == null ? null : error.getMessage(), view.serverTime(),
+                    view.sales(skuId), view.bestOffer(skuId, args.string("currency")).orElse(null));
+        }
+
+        private Map<String, String> keys() {
+            Map<String, String> keys = new LinkedHashMap<>();
+            forEachKey(keys::put);
+            return keys;
         }
 
         private boolean hasDetails() {
@@ -333,9 +364,7 @@ final class Adapter {
         }
 
         private List<Line> lines() {
-            return args.objects("items", item -> new Line(
-                    item.string("promotion_id"), item.number("quantity"), item.longOrNull("total_cents"),
-                    item.string("currency")));
+            return args.objects("items", Line::of);
         }
 
         private AvailabilityQuery availabilityQuery() {

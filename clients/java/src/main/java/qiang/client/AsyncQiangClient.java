@@ -5,6 +5,7 @@ import static qiang.client.Operations.details;
 
 import java.time.Duration;
 import java.util.Collection;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -31,7 +32,12 @@ public final class AsyncQiangClient {
 
     /** See {@link QiangClient#settle}. */
     public CompletableFuture<Settlement> settle(String orderId, Collection<Line> paid) {
-        return session.async(timeout, () -> operations.settle(orderId, paid));
+        return settle(orderId, paid, Map.of());
+    }
+
+    /** See {@link QiangClient#settle(String, Collection, Map)}. */
+    public CompletableFuture<Settlement> settle(String orderId, Collection<Line> paid, Map<String, String> keys) {
+        return session.async(timeout, () -> operations.settle(orderId, paid, keys));
     }
 
     /** See {@link QiangClient#grab}. */

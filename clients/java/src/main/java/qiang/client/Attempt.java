@@ -18,7 +18,7 @@ public final class Attempt {
         this.reply = reply;
     }
 
-    /** {@code grab}, {@code confirm}, {@code cancel}, or a route such as {@code GET /v1/orders/{id}}. */
+    /** {@code grab}, {@code settle}, {@code confirm}, {@code cancel}, or a route such as {@code GET /v1/orders}. */
     public String operation() {
         return operation;
     }

@@ -8,7 +8,7 @@ import java.util.Map;
 import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
 
-/** Combines concurrent grabs, confirms and cancels into requests to POST /v1/batch. Used on the event loop. */
+/** Combines concurrent grabs, settles, confirms and cancels into POST /v1/batch. Used on the event loop. */
 final class Batcher {
     /** While fewer batches are in flight, a call is sent at once. */
     private static final int BATCHES_FEW = 4;
@@ -56,8 +56,7 @@ final class Batcher {
 
     private CompletableFuture<Reply> enqueue(String json, Call call) {
         if (transport.health.refuses(call)) {
-            Reply refusal = Reply.failure("the cluster has an outage: no node is ready", false);
-            return CompletableFuture.completedFuture(refusal);
+            return CompletableFuture.completedFuture(Reply.failure(transport.health.refusal(), false));
         }
         Entry entry = new Entry(json, call);
         queue.add(entry);
@@ -144,7 +143,7 @@ final class Batcher {
                 Object json = results.size() == batch.size() ? results.get(i) : null;
                 int status = json instanceof Map<?, ?> fields ? (int) new JsonObject(fields).number("status") : 0;
                 Reply result = Reply.of(status, json, reply.retryAfter(), reply.node());
-                if (result.isNodeFailure()) {
+                if (result.isNodeFailure() && !result.needsUpgrade()) {
                     transport.health.failed(reply.node());
                 }
                 batch.get(i).reply.complete(result.uncertainIf(reply.uncertain()));

@@ -6,6 +6,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
@@ -31,13 +32,16 @@ final class Health {
     /** A node that is not ready reports an outage, or is recovering. An older or unreachable node is unknown. */
     private enum Readiness { READY, OUTAGE, RECOVERING, UNKNOWN }
 
-    private record Check(long startedAt, CompletableFuture<Readiness> result) {}
+    /** The cause says why the node sent no response, or is null. */
+    private record Report(Readiness readiness, String cause) {}
+
+    private record Check(long startedAt, CompletableFuture<Report> result) {}
 
     private final IdleWatch idleWatch;
     private final Transport transport;
     private final Map<Nodes.Node, Check> checks = new HashMap<>();
     private final Set<Nodes.Node> probed = new HashSet<>();
-    private final Map<Nodes.Node, Readiness> reports = new HashMap<>();
+    private final Map<Nodes.Node, Report> reports = new HashMap<>();
     private boolean isProbing;
 
     /**
@@ -64,7 +68,7 @@ final class Health {
             check = new Check(System.nanoTime(), readiness(node, transport.hedgeDelayNanos));
             checks.put(node, check);
         }
-        return check.result().thenApply(Readiness.READY::equals);
+        return check.result().thenApply(report -> report.readiness() == Readiness.READY);
     }
 
     void failed(Nodes.Node node) {
@@ -85,6 +89,7 @@ final class Health {
     }
 
     void beginRequest() {
+        transport.nodes.takeDue(probeTimeoutNanos()).forEach(this::readmit);
         if (idleWatch.isStale()) {
             startProbes();
         }
@@ -108,6 +113,14 @@ final class Health {
             neededAt = System.nanoTime();
         }
         return call.refused;
+    }
+
+    /** Why new grabs are refused. If no node responds, the fault may be in the client's settings. */
+    String refusal() {
+        List<String> causes = reports.values().stream().map(Report::cause).toList();
+        return !causes.isEmpty() && causes.stream().allMatch(Objects::nonNull)
+                ? "no node is reachable: " + String.join("; ", causes)
+                : "the cluster has an outage: no node is ready";
     }
 
     /** A new grab waits for the first probes. Sent to a silent node, it could no longer be refused. */
@@ -136,6 +149,14 @@ final class Health {
             waiters = null;
             resumed.forEach(waiter -> waiter.complete(null));
         }
+    }
+
+    private void readmit(Nodes.Node node) {
+        readiness(node, probeTimeoutNanos()).thenAccept(report -> {
+            if (report.readiness() == Readiness.READY) {
+                transport.nodes.recovered(node);
+            }
+        });
     }
 
     private void checkCurrentNode() {
@@ -175,35 +196,43 @@ final class Health {
         }
         CompletableFuture<Void> interval = transport.pause(new CompletableFuture<>(), PROBE_INTERVAL_NANOS);
         readiness(node, probeTimeoutNanos())
-                .thenAccept(readiness -> onProbed(node, readiness))
+                .thenAccept(report -> onProbed(node, report))
                 .runAfterBoth(interval, () -> probe(node));
     }
 
-    private void onProbed(Nodes.Node node, Readiness readiness) {
+    private void onProbed(Nodes.Node node, Report report) {
+        Readiness readiness = report.readiness();
         if (readiness == Readiness.READY && isOutage) {
             transport.nodes.responded(node, "");
         }
         if (readiness == Readiness.READY || System.nanoTime() - neededAt > PROBE_IDLE_NANOS) {
             reset();
         } else if (isProbing) {
-            reports.put(node, readiness);
+            reports.put(node, report);
+            List<Readiness> all = reports.values().stream().map(Report::readiness).toList();
             long failingNanos = failingSince == null ? 0 : System.nanoTime() - failingSince;
-            isOutage = (reports.containsValue(Readiness.OUTAGE) || failingNanos >= OUTAGE_NANOS)
+            isOutage = (all.contains(Readiness.OUTAGE) || failingNanos >= OUTAGE_NANOS)
                     && reports.size() == transport.nodes.all.size()
-                    && !reports.containsValue(Readiness.RECOVERING);
+                    && !all.contains(Readiness.RECOVERING);
             if (readiness == Readiness.RECOVERING || reports.size() == transport.nodes.all.size()) {
                 endFirstProbes();
             }
         }
     }
 
-    private CompletableFuture<Readiness> readiness(Nodes.Node node, long timeoutNanos) {
-        return transport.withToken(failure -> Readiness.UNKNOWN, token -> {
+    private CompletableFuture<Report> readiness(Nodes.Node node, long timeoutNanos) {
+        return transport.withToken(failure -> new Report(Readiness.UNKNOWN, failure.problem().detail()), token -> {
             CompletableFuture<Http.Outcome> outcome = new CompletableFuture<>();
             Http.Headers headers = Http.Headers.withNewId(token, null);
             Runnable abort = transport.http.send(node, Request.read("/readyz"), headers, outcome::complete);
-            outcome.thenRun(transport.loop.schedule(abort, timeoutNanos)::cancel);
-            return outcome.thenApply(Health::readinessOf);
+            Runnable giveUp = () -> {
+                outcome.complete(new Http.NoResponse("no response in time", true));
+                abort.run();
+            };
+            outcome.thenRun(transport.loop.schedule(giveUp, timeoutNanos)::cancel);
+            return outcome.thenApply(result -> new Report(
+                    readinessOf(result),
+                    result instanceof Http.NoResponse failure ? node.url + ": " + failure.error() : null));
         });
     }
 

@@ -1,8 +1,9 @@
 package qiang.client;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
-import java.net.StandardSocketOptions;
 import java.net.UnknownHostException;
 import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
@@ -22,6 +23,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -59,7 +61,7 @@ final class Http {
     private final SSLContext tls;
     private final Set<Connection> open = new HashSet<>();
     private final Map<Nodes.Node, Deque<Connection>> idle = new HashMap<>();
-    private final Map<Nodes.Node, CompletableFuture<InetSocketAddress>> lookups = new HashMap<>();
+    private final Map<Nodes.Node, CompletableFuture<List<InetSocketAddress>>> lookups = new HashMap<>();
 
     /** Without TLS settings, those of the JVM apply. */
     Http(EventLoop loop, Executor resolver, SSLContext tls) {
@@ -98,20 +100,34 @@ final class Http {
         if (headers.traceparent() != null) {
             text.append("\r\ntraceparent: ").append(headers.traceparent());
         }
+        if (request.etag() != null) {
+            text.append("\r\nIf-None-Match: ").append(request.etag());
+        }
         text.append("\r\nContent-Type: ").append(request.contentType());
         text.append("\r\nContent-Length: ").append(body.length());
         return ByteBuffer.wrap(text.append("\r\n\r\n").append(body).toString().getBytes(StandardCharsets.ISO_8859_1));
     }
 
     /** A lookup blocks its thread, so each node has at most one at a time. The JVM caches the results. */
-    private CompletableFuture<InetSocketAddress> lookUp(Nodes.Node node) {
+    private CompletableFuture<List<InetSocketAddress>> lookUp(Nodes.Node node) {
         return lookups.compute(node, (key, last) -> last != null && !last.isDone()
                 ? last
-                : CompletableFuture.supplyAsync(() -> new InetSocketAddress(node.host, node.port), resolver));
+                : CompletableFuture.supplyAsync(() -> addressesOf(node), resolver));
+    }
+
+    private static List<InetSocketAddress> addressesOf(Nodes.Node node) {
+        try {
+            return Stream.of(InetAddress.getAllByName(node.host))
+                    .map(address -> new InetSocketAddress(address, node.port))
+                    .toList();
+        } catch (UnknownHostException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     private final class Connection {
         private final Nodes.Node node;
+        private Dialer dialer;
         private SocketChannel channel;
         private SelectionKey key;
         private EventLoop.Timer idleTimer;
@@ -127,7 +143,7 @@ final class Http {
         Connection(Nodes.Node node) {
             this.node = node;
             open.add(this);
-            lookUp(node).whenCompleteAsync(this::connect, loop);
+            lookUp(node).whenCompleteAsync(this::dial, loop);
         }
 
         void start(ByteBuffer request, Consumer<Outcome> receiver) {
@@ -140,38 +156,40 @@ final class Http {
             }
         }
 
-        private void connect(InetSocketAddress address, Throwable failure) {
+        private void dial(List<InetSocketAddress> addresses, Throwable failure) {
             if (!open.contains(this)) {
                 return;
             }
+            if (failure != null) {
+                close(failure.getCause().getMessage());
+                return;
+            }
+            dialer = new Dialer(loop, addresses, this::onConnected, error -> close(error.toString()));
+            dialer.dialNext();
+        }
+
+        private void onConnected(SocketChannel connected) {
+            channel = connected;
             try {
-                if (failure != null || address.isUnresolved()) {
-                    throw new UnknownHostException(failure == null ? node.host : failure.getMessage());
-                }
-                channel = SocketChannel.open();
-                channel.setOption(StandardSocketOptions.TCP_NODELAY, true).configureBlocking(false);
-                channel.connect(address);
-                key = loop.register(channel, SelectionKey.OP_CONNECT, () -> advance(key.isReadable()));
+                key = loop.register(channel, SelectionKey.OP_READ, () -> advance(key.isReadable()));
+                wire = node.secure
+                        ? new TlsWire(channel, tls == null ? SSLContext.getDefault() : tls, node)
+                        : new Wire(channel);
                 advance(false);
-            } catch (IOException | RuntimeException error) {
+            } catch (IOException | GeneralSecurityException | RuntimeException error) {
                 close(error.toString());
             }
         }
 
         private void advance(boolean isReadable) {
             try {
-                if (wire == null && channel.finishConnect()) {
-                    wire = node.secure
-                            ? new TlsWire(channel, tls == null ? SSLContext.getDefault() : tls, node)
-                            : new Wire(channel);
-                }
                 if (isReadable) {
                     read();
                 }
-                if (wire != null && output != null) {
+                if (output != null) {
                     key.interestOps(SelectionKey.OP_READ | (wire.write(output) ? SelectionKey.OP_WRITE : 0));
                 }
-            } catch (IOException | GeneralSecurityException | RuntimeException error) {
+            } catch (IOException | RuntimeException error) {
                 close(error.toString());
             }
         }
@@ -222,13 +240,10 @@ final class Http {
                 idleTimer.cancel();
                 idle.get(node).remove(this);
             }
-            try {
-                if (channel != null) {
-                    channel.close();
-                }
-            } catch (IOException error) {
-                Session.LOG.log(System.Logger.Level.DEBUG, "cannot close a connection", error);
+            if (dialer != null) {
+                dialer.cancel();
             }
+            Dialer.close(channel);
         }
     }
 }

@@ -23,6 +23,12 @@ public record Line(String promotionId, long quantity, Long totalCents, String cu
         this(promotionId, quantity, null, null);
     }
 
+    static Line of(JsonObject json) {
+        return new Line(
+                json.string("promotion_id"), json.number("quantity"), json.longOrNull("total_cents"),
+                json.string("currency"));
+    }
+
     Map<String, Object> toJson() {
         if (totalCents == null) {
             return Map.of("promotion_id", promotionId, "quantity", quantity);

@@ -2,15 +2,23 @@ package qiang.client;
 
 import java.net.URI;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /** Chooses the node for each attempt. Requests go only to the configured nodes. Used on the event loop. */
 final class Nodes {
-    /** How long a node is skipped after a failure, even if it is named as the leader. */
+    /** A failed node is skipped at least this long, even if it is the leader. Then a probe must find it ready. */
     private static final long AVOID_NANOS = Duration.ofSeconds(10).toNanos();
+
+    private static final long NOT_FAILED = Long.MIN_VALUE;
+
+    /** A host and an optional port. {@link URI} finds no host in a name with an underscore. */
+    private static final Pattern AUTHORITY = Pattern.compile("(\\[.+]|[\\w.-]+)(?::([0-9]{1,5})?)?");
 
     /** A node is near if its latency is at most this factor of the lowest one, plus the margin. */
     private static final double NEAR_FACTOR = 1.5;
@@ -44,19 +52,22 @@ final class Nodes {
         final String prefix;
 
         private double latencyNanos = Double.POSITIVE_INFINITY;
-        private long avoidUntil = Long.MIN_VALUE;
+
+        /** If the node has failed, the time of its next probe. */
+        private long avoidUntil = NOT_FAILED;
 
         private Node(String text) {
             URI uri = URI.create(URI.create(text).toASCIIString());
             secure = "https".equals(uri.getScheme());
-            if (!(secure || "http".equals(uri.getScheme())) || uri.getHost() == null || text.matches(".*[@?#].*")) {
+            Matcher parts = AUTHORITY.matcher(uri.getRawAuthority() == null ? "" : uri.getRawAuthority());
+            if (!(secure || "http".equals(uri.getScheme())) || !parts.matches() || text.matches(".*[@?#].*")) {
                 throw new IllegalArgumentException("a node URL must look like http://host:7400 or https://host:7400");
             }
             url = text.replaceAll("/+$", "");
             // An IPv6 address has brackets only in a URL.
-            host = uri.getHost().replace("[", "").replace("]", "");
-            port = uri.getPort() >= 0 ? uri.getPort() : secure ? 443 : 80;
-            address = uri.getHost() + ":" + port;
+            host = parts.group(1).replace("[", "").replace("]", "");
+            port = parts.group(2) != null ? Integer.parseInt(parts.group(2)) : secure ? 443 : 80;
+            address = parts.group(1) + ":" + port;
             authority = uri.getRawAuthority();
             prefix = uri.getRawPath().replaceAll("/+$", "");
         }
@@ -75,16 +86,16 @@ final class Nodes {
         preferred = all.get(0);
     }
 
-    /** The wanted or the preferred node, unless it failed recently. Otherwise the one with the oldest failure. */
+    /** The wanted or the preferred node, unless it has failed. Otherwise the one with the oldest failure. */
     Node pick(Node wanted) {
         Node node = wanted == null ? preferred : wanted;
-        if (node.avoidUntil <= System.nanoTime()) {
+        if (node.avoidUntil == NOT_FAILED) {
             return node;
         }
         return Collections.min(all, Comparator.comparingLong(other -> other.avoidUntil));
     }
 
-    /** Mostly a random near node. If all nodes have failed recently, the one with the oldest failure. */
+    /** Mostly a random near node. If all nodes have failed, the one with the oldest failure. */
     Node pickNear() {
         List<Node> healthy = healthy();
         reads++;
@@ -100,19 +111,34 @@ final class Nodes {
     }
 
     List<Node> healthy() {
-        long now = System.nanoTime();
-        return all.stream().filter(node -> node.avoidUntil <= now).toList();
+        return all.stream().filter(node -> node.avoidUntil == NOT_FAILED).toList();
+    }
+
+    /** The failed nodes whose probe is due. Their next one is due after the interval. */
+    List<Node> takeDue(long intervalNanos) {
+        List<Node> due = new ArrayList<>();
+        for (Node node : all) {
+            if (node.avoidUntil != NOT_FAILED && System.nanoTime() - node.avoidUntil >= 0) {
+                node.avoidUntil = System.nanoTime() + intervalNanos;
+                due.add(node);
+            }
+        }
+        return due;
+    }
+
+    void recovered(Node node) {
+        node.avoidUntil = NOT_FAILED;
     }
 
     /** Records a response from the node's own replica. */
     void served(Node node, long nanos) {
-        node.avoidUntil = Long.MIN_VALUE;
+        node.avoidUntil = NOT_FAILED;
         // A coarse clock may have measured 0, which could never rise.
         node.latencyNanos = Math.min(nanos, Math.max(node.latencyNanos, NEAR_MARGIN_NANOS) * LATENCY_RISE_MAX);
     }
 
     void responded(Node node, String leader) {
-        node.avoidUntil = Long.MIN_VALUE;
+        node.avoidUntil = NOT_FAILED;
         preferred = all.stream().filter(other -> other.address.equalsIgnoreCase(leader)).findAny().orElse(node);
     }
 

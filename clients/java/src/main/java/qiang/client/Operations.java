@@ -53,9 +53,23 @@ final class Operations {
         return LAST_REVISION.updateAndGet(last -> Math.max(micros, last + 1));
     }
 
-    Operation<Settlement> settle(String orderId, Collection<Line> paid) {
+    Operation<Settlement> settle(String orderId, Collection<Line> paid, Map<String, String> keys) {
         Payment payment = new Payment(orderId, paid);
-        Operation<Settlement> steps = call -> untilFinal(payment, call);
+        Operation<Reply> send = batched("settle", payment.settleFields(keys));
+        boolean hasKeys = !keys.isEmpty();
+        Operation<Settlement> steps = call -> send.apply(call).thenCompose(reply -> {
+            if (!reply.lacksSettle()) {
+                return CompletableFuture.completedFuture(Payment.settlementOf(reply));
+            }
+            if (hasKeys) {
+                // A confirm cannot carry keys, so the steps would sell units beyond their limit.
+                String detail = "settle with keys needs qiang 0.5.0 on every node";
+                throw call.uncertain
+                        ? new OutcomeUnknownException(detail, null, call.requestId())
+                        : new UnavailableException(detail, null, call.requestId());
+            }
+            return untilFinal(payment, call);
+        });
         return onOrder(orderId, steps, Function.identity());
     }
 

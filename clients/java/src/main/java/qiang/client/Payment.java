@@ -8,7 +8,10 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 
-/** Confirms as much of the paid lines as possible, and cancels the order if that is nothing. It has no IO. */
+/**
+ * The paid lines of an order. For a cluster that lacks the request {@code settle}, it also has the steps: it confirms
+ * as much of the lines as possible, and cancels the order if that is nothing. It has no IO.
+ */
 final class Payment {
     /** A line is refused at most for its units, its stock, and its price after each. */
     private static final int STEPS_PER_LINE = 4;
@@ -31,7 +34,26 @@ final class Payment {
         stepsLeft = STEPS_PER_LINE * paid.size() + STEPS_SPARE;
     }
 
-    /** The kind of the next request. */
+    /** The fields of the request {@code settle}. */
+    Map<String, ?> settleFields(Map<String, String> keys) {
+        List<?> items = paid.values().stream().map(Line::toJson).toList();
+        return keys.isEmpty()
+                ? Map.of("order_id", orderId, "items", items)
+                : Map.of("order_id", orderId, "items", items, "keys", keys);
+    }
+
+    /** Decodes the response to a {@code settle}. A missing list must not read as nothing to refund. */
+    static Settlement settlementOf(Reply reply) {
+        JsonObject json = reply.bodyOrThrow();
+        Details.Order order = json.object("order", Details.Order::new);
+        if (order == null || !(json.fields().get("sold") instanceof List)
+                || !(json.fields().get("unsold") instanceof List)) {
+            throw new OutcomeUnknownException("the response is malformed", null, reply.requestId());
+        }
+        return new Settlement(order, json.objects("sold", Line::of), json.objects("unsold", Line::of));
+    }
+
+    /** The kind of the next step. */
     String kind() {
         return wanted.isEmpty() ? "cancel" : "confirm";
     }
@@ -81,7 +103,8 @@ final class Payment {
         };
         Long total = refusal.totalCents();
         if (quantity > 0 && quantity < line.quantity()) {
-            wanted.put(line.promotionId(), part(line, quantity));
+            // The whole total stays, because the remaining units may cost more than their share.
+            wanted.put(line.promotionId(), line.resized(quantity, line.totalOrZero()));
         } else if (total != null && Objects.equals(refusal.currency(), line.currency()) && total < line.totalOrZero()) {
             wanted.put(line.promotionId(), line.resized(line.quantity(), total));
         } else {

@@ -72,7 +72,12 @@ public final class QiangClient implements AutoCloseable {
      * {@code order_not_found}, is no reason for a refund.
      */
     public Settlement settle(String orderId, Collection<Line> paid) {
-        return session.block(timeout, operations.settle(orderId, paid));
+        return settle(orderId, paid, Map.of());
+    }
+
+    /** Like {@link #settle(String, Collection)}, and names the keys that paid, such as the fingerprint of a card. */
+    public Settlement settle(String orderId, Collection<Line> paid, Map<String, String> keys) {
+        return session.block(timeout, operations.settle(orderId, paid, keys));
     }
 
     /** Reserves stock for an order. A refusal such as {@code sold_out} is a result, not an exception. */
@@ -254,6 +259,14 @@ public final class QiangClient implements AutoCloseable {
         return filter.matchesNothing() ? Stream.empty() : list("promotions", filter.fields, Details.Promotion::new);
     }
 
+    /**
+     * Keeps the running and next sales of a channel in memory, and polls them every second. Create one for each
+     * channel. It does not wait for the first load.
+     */
+    public SalesView salesView(String channel) {
+        return session.salesView(timeout, channel);
+    }
+
     /** The change feed. */
     public ChangeFeed changes(FeedOptions options) {
         return new ChangeFeed(session, timeout, options);
@@ -261,7 +274,7 @@ public final class QiangClient implements AutoCloseable {
 
     /**
      * Rejects new calls on all views, and waits up to the timeout for calls on orders and for background cancels. Then
-     * it ends the client's threads.
+     * it ends the client's threads, and with them the polls of each {@link SalesView}.
      */
     @Override
     public void close() {

@@ -22,10 +22,15 @@ record Reply(
 
     /** Every successful response of a node has one of these fields. */
     private static final List<String> SUCCESS_FIELDS =
-            List.of("order_id", "results", "promotion_id", "orders", "promotions", "changes", "erased_orders");
+            List.of("order_id", "results", "sold", "promotion_id", "orders", "promotions", "changes", "erased_orders");
 
     static Reply failure(String detail, boolean uncertain) {
         return new Reply(0, null, Problem.of(0, "", detail), uncertain, null, null, null);
+    }
+
+    /** The response 304 to a request with a tag. */
+    static Reply unchanged(Nodes.Node node) {
+        return new Reply(304, new JsonObject(Map.of()), null, false, null, node, null);
     }
 
     /** Classifies a response by its status, so that unknown codes need no special handling. */
@@ -90,6 +95,16 @@ record Reply(
     /** Whether another node may do better. An older node or a gateway may lack the route. */
     boolean isNodeFailure() {
         return status == 0 || status >= 500 || (status == 404 && (code().equals("not_found") || code().isEmpty()));
+    }
+
+    /** Whether the node is healthy, but the request needs a newer version on all nodes. */
+    boolean needsUpgrade() {
+        return status == 503 && body != null && body.has("required_protocol");
+    }
+
+    /** Whether the cluster is too old for the settle that this reply belongs to. */
+    boolean lacksSettle() {
+        return needsUpgrade() || (status == 400 && body != null && "settle".equals(body.string("field")));
     }
 
     boolean isRetryable() {

@@ -20,6 +20,7 @@ final class Retry {
     private final Request.Effect effect;
     private final Supplier<CompletableFuture<Reply>> attempt;
     private int attempts;
+    private Reply earlier;
 
     Retry(
             Transport transport, String operation, Call call, Request.Effect effect,
@@ -37,9 +38,9 @@ final class Retry {
             return attempt.get().thenCompose(this::onReply);
         }
         long start = System.nanoTime();
-        Trace earlier = call.trace;
+        Trace before = call.trace;
         return attempt.get().thenCompose(reply -> {
-            report(reply, call.trace == earlier ? new Trace() : call.trace, System.nanoTime() - start);
+            report(reply, call.trace == before ? new Trace() : call.trace, System.nanoTime() - start);
             return onReply(reply);
         });
     }
@@ -60,7 +61,7 @@ final class Retry {
         if (reply.problem() == null && effect != Request.Effect.READ) {
             transport.health.reset();
         }
-        if (!inconclusive && !reply.isRetryable()) {
+        if ((!inconclusive && !reply.isRetryable()) || (operation.equals("settle") && reply.lacksSettle())) {
             call.lastReply = reply;
             return CompletableFuture.completedFuture(reply);
         }
@@ -69,12 +70,17 @@ final class Retry {
         if (forbidden || call.refused || delay >= call.deadline - System.nanoTime()) {
             throw giveUp(reply);
         }
+        earlier = reply;
         CompletableFuture<Void> pause = transport.pause(call.newWait(), delay);
         return pause.thenCompose(now -> call.expired ? CompletableFuture.failedFuture(giveUp(reply)) : run());
     }
 
     private QiangException giveUp(Reply last) {
         String detail = last.problem().summary();
+        // An attempt that the deadline has cut off does not show why the call failed.
+        if (call.expired && last.status() == 0 && earlier != null && earlier != last) {
+            detail += ", after " + earlier.problem().summary();
+        }
         Throwable cause = last.status() == 0 ? null : last.exception();
         return call.uncertain
                 ? new OutcomeUnknownException(detail, cause, call.requestId())

@@ -49,6 +49,15 @@ final class Session {
         return closing;
     }
 
+    SalesView salesView(Duration timeout, String channel) {
+        if (closing) {
+            throw new UnavailableException("the client is closed", null);
+        }
+        SalesView view = new SalesView(this, transport, timeout, channel);
+        loop.execute(view::poll);
+        return view;
+    }
+
     /** An interrupt has the same effect as reaching the timeout, and stays set. */
     <T> T block(Duration timeout, Operation<T> operation) {
         Call call = newCall(timeout);

@@ -6,7 +6,7 @@ import java.util.List;
  * The final result of a payment. Each list has at most one line for a promotion.
  *
  * @param sold the paid units that are confirmed, with their value
- * @param unsold the rest of the payment. You owe the buyer its totals, minus your earlier refunds. A line without
+ * @param unsold the rest of the payment. Store the first result, and refund its totals once. A line without
  *     units is an overpayment
  */
 public record Settlement(Details.Order order, List<Line> sold, List<Line> unsold) {}

@@ -108,11 +108,14 @@ final class Transport {
         List.copyOf(pauses).forEach(pause -> pause.complete(null));
     }
 
-    private static Reply toReply(Nodes.Node node, Http.Outcome outcome) {
+    private static Reply toReply(Request request, Nodes.Node node, Http.Outcome outcome) {
         if (outcome instanceof Http.NoResponse failure) {
             return Reply.failure(node.url + ": " + failure.error(), failure.sent());
         }
         Http.Response response = (Http.Response) outcome;
+        if (response.status() == 304 && request.etag() != null) {
+            return Reply.unchanged(node);
+        }
         String seconds = response.headers().get("retry-after");
         Duration retryAfter =
                 seconds != null && seconds.matches("[0-9]{1,9}") ? Duration.ofSeconds(Long.parseLong(seconds)) : null;
@@ -143,7 +146,8 @@ final class Transport {
         }
 
         void sendCopy() {
-            Nodes.Node node = request.anyNode() ? nodes.pickNear() : nodes.pick(request.node());
+            boolean isFree = request.anyNode() && request.node() == null;
+            Nodes.Node node = isFree ? nodes.pickNear() : nodes.pick(request.node());
             long start = System.nanoTime();
             trace.node = node;
             stalledAt = start + request.longPoll().toNanos() + STALL_DELAYS * hedgeDelayNanos;
@@ -157,12 +161,13 @@ final class Transport {
             }
             String leader = "";
             if (outcome instanceof Http.Response response) {
+                trace.headers = response.headers();
                 leader = response.headers().getOrDefault("qiang-leader", "");
                 // A gateway may have replaced the id.
                 trace.requestId = response.headers().getOrDefault("x-request-id", trace.requestId);
             }
             trace.node = from;
-            Reply reply = toReply(from, outcome);
+            Reply reply = toReply(request, from, outcome);
             if (reply.isNodeFailure()) {
                 health.failed(from);
             } else if (request.anyNode()) {
