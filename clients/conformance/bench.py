@@ -7,11 +7,16 @@ first prints the names of its Redis client and its bare HTTP client, separated b
 SYSTEM is "qiang", "redis", or "http" for the language's bare HTTP client. Buyers are numbered from FIRST, and buyer N
 wants the promotion `SALE-{N mod PROMOTIONS}`. A buyer of the load "read" reads once. In a "rush", a buyer reads three
 times and then grabs. Redis gets `HGET` on all servers, and the script on its master.
+
+The system "view" is "qiang" with reads from a view of the channel `app`. Each promotion's id is also its SKU. A program
+opens the view and waits for it at the first such line, and closes it at the first line of another system.
 """
 
 import argparse
 import asyncio
 import contextlib
+import http.client
+import json
 import os
 import re
 import shlex
@@ -20,6 +25,7 @@ import socket
 import statistics
 import subprocess
 import tempfile
+import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +39,9 @@ from cluster import Cluster, demo, free_base_port, until
 SCRIPT = Path(__file__).parents[2] / "loadtest/peers/redis/q_min.lua"
 UNITS = 1000
 PROMOTIONS_MANY = 1000
+VIEW_SIZES = (PROMOTIONS_MANY, 10_000)
+# The polls from which the cost in the nodes is measured.
+VIEW_POLLS = 100
 # Only these clients have a JIT compiler, which needs a long warm-up.
 WARM_UP_S = {"Java": 72, "TypeScript": 16}
 # The kernel counts CPU time in steps of 10 ms.
@@ -46,6 +55,7 @@ class Row:
     promotions: int
     # The system beside qiang.
     peer: str
+    system: str = "qiang"
 
 
 ROWS = [
@@ -53,6 +63,7 @@ ROWS = [
     Row("A read that is not shared", "read", PROMOTIONS_MANY, "http"),
     Row("A buyer in a rush on one hot promotion", "rush", 1, "redis"),
     Row(f"A buyer in a rush over {PROMOTIONS_MANY:,} promotions", "rush", PROMOTIONS_MANY, "redis"),
+    Row(f"The same rush over {PROMOTIONS_MANY:,} promotions, with a view", "rush", PROMOTIONS_MANY, "redis", "view"),
 ]
 
 
@@ -112,6 +123,45 @@ def cpu_seconds(pids: list[int]) -> float:
     return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
 
 
+@contextlib.asynccontextmanager
+async def started(command: list[str]) -> AsyncIterator[tuple[asyncio.subprocess.Process, str]]:
+    """A program and its first line."""
+    program = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    try:
+        assert program.stdout
+        names = (await program.stdout.readline()).decode().strip()
+        assert names, f"{command} has failed to start"
+        yield program, names
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            program.kill()
+        await program.wait()
+
+
+async def send(program: asyncio.subprocess.Process, *words: object) -> list[int]:
+    assert program.stdin and program.stdout
+    program.stdin.write(" ".join(map(str, words)).encode() + b"\n")
+    result = await program.stdout.readline()
+    assert result, f"the program has failed at {words}"
+    return list(map(int, result.split()))
+
+
+def poll(connection: http.client.HTTPConnection, known: dict[str, tuple[str, str]]) -> int:
+    """Reads all pages as a view does, and returns the bytes of the responses. `known` has each tag and next cursor."""
+    size, after = 0, ""
+    while True:
+        headers = {"if-none-match": known[after][0]} if after in known else {}
+        connection.request("GET", f"/v1/availability/list?all=true&current=true&channel=app{after}", headers=headers)
+        response = connection.getresponse()
+        body = response.read()
+        size += len(body) + len(str(response.headers))
+        if response.status != 304:
+            cursor = json.loads(body)["next"]
+            known[after] = response.headers["etag"], f"&after={cursor}" if cursor else ""
+        if not (after := known[after][1]):
+            return size
+
+
 @dataclass
 class Bench:
     arguments: argparse.Namespace
@@ -120,11 +170,16 @@ class Bench:
 
     async def new_sale(self, promotions: int) -> Sale:
         sale = Sale(unique("sale"), promotions)
-        ids, quantity = [f"{sale.name}-{number}" for number in range(promotions)], UNITS // promotions
+        ids, quantity = [f"{sale.name}-{number}" for number in range(promotions)], max(UNITS // promotions, 1)
         price = {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}
         terms = {"quantity": quantity, "price": price, "payment_timeout_ms": 86_400_000}
+
+        def create(name: str) -> None:
+            # A hot promotion has no SKU, which keeps it out of the views.
+            self.cluster.post("/v1/promotions", terms | {"promotion_id": name, "sku_ids": [name] * (promotions > 1)})
+
         with ThreadPoolExecutor(16) as threads:
-            list(threads.map(lambda name: self.cluster.post("/v1/promotions", terms | {"promotion_id": name}), ids))
+            list(threads.map(create, ids))
         for name in ids:
             self.redis.ask("HSET", name, "b", quantity)
         await until(partial(self.redis.has, ids[-1]), "the replicas have the sale")
@@ -134,25 +189,22 @@ class Bench:
         self, program: asyncio.subprocess.Process, system: str, load: str, sale: Sale, seconds: float
     ) -> tuple[float, float]:
         """The microseconds of CPU time for each buyer, in the client and in the servers."""
-        assert program.stdin and program.stdout
+        stock = "qiang" if system == "view" else system
         groups = [program.pid], (self.redis if system == "redis" else self.cluster).pids
         before = [cpu_seconds(pids) for pids in groups]
-        words = system, load, sale.name, sale.promotions, sale.buyers[system], self.arguments.callers, seconds
-        program.stdin.write(" ".join(map(str, words)).encode() + b"\n")
-        result = await program.stdout.readline()
-        assert result, f"the program has failed at {words}"
-        buyers, granted = map(int, result.split())
+        words = system, load, sale.name, sale.promotions, sale.buyers[stock], self.arguments.callers, seconds
+        buyers, granted = await send(program, *words)
         if load == "rush":
-            sale.buyers[system] += buyers
-            sale.granted[system] += granted
-            assert sale.granted[system] == min(UNITS, sale.buyers[system]), f"{system} has sold wrongly: {sale}"
+            sale.buyers[stock] += buyers
+            sale.granted[stock] += granted
+            assert sale.granted[stock] == min(UNITS, sale.buyers[stock]), f"{system} has sold wrongly: {sale}"
         client, servers = ((cpu_seconds(p) - start) * 1e6 / buyers for p, start in zip(groups, before, strict=True))
         return client, servers
 
     async def round(self, program: asyncio.subprocess.Process, row: Row, many: Sale, seconds: float) -> list[float]:
         """The costs of qiang's client and servers, and then those of the peer."""
         sale = await self.new_sale(1) if row.promotions == 1 else many
-        ours = await self.measure(program, "qiang", row.load, sale, seconds)
+        ours = await self.measure(program, row.system, row.load, sale, seconds)
         return [*ours, *await self.measure(program, row.peer, row.load, sale, seconds)]
 
     async def compare(self, name: str, command: list[str], many: Sale) -> None:
@@ -160,11 +212,7 @@ class Bench:
         rows = [row for row in ROWS if re.search(options.only, f"{name} | {row.title}")]
         if not rows:
             return
-        program = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        try:
-            assert program.stdout
-            names = (await program.stdout.readline()).decode().strip()
-            assert names, f"{command} has failed to start"
+        async with started(command) as (program, names):
             peers = dict(zip(("redis", "http"), names.split(","), strict=True))
             # A JIT compiler starts again at each new kind of load, and when compiled code first meets a new sale.
             warm_up_rows = rows * 2 if name in WARM_UP_S else rows
@@ -179,10 +227,53 @@ class Bench:
                 costs = [f"{client:.2f} + {servers:.2f}" for client, servers in (ours, theirs)]
                 ratios = f"{ours[0] / theirs[0]:.2f} | {sum(ours) / sum(theirs):.2f}"
                 print(f"| {name} | {row.title} | {costs[0]} | {peers[row.peer]} | {costs[1]} | {ratios} |", flush=True)
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                program.kill()
-            await program.wait()
+
+    def poll_cost(self, is_changing: bool) -> list[str]:
+        """The kilobytes of one poll, and its milliseconds of CPU time in the node that serves it."""
+        with contextlib.closing(http.client.HTTPConnection(self.cluster.urls[0].removeprefix("http://"))) as connection:
+            known: dict[str, tuple[str, str]] = {}
+            poll(connection, known)
+            before, start = cpu_seconds(self.cluster.pids[:1]), time.monotonic()
+            sizes = [poll(connection, {} if is_changing else known) for _ in range(VIEW_POLLS)]
+        busy = cpu_seconds(self.cluster.pids[:1])
+        # The node's other work in the same time does not count.
+        time.sleep(time.monotonic() - start)
+        used_s = (busy - before) - (cpu_seconds(self.cluster.pids[:1]) - busy)
+        return [f"{statistics.median(sizes) / 1000:,.1f}", f"{used_s * 1000 / VIEW_POLLS:.1f}"]
+
+    async def keep_changing(self, ids: list[str], seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            for name in ids:
+                await asyncio.to_thread(self.cluster.post, f"/v1/promotions/{name}", {"add_quantity": 1}, "PATCH")
+            await asyncio.sleep(0.25)
+
+    async def view_costs(self, commands: list[list[str]], sales: list[Sale], is_changing: bool) -> list[str]:
+        """The milliseconds of CPU time for each second, in each program, while it only keeps a view."""
+        ids = sorted(f"{sale.name}-{number}" for sale in sales for number in range(sale.promotions))
+        one_of_each_page = ids[::1000] if is_changing else []
+        async with contextlib.AsyncExitStack() as stack:
+            programs = [(await stack.enter_async_context(started(command)))[0] for command in commands]
+            for program in programs:
+                await send(program, "view", "read", sales[0].name, 1, 0, 1, 0)
+            await self.keep_changing(one_of_each_page, self.arguments.warm_up or self.arguments.seconds)
+            before, start = [cpu_seconds([program.pid]) for program in programs], time.monotonic()
+            await self.keep_changing(one_of_each_page, self.arguments.seconds)
+            used = [cpu_seconds([program.pid]) - earlier for program, earlier in zip(programs, before, strict=True)]
+            return [f"{seconds * 1000 / (time.monotonic() - start):.0f}" for seconds in used]
+
+    async def measure_views(self, commands: dict[str, list[str]], many: Sale) -> None:
+        print("\nThe cost of a view: of one poll, and then each client's milliseconds of CPU time per second\n")
+        columns = ["Sales", "Changed pages", "KB of a poll", "ms of a poll in its node", *commands]
+        print("|", " | ".join(columns), "|\n" + "|---" * len(columns) + "|")
+        sales = [many]
+        for size in VIEW_SIZES:
+            if missing := size - sum(sale.promotions for sale in sales):
+                sales.append(await self.new_sale(missing))
+            for is_changing in (False, True):
+                cells = await asyncio.to_thread(self.poll_cost, is_changing)
+                cells += await self.view_costs(list(commands.values()), sales, is_changing)
+                print(f"| {size:,} | {'All' if is_changing else 'None'} | {' | '.join(cells)} |", flush=True)
 
 
 async def run(arguments: argparse.Namespace, server: str, folder: Path) -> None:
@@ -195,9 +286,12 @@ async def run(arguments: argparse.Namespace, server: str, folder: Path) -> None:
         print(
             "| Client | Cost of | qiang | Peer | Peer's cost | Ratio, client | Ratio, in total |\n" + "|---" * 7 + "|"
         )
-        for name, command in arguments.program:
-            targets = [",".join(cluster.urls), ",".join(map(str, redis.ports)), sha]
-            await bench.compare(name, shlex.split(command) + targets, many)
+        targets = [",".join(cluster.urls), ",".join(map(str, redis.ports)), sha]
+        commands = {name: shlex.split(command) + targets for name, command in arguments.program}
+        for name, command in commands.items():
+            await bench.compare(name, command, many)
+        if re.search(arguments.only, "The cost of a view"):
+            await bench.measure_views(commands, many)
 
 
 def main() -> None:

@@ -47,8 +47,9 @@ class Cluster:
         with _direct.open(self.urls[node] + path, timeout=WAIT_S) as response:
             return json.load(response)
 
-    def post(self, path: str, body: object) -> None:
-        _direct.open(self.urls[0] + path, json.dumps(body).encode(), timeout=WAIT_S).close()
+    def post(self, path: str, body: object, method: str = "POST") -> None:
+        request = urllib.request.Request(self.urls[0] + path, json.dumps(body).encode(), method=method)
+        _direct.open(request, timeout=WAIT_S).close()
 
     async def read(self, path: str, node: int = -1) -> Any:
         return await asyncio.to_thread(self.get, path, node)

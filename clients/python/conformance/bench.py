@@ -40,6 +40,27 @@ class Round:
         print(next(self._numbers) - self._first, granted, flush=True)
 
 
+class Views:
+    """Has a view only while the rounds need one."""
+
+    def __init__(self) -> None:
+        self.current: Any = None
+
+    def prepare(self, run: Round, client: qiang.AsyncClient | qiang.Client) -> None:
+        if run.system == "view":
+            self.current = self.current or client.sales_view("app")
+        elif self.current:
+            self.current.close()
+            self.current = None
+
+    def read(self, promotion: str) -> None:
+        (sale,) = self.current.sales(promotion)
+        int(sale.remaining)
+
+
+views = Views()
+
+
 def redis_grab(order: str, promotion: str) -> Any:
     return servers[0].evalsha(SHA, 1, promotion, f"r:{order}", f"p:{order}", f"i:{IP}", 1, NO_LIMIT, 1, NO_LIMIT, 0)
 
@@ -50,12 +71,14 @@ async def async_caller(run: Round, server: int, client: qiang.AsyncClient, sessi
         for _ in run.reads:
             if run.system == "qiang":
                 await client.availability(promotion)
+            elif run.system == "view":
+                views.read(promotion)
             elif run.system == "redis":
                 int(await servers[server].hget(promotion, "b"))
             else:
                 async with session.get(f"{URLS[server]}/v1/availability?promotion_id={promotion}") as response:
                     int(json.loads(await response.read())["remaining"])
-        if run.is_rush and run.system == "qiang":
+        if run.is_rush and run.system != "redis":
             granted += bool(await client.grab(order_id=order, pin=order, ip=IP, channel="app", items={promotion: 1}))
         elif run.is_rush:
             granted += await redis_grab(order, promotion) == 1
@@ -68,12 +91,14 @@ def blocking_caller(run: Round, server: int, client: qiang.Client) -> int:
         for _ in run.reads:
             if run.system == "qiang":
                 client.availability(promotion)
+            elif run.system == "view":
+                views.read(promotion)
             elif run.system == "redis":
                 int(servers[server].hget(promotion, "b"))
             else:
                 connection.request("GET", f"/v1/availability?promotion_id={promotion}")
                 int(json.load(connection.getresponse())["remaining"])
-        if run.is_rush and run.system == "qiang":
+        if run.is_rush and run.system != "redis":
             granted += bool(client.grab(order_id=order, pin=order, ip=IP, channel="app", items={promotion: 1}))
         elif run.is_rush:
             granted += redis_grab(order, promotion) == 1
@@ -85,6 +110,8 @@ async def serve_async() -> None:
     async with qiang.AsyncClient(URLS) as client, aiohttp.ClientSession() as session:
         while line := await asyncio.to_thread(sys.stdin.readline):
             run = Round(line)
+            views.prepare(run, client)
+            assert not views.current or await views.current.wait_until_fresh(60)
             callers = [async_caller(run, caller % len(URLS), client, session) for caller in run.callers]
             run.report(sum(await asyncio.gather(*callers)))
 
@@ -92,6 +119,8 @@ async def serve_async() -> None:
 def serve_blocking() -> None:
     with qiang.Client(URLS) as client:
         for run in map(Round, sys.stdin):
+            views.prepare(run, client)
+            assert not views.current or views.current.wait_until_fresh(60)
             with ThreadPoolExecutor(len(run.callers)) as threads:
                 callers = [threads.submit(blocking_caller, run, caller % len(URLS), client) for caller in run.callers]
             run.report(sum(caller.result() for caller in callers))

@@ -3,7 +3,7 @@
 import { Agent, get } from "node:http";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
-import { Client } from "../src/index.js";
+import { Client, type SalesView } from "../src/index.js";
 
 interface Redis {
   hget(key: string, field: string): Promise<string | null>;
@@ -16,10 +16,12 @@ const [urls = [], ports = [], [sha] = []] = process.argv.slice(2).map((list) => 
 const Redis: new (port: number, host: string) => Redis = createRequire(import.meta.url)("ioredis");
 const servers = ports.map((port) => new Redis(Number(port), "127.0.0.1"));
 const client = new Client(urls);
+let view: SalesView | undefined;
 const agent = new Agent({ keepAlive: true, timeout: 5000 });
 
 async function remaining(system: string, server: number, promotion: string): Promise<number> {
   if (system === "qiang") return (await client.availability(promotion)).remaining;
+  if (view) return view.sales(promotion)[0]?.remaining ?? Number.NaN;
   if (system === "redis") return Number((await servers[server]?.hget(promotion, "b")) ?? Number.NaN);
   return new Promise((resolve) => {
     get(`${urls[server]}/v1/availability?promotion_id=${promotion}`, { agent }, (response) => {
@@ -43,6 +45,9 @@ console.log("ioredis,node:http");
 for await (const line of createInterface({ input: process.stdin })) {
   const [system = "", load, sale, ...numbers] = line.split(" ");
   const [promotions = 1, first = 0, callers = 1, seconds = 0] = numbers.map(Number);
+  if (system !== "view") view?.close();
+  view = system === "view" ? (view ?? client.salesView("app")) : undefined;
+  if (view && !(await view.waitUntilFresh(60_000))) throw view.error;
   const end = performance.now() + seconds * 1000;
   let [buyers, granted] = [0, 0];
   const call = async (_: unknown, caller: number) => {

@@ -26,6 +26,8 @@ var (
 
 	client = must(qiang.NewClient(qiang.Config{Nodes: urls}))
 	bare   = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}
+	// view exists only while the rounds need one.
+	view *qiang.SalesView
 )
 
 func must[T any](value T, err error) T {
@@ -64,6 +66,10 @@ func (r *round) read(replica redis, server int, promotion string) {
 	switch r.system {
 	case "qiang":
 		must(client.Availability(context.Background(), promotion))
+	case "view":
+		if len(view.Sales(promotion)) != 1 {
+			log.Fatal("the view lacks ", promotion)
+		}
 	case "redis":
 		replica.ask("HGET", promotion, "b")
 	default:
@@ -85,11 +91,26 @@ func (r *round) grab(master redis, id, promotion string) bool {
 	return must(client.Grab(context.Background(), grab)).Granted
 }
 
+func prepareView(isNeeded bool) {
+	if isNeeded && view == nil {
+		view = client.SalesView("app")
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		if !view.WaitUntilFresh(ctx) {
+			log.Fatal("the view does not load: ", view.Err())
+		}
+	} else if !isNeeded && view != nil {
+		view.Close()
+		view = nil
+	}
+}
+
 func main() {
 	fmt.Println(redisClient + ",net/http")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		r, callers, seconds := &round{}, 0, ""
 		must(fmt.Sscan(lines.Text(), &r.system, &r.load, &r.sale, &r.promotions, &r.first, &callers, &seconds))
+		prepareView(r.system == "view")
 		r.end = time.Now().Add(must(time.ParseDuration(seconds + "s")))
 		var group sync.WaitGroup
 		for caller := range callers {

@@ -9,6 +9,7 @@ import java.io.InputStreamReader;
 import java.net.Proxy;
 import java.net.Socket;
 import java.net.URI;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -29,6 +30,9 @@ final class Bench {
     private final String sha;
     private final QiangClient client;
 
+    /** It exists only while the rounds need one. */
+    private SalesView view;
+
     private Bench(String[] arguments) {
         urls = List.of(arguments[0].split(","));
         ports = arguments[1].split(",");
@@ -48,7 +52,20 @@ final class Bench {
 
     private record Round(String system, boolean isRush, String sale, long promotions, AtomicLong next, long end) {}
 
+    private void prepareView(boolean isNeeded) throws InterruptedException {
+        if (isNeeded && view == null) {
+            view = client.salesView("app");
+            if (!view.waitUntilFresh(Duration.ofMinutes(1))) {
+                throw new IllegalStateException("the view does not load", view.error());
+            }
+        } else if (!isNeeded && view != null) {
+            view.close();
+            view = null;
+        }
+    }
+
     private void run(String[] words) throws InterruptedException, ExecutionException {
+        prepareView(words[0].equals("view"));
         long first = Long.parseLong(words[4]);
         long end = System.nanoTime() + (long) (Double.parseDouble(words[6]) * 1e9);
         Round round = new Round(
@@ -86,6 +103,7 @@ final class Bench {
     private void read(String system, Redis replica, int server, String promotion) throws IOException {
         switch (system) {
             case "qiang" -> client.availability(promotion);
+            case "view" -> view.sales(promotion).get(0).remaining();
             case "redis" -> replica.ask("HGET", promotion, "b");
             default -> {
                 URI uri = URI.create(urls.get(server) + "/v1/availability?promotion_id=" + promotion);
