@@ -59,6 +59,10 @@ const MANY_ORDERS: usize = 12;
 /// How far a wrong clock is off.
 const SKEW_MS_MAX: i64 = 60_000;
 
+/// In the seeds that are a multiple of this, a replacement takes over early from the previous
+/// release. Random choices rarely combine all that.
+const DIRECTED_EVERY: u64 = 4;
+
 /// How a generation is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Birth {
@@ -114,7 +118,7 @@ pub async fn play(seed: u64) -> Trace {
         expected: None,
         orders: 0,
     };
-    if let Err(why) = run.play().await {
+    if let Err(why) = run.play(seed.is_multiple_of(DIRECTED_EVERY)).await {
         trace.violate(why);
     }
     run.deployment.hosts.iter_mut().for_each(Host::crash);
@@ -130,16 +134,17 @@ fn any<T: Copy>(choices: &[T]) -> T {
 }
 
 impl Run {
-    async fn play(&mut self) -> Result<(), String> {
-        let birth = any(&[
+    async fn play(&mut self, is_directed: bool) -> Result<(), String> {
+        let births = [
             Birth::Restore,
             Birth::Restore,
             Birth::Rebuild,
             Birth::ForcedRecovery,
             Birth::ForcedRecovery,
             Birth::RecoveryOnBothSides,
-        ]);
-        if matches!(birth, Birth::Restore | Birth::Rebuild) && one_in(2) {
+        ];
+        let birth = any(if is_directed { &births[1..3] } else { &births });
+        if is_directed || matches!(birth, Birth::Restore | Birth::Rebuild) && one_in(2) {
             self.note(format!("the old nodes run {}", RELEASES[0].name));
             for host in &mut self.deployment.hosts {
                 host.settings.protocols = protocol::OLDEST..=RELEASES[0].protocol;
@@ -154,7 +159,9 @@ impl Run {
         let old = any(&[OldCluster::Down, OldCluster::Scattered, OldCluster::Running]);
         let is_used = !one_in(4);
         let purpose = match birth {
-            Birth::Restore | Birth::Rebuild if one_in(3) => RestorePurpose::Unstated,
+            Birth::Restore | Birth::Rebuild if !is_directed && one_in(3) => {
+                RestorePurpose::Unstated
+            }
             _ => RestorePurpose::Replacement,
         };
         self.note(format!("{birth:?}, {purpose:?}, {old:?}, used: {is_used}"));
@@ -173,7 +180,7 @@ impl Run {
             Birth::RecoveryOnBothSides => self.recover_both_sides(is_used).await?,
         }
         let is_replacement = purpose == RestorePurpose::Replacement;
-        if is_replacement && birth != Birth::RecoveryOnBothSides && one_in(2) {
+        if is_directed || is_replacement && birth != Birth::RecoveryOnBothSides && one_in(3) {
             self.take_over_early(old).await?;
         } else if is_replacement && is_used && self.expected == Some(0) {
             self.send_buyers_to(any(&[0, 1])).await?;
