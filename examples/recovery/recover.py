@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares a shop's paid sale lines with qiang's, and can reserve and confirm those that qiang has lost.
 
-It never cancels or refunds, and is safe to run again. See docs/operations/recover-orders.md.
+It never cancels or refunds, and is safe to run again. See docs/operations/restore.md.
 """
 
 # It uses only the standard library, because it must run in an emergency, on a machine with nothing else installed.

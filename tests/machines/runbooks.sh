@@ -203,7 +203,7 @@ recovery() {
     eventually prints 'X-Cache: STALE' visit '/list?sku_id=phone'
     eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
     sell
-    page verify
+    page 'damaged-disk#Verify the counters'
     page 'membership#Replace a disk'
     page 'membership#Replace a disk' s/10.0.0.1/10.0.0.2/
     qiang raft wait --nodes 4
@@ -237,6 +237,9 @@ reinstallation() {
 # The restored cluster must be the usual one, and its first node must survive a restart.
 start_restored() {
     page 'restore#Start the nodes'
+    eventually prints 'can still win' qiang status
+    page 'restore#Take over, and let buyers in' 's/$/ --yes/'
+    fails prints 'can still win' qiang status --server https://10.1.0.2:7400 2>/dev/null
     eventually prints 'ok +redundancy +voters: 2 in a, 2 in b' qiang check
     cluster/install.sh --restart 10.1.0.2
     sell
@@ -253,11 +256,11 @@ undo_call_off() {
     qiang promo call-off phone --refund --yes
     await_archive
     check_identities
-    page undo-call-off '' 1 2>undone || die "$(<undone)"
-    page undo-call-off "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
+    page 'restore#Undo a call-off' '' 1 2>undone || die "$(<undone)"
+    page 'restore#Undo a call-off' "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
     test -e later.ndjson
     page 'restore#Stop the old cluster'
-    page undo-call-off '' 3
+    page 'restore#Undo a call-off' '' 3
     start_restored
 }
 
@@ -378,7 +381,7 @@ salvage() {
     fails units start 10.0.0.2
     for command in export rebuild; do
         status=0
-        ssh root@10.0.0.2 "$(blocks sh operations/damaged-disk | grep "flows $command")" || status=$?
+        ssh root@10.0.0.2 "$(blocks sh 'operations/damaged-disk#Salvage data' | grep "flows $command")" || status=$?
         ((status == 5))
     done
     ssh root@10.0.0.2 grep -c "${orders[-1]}" flows.ndjson
@@ -398,12 +401,14 @@ restore_until() {
     page 'restore#Choose the point in time' "s/2027[^\"]*/$until/"
     start_restored
     fails qiang promo get mistake
+    units stop 10.1.0.2
+    prints 'started from the snapshot' ssh root@10.1.0.2 "$(blocks sh 'operations/damaged-disk#Replay flows to rebuild the counters')"
 }
 
 # The old cluster keeps running during a restore, so it wins until the operator reverses the verdict.
 split_brain() {
     page 'backup#Single backup'
-    page 'split-brain#Make a staging copy'
+    page 'restore#Make a staging copy'
     cart discarded phone:1
     machines=10.1.0.2 page 'restore#Stop the old cluster'
     page 'restore#From a single backup'
@@ -463,13 +468,14 @@ lost_uplink() {
         qiang order confirm early
         qiang order confirm later
     )
+    page 'disaster-recovery#Forced recovery' 's/$/ --yes/'
     uplink del
     eventually prints 'out of the cluster' qiang health --server https://10.0.0.1:7400
     prints sold.out cart surplus last:1
     page 'split-brain#What the loser does' 's/ 10.1.0.1"/"/'
     page primary 's/$/ --yes/' 1
     prints '"confirmed":3,' qiang promo get last -o json
-    page verify
+    page 'damaged-disk#Verify the counters'
     sell
     eventually is_healthy
 }
@@ -524,7 +530,7 @@ restore() {
     await_archive
     page 'backup#Verify an archive'
     page 'restore#Stop the old cluster'
-    page 'restore#Restore the first node'
+    page 'restore#From an archive'
     start_restored
 }
 
@@ -553,22 +559,22 @@ sql() {
     page 'restore#Stop the old cluster'
     page 'restore#From a single backup'
     start_restored
-    page reconcile-sql '' 1
+    page 'restore#Reconcile SQL tables' '' 1
     eventually prints 'flows were put into lost.ndjson' ssh root@10.1.0.2 journalctl -u qiang-sink
-    page reconcile-sql '' 2
+    page 'restore#Reconcile SQL tables' '' 2
     grep -q '"lost"' lost.ndjson
     eventually has_order "${orders[-1]}"
 
     page 'restore#Stop the old cluster'
-    page rebuild-from-sql "s|mysql://[^ ]*|$database|"
+    page 'restore#From SQL tables' "s|mysql://[^ ]*|$database|"
     start_restored
     reconcile
 }
 
 reconcile() {
-    page reconcile-sql '' 1
+    page 'restore#Reconcile SQL tables' '' 1
     eventually has_order "${orders[-1]}"
-    page reconcile-sql '' 2
+    page 'restore#Reconcile SQL tables' '' 2
 }
 
 all_runbooks() {

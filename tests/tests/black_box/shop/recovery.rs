@@ -5,7 +5,7 @@ use qiang_tests::{DocExamples, Node, free_port, matches_printed, run, skip_missi
 use serde_json::json;
 use std::process::Command;
 
-const PAGE: &str = "docs/operations/recover-orders.md";
+const PAGE: &str = "docs/operations/restore.md";
 
 #[test]
 fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
