@@ -19,7 +19,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 const RENEWED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Routes that the client role may use.
-const FOR_CLIENTS: [(&str, &str); 21] = [
+const FOR_CLIENTS: [(&str, &str); 22] = [
     ("POST", "/v1/grabs"),
     ("POST", "/v1/grabs/batch"),
     ("POST", "/v1/batch"),
