@@ -11,7 +11,17 @@ const ORIGIN = "http://localhost";
 
 // What a user types, and the pages that answer it.
 const SEARCHES = {
-  TLS: /security/,
+  "replay flows": /getting-started|operations\/verify/,
+  "rollback grab": /getting-started|reference\/orders/,
+  "release stock": /getting-started|reference\/orders/,
+  "hot key": /operations\/scaling/,
+  "spring boot": /guides\/clients/,
+  扩容: /zh-CN\/production/,
+  添加节点: /zh-CN\/production/,
+  库存回滚: /zh-CN\/getting-started/,
+  黄牛: /zh-CN\/concepts/,
+  秒杀: /zh-CN\/(concepts|getting-started)/,
+  TLS: /manual-setup|reference\/nodes/,
   "rate limit": /purchase-limits|reference\/grabs/,
   cancel: /reference\/orders/,
   refund: /guides\/checkout/,

@@ -84,27 +84,41 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
 
 #[test]
 fn the_chinese_pages_show_only_tested_examples() {
-    let translations: [(&str, &str, &[&str]); 3] = [
-        ("README.zh-CN.md", "README.md", &["console"]),
+    let translations: [(&str, &[&str], &[&str]); 5] = [
+        ("README.zh-CN.md", &["README.md"], &["console"]),
         (
             "docs/zh-CN/getting-started.md",
-            "docs/getting-started.md",
+            &["docs/getting-started.md"],
             &["console"],
         ),
         (
             "docs/zh-CN/checkout.md",
-            "docs/guides/checkout.md",
+            &["docs/guides/checkout.md"],
             &["sh", "json", "python"],
         ),
+        (
+            "docs/zh-CN/production.md",
+            &[
+                "docs/operations/production.md",
+                "docs/operations/membership.md",
+            ],
+            &["sh"],
+        ),
+        (
+            "docs/zh-CN/from-redis.md",
+            &["docs/guides/from-redis.md"],
+            &["sh", "python"],
+        ),
     ];
-    for (translation, original, tested) in translations {
-        let (chinese, english) = (read(translation), read(original));
+    for (translation, originals, tested) in translations {
+        let chinese = read(translation);
+        let english: String = originals.iter().map(|page| read(page)).collect();
         let blocks = chinese
             .split("```")
             .filter(|block| tested.iter().any(|info| block.starts_with(info)));
         assert!(blocks.clone().next().is_some(), "{translation}");
         for block in blocks {
-            assert!(english.contains(block), "{original} does not have {block}");
+            assert!(english.contains(block), "{originals:?} lack {block}");
         }
     }
 }
