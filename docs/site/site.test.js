@@ -15,7 +15,7 @@ const SEARCHES = {
   "rollback grab": /getting-started|reference\/orders/,
   "release stock": /getting-started|reference\/orders/,
   "hot key": /operations\/scaling/,
-  "spring boot": /guides\/clients/,
+  "spring boot": /clients\/java/,
   扩容: /zh-CN\/production/,
   添加节点: /zh-CN\/production/,
   库存回滚: /zh-CN\/getting-started/,
