@@ -6,6 +6,8 @@ use std::io::IsTerminal;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use qiang_programs::program::terminal::print_stderr;
 
+const BAR_TEMPLATE: &str = "{prefix} [{bar:30}] {pos}/{len} {msg}, {elapsed}";
+
 /// The progress of a change at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stage {
@@ -32,6 +34,12 @@ impl Stage {
     pub(super) fn is_over(&self) -> bool {
         self.done >= self.total
     }
+
+    /// Why the change is blocked, as the end of a line.
+    fn reason(&self) -> String {
+        let why = self.blocked_by.as_ref();
+        why.map_or_else(String::new, |why| format!(" ({why})"))
+    }
 }
 
 /// Displays the stages of one change.
@@ -56,14 +64,22 @@ impl Progress {
     }
 
     pub(super) fn show(&mut self, stage: &Stage) {
-        if let Some(bar) = &self.bar {
-            bar.set_length(stage.total as u64);
-            bar.set_position(stage.done as u64);
-            bar.set_message(self.steps_of(stage));
-            return;
-        }
-        if let Some(line) = self.line(stage) {
-            print_stderr(line);
+        match &self.bar {
+            Some(bar) if stage.total == 1 => {
+                bar.set_style(style("{msg}, {elapsed}"));
+                bar.set_message(self.text(stage));
+            }
+            Some(bar) => {
+                bar.set_style(style(BAR_TEMPLATE));
+                bar.set_length(stage.total as u64);
+                bar.set_position(stage.done as u64);
+                bar.set_message(format!("{}{}", self.steps, stage.reason()));
+            }
+            None => {
+                if let Some(line) = self.line(stage) {
+                    print_stderr(line);
+                }
+            }
         }
     }
 
@@ -90,22 +106,13 @@ impl Progress {
         (before != self.shown).then_some(text)
     }
 
-    /// Formats the stage as text.
+    /// Formats the stage as text. A single step is not counted.
     pub(super) fn text(&self, stage: &Stage) -> String {
-        format!(
-            "{}: {} of {} {}",
-            self.title,
-            stage.done,
-            stage.total,
-            self.steps_of(stage)
-        )
-    }
-
-    /// The unit of the steps, followed by the reason if the change is blocked.
-    fn steps_of(&self, stage: &Stage) -> String {
-        match &stage.blocked_by {
-            Some(why) => format!("{} ({why})", self.steps),
-            None => self.steps.to_owned(),
+        let (title, steps, reason) = (&self.title, self.steps, stage.reason());
+        match (stage.done, stage.total) {
+            (0, 1) => format!("{title}{reason}"),
+            (_, 1) => format!("{title}: done"),
+            (done, total) => format!("{title}: {done} of {total} {steps}{reason}"),
         }
     }
 
@@ -117,11 +124,13 @@ impl Progress {
     }
 }
 
+fn style(template: &'static str) -> ProgressStyle {
+    ProgressStyle::with_template(template).expect("the templates are well formed")
+}
+
 fn bar(title: &str, steps: &'static str) -> ProgressBar {
-    let style = ProgressStyle::with_template("{prefix} [{bar:30}] {pos}/{len} {msg}, {elapsed}")
-        .expect("the template is well formed, as a test shows");
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
-    bar.set_style(style);
+    bar.set_style(style(BAR_TEMPLATE));
     bar.set_prefix(title.to_owned());
     bar.set_message(steps);
     bar
@@ -149,6 +158,15 @@ mod tests {
             line_at(&mut progress, 3).as_deref(),
             Some("node 5 joins: 3 of 17 groups")
         );
+    }
+
+    #[test]
+    fn a_single_step_is_not_counted_on_a_terminal() {
+        let mut progress = Progress::new("moving leadership".to_owned(), "steps");
+        let bar = progress.bar.insert(bar(&progress.title, "steps")).clone();
+        progress.show(&Stage::of(0, 1));
+        let text = qiang_testkit::render(&bar);
+        assert!(text.starts_with("moving leadership, "), "{text}");
     }
 
     #[test]

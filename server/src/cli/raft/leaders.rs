@@ -79,19 +79,24 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
         }
         return done(out, revision, &title);
     }
-    let progress = Progress::new(title, "shards");
+    let progress = Progress::new(title, "steps");
     let judge = |view: &ClusterView| transferred(view, shard, node);
     let view = wait(client, revision, progress, judge).await?;
-    let led = match judge(&view)?.total {
+    let led = match planned_for(&view, node).count() {
         all if all == view.shards.len() => "all".to_owned(),
         some => format!("{some} of the"),
     };
     done(out, revision, &format!("node {node} leads {led} shards"))
 }
 
-/// Counts the shards that `node` should lead and already leads. Normally it should lead all shards;
-/// only an older cluster with several logs splits them. Fails if `node` is no longer the planned
-/// leader of `shard`.
+/// The shards that `node` should lead. That is all or none, except in an older cluster with several
+/// logs.
+fn planned_for(view: &ClusterView, node: u64) -> impl Iterator<Item = &GroupView> {
+    let shards = view.shards.iter();
+    shards.filter(move |group| group.planned_leader == Some(node))
+}
+
+/// Whether `node` leads yet. Fails if it is no longer the planned leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
     let group = view.shards.get(usize::from(shard));
     let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
@@ -100,12 +105,10 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
             "another client changed the leader of the shards in the meantime".to_owned(),
         ));
     }
-    let shards = view.shards.iter();
-    let own = shards.filter(|group| group.planned_leader == Some(node));
-    let led = own.clone().filter(|group| group.is_led_as_planned());
+    let leads = planned_for(view, node).all(GroupView::is_led_as_planned);
     Ok(Stage {
         blocked_by: view.absence_of_leader(node),
-        ..Stage::of(led.count(), own.count())
+        ..Stage::of(usize::from(leads), 1)
     })
 }
 
@@ -130,7 +133,7 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
             &format!("moving leaders to data centre {dc}"),
         );
     }
-    let progress = Progress::new(format!("moving leaders to data centre {dc}"), "shards");
+    let progress = Progress::new(format!("moving leaders to data centre {dc}"), "steps");
     wait(client, revision, progress, |view| Ok(moved(view))).await?;
     done(out, revision, &format!("data centre {dc} leads all shards"))
 }
@@ -142,12 +145,12 @@ pub(super) fn is_move_planned(view: &ClusterView, dc: &str) -> bool {
     view.preferred_dc == dc && view.shards.iter().all(planned)
 }
 
-/// Counts the shards that have their planned leader.
+/// Whether the planned leader leads yet.
 pub(super) fn moved(view: &ClusterView) -> Stage {
-    let moved = view.shards.iter().filter(|shard| shard.is_led_as_planned());
+    let has_moved = view.shards.iter().all(GroupView::is_led_as_planned);
     Stage {
         blocked_by: absent_leader(view),
-        ..Stage::of(moved.count(), view.shards.len())
+        ..Stage::of(usize::from(has_moved), 1)
     }
 }
 

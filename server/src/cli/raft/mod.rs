@@ -48,7 +48,7 @@ pub(crate) enum RaftCommand {
         COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
         yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
         There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
-        Warnings about lost redundancy go to stderr, with a line on whether a rollback is possible."
+        Warnings go to stderr. During an upgrade, a line there says whether a rollback is possible."
     )]
     Status(StatusArgs),
     /// Wait until every node is ready and has caught up, so that one of them can be restarted

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use jiff::Timestamp;
-use qiang_api::reply::cluster_view::{ClusterView, NodeView};
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
 use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_programs::client::cluster_view::{check_not_diverged, outsider_warning};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
+use qiang_raft::WITNESS_DC;
 
 use super::generations::{check_split_brain, notices};
 use super::{primary, redundancy, sales, upgrade};
@@ -28,7 +29,7 @@ const COLUMNS: [&str; 10] = [
     "ADDRESS",
     "STATE",
     "VOTER",
-    ">SHARDS-LED",
+    "ROLE",
     ">COMMIT",
     ">LAG",
     ">DISK-FREE",
@@ -94,7 +95,7 @@ pub(super) fn rows(view: &ClusterView) -> String {
             printable(&node.http_address),
             printable(&node.state),
             voter.to_owned(),
-            node.leads.to_string(),
+            role(view, node).to_owned(),
             number(node.commit_index),
             number(node.lag),
             node.disk_free_bytes.map_or_else(|| "-".to_owned(), size),
@@ -102,6 +103,25 @@ pub(super) fn rows(view: &ClusterView) -> String {
     };
     let rows: Vec<_> = view.nodes.iter().map(row).collect();
     table(&COLUMNS, &rows)
+}
+
+/// The node's role in the sales group. Nobody leads or follows while there is no quorum.
+fn role(view: &ClusterView, node: &NodeView) -> &'static str {
+    let is_led = |shard: &GroupView| shard.leader.is_some() && shard.has_quorum != Some(false);
+    let has_leader = view.shards.iter().any(is_led);
+    if node.is_absent() || !has_leader {
+        "-"
+    } else if node.leads > 0 {
+        "leader"
+    } else if node.dc == WITNESS_DC {
+        "witness"
+    } else if node.voter {
+        "follower"
+    } else if node.duty.is_some() {
+        "learner"
+    } else {
+        "-"
+    }
 }
 
 /// Formats a number of bytes as `df -h` does, such as `310M` or `12.5G`.

@@ -62,17 +62,29 @@ fn status_includes_unreachable_nodes() {
     for unknown in ["commit_index", "lag", "version", "started_at"] {
         cluster["nodes"][2][unknown] = json!(null);
     }
+    cluster["nodes"][1]["leads"] = json!(0);
     cluster["nodes"][3]["voter"] = json!(false);
     cluster["nodes"][3]["duty"] = json!("learner");
     cluster["nodes"][0]["disk_free_bytes"] = json!(25_u64 << 29);
     cluster["nodes"][1]["disk_free_bytes"] = json!(310 << 20);
     let expected = "\
-ID   NAME     DC   ADDRESS          STATE         VOTER     SHARDS-LED   COMMIT   LAG   DISK-FREE
- 1   node-1   a    127.0.0.1:7400   ready         yes                1       40     0       12.5G
- 2   node-2   a    127.0.0.1:7401   ready         yes                1       40     0        310M
- 3   node-3   b    127.0.0.1:7402   unreachable   yes                0        -     -           -
- 4   node-4   b    127.0.0.1:7403   ready         learner            0       40     0           -";
+ID   NAME     DC   ADDRESS          STATE         VOTER     ROLE       COMMIT   LAG   DISK-FREE
+ 1   node-1   a    127.0.0.1:7400   ready         yes       leader         40     0       12.5G
+ 2   node-2   a    127.0.0.1:7401   ready         yes       follower       40     0        310M
+ 3   node-3   b    127.0.0.1:7402   unreachable   yes       -               -     -           -
+ 4   node-4   b    127.0.0.1:7403   ready         learner   learner        40     0           -";
     assert_eq!(status::rows(&view(&cluster)), expected);
+}
+
+#[test]
+fn status_names_no_leader_without_a_quorum() {
+    let mut cluster = cluster();
+    set_for_shards(&mut cluster, "has_quorum", &json!(false));
+    let rows = status::rows(&view(&cluster));
+    assert!(
+        !rows.contains("leader") && !rows.contains("follower"),
+        "{rows}"
+    );
 }
 
 fn warnings(cluster: &Value) -> String {
@@ -159,17 +171,18 @@ fn a_removal_says_what_it_puts_at_risk() {
 }
 
 #[test]
-fn status_says_until_when_a_rollback_is_possible() {
+fn status_mentions_the_protocol_only_during_an_upgrade() {
     let notice = |protocol: u16, held: bool| {
         let mut cluster = cluster();
         cluster["protocol"] = json!(protocol);
         cluster["upgrade"] =
-            json!({"newest_protocol": 15, "rollback_possible": protocol < 15, "held": held});
-        upgrade::rollback_notice(&view(&cluster)).expect("a notice")
+            json!({"newest_protocol": 15, "rollback_possible": protocol == 14, "held": held});
+        upgrade::rollback_notice(&view(&cluster)).unwrap_or_default()
     };
     assert!(notice(14, true).ends_with("is possible until `qiang raft finalize-upgrade`"));
     assert!(notice(14, false).contains("is possible until 10 s after all nodes are ready"));
-    assert!(notice(15, true).ends_with("is not possible"));
+    assert!(notice(12, true).ends_with("is not possible"));
+    assert_eq!(notice(15, true), "");
     assert_eq!(upgrade::rollback_notice(&view(&cluster())), None);
 }
 
@@ -326,9 +339,9 @@ fn shards_are_transferred_when_their_new_leader_leads_them() {
     let mut cluster = cluster();
     let stage = |cluster: &Value| leaders::transferred(&view(cluster), 0, 3).unwrap();
     set_for_shards(&mut cluster, "planned_leader", &json!(3));
-    assert_eq!(stage(&cluster), Stage::of(0, 2));
+    assert_eq!(stage(&cluster), Stage::of(0, 1));
     set_for_shards(&mut cluster, "leader", &json!(3));
-    assert_eq!(stage(&cluster), Stage::of(2, 2));
+    assert_eq!(stage(&cluster), Stage::of(1, 1));
     // The other log of an older cluster is not waited for.
     cluster["shards"][1]["planned_leader"] = json!(4);
     assert_eq!(stage(&cluster), Stage::of(1, 1));
@@ -392,8 +405,8 @@ fn progress_names_an_unreachable_planned_leader() {
     cluster["nodes"][3]["state"] = json!("unreachable");
     let stage = leaders::transferred(&view(&cluster), 0, 4).unwrap();
     assert_eq!(
-        Progress::new("to node 4".to_owned(), "shards").text(&stage),
-        "to node 4: 0 of 2 shards (node 4 is unreachable, and leads only once it is back)"
+        Progress::new("to node 4".to_owned(), "steps").text(&stage),
+        "to node 4 (node 4 is unreachable, and leads only once it is back)"
     );
 }
 

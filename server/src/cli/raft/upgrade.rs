@@ -41,9 +41,13 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
     out.text(&format!("the cluster uses protocol {newest}"))
 }
 
-/// Whether a rollback is possible, and for how long. `None` if the responding node does not say.
+/// Whether a rollback is possible, and for how long. `None` unless the responding node's binary has
+/// a newer protocol than the cluster uses.
 pub(super) fn rollback_notice(view: &ClusterView) -> Option<String> {
     let (active, upgrade) = (view.protocol?, view.upgrade?);
+    if active >= upgrade.newest_protocol {
+        return None;
+    }
     if !upgrade.rollback_possible {
         return Some(format!(
             "protocol {active}: a rollback to a binary with an older protocol is not possible"

@@ -100,7 +100,8 @@ fn the_data_directories_of_a_new_cluster_record_its_protocol_version() {
 fn a_new_cluster_has_no_upgrade_to_hold_or_to_finalize() {
     let node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").start();
     let status = node.cli(&["raft", "status"]);
-    assert!(status.stderr.contains("is not possible"), "{status}");
+    status.ok();
+    assert!(!status.stderr.contains("protocol"), "{status}");
     let finalized = node.cli(&["raft", "finalize-upgrade", "-o", "json"]).json();
     assert_eq!(finalized["protocol"], protocol(&node));
 }

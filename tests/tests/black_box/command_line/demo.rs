@@ -454,7 +454,7 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
         "ADDRESS",
         "STATE",
         "VOTER",
-        "SHARDS-LED",
+        "ROLE",
         "COMMIT",
         "LAG",
         "DISK-FREE",
@@ -475,7 +475,8 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
         .fails_naming(1, &["nowhere"]);
     let moved = demo.raft(2, &["transfer-leader", "3", "1"]);
     assert_eq!(moved.ok().trim(), "node 1 leads all shards");
-    assert!(moved.stderr.contains("16 of 16 shards"), "{moved}");
+    assert!(moved.stderr.ends_with("to node 1: done\n"), "{moved}");
+    assert!(!moved.stderr.contains("shards"), "{moved}");
     demo.wait_for_leads(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     assert_eq!(demo.cluster(4)["shards"][3]["leader"], 1);
     demo.raft(2, &["transfer-leader", "3", "9"])

@@ -110,7 +110,7 @@ fn a_paid_order_is_cancelled_only_by_a_refund() {
 #[test]
 fn status_and_backup_work_without_the_word_raft() {
     let node = Node::start();
-    assert!(node.cli(&["status"]).ok().contains("SHARDS-LED"));
+    assert!(node.cli(&["status"]).ok().contains(" leader "));
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = folder.path().join("backup").display().to_string();
     node.cli(&["backup", &file]).ok();
