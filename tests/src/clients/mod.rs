@@ -9,5 +9,6 @@ mod elections;
 pub(crate) mod events;
 pub(crate) mod flows;
 pub(crate) mod http;
+mod prompts;
 pub(crate) mod raw;
 pub(crate) mod redis;

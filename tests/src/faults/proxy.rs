@@ -113,6 +113,13 @@ impl TcpProxy {
         self.shared.state().bytes_per_second = Some(bytes_per_second);
     }
 
+    /// Closes all open connections, as a server does with idle ones.
+    pub fn close_connections(&self) {
+        for connection in self.shared.state().connections.drain(..) {
+            connection.close();
+        }
+    }
+
     /// Ends the cut. Connections that lost bytes are closed, so that their clients reconnect.
     pub fn heal(&self) {
         let mut state = self.shared.state();
@@ -137,9 +144,7 @@ impl Drop for TcpProxy {
             // own.
             drop(listener.join());
         }
-        for connection in self.shared.state().connections.drain(..) {
-            connection.close();
-        }
+        self.close_connections();
     }
 }
 

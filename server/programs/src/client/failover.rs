@@ -1,15 +1,14 @@
 //! Decides whether a failed request is sent to another node.
 //!
 //! Invariants:
-//! - A request is sent to each node at most once.
+//! - A write is sent to each node at most once.
 //! - A request that is not idempotent is sent again only if the earlier attempt had no effect.
 //! - If any attempt of a write may have taken effect, and no attempt succeeded, the failure reports
 //!   an unknown outcome. A later refusal proves nothing, because a frozen node can still execute
 //!   the first attempt when it resumes.
 
-use hyper::Method;
 use qiang_api::Route;
-use qiang_api::request::route::{ClusterRoute, IMPORT};
+use qiang_api::request::route::IMPORT;
 
 use super::nodes::NodeList;
 use super::transport::{ClientRequest, NodeReply};
@@ -27,13 +26,12 @@ enum RequestKind {
 
 impl RequestKind {
     /// A write that is not listed here is never sent twice.
-    fn of(method: &Method, path: &str) -> Self {
-        let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        if method == Method::GET || query.split('&').any(|pair| pair == "dry_run=true") {
+    fn of(call: &ClientRequest<'_>) -> Self {
+        if call.is_read() {
             return Self::Read;
         }
-        match (method.as_str(), Route::of(path)) {
-            ("POST", Route::Cluster(ClusterRoute::Snapshot)) => Self::Read,
+        let (path, _) = call.path.split_once('?').unwrap_or((call.path, ""));
+        match (call.method.as_str(), Route::of(path)) {
             (
                 "POST",
                 Route::Grabs
@@ -91,7 +89,7 @@ impl AttemptOutcome {
 /// Sends `call`, to several nodes if necessary. Returns the last response, which may be an error
 /// response.
 pub(super) async fn send(nodes: &NodeList, call: &ClientRequest<'_>) -> Result<NodeReply, Failure> {
-    let kind = RequestKind::of(&call.method, call.path);
+    let kind = RequestKind::of(call);
     let mut tried = Vec::new();
     // The first node that may have executed a write.
     let mut unknown_on = None;
@@ -162,8 +160,11 @@ mod tests {
             ("POST /v1/a-later-route", OtherWrite),
         ] {
             let (method, path) = request.split_once(' ').unwrap();
-            let method = method.parse().unwrap();
-            assert_eq!(RequestKind::of(&method, path), kind, "{request}");
+            let call = ClientRequest {
+                method: method.parse().unwrap(),
+                ..ClientRequest::get(path)
+            };
+            assert_eq!(RequestKind::of(&call), kind, "{request}");
         }
     }
 }

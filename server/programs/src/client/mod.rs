@@ -1,8 +1,8 @@
 //! The HTTP client of the command line, the sinks and the archiver. It fails over between the
 //! given nodes, and converts error responses to failures.
 //!
-//! `transport` sends one request to one node, `nodes` chooses the node, and `failover` decides
-//! whether a failed request is sent to another node.
+//! `transport` sends one request to one node, over one of the `connections`. `nodes` chooses the
+//! node, and `failover` decides whether a failed request is sent to another node.
 //!
 //! Invariant: every error is a [`Failure`] of the matching kind, and transport errors name the
 //! node.
@@ -11,6 +11,7 @@ pub mod address;
 pub mod backup;
 pub mod change_reader;
 pub mod cluster_view;
+mod connections;
 mod download;
 mod failover;
 pub mod flow_reader;

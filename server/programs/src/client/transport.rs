@@ -1,4 +1,5 @@
-//! Sends one request to one node. It is repeated only if the token was rejected and has changed.
+//! Sends one request to one node. A write is repeated only if the token was rejected and has
+//! changed.
 //!
 //! Invariant: [`Failure::Connect`] means that no byte of the request was sent.
 
@@ -10,22 +11,19 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, StatusCode};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use qiang_api::Route;
 use qiang_api::reply::response::{HISTORY, NEXT};
+use qiang_api::request::route::ClusterRoute;
 use serde_json::Value;
 use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
 use super::address::ServerAddress;
+use super::connections::Connections;
 use super::token::Token;
 use super::trust;
 use crate::program::{Failure, code_from_node};
-
-/// The connect timeout. A node on the same network responds in milliseconds or not at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The response timeout, in addition to any wait that the request itself asks for.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,6 +51,14 @@ impl<'a> ClientRequest<'a> {
             is_streamed: false,
         }
     }
+
+    /// Whether the request changes nothing.
+    pub(super) fn is_read(&self) -> bool {
+        let (path, query) = self.path.split_once('?').unwrap_or((self.path, ""));
+        self.method == Method::GET
+            || query.split('&').any(|pair| pair == "dry_run=true")
+            || matches!(Route::of(path), Route::Cluster(ClusterRoute::Snapshot))
+    }
 }
 
 /// A response with any status.
@@ -79,26 +85,17 @@ impl NodeReply {
     }
 }
 
-/// The connection pool and the credentials.
+/// The connections and the credentials.
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
-    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    connections: Arc<Connections>,
     token: Option<Arc<Token>>,
 }
 
 impl Transport {
     pub(super) fn new(tls: ClientConfig, token: Option<Token>) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        connector.set_nodelay(true);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(connector);
         Self {
-            http: legacy::Client::builder(TokioExecutor::new()).build(connector),
+            connections: Arc::new(Connections::new(tls)),
             token: token.map(Arc::new),
         }
     }
@@ -125,20 +122,21 @@ impl Transport {
         call: &ClientRequest<'_>,
     ) -> Result<NodeReply, Failure> {
         let sent = self.token.as_deref().map(Token::header);
-        let mut response = self
-            .http
-            .request(Self::request(server, call, sent.as_ref())?)
-            .await;
+        let send = |request| async move {
+            if call.is_read() {
+                self.connections.read(request).await
+            } else {
+                self.connections.write(request).await
+            }
+        };
+        let mut response = send(Self::request(server, call, sent.as_ref())?).await;
         if response
             .as_ref()
             .is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
             && let Some((token, sent)) = self.token.as_ref().zip(sent)
             && let Some(next) = token.replace(&sent)
         {
-            response = self
-                .http
-                .request(Self::request(server, call, Some(&next))?)
-                .await;
+            response = send(Self::request(server, call, Some(&next))?).await;
         }
         let response = response.map_err(|error| send_failure(server, &error))?;
         let header = |name: &str| response.headers().get(name)?.to_str().ok();

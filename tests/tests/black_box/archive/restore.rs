@@ -85,6 +85,9 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
     unconfirmed.fails_naming(2, &["grants: 1, payments: 0, others: 0", "--yes"]);
     let confirmed = archive.restore("other", &[&undo[..], &["--yes"]].concat());
     assert_eq!(confirmed.json()["held_orders"], 0);
+    let [from, to] = [archive.dir(), node.scratch("asked")].map(|dir| dir.display().to_string());
+    node.cli_with_slow_yes(&["restore", &from, "--data-dir", &to, undo[0], undo[1]])
+        .ok();
 
     for refund in [false, true] {
         node.promotion_by_id("B").call_off(refund).expect(200);

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 /// than the request timeout.
 fn with_primary() -> Cluster {
     let cluster = Cluster::of_four_with(NodeBuilder::slow_to_elect);
-    let arguments = ["raft", "primary", "--dc=a", "--timeout-ms=4000", "--yes"];
-    qiang(&cluster, 1, &arguments).ok();
+    let arguments = ["raft", "primary", "--dc=a", "--timeout-ms=4000"];
+    cluster.node(1).cli_with_slow_yes(&arguments).ok();
     cluster
 }
 
@@ -180,7 +180,7 @@ fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
         unready.contains("has not reached the other data centre"),
         "{unready}"
     );
-    qiang(&cluster, 2, &confirm).ok();
+    cluster.node(2).cli_with_slow_yes(&confirm[..3]).ok();
     cluster
         .node(1)
         .grab("o-1", "alice")

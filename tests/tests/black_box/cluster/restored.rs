@@ -118,7 +118,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     let unconfirmed = source.cli(&["raft", "take-over"]);
     unconfirmed.fails_naming(2, &[&address, "is discarded"]);
     sell(&new, "newest");
-    source.cli(&["raft", "take-over", "--yes"]).ok();
+    source.cli_with_slow_yes(&["raft", "take-over"]).ok();
     loses_without_selling(&new);
     sell(&source, "old-again");
     assert_eq!(source.order("old").state(), "held");

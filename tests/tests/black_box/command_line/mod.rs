@@ -13,6 +13,7 @@ mod manual;
 mod order_list;
 mod output;
 mod production;
+mod prompts;
 mod readme;
 mod route_examples;
 mod scripted_server;

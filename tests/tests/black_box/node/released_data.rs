@@ -120,6 +120,18 @@ fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_
 }
 
 #[test]
+fn the_status_mentions_a_held_upgrade_until_a_person_finalizes_it() {
+    let mut node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").prepare();
+    copy(&data("releases").join("0.3.0/node"), node.data_dir());
+    node.restart();
+    node.cli(&["status"])
+        .fails_naming(0, &["a rollback is possible until `qiang raft finalize"]);
+    node.cli_with_slow_yes(&["raft", "finalize-upgrade"]).ok();
+    let status = node.cli(&["status"]);
+    assert!(!status.stderr.contains("protocol"), "{status}");
+}
+
+#[test]
 fn the_backup_of_each_release_is_restored() {
     for release in releases() {
         let home = tempfile::tempdir().expect("a temporary directory");
