@@ -4,6 +4,7 @@
 pub mod cluster_config;
 pub mod fields;
 pub mod hex;
+pub mod journal;
 pub mod limits;
 pub mod reply;
 pub mod request;

@@ -218,7 +218,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
         Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Err(failure) => {
             let message = flag_names::message(&failure, Cli::command(), &arguments);
-            stderr::print(format_args!("error: {message}"));
+            stderr::print_error(format_args!("error: {message}"));
             ExitCode::from(failure.exit_code())
         }
     };

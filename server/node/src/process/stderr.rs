@@ -15,6 +15,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::{Receiver, Sender, bounded};
+use qiang_api::journal::Priority;
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
 
 /// The most queued lines: about a megabyte.
 const LINES_MAX: usize = 4_096;
@@ -31,15 +34,37 @@ enum Message {
     Flush(Sender<()>),
 }
 
+/// The destination of log messages.
+#[derive(Debug)]
+pub struct LogWriter;
+
+impl MakeWriter<'_> for LogWriter {
+    type Writer = LineWriter;
+
+    fn make_writer(&self) -> LineWriter {
+        LineWriter(Priority::Info)
+    }
+
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> LineWriter {
+        LineWriter(match *metadata.level() {
+            Level::ERROR => Priority::Error,
+            Level::WARN => Priority::Warning,
+            Level::INFO => Priority::Info,
+            _ => Priority::Debug,
+        })
+    }
+}
+
 /// Takes one whole line in each write. Without the thread, it writes directly.
-#[derive(Debug, Default)]
-pub struct LineWriter;
+#[derive(Debug)]
+pub struct LineWriter(Priority);
 
 impl Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let bytes = self.0.apply(line);
         let is_taken = match QUEUE.get() {
-            Some(queue) => queue.try_send(Message::Line(line.to_vec())).is_ok(),
-            None => io::stderr().write_all(line).is_ok(),
+            Some(queue) => queue.try_send(Message::Line(bytes.into_owned())).is_ok(),
+            None => io::stderr().write_all(&bytes).is_ok(),
         };
         DROPPED_LINES.fetch_add(u64::from(!is_taken), Ordering::Relaxed);
         // A panic may end in an abort.
@@ -72,16 +97,18 @@ pub fn start() -> io::Result<()> {
         let (thread, trace) = (thread::current(), Backtrace::capture());
         let name = thread.name().unwrap_or("<unnamed>");
         match trace.status() {
-            BacktraceStatus::Captured => print(format_args!("thread '{name}' {panic}\n{trace}")),
-            _ => print(format_args!("thread '{name}' {panic}")),
+            BacktraceStatus::Captured => {
+                print_error(format_args!("thread '{name}' {panic}\n{trace}"))
+            }
+            _ => print_error(format_args!("thread '{name}' {panic}")),
         }
     }));
     Ok(())
 }
 
-/// Writes a line after those that are queued.
-pub fn print(line: impl Display) {
-    let _ = LineWriter.write_all(format!("{line}\n").as_bytes());
+/// Writes an error message after the lines that are queued.
+pub fn print_error(line: impl Display) {
+    let _ = LineWriter(Priority::Error).write_all(format!("{line}\n").as_bytes());
 }
 
 /// Waits until the queued lines are written, but for at most a second.

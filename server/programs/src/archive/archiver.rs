@@ -32,7 +32,7 @@ use super::resume::Tail;
 use super::verdicts::record_verdicts;
 use crate::client::Client;
 use crate::client::backup::{fetch_segment, rejected, save_backup};
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::{print_stderr, print_warning};
 use crate::program::{AtomicFile, Failure, StopSignals, serve_metrics};
 
 /// The delay after a failure. For base backups, it doubles with each failure, because they are
@@ -291,7 +291,7 @@ impl Archiver {
         let dir = self.dir.clone();
         if let Err(failure) = blocking(move || record_verdicts(&dir, &view)).await {
             self.metrics.on_failure();
-            print_stderr(format_args!(
+            print_warning(format_args!(
                 "cannot record which generation has lost, so a restore may need --series: {failure}"
             ));
         }
@@ -419,7 +419,7 @@ impl Archiver {
             Ok(files) => print_stderr(format_args!("deleted {files} files older than --keep")),
             Err(failure) => {
                 self.metrics.on_failure();
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "cannot prune the archive, so old files stay until the next base backup: {failure}"
                 ));
             }
@@ -437,7 +437,7 @@ impl Archiver {
         self.metrics.on_failure();
         let message = failure.to_string();
         if self.replace_last_failure(Some(message.clone())).as_ref() != Some(&message) {
-            print_stderr(format_args!("{message}; retrying"));
+            print_warning(format_args!("{message}; retrying"));
         }
         sleep(delay).await;
         Ok(())
@@ -468,7 +468,7 @@ fn proven_until(current_at: UnixMs, requested_at: UnixMs) -> UnixMs {
 const DIVERGED: &str = "the cluster's log does not continue the archived log, so the cluster has lost committed changes";
 
 fn report_end(number: u64, SeriesEnd(reason): &SeriesEnd) {
-    print_stderr(format_args!(
+    print_warning(format_args!(
         "cannot continue series {number} of the archive: {reason}. A new series starts with a new \
          base backup. Points in time between the two series cannot be restored"
     ));

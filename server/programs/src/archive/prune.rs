@@ -17,7 +17,7 @@ use super::catalog::{ArchiveSeries, list_series};
 use super::directory::remove;
 use super::lineage::is_abandoned;
 use crate::program::Failure;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 
 /// Deletes old files, and returns their number. Every point in the retention period `keep` stays
 /// restorable. That period ends at the newest base backup, not at the current time. So a stopped
@@ -29,7 +29,7 @@ pub(super) fn prune(archive: &Path, keep: Duration) -> Result<usize, Failure> {
     };
     let kept = (0..series).find(|older| is_abandoned(&all[*older], &all[older + 1..]));
     if let Some(kept) = kept {
-        print_stderr(format_args!(
+        print_warning(format_args!(
             "{} is kept beyond --keep, because the cluster began again without its promotions: \
              delete it when you no longer need its orders",
             all[kept].dir.path.display()

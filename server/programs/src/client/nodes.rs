@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::address::ServerAddress;
 use super::transport::{CONNECT_ADVICE, ClientRequest, NodeReply, Transport};
 use crate::program::Failure;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 
 /// How long the result of a health check is reused. Concurrent requests share one check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -161,7 +161,7 @@ impl NodeList {
         let swapped = self.current.compare_exchange(from, to, relaxed, relaxed);
         if from != to && swapped.is_ok() {
             let (from, to) = (self.name(from), self.name(to));
-            print_stderr(format_args!("{from} is not available; using {to}"));
+            print_warning(format_args!("{from} is not available; using {to}"));
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::program::Failure;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ where
 fn join_outage(failure: &Failure) -> Arc<()> {
     let mut current = OUTAGE.lock().unwrap_or_else(PoisonError::into_inner);
     current.upgrade().unwrap_or_else(|| {
-        print_stderr(format_args!("{failure}; retrying until the node responds"));
+        print_warning(format_args!("{failure}; retrying until the node responds"));
         let outage = Arc::new(());
         *current = Arc::downgrade(&outage);
         outage

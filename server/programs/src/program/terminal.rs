@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
 use std::io::{self, Write};
 
+use qiang_api::journal::Priority;
 use serde_json::Value;
 
 /// The placeholder for an absent value.
@@ -13,6 +14,12 @@ const NONE: &str = "-";
 /// example by `2>&1 | head`. The panic would change the exit code.
 pub fn print_stderr(text: impl Display) {
     let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Like [`print_stderr`], with the priority of a warning in systemd's journal.
+pub(crate) fn print_warning(text: impl Display) {
+    let line = format!("{text}\n");
+    let _ = io::stderr().write_all(&Priority::Warning.apply(line.as_bytes()));
 }
 
 /// Formats a table cell: strings without quotes, empty values as a dash, lists with commas.

@@ -48,7 +48,7 @@ use self::progress::SinkProgress;
 use self::sql::SqlWriter;
 pub use self::webhook::WebhookOptions;
 use crate::client::Client;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::{print_stderr, print_warning};
 use crate::program::{Failure, StopSignals};
 
 /// The time allowed for the current transaction to finish after a stop signal.
@@ -188,7 +188,7 @@ pub async fn deliver(mut to: Destination, client: &Client) -> Result<(), Failure
     };
     progress.end();
     if let Some(advice) = outcome.as_ref().err().and_then(restart_advice) {
-        print_stderr(advice);
+        print_warning(advice);
     }
     outcome
 }
@@ -268,7 +268,7 @@ pub fn backup_of(address: &DatabaseUrl, login: &DatabaseLogin) -> Result<NamedTe
 /// Writes a rebuilt state as a backup, and prints warnings about the data that the tables lacked.
 fn write_backup(mut found: sql::RebuiltState, file: &File) -> Result<(), Failure> {
     for warning in found.warnings {
-        print_stderr(format_args!("warning: {warning}"));
+        print_warning(format_args!("warning: {warning}"));
     }
     let (version, out) = (env!("CARGO_PKG_VERSION"), BufWriter::new(file));
     Ok(backup::write_state(

@@ -205,7 +205,7 @@ fn init_logging(config: &NodeConfig) {
         .expect("the level was checked with the settings");
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(stderr::LineWriter::default);
+        .with_writer(stderr::LogWriter);
     match config.log.format {
         LogFormat::Json => log.json().flatten_event(true).init(),
         LogFormat::Text => log

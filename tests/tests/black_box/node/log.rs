@@ -1,7 +1,10 @@
 //! Logging: no setting hides errors by accident, and an unprotected peer port causes a warning.
 
-use qiang_tests::{Node, Run, TestCa, binary, run, wait_until};
-use std::io::Write;
+use qiang_tests::{Node, Run, TestCa, binary, free_port, run, wait_until};
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::time::Duration;
@@ -94,10 +97,66 @@ fn full_socket() -> (UnixStream, UnixStream) {
     (full, unread)
 }
 
+/// Runs a node whose settings cause a warning and whose start fails, and returns its standard error.
+/// With `is_journal`, that is the stream that systemd's variable names.
+fn log_under_systemd(format: &str, is_journal: bool) -> String {
+    let (mut journal, stream) = UnixStream::pair().expect("a pair of sockets");
+    let stream = File::from(OwnedFd::from(stream));
+    let named = stream.metadata().expect("a socket");
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let (settings, file) = (home.path().join("node.toml"), home.path().join("log"));
+    std::fs::write(&settings, "node.dc = 'a'").expect("room for it");
+    let redirected = File::create(&file).expect("a file");
+    let address = || format!("127.0.0.1:{}", free_port());
+    let status = Command::new(binary())
+        .args([
+            "serve",
+            "--dc",
+            "b",
+            "--listen",
+            &address(),
+            "--peer-listen",
+            &address(),
+        ])
+        .arg("--config")
+        .arg(&settings)
+        .arg("--data-dir")
+        .arg(home.path().join("data"))
+        .env("QIANG_LOG__FORMAT", format)
+        .env("JOURNAL_STREAM", format!("{}:{}", named.dev(), named.ino()))
+        .stderr(if is_journal {
+            stream
+        } else {
+            drop(stream);
+            redirected
+        })
+        .status();
+    assert_eq!(status.expect("the node starts").code(), Some(2));
+    let mut log = std::fs::read_to_string(&file).expect("a readable file");
+    journal.read_to_string(&mut log).expect("text");
+    log
+}
+
+#[test]
+fn lines_have_a_priority_in_the_journal_and_nowhere_else() {
+    for (format, start) in [("text", "2"), ("json", "{")] {
+        let journal = log_under_systemd(format, true);
+        let lines: Vec<&str> = journal.lines().collect();
+        assert!(lines[0].starts_with(&format!("<4>{start}")), "{journal}");
+        assert!(
+            lines[lines.len() - 1].starts_with("<3>error: "),
+            "{journal}"
+        );
+        let file = log_under_systemd(format, false);
+        assert!(file.starts_with(start), "{file}");
+        assert!(file.lines().all(|line| !line.starts_with('<')), "{file}");
+    }
+}
+
 #[test]
 fn a_node_serves_and_exits_while_nobody_reads_its_log() {
     let (full, _unread) = full_socket();
-    let stderr = || std::os::fd::OwnedFd::from(full.try_clone().expect("a second handle"));
+    let stderr = || OwnedFd::from(full.try_clone().expect("a second handle"));
     let mut node = Node::builder().env("QIANG_LOG__LEVEL", "info").prepare();
     // Without --bootstrap, the start fails with a message.
     node.launch_with_stderr(false, stderr());

@@ -11,7 +11,7 @@ use super::position::TablePosition;
 use super::rebuild;
 use super::tables::PromotionRow;
 use super::writer::{SessionEnd, SqlSession};
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::{print_stderr, print_warning};
 use crate::program::{AtomicFile, Failure};
 use crate::sink::{now, write_backup};
 
@@ -72,7 +72,7 @@ impl SqlSession<'_> {
             )),
             Err(failure @ Failure::Connect(_)) => return Err(SessionEnd::Unreachable(failure)),
             Err(failure) if self.writer.options.force => {
-                print_stderr(format_args!("cannot back up the tables: {failure}"));
+                print_warning(format_args!("cannot back up the tables: {failure}"));
             }
             Err(failure) => {
                 return Err(SessionEnd::Failed(Failure::Refused(format!(

@@ -26,7 +26,7 @@ use super::schema::{SqlSchema, create_statements};
 use super::{DatabaseLogin, DatabaseUrl};
 use crate::client::Client;
 use crate::program::Failure;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 use crate::sink::StartPosition;
 use crate::sink::progress::SinkProgress;
 
@@ -156,16 +156,16 @@ impl SqlWriter {
                 Err(SessionEnd::Failed(failure)) => {
                     let repair = "--reconcile FILE repairs the tables and continues";
                     if failure.has_code("other_history") {
-                        print_stderr(format_args!(
+                        print_warning(format_args!(
                             "{REBUILD_ADVICE}. After a restore, a rebuild or a recovery, {repair}"
                         ));
                     } else if failure.has_code("flows_forgotten") {
-                        print_stderr(repair);
+                        print_warning(repair);
                     }
                     return Err(failure);
                 }
                 Err(SessionEnd::Overtaken) => {
-                    print_stderr("another sink has written to these tables");
+                    print_warning("another sink has written to these tables");
                 }
                 Err(SessionEnd::Unreachable(failure)) => {
                     let hint = if failure.has_code("not_found") {
@@ -173,7 +173,7 @@ impl SqlWriter {
                     } else {
                         ""
                     };
-                    print_stderr(format_args!("{failure}{hint}; trying again"));
+                    print_warning(format_args!("{failure}{hint}; trying again"));
                 }
                 Err(SessionEnd::Database(error)) => {
                     // Errors during startup are not retried, so that the operator sees them. The
@@ -182,7 +182,7 @@ impl SqlWriter {
                     if !done.has_checked_tables || !error.is_transient() {
                         return Err(error.into());
                     }
-                    print_stderr(format_args!("{error}; trying again"));
+                    print_warning(format_args!("{error}; trying again"));
                 }
             }
             if self.is_stopped_within(pause) {
@@ -244,7 +244,7 @@ impl SqlWriter {
                 return Ok(());
             }
             if !std::mem::replace(&mut is_reported, true) {
-                print_stderr("another sink writes to these tables: waiting until it ends");
+                print_warning("another sink writes to these tables: waiting until it ends");
             }
             if self.is_stopped_within(POLL_INTERVAL) {
                 return Err(SessionEnd::Stopped);

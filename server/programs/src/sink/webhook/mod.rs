@@ -47,7 +47,7 @@ use super::progress::SinkProgress;
 use super::state::StateFile;
 use crate::client::{Client, trust};
 use crate::program::Failure;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 use qiang_api::units::duration_in;
 
 /// The response timeout, within the range that the standard recommends.
@@ -299,7 +299,7 @@ impl Webhook {
                 self.refresher.refresh(flows).await;
                 let flow = &flows[0];
                 let (path, what) = (self.dead_letters.display(), self.describe(flow));
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "{url}: {why}; given up, and written to {path}: {what}"
                 ));
                 self.progress.on_dead_letter();
@@ -307,7 +307,7 @@ impl Webhook {
             }
             if may_hold_back && failed.is_rejection {
                 let subject = subject_of(&flows[0]);
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "{url}: {why}; holding back the changes of {subject} to retry them"
                 ));
                 return Ok(Outcome::HoldBack);
@@ -318,7 +318,7 @@ impl Webhook {
             if pause >= 8 * RETRY_AFTER {
                 let seconds = pause.as_secs();
                 let what = self.describe(&flows[0]);
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "{url}: {why}; trying again in {seconds}s: {what}"
                 ));
             }

@@ -18,7 +18,7 @@ use super::postgres_tls::{MakeTls, TlsPolicy};
 use super::{
     CONNECT_TIMEOUT, Database, DatabaseError, ENCODING_ADVICE, ErrorCause, ResultRow, RowParams,
 };
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 use crate::sink::sql::dialect::{Statement, StatementText};
 
 /// A startup option that detects connection poolers such as pgbouncer. A pooler rejects or drops
@@ -75,7 +75,7 @@ impl Postgres {
         let encoding = rows.into_iter().flatten().flatten().next();
         if let Some(encoding) = encoding.filter(|encoding| encoding != "UTF8") {
             WARNED.call_once(|| {
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "warning: the database has the encoding {encoding}, but {ENCODING_ADVICE}"
                 ));
             });

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::client::trust;
-use crate::program::terminal::print_stderr;
+use crate::program::terminal::print_warning;
 
 /// How the server's certificate is checked.
 #[derive(Debug, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl TlsPolicy {
         static WARNED: Once = Once::new();
         if let Some(what) = self.unverified {
             WARNED.call_once(|| {
-                print_stderr(format_args!(
+                print_warning(format_args!(
                     "sslmode=require does not verify {what}: use sslmode=verify-full"
                 ));
             });
