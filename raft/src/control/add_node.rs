@@ -62,6 +62,14 @@ impl Admin {
                     "the node at {address} rejects this node's connection: {error}. If it was started before a recovery, or for another cluster: stop it, empty its data directory, and start it with --join"
                 ));
             }
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                return refused(format!("cannot add the node at {address}: {error}"));
+            }
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                return refused(format!(
+                    "{address} closed the connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither"
+                ));
+            }
             Err(error) => {
                 return refused(format!(
                     "no node answers at {address}: {error}. Start it first, with --join and the peer address of a node of this cluster; if it is already running, restart it on an empty data directory"

@@ -136,6 +136,20 @@ fn to_error(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
+/// Names the mistake if `start` is the beginning of an HTTP message. As a length, it is too large
+/// for any frame.
+fn http_mistake(start: &[u8]) -> Option<&'static str> {
+    match start {
+        b"HTTP" => Some(
+            "this is an HTTP address, not a peer address: use the node's peer.listen or peer.advertise, whose default port is 7500",
+        ),
+        b"GET " | b"HEAD" | b"POST" | b"PUT " | b"PATC" | b"DELE" => Some(
+            "an HTTP request arrived at the peer port: give its client the node's http.listen, whose default port is 7400",
+        ),
+        _ => None,
+    }
+}
+
 /// Reads one frame and passes its messages to `take`. Returns false at the end of the stream. A
 /// body longer than `bytes_max` is rejected before it is read.
 pub async fn read_frame(
@@ -152,6 +166,9 @@ pub async fn read_frame(
     let length = u32::from_le_bytes(head[0..4].try_into().expect("four bytes")) as usize;
     let crc = u32::from_le_bytes(head[4..8].try_into().expect("four bytes"));
     if length > bytes_max {
+        if let Some(mistake) = http_mistake(&head[..4]) {
+            return Err(to_error(mistake.to_owned()));
+        }
         return Err(to_error(format!(
             "a frame of {length} bytes is longer than the {bytes_max} allowed here: the sender is not a qiang node, or has an incompatible version"
         )));

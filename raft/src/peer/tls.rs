@@ -188,8 +188,8 @@ impl Tls {
             let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
             let host = host.trim_matches(['[', ']']).to_owned();
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
-            let secured = connector.connect(name, stream).await?;
-            Ok(Box::new(secured) as Box<dyn Stream>)
+            let secured = connector.connect(name, stream).await;
+            Ok(Box::new(secured.map_err(explain_handshake)?) as Box<dyn Stream>)
         })
     }
 }
@@ -210,6 +210,18 @@ impl Dial for Tls {
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
         self.tcp.resolve(address)
     }
+}
+
+/// Adds the likely mistake to the error of a handshake with something that does not speak TLS.
+fn explain_handshake(error: io::Error) -> io::Error {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    if !matches!(cause, Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
+        return error;
+    }
+    let text = format!(
+        "its response is not TLS ({error}), so this is probably an HTTP address: use the node's peer address, whose default port is 7500"
+    );
+    io::Error::new(error.kind(), text)
 }
 
 /// The `authorities` under which `chain` is valid, or all of them if it is valid under none.

@@ -176,7 +176,7 @@ impl<'a> Joiner<'a> {
             };
             if closed == CLOSED_CONNECTIONS_MAX {
                 return Err(io::Error::other(
-                    "it closes every connection: check that both nodes have peer TLS, or neither",
+                    "it closes every connection: check that this is a peer address and not an HTTPS address, and that both nodes have peer TLS, or neither",
                 ));
             }
             if last_logged != error.to_string() {

@@ -92,7 +92,7 @@ fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
         (
             "another protocol altogether",
             b"GET / HTTP/1.1\r\nhost: a\r\n\r\n".to_vec(),
-            "longer",
+            "an HTTP request arrived at the peer port",
         ),
         (
             "the largest possible frame length",

@@ -76,6 +76,35 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
 }
 
 #[test]
+fn an_http_address_in_place_of_a_peer_address_is_named_with_and_without_tls() {
+    let authority = TestCa::new();
+    let plain = Node::start();
+    let secure = with_certificate(&authority, Node::builder())
+        .env("QIANG_HTTP__TLS_CERTIFICATE", &authority.file("node.pem"))
+        .env("QIANG_HTTP__TLS_KEY", &authority.file("node.key"));
+    let mut secure = secure.prepare();
+    secure.launch(true);
+    let (http, https) = (plain.http_address(), secure.http_address());
+    for (address, has_tls, mistake) in [
+        (&http, false, "this is an HTTP address, not a peer address"),
+        (&http, true, "this is probably an HTTP address"),
+        (&https, false, "not an HTTPS address"),
+        (&https, true, "this is an HTTP address, not a peer address"),
+    ] {
+        let mut node = Node::builder().node_id(2, "a").join(address);
+        if has_tls {
+            node = with_certificate(&authority, node);
+        }
+        node.prepare()
+            .serve_and_fail(false)
+            .fails_naming(5, &[mistake]);
+    }
+    let added = plain.cli(&["raft", "add-node", "2", "--dc", "a", "--address", &http]);
+    added.fails_naming(1, &["this is an HTTP address, not a peer address"]);
+    assert!(!added.stderr.contains("Start it first"), "{added}");
+}
+
+#[test]
 fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
     let (expired, renewed) = (TestCa::for_host("127.0.0.1", 2001), TestCa::new());
     let mut cluster = Cluster::of_one(with_certificate(&expired, Node::builder()));
