@@ -39,6 +39,9 @@ pub const MEMORY_FULL: u16 = 14;
 /// A node's report has the field `catching_up`.
 pub const CATCHING_UP: u16 = 14;
 
+/// A node's report has the field `snapshot_progress`.
+pub const SNAPSHOT_PROGRESS: u16 = 18;
+
 /// Members send discovery requests.
 pub const DISCOVERY: u16 = 14;
 

@@ -222,6 +222,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         fenced: None,
         groups: Vec::new(),
         catching_up: codec::Since(Some("it is behind".to_owned())),
+        snapshot_progress: codec::Since(None),
         certificate: codec::Since(None),
         sinks: codec::Since(None),
         archivers: codec::Since(None),
@@ -234,6 +235,9 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         settings: codec::Since(None),
     };
     golden_value("report_catching_up", &report);
+    let mut loading = report.clone();
+    loading.snapshot_progress.0 = Some(70_000);
+    golden_value("report_with_snapshot_progress", &loading);
     report.certificate.0 = Some(crate::CertificateExpiry {
         name: "peer".to_owned(),
         at: UnixMs(1_789_516_800_000),

@@ -175,6 +175,8 @@ pub struct NodeReport {
     pub groups: Vec<GroupStatus>,
     /// Why this node cannot count towards a quorum yet: it is behind, or is not a voter yet.
     pub catching_up: Since<14, String>,
+    /// While it catches up from a snapshot: the bytes that it has received, verified and loaded.
+    pub snapshot_progress: Since<18, u64>,
     /// The certificate that expires first, if it uses any.
     pub certificate: Since<15, CertificateExpiry>,
     /// For each sink that reports to this node, the time of its last progress.

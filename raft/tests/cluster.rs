@@ -7,10 +7,12 @@ mod erasure;
 mod protocol_gate;
 mod quiet;
 mod scan_limit;
+mod snapshot_transfer;
 mod upgrade;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,7 @@ use qiang_engine::promotion::{Channel, PromotionState, Terms};
 use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::{Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Refusal, ShardId};
 use qiang_raft::offline;
-use qiang_raft::peer::PROTOCOLS;
+use qiang_raft::peer::{Dial, PROTOCOLS};
 use qiang_raft::{
     ClusterChange, CommandResult, Environment, Flow, FlowError, FlowQuery, GroupStatus, ListKind,
     Node, NodeInfo, NodeOptions, Policy, StartError, StartMode, Timing, WITNESS_DC, only_result,
@@ -48,6 +50,8 @@ struct Cluster {
     protocols: RangeInclusive<u16>,
     /// Whether the nodes that start next hold an upgrade.
     holds_upgrade: bool,
+    /// How the nodes that start next connect to their peers.
+    dial: Arc<dyn Dial>,
 }
 
 /// The number of the witness node.
@@ -118,6 +122,7 @@ impl Cluster {
             addresses: BTreeMap::new(),
             protocols,
             holds_upgrade: false,
+            dial: Environment::default().dial,
         };
         cluster.start(1, StartMode::Bootstrap).await;
         let by = cluster.addresses[&1].clone();
@@ -187,7 +192,11 @@ impl Cluster {
             flow_retention_ms: u64::MAX / 2,
             expiry: Some(qiang_raft::ExpiryPolicy::default()),
         };
-        let node = Node::start(options, policy, Environment::default()).await?;
+        let environment = Environment {
+            dial: self.dial.clone(),
+            ..Environment::default()
+        };
+        let node = Node::start(options, policy, environment).await?;
         node.serve_peers(listener);
         self.nodes.insert(id, node);
         Ok(())

@@ -26,6 +26,7 @@ use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
 use crate::group::raft::GroupRaft;
 use crate::group::shard_group::ShardGroup;
+use crate::group::snapshot_progress::SnapshotProgress;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::group::sync_progress::SyncProgress;
 use crate::lease::liveness::{Lease, Liveness};
@@ -48,6 +49,7 @@ pub struct Groups {
     pub meta_state: watch::Sender<MetaState>,
     pub liveness: Liveness,
     pub backups: BackupSlot,
+    pub snapshot_progress: SnapshotProgress,
     pub sync_progress: SyncProgress,
     pub disk_test: DiskTest,
     pub(super) lags: ReplicationLags,
@@ -123,6 +125,7 @@ impl Groups {
             meta_state: watch::Sender::new(MetaState::default()),
             liveness: Liveness::new(lease),
             backups: BackupSlot::default(),
+            snapshot_progress: SnapshotProgress::default(),
             sync_progress: SyncProgress::default(),
             disk_test: DiskTest::new(timing),
             lags: ReplicationLags::default(),

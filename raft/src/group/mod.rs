@@ -20,6 +20,7 @@ mod replication_lag;
 pub mod sales_permit;
 pub mod shard_group;
 pub mod site_gate;
+pub mod snapshot_progress;
 pub mod state_machine;
 pub mod status;
 #[cfg(test)]

@@ -95,6 +95,9 @@ pub struct ShardGroup {
     leader_term: AtomicU64,
     /// The time of the sequencer's last decision, in milliseconds of Unix time.
     pub decided_at: AtomicU64,
+    /// When the first unpaid order is due to expire, in milliseconds of Unix time. `u64::MAX` if
+    /// there is none.
+    pub next_due_at: AtomicU64,
     /// The count of client changes, at least up to the applied index.
     pub client_changes: AtomicU64,
     pub(crate) buyer_contact: BuyerContact,
@@ -158,6 +161,7 @@ impl ShardGroup {
             commit_block: Mutex::default(),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
+            next_due_at: AtomicU64::new(u64::MAX),
             client_changes: AtomicU64::new(0),
             buyer_contact: BuyerContact::default(),
             log_bytes: Arc::default(),
@@ -326,13 +330,16 @@ impl ShardGroup {
         self.client_changes.store(client_changes, Ordering::Release);
         publish_applied();
         self.notifier.notify();
+        let mut next_due_at = u64::MAX;
         for (stats, shard) in self.shards.iter().zip(sequencer.replica().shards()) {
             if sequencer.pending() == 0 {
                 stats.publish_digest(index, shard.digest());
             }
             let orders = shard.order_count() as u64;
             stats.orders.store(orders, Ordering::Relaxed);
+            next_due_at = next_due_at.min(shard.next_due_at().map_or(u64::MAX, |at| at.0));
         }
+        self.next_due_at.store(next_due_at, Ordering::Relaxed);
         for (published, count) in self.shards.iter().zip(sequencer.take_decision_counts()) {
             if count > 0 {
                 published.decisions.fetch_add(count, Ordering::Relaxed);

@@ -7,6 +7,8 @@
 mod consensus;
 mod snapshots;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use qiang_engine::codec;
 use qiang_storage::{GroupId, node_number};
@@ -16,7 +18,7 @@ use tokio::time::Instant;
 
 use self::consensus::{append, transfer_leader, vote};
 pub use self::snapshots::INCOMING;
-use self::snapshots::{Transfers, install, receive_chunk};
+use self::snapshots::{Installations, Transfers, install, receive_chunk};
 use crate::across_nodes::backfill::{local_entries, log_ranges};
 use crate::commands::messages::ForwardResponse;
 use crate::control::log_comparison::last_committed;
@@ -35,6 +37,7 @@ use crate::status::survey::local_members;
 pub struct PeerHandler {
     node: Node,
     transfers: Transfers,
+    installations: Arc<Installations>,
 }
 
 impl PeerHandler {
@@ -42,6 +45,7 @@ impl PeerHandler {
         PeerHandler {
             node,
             transfers: Transfers::default(),
+            installations: Arc::default(),
         }
     }
 }
@@ -104,9 +108,10 @@ impl Handler for PeerHandler {
                 reply(&receive_chunk(&node, transfers, from, &payload).await)
             }),
             MessageKind::SnapshotInstall => {
-                to.respond_with(
-                    async move { reply(&install(&node, &transfers, from, &payload).await) },
-                );
+                let installations = self.installations.clone();
+                to.respond_with(async move {
+                    reply(&install(&node, &transfers, &installations, from, &payload).await)
+                });
             }
             MessageKind::Meta => {
                 to.respond_with(async move { reply(&meta(&node, from, &payload).await) });

@@ -1,6 +1,7 @@
 //! Receives a snapshot in chunks, and installs it.
 //!
-//! Invariant: Raft gets only a snapshot file that is complete and verified.
+//! Invariant: Raft gets only a snapshot file that is complete and verified. A repeated request to
+//! install a snapshot waits for the first one, and gets its response.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,13 +10,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::Snapshot;
+use openraft::raft::SnapshotResponse;
+use openraft::type_config::alias::VoteOf;
 use qiang_storage::GroupId;
 
 use super::{decode, error_text};
 use crate::control::log_comparison::check_snapshot_sender;
 use crate::flows::compactor::disk_need;
 use crate::group::messages::{SnapshotChunk, SnapshotInstall};
-use crate::log::types::TypeConfig;
+use crate::log::group_id::SALES_GROUP;
+use crate::log::types::{LogId, TypeConfig};
 use crate::node::Node;
 use crate::peer::rpc::GroupMessage;
 use crate::runtime::{blocking, in_background, random_u64};
@@ -26,6 +30,20 @@ pub const INCOMING: &str = "incoming";
 
 /// Snapshots that are being received, by sender and group.
 pub(super) type Transfers = Arc<Mutex<BTreeMap<(u64, u16), Arc<IncomingSnapshot>>>>;
+
+/// The last successful installation of each group. The lock is held during an installation.
+#[derive(Default)]
+pub(super) struct Installations {
+    sales: tokio::sync::Mutex<Option<Installation>>,
+    meta: tokio::sync::Mutex<Option<Installation>>,
+}
+
+struct Installation {
+    /// The leader's vote and the snapshot's last entry.
+    request: (VoteOf<TypeConfig>, Option<LogId>),
+    /// The vote in the response.
+    response: VoteOf<TypeConfig>,
+}
 
 /// A snapshot file that is being received. Each transfer has a unique file name, so a restarted
 /// transfer cannot overwrite a file that is being installed.
@@ -66,7 +84,12 @@ pub(super) async fn receive_chunk(
         }
         let _claim = store.reserve().claim(needed_bytes);
         let dir = store.dir().join(INCOMING);
-        write_chunk(&dir, &transfers, (from, group), &what)
+        write_chunk(&dir, &transfers, (from, group), &what)?;
+        if GroupId(group) == SALES_GROUP {
+            let bytes = what.offset + what.bytes.len() as u64;
+            groups.snapshot_progress.on_received(bytes, store);
+        }
+        Ok(())
     };
     blocking(take)
         .await
@@ -129,9 +152,10 @@ fn write_chunk(
 pub(super) async fn install(
     node: &Node,
     transfers: &Transfers,
+    installations: &Installations,
     from: u64,
     payload: &[u8],
-) -> Result<openraft::raft::SnapshotResponse<TypeConfig>, String> {
+) -> Result<SnapshotResponse<TypeConfig>, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<SnapshotInstall>>(payload)?;
     let received = {
         let mut transfers = transfers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -144,9 +168,36 @@ pub(super) async fn install(
             .unwrap_or_else(PoisonError::into_inner);
         transfer.index == what.index && *written == what.bytes
     };
-    let received = received
-        .filter(complete)
-        .ok_or("the snapshot was not received completely")?;
+    let received = received.filter(complete);
+    let is_sales = GroupId(group) == SALES_GROUP;
+    let mut latest = if is_sales {
+        installations.sales.lock().await
+    } else {
+        installations.meta.lock().await
+    };
+    let request = (what.vote, what.meta.last_log_id);
+    let Some(received) = received else {
+        let earlier = latest.as_ref().filter(|it| it.request == request);
+        let earlier = earlier.ok_or("the snapshot was not received completely")?;
+        return Ok(SnapshotResponse::new(earlier.response));
+    };
+    let installed = load(node, transfers, group, what, &received).await;
+    if is_sales {
+        node.groups().snapshot_progress.on_end();
+    }
+    let response = installed.as_ref().ok().map(|response| response.vote);
+    *latest = response.map(|response| Installation { request, response });
+    installed
+}
+
+/// Verifies a complete file, and passes it to Raft.
+async fn load(
+    node: &Node,
+    transfers: &Transfers,
+    group: u16,
+    what: SnapshotInstall,
+    received: &IncomingSnapshot,
+) -> Result<SnapshotResponse<TypeConfig>, String> {
     let last = what.meta.last_log_id;
     let raft = node
         .groups()

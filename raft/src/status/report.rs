@@ -85,6 +85,9 @@ impl Reporter {
     pub fn report(&self) -> NodeReport {
         let store = &self.groups.store;
         let identity = store.identity();
+        let catching_up = self.catching_up();
+        // A transfer may have been abandoned, so it counts only while the node is behind.
+        let snapshot_progress = self.groups.snapshot_progress.bytes(store);
         NodeReport {
             node_id: self.groups.node_id,
             info: self.groups.info.clone(),
@@ -96,7 +99,8 @@ impl Reporter {
             fault: store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
             groups: self.group_statuses(),
-            catching_up: Since(self.catching_up()),
+            snapshot_progress: Since(snapshot_progress.filter(|_| catching_up.is_some())),
+            catching_up: Since(catching_up),
             certificate: Since(self.certificates().into_iter().min_by_key(|it| it.at)),
             sinks: Since(self.sinks.progress()),
             archivers: Since(self.archivers.progress()),
@@ -121,6 +125,9 @@ impl Reporter {
         }
         if protocol < protocol::CATCHING_UP {
             report.catching_up = Since(None);
+        }
+        if protocol < protocol::SNAPSHOT_PROGRESS {
+            report.snapshot_progress = Since(None);
         }
         if protocol < protocol::CERTIFICATE_EXPIRY {
             (report.certificate, report.sinks) = (Since(None), Since(None));

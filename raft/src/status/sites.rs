@@ -1,6 +1,7 @@
 //! What a node knows about the two data centres of a cluster with a primary, and the operator's
 //! confirmation that the primary may continue alone.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use qiang_engine::UnixMs;
@@ -9,6 +10,9 @@ use qiang_engine::sites::SiteMode;
 use super::Reporter;
 use crate::cluster::audit::Requester;
 use crate::messages::SiteStatus;
+
+/// An order that is unpaid for this long after its deadline is overdue. Normal expiry is faster.
+const OVERDUE_AFTER_MS: u64 = 2_000;
 
 /// An operator's confirmation. It is valid only while the leader waits for one, so it cannot apply
 /// to a later outage.
@@ -45,6 +49,12 @@ impl Confirmation {
 }
 
 impl Reporter {
+    /// The deadline of the oldest overdue order in this node's replica.
+    pub fn overdue_since(&self) -> Option<UnixMs> {
+        let due_at = UnixMs(self.groups.shards.next_due_at.load(Ordering::Relaxed));
+        (self.clock.now().ms_since(due_at) >= OVERDUE_AFTER_MS).then_some(due_at)
+    }
+
     /// This node's view of the data centres. `None` in a cluster without a primary.
     pub fn site_status(&self) -> Option<SiteStatus> {
         let groups = &self.groups;

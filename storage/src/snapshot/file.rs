@@ -192,6 +192,8 @@ pub struct SnapshotReader {
     ended: bool,
     /// The file offset of the snapshot's end, before the owner tag. 0 until the reader gets there.
     end_at: u64,
+    /// Counts the content bytes that this reader and others have read.
+    bytes_read: Arc<AtomicU64>,
 }
 
 impl SnapshotReader {
@@ -200,6 +202,14 @@ impl SnapshotReader {
     /// # Errors
     /// The file is missing, or its header is damaged.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
+        Self::open_counting(path, Arc::default())
+    }
+
+    /// Like [`Self::open`], and adds every block that is read or verified to `bytes_read`.
+    pub(super) fn open_counting(
+        path: &Path,
+        bytes_read: Arc<AtomicU64>,
+    ) -> Result<Self, SnapshotError> {
         let fail = |error| SnapshotError::from_io("reading", path, error);
         let mut file = BufReader::with_capacity(BLOCK_BYTES, File::open(path).map_err(fail)?);
         let (group, index, meta) =
@@ -216,6 +226,7 @@ impl SnapshotReader {
             content_bytes: 0,
             ended: false,
             end_at: 0,
+            bytes_read,
         })
     }
 
@@ -288,7 +299,7 @@ impl SnapshotReader {
     /// # Errors
     /// The first damage found.
     pub fn verify(&self) -> Result<(), SnapshotError> {
-        let mut reader = Self::open(&self.path)?;
+        let mut reader = Self::open_counting(&self.path, self.bytes_read.clone())?;
         while !reader.ended {
             reader
                 .next_block()
@@ -326,6 +337,7 @@ impl SnapshotReader {
         self.taken = 0;
         self.blocks += 1;
         self.content_bytes += length as u64;
+        self.bytes_read.fetch_add(length as u64, Ordering::Relaxed);
         Ok(())
     }
 

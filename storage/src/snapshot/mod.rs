@@ -9,6 +9,7 @@ pub(crate) mod owner_tag;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub use file::{SnapshotReader, SnapshotWriter};
@@ -27,6 +28,7 @@ pub struct SnapshotDir {
     dir: PathBuf,
     group: GroupId,
     good: Arc<LastVerified>,
+    bytes_read: Arc<AtomicU64>,
     owner: Arc<Owner>,
     /// Whether every file must have an owner tag. Directories in older formats have none.
     requires_owner_tag: bool,
@@ -61,6 +63,7 @@ impl SnapshotDir {
         snapshots: &Path,
         group: GroupId,
         good: Arc<LastVerified>,
+        bytes_read: Arc<AtomicU64>,
         owner: Arc<Owner>,
         requires_owner_tag: bool,
     ) -> Self {
@@ -68,6 +71,7 @@ impl SnapshotDir {
             dir: snapshots.join(group.to_string()),
             group,
             good,
+            bytes_read,
             owner,
             requires_owner_tag,
         }
@@ -124,7 +128,7 @@ impl SnapshotDir {
     /// # Errors
     /// The file is missing, or its header is damaged.
     pub fn open(&self, index: u64) -> Result<SnapshotReader, SnapshotError> {
-        let reader = SnapshotReader::open(&self.path(index))?;
+        let reader = SnapshotReader::open_counting(&self.path(index), self.bytes_read.clone())?;
         self.check_group(&reader)?;
         self.check_owner(&reader)?;
         if reader.index() == index {
@@ -217,7 +221,7 @@ impl SnapshotDir {
     /// # Errors
     /// The file is damaged or belongs to another group.
     pub fn verify(&self, path: &Path) -> Result<SnapshotReader, SnapshotError> {
-        let reader = SnapshotReader::open(path)?;
+        let reader = SnapshotReader::open_counting(path, self.bytes_read.clone())?;
         self.check_group(&reader)?;
         reader.verify()?;
         Ok(reader)

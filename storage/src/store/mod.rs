@@ -121,6 +121,11 @@ impl Store {
         self.inner.core.stats.read()
     }
 
+    /// The bytes of snapshots that were verified or loaded since the store was opened.
+    pub fn snapshot_bytes_read(&self) -> u64 {
+        self.inner.core.snapshot_bytes_read.load(Ordering::Relaxed)
+    }
+
     pub fn snapshots(&self, group: GroupId) -> SnapshotDir {
         let core = &self.inner.core;
         let good = core.good_snapshots[usize::from(group.0)].clone();
@@ -130,6 +135,7 @@ impl Store {
             &core.directory.snapshots(),
             group,
             good,
+            core.snapshot_bytes_read.clone(),
             owner,
             requires_owner_tag,
         )

@@ -19,6 +19,7 @@ pub(crate) struct StoreCore {
     pub(crate) stats: WriterCounters,
     /// The last verified snapshot of each group.
     pub(crate) good_snapshots: [Arc<LastVerified>; GROUPS_MAX as usize],
+    pub(crate) snapshot_bytes_read: Arc<AtomicU64>,
     /// Why the store rejects writes, once it has faulted.
     pub(crate) fault: OnceLock<Arc<str>>,
     /// One bit for each group whose committed index was saved but not yet written.
@@ -63,6 +64,7 @@ impl StoreCore {
             stats: WriterCounters::default(),
             fault: OnceLock::new(),
             good_snapshots: std::array::from_fn(|_| Arc::default()),
+            snapshot_bytes_read: Arc::default(),
             dirty_committed: AtomicU64::new(0),
             asleep: AtomicBool::new(false),
             reserve: Reserve::new(directory.root()),

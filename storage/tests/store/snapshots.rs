@@ -40,6 +40,19 @@ fn indexes(snapshots: &SnapshotDir) -> Vec<u64> {
 }
 
 #[test]
+fn the_store_counts_the_bytes_that_are_verified_and_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let snapshots = store.snapshots(GroupId(3));
+    write(&snapshots, 7, b"", &content());
+    let mut reader = snapshots.open(7).unwrap();
+    snapshots.verify(reader.path()).unwrap();
+    assert_eq!(store.snapshot_bytes_read(), 230_000);
+    read(&mut reader);
+    assert_eq!(store.snapshot_bytes_read(), 2 * 230_000);
+}
+
+#[test]
 fn a_finished_snapshot_reads_as_written() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -3,6 +3,9 @@
 //! Invariant: the sender verifies its snapshot file after a read error, and after the follower has
 //! failed to install the snapshot. A damaged file is quarantined: it is renamed, so that it is not
 //! used again.
+//!
+//! Invariant: a snapshot is not sent again while the follower is loading it, however long that
+//! takes. Only the request to install it is repeated.
 
 use std::fs::File;
 use std::io::Read;
@@ -13,10 +16,12 @@ use openraft::error::{NetworkError, RPCError, StreamingError};
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use qiang_storage::SnapshotReader;
+use tokio::time::{Instant, sleep};
 
-use super::RaftConnection;
+use super::{BACKOFF, RaftConnection, response};
 use crate::group::messages::{SnapshotChunk, SnapshotInstall};
 use crate::log::types::TypeConfig;
+use crate::peer::CallError;
 use crate::peer::rpc::MessageKind;
 use crate::runtime::{blocking, capacity, in_background};
 use crate::snapshot::SnapshotFile;
@@ -26,8 +31,11 @@ const SNAPSHOT_CHUNK_KIB: usize = 1024;
 
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout of the installation, during which the follower reads the whole snapshot.
+/// Timeout of one request to install a snapshot. The installation itself may take longer.
 const SNAPSHOT_INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// How long a follower that is loading a snapshot may be unreachable before the transfer fails.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(30);
 
 /// A snapshot file that is being sent. Newer snapshots may replace it meanwhile. Closing it then
 /// frees its disk space, which is too slow for Raft's thread.
@@ -97,12 +105,8 @@ impl RaftConnection {
             index,
             bytes: offset,
         };
-        let installed = self.request(
-            MessageKind::SnapshotInstall,
-            &install,
-            SNAPSHOT_INSTALL_TIMEOUT,
-        );
-        let installed = installed.await;
+        drop(file);
+        let installed = self.install(&install).await;
         if installed.is_err() {
             // The cause may be a damaged file.
             quarantine_if_damaged(snapshot.snapshot)
@@ -110,6 +114,24 @@ impl RaftConnection {
                 .map_err(broken)?;
         }
         installed.map_err(streaming)
+    }
+
+    /// Requests the installation until the follower responds. A follower that no longer has the
+    /// snapshot, for example after a restart, responds with an error.
+    async fn install(
+        &self,
+        install: &SnapshotInstall,
+    ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let mut reached_at = Instant::now();
+        loop {
+            let call = self.call(self.class, MessageKind::SnapshotInstall, install);
+            match call.with_timeout(SNAPSHOT_INSTALL_TIMEOUT).await {
+                Err(CallError::Broken | CallError::TimedOut) => reached_at = Instant::now(),
+                Err(CallError::NotSent(_)) if reached_at.elapsed() < RECONNECT_WITHIN => {}
+                received => return response(received),
+            }
+            sleep(BACKOFF).await;
+        }
     }
 }
 

@@ -42,6 +42,11 @@ pub struct ClusterView {
     #[serde(default)]
     pub archivers: Vec<ReaderView>,
     pub expiry_hold: Option<ExpiryHoldView>,
+    /// The deadline of the oldest unpaid order that has not expired in time, according to the
+    /// responding node's replica.
+    pub overdue_since: Option<Time>,
+    /// While the configuration has `degraded`: the percentage of the limits that applies.
+    pub degraded_percent: Option<u32>,
     /// The responding node's generation. `None` while it has none, and from an older binary.
     pub generation: Option<GenerationView>,
     #[serde(default)]
@@ -168,6 +173,9 @@ pub struct NodeView {
     pub started_at: Option<Time>,
     pub commit_index: Option<u64>,
     pub lag: Option<u64>,
+    /// While the node catches up from a snapshot: the bytes that it has received, verified and
+    /// loaded.
+    pub snapshot_progress: Option<u64>,
     pub fault: Option<String>,
     pub fenced: Option<String>,
     pub diverged: Option<String>,

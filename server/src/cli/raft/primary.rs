@@ -150,6 +150,16 @@ pub(super) fn status_line(view: &ClusterView) -> Option<String> {
     ))
 }
 
+/// Says that a lone primary keeps overdue orders, if it does.
+pub(super) fn overdue_notice(view: &ClusterView) -> Option<String> {
+    view.primary.as_ref()?.alone.as_ref()?;
+    Some(format!(
+        "warning: overdue orders keep their units, the oldest since {}. A primary that is alone expires an order only \
+         outage_hold_ms_max after a later grab or confirm, because its payment may be unable to arrive",
+        local_time(view.overdue_since?)
+    ))
+}
+
 /// Fails if sales wait for an operator's confirmation.
 pub(super) fn check_not_waiting(view: &ClusterView) -> Result<(), Failure> {
     let state = view.primary.as_ref().map(|primary| primary.state);

@@ -54,6 +54,8 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         let lines = lines.chain(sales::lines(&view));
         let lines = lines.chain(notices(&view));
         let lines = lines.chain(primary::status_line(&view));
+        let lines = lines.chain(primary::overdue_notice(&view));
+        let lines = lines.chain(degraded_notice(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
         for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(&line);
@@ -176,6 +178,14 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         )
     });
     reasons.chain(memories).chain(disks).chain(clocks).collect()
+}
+
+/// Says that the limits are lowered, if they are.
+fn degraded_notice(view: &ClusterView) -> Option<String> {
+    Some(format!(
+        "warning: `degraded` is on, so grab_concurrency and all rate limits are at {} %. To end that, run `qiang config set degraded=false`",
+        view.degraded_percent?
+    ))
 }
 
 /// Says until when expiry is held, if it is.

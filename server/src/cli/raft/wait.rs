@@ -3,6 +3,7 @@
 //! Invariant: every wait ends. If there is no progress for a while, the command fails and explains
 //! that the cluster continues the change.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use qiang_api::reply::cluster_view::ClusterView;
@@ -14,7 +15,7 @@ use crate::cli::progress::{Progress, Stage};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The wait fails after this long without progress. Normal pauses are much shorter: a failover
-/// takes about a second, and a snapshot transfer makes progress continuously.
+/// takes about a second, and a node that receives or loads a snapshot reports its progress.
 const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Polls the cluster until `judge` reports completion, and returns the final view. `revision` is
@@ -31,7 +32,14 @@ pub(super) async fn wait(
         match client.cluster(false).await {
             Ok(view) if view.revision >= revision => {
                 trouble = None;
-                let stage = judge(&view)?;
+                let mut stage = judge(&view)?;
+                for node in &view.nodes {
+                    if let Some(bytes) = node.snapshot_progress {
+                        detector.observe_snapshot(node.id, bytes, Instant::now());
+                        let loading = || format!("node {} is loading a snapshot", node.id);
+                        stage.blocked_by.get_or_insert_with(loading);
+                    }
+                }
                 progress.show(&stage);
                 if stage.is_over() {
                     progress.end();
@@ -79,6 +87,8 @@ fn stuck(reached: Option<String>, trouble: Option<Failure>) -> String {
 /// Tracks the time since the last progress.
 struct StallDetector {
     last: Option<Stage>,
+    /// The furthest that each node has come with a snapshot.
+    snapshots: BTreeMap<u64, u64>,
     moved_at: Instant,
 }
 
@@ -86,6 +96,7 @@ impl StallDetector {
     fn new(now: Instant) -> Self {
         StallDetector {
             last: None,
+            snapshots: BTreeMap::new(),
             moved_at: now,
         }
     }
@@ -97,6 +108,14 @@ impl StallDetector {
             self.moved_at = now;
         }
         self.last = Some(stage);
+    }
+
+    /// A snapshot that fails and starts again makes no progress until it gets further than before.
+    fn observe_snapshot(&mut self, node: u64, bytes: u64, now: Instant) {
+        let furthest = self.snapshots.entry(node).or_default();
+        if bytes > *furthest {
+            (*furthest, self.moved_at) = (bytes, now);
+        }
     }
 
     fn is_over(&self, now: Instant) -> bool {
@@ -126,6 +145,17 @@ mod tests {
         };
         detector.observe(blocked_by, start + STALL_TIMEOUT);
         assert!(detector.is_over(later + STALL_TIMEOUT));
+    }
+
+    #[test]
+    fn a_snapshot_is_progress_unless_it_starts_again() {
+        let start = Instant::now();
+        let mut detector = StallDetector::new(start);
+        for (step, bytes) in [(1, 10), (2, 20), (3, 5)] {
+            let now = start + step * STALL_TIMEOUT;
+            detector.observe_snapshot(5, bytes, now);
+            assert_eq!(detector.is_over(now), bytes == 5);
+        }
     }
 
     #[test]

@@ -100,6 +100,26 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     let warning = "warning: grabs are stored in one data centre, a, since";
     assert!(alone.stderr.contains(warning), "{alone}");
     assert_has_metric(cluster.node(1), "qiang_primary_alone 1");
+    assert!(!alone.stderr.contains("overdue"), "{alone}");
+    cluster
+        .node(1)
+        .promotion("brief")
+        .payment_timeout_ms(1_000)
+        .create();
+    cluster
+        .node(1)
+        .grab("unpaid", "alice")
+        .of("brief", 1)
+        .granted();
+    wait_until(
+        FAILS_OVER_WITHIN,
+        "the status has the overdue order",
+        || {
+            let warnings = status(&cluster, 2).stderr;
+            let is_shown = warnings.contains("overdue orders keep their units");
+            is_shown.then_some(()).ok_or(warnings)
+        },
+    );
 
     launch(&mut cluster, [3, 4]);
     wait_for_state(cluster.node(1), "both");

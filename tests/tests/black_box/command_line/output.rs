@@ -108,6 +108,16 @@ fn a_paid_order_is_cancelled_only_by_a_refund() {
 }
 
 #[test]
+fn status_has_no_warning_until_degraded_is_on() {
+    let node = Node::start();
+    assert_eq!(node.cli(&["status"]).stderr, "");
+    node.cli(&["config", "set", "degraded=true", "degraded_percent=30"])
+        .ok();
+    node.cli(&["status"])
+        .fails_naming(0, &["`degraded` is on", "at 30 %"]);
+}
+
+#[test]
 fn status_and_backup_work_without_the_word_raft() {
     let node = Node::start();
     assert!(node.cli(&["status"]).ok().contains(" leader "));

@@ -127,6 +127,9 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
     known.clock_offsets_ms = node.clock_offsets_ms();
     known.memory_full = node.memory_full_by_node();
     known.expiry_hold = node.expiry_hold();
+    known.overdue_since = node.status().overdue_since();
+    let config = &context.service.config().document;
+    known.degraded_percent = config.degraded.then_some(config.degraded_percent);
     known.are_disks_full = node.are_disks_full();
     known.upgrade = UpgradeView {
         newest_protocol: node.upgrade().newest_protocol(),

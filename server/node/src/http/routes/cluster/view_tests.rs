@@ -80,6 +80,7 @@ fn report(id: u64) -> NodeReport {
         fenced: None,
         groups,
         catching_up: qiang_engine::codec::Since(None),
+        snapshot_progress: qiang_engine::codec::Since(None),
         certificate: qiang_engine::codec::Since(None),
         sinks: qiang_engine::codec::Since(None),
         disk: qiang_engine::codec::Since(None),
