@@ -178,11 +178,6 @@ impl UptimeState {
         let hold_ms = outage_ms.unwrap_or(u64::MAX).min(limit_ms);
         if hold_ms > 0 && serving.has_unpaid_orders {
             held_until = held_until.max(now.plus_ms(hold_ms));
-            tracing::info!(
-                outage_ms,
-                hold_ms = held_until.ms_since(now),
-                "expiry is held after an outage, so that late confirmations succeed"
-            );
         }
         self.served_here_at = Some(quorum_at);
         self.record = Some(UptimeRecord {

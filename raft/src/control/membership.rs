@@ -132,7 +132,7 @@ pub(super) async fn take_step(
     raft: &GroupRaft,
     step: MembershipStep,
 ) -> Result<(), String> {
-    tracing::info!(
+    tracing::debug!(
         group = name(group),
         ?step,
         "changing the group's membership"

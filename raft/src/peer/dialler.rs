@@ -32,8 +32,6 @@ pub struct Dialler {
     class: TrafficClass,
     link: Arc<Link>,
     backoff: Duration,
-    /// The last failure that was logged.
-    last_logged: Option<String>,
 }
 
 /// Closes the link whenever the dialler's task ends, even if the task is aborted.
@@ -52,7 +50,6 @@ impl Dialler {
             class,
             link,
             backoff: BACKOFF_MIN,
-            last_logged: None,
         }
     }
 
@@ -61,9 +58,6 @@ impl Dialler {
         while self.link.wait_for_requests().await {
             match self.peers.connect(self.node, self.class).await {
                 Ok((stream, protocol)) => {
-                    if self.last_logged.take().is_some() {
-                        tracing::info!(node = node_number(self.node), class = ?self.class, "connected again");
-                    }
                     self.backoff = BACKOFF_MIN;
                     self.exchange(stream, protocol).await;
                 }
@@ -74,12 +68,11 @@ impl Dialler {
 
     /// Backs off after a failed connection. Meanwhile every request fails at once.
     async fn back_off(&mut self, error: &io::Error) {
-        let why = error.to_string();
-        if self.last_logged.as_ref() != Some(&why) {
-            tracing::warn!(node = node_number(self.node), class = ?self.class, why, "cannot connect to a peer");
-            self.last_logged = Some(why.clone());
-        }
-        self.link.mark_down(why.into());
+        // The event log reports a lost peer once, for all its links.
+        tracing::debug!(node = node_number(self.node), class = ?self.class, %error, "cannot connect to a peer");
+        let why: Arc<str> = error.to_string().into();
+        self.link.record_failure(why.clone());
+        self.link.mark_down(why);
         sleep(self.backoff + random_below(self.backoff)).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         self.link.mark_up();

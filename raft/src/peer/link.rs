@@ -44,6 +44,15 @@ const IDLE_MAX: Duration = Duration::from_mins(1);
 /// Delivers a response to its caller.
 pub type ResponseSender = oneshot::Sender<Result<Bytes, CallError>>;
 
+/// A series of failed attempts to connect.
+#[derive(Debug, Clone)]
+pub struct ConnectFailure {
+    /// The error of the last attempt.
+    pub why: Arc<str>,
+    /// The time from the first attempt to the last.
+    pub lasted: Duration,
+}
+
 /// The state that the callers and the dialler of one link share.
 #[derive(Default)]
 pub struct Link {
@@ -66,6 +75,8 @@ struct LinkState {
     last_activity: Option<Instant>,
     /// Why nothing can be sent at the moment.
     down: Option<Arc<str>>,
+    /// The attempts that have failed since the last connection, and when the first one did.
+    failure: Option<(Instant, ConnectFailure)>,
     closed: bool,
 }
 
@@ -126,7 +137,26 @@ impl Link {
 
     /// Records the start of a connection.
     pub fn begin(&self) {
-        self.lock().last_activity = Some(Instant::now());
+        let mut state = self.lock();
+        state.last_activity = Some(Instant::now());
+        state.failure = None;
+    }
+
+    /// Records a failed attempt to connect.
+    pub fn record_failure(&self, why: Arc<str>) {
+        let mut state = self.lock();
+        let since = state
+            .failure
+            .take()
+            .map_or_else(Instant::now, |(since, _)| since);
+        let lasted = since.elapsed();
+        state.failure = Some((since, ConnectFailure { why, lasted }));
+    }
+
+    /// `None` if the last attempt to connect has succeeded.
+    pub fn connect_failure(&self) -> Option<ConnectFailure> {
+        let state = self.lock();
+        state.failure.as_ref().map(|(_, failure)| failure.clone())
     }
 
     /// The next frame for the connection.

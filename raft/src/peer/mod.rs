@@ -40,7 +40,7 @@ pub use any_name::AnyNameVerifier;
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
 pub use handshake::{Credentials, Exclusion, ForeignCall, PROTOCOLS, PeerIdentity};
 pub(crate) use handshake::{protocol_of, removal_message};
-pub(crate) use link::transfer_time;
+pub(crate) use link::{ConnectFailure, transfer_time};
 pub(crate) use listener::accept_peers;
 pub use peers::{Call, CallError, Peers};
 pub(crate) use probe::{ProbeConnection, within};

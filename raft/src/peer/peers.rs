@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::address_book::AddressBook;
 use super::dialler::Dialler;
 use super::handshake::{Credentials, PeerIdentity, send_handshake};
-use super::link::Link;
+use super::link::{ConnectFailure, Link};
 use super::probe::{ProbeConnection, within};
 use super::{Dial, Stream, TrafficClass};
 use crate::runtime::{NodeRuntime, spawn};
@@ -141,6 +141,12 @@ impl Peers {
         let (caller, call) = oneshot::channel();
         self.link(node, class).enqueue(kind, payload, caller);
         Call(call)
+    }
+
+    /// Why this node cannot connect to `node` for heartbeats, if it cannot.
+    pub(crate) fn connect_failure(&self, node: u64) -> Option<ConnectFailure> {
+        let links = self.0.links.lock().unwrap_or_else(PoisonError::into_inner);
+        links.get(&(node, TrafficClass::Control))?.connect_failure()
     }
 
     fn link(&self, node: u64, class: TrafficClass) -> Arc<Link> {

@@ -214,7 +214,8 @@ impl Dial for Tls {
 
 /// Adds the likely mistake to the error of a handshake with something that does not speak TLS.
 fn explain_handshake(error: io::Error) -> io::Error {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    let cause: Option<&tokio_rustls::rustls::Error> =
+        error.get_ref().and_then(|cause| cause.downcast_ref());
     if !matches!(cause, Some(tokio_rustls::rustls::Error::InvalidMessage(_))) {
         return error;
     }

@@ -63,6 +63,7 @@ use crate::peer::{Credentials, Peers};
 use crate::runtime::{blocking, is_simulated, spawn, watch};
 use crate::shard_threads::ShardThreads;
 use crate::status::Reporter;
+use crate::status::event_log::EventLog;
 use crate::status::sites::Confirmation;
 
 /// Maximum entries in one replication message.
@@ -256,6 +257,12 @@ impl Node {
         self.add_task(spawn(self.groups().shards.clone().run_site_gate()));
         self.add_task(spawn(tasks.site_switcher.run()));
         self.add_task(spawn(tasks.divergence_monitor.run()));
+        let event_log = EventLog {
+            status: self.inner.status.clone(),
+            uptime: self.inner.uptime.clone(),
+            policy: self.inner.policy.clone(),
+        };
+        self.add_task(spawn(event_log.run()));
         self.add_task(spawn(run_acknowledgement_recorder(self.groups().clone())));
         let groups = self.groups().clone();
         self.add_task(spawn(Backfill { groups }.run()));

@@ -1,5 +1,6 @@
 //! A node's status: what it reports about itself, and what it learns from the reports of others.
 
+pub mod event_log;
 pub mod health;
 pub mod readers;
 pub mod redundancy;

@@ -297,23 +297,9 @@ impl SiteSwitcher {
         // If Raft has stopped, it drops the callback, which reports no result.
         let _ = write.responder(callback).await;
         while raft.with_metrics(|metrics| metrics.vote.leader_id) == leader {
-            match timeout(ROUND_INTERVAL, &mut outcome).await {
-                Ok(Ok(Some(Ok(_)))) => return log_switch(&switch.mode),
-                Ok(_) => return,
-                Err(_) => {}
+            if timeout(ROUND_INTERVAL, &mut outcome).await.is_ok() {
+                return;
             }
         }
-    }
-}
-
-fn log_switch(mode: &SiteMode) {
-    match mode {
-        SiteMode::Alone(lone) => tracing::warn!(
-            dc = lone.dc,
-            "the other data centre stores nothing or has no disk space, so the primary continues alone: grabs are stored in one data centre until the other one is back"
-        ),
-        SiteMode::Rejoining(_) => tracing::info!("the other data centre has caught up"),
-        SiteMode::Both => tracing::info!("grabs are stored in both data centres"),
-        SiteMode::Quorum => tracing::info!("the cluster no longer has a primary data centre"),
     }
 }

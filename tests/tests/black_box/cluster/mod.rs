@@ -11,6 +11,7 @@ mod clocks;
 mod discovery;
 mod divergence;
 mod erasure;
+mod event_log;
 mod failover;
 mod fair_sales;
 mod founder;
