@@ -95,10 +95,10 @@ async fn show(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let mut query = Query::parse(query)?;
     let local = query.take_flag("local")?;
     query.finish()?;
-    Ok(Reply::json(
-        200,
-        &status(context.service.node(), local).await.to_json(),
-    ))
+    let mut known = status(context.service.node(), local).await;
+    let config = &context.service.config().document;
+    known.degraded_percent = config.degraded.then_some(config.degraded_percent);
+    Ok(Reply::json(200, &known.to_json()))
 }
 
 /// The response to `GET /v1/cluster`, and the check `nodes` of it, for a simulation without HTTP.
@@ -128,8 +128,6 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
     known.memory_full = node.memory_full_by_node();
     known.expiry_hold = node.expiry_hold();
     known.overdue_since = node.status().overdue_since();
-    let config = &context.service.config().document;
-    known.degraded_percent = config.degraded.then_some(config.degraded_percent);
     known.are_disks_full = node.are_disks_full();
     known.upgrade = UpgradeView {
         newest_protocol: node.upgrade().newest_protocol(),
