@@ -13,7 +13,7 @@ use qiang_raft::{
 };
 use qiang_server::sale::Sale;
 use qiang_server::service::{Service, policy_of};
-use qiang_storage::{DiskImage, Identity, Options, SimulatedDisk, Store, node_number};
+use qiang_storage::{DiskImage, GroupId, Identity, Options, SimulatedDisk, Store, node_number};
 use rand::RngExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -39,6 +39,10 @@ const SYNC_US: (u64, u64) = (80, 4_000);
 /// One in this many syncs is slow, and takes up to `SLOW_SYNC_US_MAX`.
 const SLOW_SYNC_ONE_IN: u32 = 400;
 const SLOW_SYNC_US_MAX: u64 = 400_000;
+
+/// A delay of syncs that makes a disk hang only once it has a log entry to sync. So it passes the
+/// tests of an idle node, which no real disk does.
+pub const HANGS_UNNOTICED: Duration = Duration::from_micros(u64::MAX - 1);
 
 /// How often a hanging disk checks whether it has been repaired.
 const HANG_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -354,15 +358,28 @@ pub async fn run_disk(store: Store, stall_us: Arc<AtomicU64>) {
         work.notified().await;
         while let Some(written) = store.simulated_write() {
             if written.awaits_sync() {
-                while stall_us.load(Ordering::Relaxed) == u64::MAX {
-                    sleep(HANG_POLL_INTERVAL).await;
-                }
-                let stall = Duration::from_micros(stall_us.load(Ordering::Relaxed));
+                let stall = loop {
+                    match current_stall(&store, &stall_us) {
+                        Some(stall) => break stall,
+                        None => sleep(HANG_POLL_INTERVAL).await,
+                    }
+                };
                 sleep(sync_time() + stall).await;
             }
             store.simulated_sync(&written);
         }
     }
+}
+
+/// The extra delay of a sync, or `None` while the disk hangs.
+fn current_stall(store: &Store, stall_us: &AtomicU64) -> Option<Duration> {
+    let stall = Duration::from_micros(stall_us.load(Ordering::Relaxed));
+    if stall == HANGS_UNNOTICED {
+        let sales = store.log(GroupId(0)).ok();
+        let has_entry = sales.is_some_and(|log| log.first_unsynced_index().is_some());
+        return (!has_entry).then_some(Duration::ZERO);
+    }
+    (stall < HANGS_UNNOTICED).then_some(stall)
 }
 
 fn sync_time() -> Duration {

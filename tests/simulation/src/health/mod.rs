@@ -2,8 +2,8 @@
 //! direction, and shards stop. After 15 s, an `operator` looks at the cluster.
 //!
 //! Invariants:
-//! - If grabs cannot be granted for 15 s, the status, `check` and the metrics say so, with the
-//!   cause. They do not say so while grabs are granted promptly.
+//! - If grabs cannot be granted for 15 s, the status, `check`, the metrics and the log say so, with
+//!   the cause. They do not say so while grabs are granted promptly.
 //! - If `raft wait` calls a restart safe, stopping any one node costs at most a failover, or the
 //!   primary's timeout.
 //! - A stalled node says so, gives up the leadership, and is unready beside a healthy node.
@@ -11,6 +11,7 @@
 
 mod buyers;
 mod case;
+mod journal;
 mod operator;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::buyers::Buyers;
 use self::case::{Case, Fault, Layout};
+use self::journal::Journal;
 use self::operator::Sight;
 use crate::checks::invariants::InvariantChecker;
 use crate::environment::machine::{Process, any_speed};
@@ -90,16 +92,21 @@ impl Run {
         }
         // The faults begin at any point between two tests of a disk.
         sleep(Duration::from_millis(Random.random_range(0..2_000))).await;
+        let journal = Journal::open();
         for fault in &self.case.faults {
             fault.inject(&self.sim);
         }
         self.sim.trace.note("the faults begin");
         sleep(KNOWN_AFTER).await;
         let sight = self.look().await;
+        let logged = journal.as_ref().map(Journal::text);
         if sight.is_restart_safe() {
             self.restart_each_node().await?;
         }
         let has_stopped = self.check_stop_is_reported(&sight).await?;
+        if let Some(logged) = logged {
+            self.check_log(&logged, has_stopped && sight.selling_leader().is_none())?;
+        }
         self.check_stalled_nodes(&sight, has_stopped)?;
         if self.case.repairs {
             self.repair(has_stopped).await?;
@@ -224,6 +231,22 @@ impl Run {
     async fn buy_within_limit(&self) -> bool {
         let before = self.buyers.granted_at();
         self.buyers.buy_within(KNOWN_AFTER).await || self.buyers.granted_at() > before
+    }
+
+    /// Checks the warnings of the first 15 s.
+    fn check_log(&self, logged: &str, has_stopped: bool) -> Result<(), String> {
+        let stalls = logged.matches("the disk is stalled").count();
+        if stalls < self.case.hanging().len() {
+            return Err(format!("the log reports {stalls} stalled disks"));
+        }
+        let needs_disks = self.case.has_only_hanging_disks();
+        let explains = |line: &str| {
+            line.contains(" selling ") && (!needs_disks || line.contains("syncs hang on node"))
+        };
+        if has_stopped && !logged.lines().any(explains) {
+            return Err("the log does not say why sales have stopped".to_owned());
+        }
+        Ok(())
     }
 
     fn check_stalled_nodes(&self, sight: &Sight, has_stopped: bool) -> Result<(), String> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::case::Fault::{Cut, Down, Hangs, ShardsStop, Slow};
 use super::case::{Case, Fault, Layout};
 use super::play_case;
+use crate::environment::machine::HANGS_UNNOTICED;
 use crate::{run_health, seeds, simulated};
 
 const PRIMARY: Layout = Layout::Primary { timeout_ms: 2_000 };
@@ -79,4 +80,12 @@ fn the_nodes_stay_ready_when_all_disks_hang() {
     let mut case = idle(Layout::Three, &[Hangs(1), Hangs(3), Hangs(5)]);
     case.is_loaded = true;
     check(&case, true);
+}
+
+#[test]
+fn the_run_fails_if_an_idle_node_does_not_notice_its_hanging_disk() {
+    let case = idle(Layout::Four, &[Slow(3, HANGS_UNNOTICED)]);
+    let violation = simulated(1, play_case(1, case)).violation();
+    let violation = violation.expect("a violation");
+    assert!(violation.contains("which was called safe"), "{violation}");
 }
