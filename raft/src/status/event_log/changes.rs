@@ -78,8 +78,10 @@ enum Subject {
 /// A time without sales.
 struct Stop {
     since: Instant,
+    /// The current cause, and since when it holds.
+    cause: (Cause, Instant),
     /// Each cause is logged once, even if several alternate.
-    logged_causes: Vec<Cause>,
+    logged: Vec<NotSelling>,
     is_long: bool,
 }
 
@@ -187,17 +189,27 @@ impl Changes {
     fn on_not_selling(&mut self, why: &NotSelling) {
         let stop = self.stop.get_or_insert(Stop {
             since: self.now,
-            logged_causes: Vec::new(),
+            cause: (why.cause, self.now),
+            logged: Vec::new(),
             is_long: false,
         });
+        if stop.cause.0 != why.cause {
+            stop.cause = (why.cause, self.now);
+        }
         let lasted = self.now - stop.since;
         if lasted < if self.has_sold { STOP_MIN } else { LONG_STOP } {
             return;
         }
         let throttle = self.throttles.entry(Subject::Sales).or_default();
-        if !stop.logged_causes.contains(&why.cause) {
-            stop.logged_causes.push(why.cause);
-            let text = match (stop.logged_causes.len(), self.has_sold) {
+        let becomes_long = lasted >= LONG_STOP && !std::mem::replace(&mut stop.is_long, true);
+        // The end of an outage passes through brief causes, which explain nothing.
+        let is_new_cause = self.now - stop.cause.1 >= STOP_MIN
+            && stop.logged.iter().all(|it| it.cause != why.cause);
+        // The first line may have come too early to name all nodes at fault.
+        let is_outdated = becomes_long && stop.logged.last() != Some(why);
+        if stop.logged.is_empty() || is_new_cause || is_outdated {
+            stop.logged.push(why.clone());
+            let text = match (stop.logged.len(), self.has_sold) {
                 (1, true) => format!("this node stopped selling {} ago: {why}", spell(lasted)),
                 (_, true) => format!(
                     "this node is still not selling after {}: {why}",
@@ -207,16 +219,13 @@ impl Changes {
             };
             throttle.push(Line::warning("sales_stopped", text), self.now);
         }
-        if lasted >= LONG_STOP && !std::mem::replace(&mut stop.is_long, true) {
+        if becomes_long {
             throttle.expedite();
         }
     }
 
     fn on_selling(&mut self) {
-        let stop = self
-            .stop
-            .take()
-            .filter(|stop| !stop.logged_causes.is_empty());
+        let stop = self.stop.take().filter(|stop| !stop.logged.is_empty());
         let has_sold = std::mem::replace(&mut self.has_sold, true);
         let verb = if has_sold { "resumed" } else { "started" };
         let text = match &stop {
@@ -267,7 +276,7 @@ impl Changes {
         let before = std::mem::replace(&mut self.membership, members.clone());
         let gone = before.keys().filter(|id| !members.contains_key(id));
         let gone = gone.map(|id| format!("node {} has left", node_number(*id)));
-        let changed = members.iter().filter_map(|(id, member)| {
+        let others = members.iter().filter_map(|(id, member)| {
             let (number, (_, role)) = (node_number(*id), member);
             match before.get(id) {
                 None => Some(format!("node {number} has joined")),
@@ -275,7 +284,7 @@ impl Changes {
                 Some((_, old)) => Some(format!("node {number} went from {old} to {role}")),
             }
         });
-        let changes = gone.chain(changed).collect::<Vec<_>>().join(", ");
+        let changes = gone.chain(others).collect::<Vec<_>>().join(", ");
         let mut listed: Vec<_> = members
             .iter()
             .map(|(id, it)| (node_number(*id), it))

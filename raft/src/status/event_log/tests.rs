@@ -112,20 +112,26 @@ fn a_failover_has_one_line() {
 }
 
 #[test]
-fn a_stop_is_logged_with_each_cause_and_its_duration() {
+fn a_stop_is_logged_with_each_lasting_cause_and_its_duration() {
     let mut node = Observer::new();
-    node.stop(Cause::NoLeader, "no leader");
+    let mut stop = |cause: Cause, detail: &str, seconds: u64| {
+        node.stop(cause, detail);
+        node.run(seconds).concat()
+    };
     assert_eq!(
-        node.run(4),
-        ["WARN this node stopped selling 1.0 s ago: no leader"]
+        stop(Cause::NoLeader, "node 3 is down", 4),
+        "WARN this node stopped selling 1.0 s ago: node 3 is down"
     );
-    node.stop(Cause::DiskStalled, "a disk hangs");
     assert_eq!(
-        node.run(60),
-        ["WARN this node is still not selling after 4.0 s: a disk hangs"]
+        stop(Cause::NoLeader, "two are down", 6),
+        "WARN this node is still not selling after 5.0 s: two are down"
     );
-    node.stop(Cause::NoLeader, "no leader again");
-    assert_eq!(node.run(6), NOTHING);
+    assert_eq!(
+        stop(Cause::DiskStalled, "a disk hangs", 50),
+        "WARN this node is still not selling after 11.0 s: a disk hangs"
+    );
+    assert_eq!(stop(Cause::NoLeader, "no leader again", 9), "");
+    assert_eq!(stop(Cause::NoCommit, "only for a moment", 1), "");
     node.seen.not_selling = None;
     assert_eq!(
         node.run(60),

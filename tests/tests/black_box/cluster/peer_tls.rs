@@ -88,7 +88,7 @@ fn an_http_address_in_place_of_a_peer_address_is_named_with_and_without_tls() {
     for (address, has_tls, mistake) in [
         (&http, false, "this is an HTTP address, not a peer address"),
         (&http, true, "this is probably an HTTP address"),
-        (&https, false, "not an HTTPS address"),
+        (&https, false, "this is an HTTP address, not a peer address"),
         (&https, true, "this is an HTTP address, not a peer address"),
     ] {
         let mut node = Node::builder().node_id(2, "a").join(address);
