@@ -123,10 +123,12 @@ impl Admin {
             return Err(response);
         }
         let is_known = || !covers_replaced || self.lineage.read(|it| it.knowledge.has_taken_over());
+        let may_sell = || is_known() && self.groups.shards.permit.allows_sales();
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
-        while !(is_known() && self.groups.shards.permit.allows_sales()) {
+        // After a long stop, grabs fail at once until the leader reports that it commits again.
+        while !(may_sell() && self.status.is_ready_for_sales()) {
             if Instant::now() >= deadline {
-                return Err(MetaResponse::Unknown);
+                return may_sell().then_some(()).ok_or(MetaResponse::Unknown);
             }
             sleep(TAKE_OVER_POLL_INTERVAL).await;
         }
