@@ -433,7 +433,10 @@ fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
     let absent = node.scratch("absent.qiang");
     offline(&["raft", "snapshot", "status", path_str(&absent)])
         .fails_naming(5, &[path_str(&absent)]);
-    restore(&absent, &data_dir).fails_naming(5, &[path_str(&absent)]);
+    let (file, dir) = (path_str(&absent), path_str(&data_dir));
+    offline(&["raft", "snapshot", "restore", file, "--data-dir", dir]).fails_naming(5, &[file]);
+    // `qiang restore` has always treated an absent source as a usage error.
+    restore(&absent, &data_dir).fails_naming(2, &[file]);
     assert!(!data_dir.exists());
 }
 
