@@ -174,9 +174,15 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
         if differs { format!("*{text}") } else { text }
     };
     let [start, end] = start_and_end(terms, zone);
-    let money = |field: &str| {
-        let text = shown::money(&terms["price"][field], &terms["price"]);
-        marked(text, &[&format!("price.{field}"), "price.currency"])
+    let price = &terms["price"];
+    let money =
+        |cents: &Value, field: &str| marked(shown::money(cents, price), &[field, "price.currency"]);
+    // A promotion with one price has it in both fields.
+    let (sale, original) = (&price["promotion_cents"], &price["original_cents"]);
+    let original = if original == sale {
+        &Value::Null
+    } else {
+        original
     };
     vec![
         row.number.to_string(),
@@ -184,8 +190,8 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
         cell(&json!(row.promotion_id)),
         marked(cell(&terms["quantity"]), &["quantity"]),
         marked(cell(&terms["limits"]["per_pin"]), &["limits.per_pin"]),
-        money("promotion_cents"),
-        money("original_cents"),
+        money(sale, "price.promotion_cents"),
+        money(original, "price.original_cents"),
         marked(start, &["starts_at"]),
         marked(end, &["ends_at"]),
         marked(cell(&terms["title"]), &["title"]),

@@ -50,6 +50,7 @@ fn a_preview_has_the_values_that_stay_on_sale_and_marks_them() {
             import(&node, SHEET, flags).ok(),
             &["*120", "*0.99 CNY", kept],
         );
+        assert!(!import(&node, SHEET, flags).ok().contains(" 0.99 CNY   "));
         import(&node, SHEET, &format!("{flags} -o json")).fails_naming(0, &[kept]);
     }
 
