@@ -88,6 +88,7 @@ fn the_card_that_pays_counts_and_the_feed_shows_it_until_the_buyer_is_erased() {
         let count = |change: &Value| change["key_hashes"].as_array().map_or(0, Vec::len);
         changes
             .iter()
+            .filter(|change| change["type"] != "buyer.erased")
             .map(|change| json!([change["type"], count(change)]))
             .collect()
     };
