@@ -122,6 +122,10 @@ impl SequencerTask {
         sequencer: &Sequencer<ReplySender>,
         policy: Option<ExpiryPolicy>,
     ) -> Option<u64> {
+        // An outage lasts while nothing could commit, even if no entry is pending.
+        if self.group.commit_block().is_some() {
+            return None;
+        }
         let acked_at = self
             .group
             .with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
@@ -135,10 +139,8 @@ impl SequencerTask {
             Instant::now().checked_sub(silence)
         });
         let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
-        // Hanging disks stop commits without ending the quorum, with or without a pending entry.
-        let blocked_since = self.group.commit_block().map(|(_, since)| since);
-        let waits = [blocked_since, self.pacer.oldest_proposed_at()];
-        let quorum_at = waits.into_iter().flatten().fold(quorum_at, Ord::min);
+        // Hanging disks stop commits without ending the quorum.
+        let quorum_at = quorum_at.min(self.pacer.oldest_proposed_at().unwrap_or(quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
