@@ -17,7 +17,7 @@ use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
 use qiang_raft::{
-    Cause, Cluster, Duty, ExpiryHold, LineageStatus, NodeInfo, NodeReport, SelfCheck,
+    Cause, Cluster, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo, NodeReport, SelfCheck,
 };
 use qiang_storage::node_number;
 
@@ -177,6 +177,9 @@ impl ClusterReport {
     fn not_selling(&self, sales: &GroupView) -> Option<NotSellingView> {
         let leader = sales.leader.and_then(|id| self.nodes.get(&id)?.1.report());
         let report = leader.or(self.own_report())?;
+        // A follower that has no leader and no cause either sells through another node.
+        let is_cut_off = |own: &GroupStatus| !own.leads && !own.has_quorum;
+        let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
         match report
             .health
             .0
@@ -187,6 +190,7 @@ impl ClusterReport {
                 cause: stop.cause.as_str().to_owned(),
                 detail: stop.detail.clone(),
             }),
+            None if is_relayed => None,
             None => (sales.has_quorum == Some(false)).then(|| NotSellingView {
                 cause: Cause::NoLeader.as_str().to_owned(),
                 detail: "no leader with a quorum responds".to_owned(),
