@@ -133,11 +133,17 @@ impl Case {
             let faulty = nodes.iter().take(count);
             faulty.map(|id| Fault::any_of(*id, &nodes)).collect()
         };
-        let faults = match Random.random_range(0..12) {
+        let faults = match Random.random_range(0..14) {
             0 => nodes.iter().copied().map(Fault::Hangs).collect(),
             1 | 2 => any(3),
             3..=7 => any(2),
-            _ => any(1),
+            8..=11 => any(1),
+            // Few other faults leave a restart safe.
+            _ => {
+                let by = Duration::from_millis(Random.random_range(20..120));
+                let slow = nodes.iter().take(Random.random_range(1..=nodes.len()));
+                slow.map(|id| Fault::Slow(*id, by)).collect()
+            }
         };
         Case {
             layout,

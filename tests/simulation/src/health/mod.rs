@@ -205,7 +205,8 @@ impl Run {
     /// now whether it could grant a grab. The faults have not changed meanwhile.
     async fn check_stop_is_reported(&self, sight: &Sight) -> Result<bool, String> {
         let is_alerting = sight.selling_leader().is_none();
-        let was_refusing = self.buyers.granted_at().elapsed() >= KNOWN_AFTER;
+        // Grabs in flight may still be granted just after the faults have begun.
+        let was_refusing = self.buyers.granted_at().elapsed() + PROMPT >= KNOWN_AFTER;
         if self.buyers.buy_within(PROMPT).await {
             if is_alerting && Sight::of(&self.sim).await.selling_leader().is_none() {
                 return Err("the alert fires, although grabs are granted".to_owned());

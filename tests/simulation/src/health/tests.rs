@@ -89,3 +89,13 @@ fn the_run_fails_if_an_idle_node_does_not_notice_its_hanging_disk() {
     let violation = violation.expect("a violation");
     assert!(violation.contains("which was called safe"), "{violation}");
 }
+
+#[test]
+fn each_node_can_stop_while_all_disks_are_just_fast_enough() {
+    let faults = [1, 2, 3, 4].map(|id| Slow(id, Duration::from_millis(75)));
+    let trace = simulated(1, play_case(1, idle(Layout::Four, &faults)));
+    assert!(trace.violation().is_none(), "{trace}");
+    let lines = trace.lines();
+    let stops = lines.iter().filter(|it| it.contains("a restart is safe"));
+    assert_eq!(stops.count(), 4, "{}", lines.join("\n"));
+}
