@@ -118,7 +118,7 @@ impl SequencerTask {
     /// Records that this leader serves. Returns how long past its deadline an order must be to
     /// expire in this batch, in milliseconds, or `None` if expiry is held.
     fn record_serving(
-        &self,
+        &mut self,
         sequencer: &Sequencer<ReplySender>,
         policy: Option<ExpiryPolicy>,
     ) -> Option<u64> {
@@ -139,8 +139,14 @@ impl SequencerTask {
             Instant::now().checked_sub(silence)
         });
         let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
-        // Hanging disks stop commits without ending the quorum.
-        let quorum_at = quorum_at.min(self.pacer.oldest_proposed_at().unwrap_or(quorum_at));
+        // Hanging disks stop commits without ending the quorum. So while an entry is pending, only a
+        // commit shows that the leader still serves.
+        let applied = sequencer.applied_index();
+        let quorum_at = match self.last_served {
+            Some((index, at)) if index == applied && sequencer.pending() > 0 => quorum_at.min(at),
+            _ => quorum_at,
+        };
+        self.last_served = Some((applied, quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,

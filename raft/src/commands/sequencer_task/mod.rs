@@ -96,6 +96,8 @@ pub struct SequencerTask {
     /// Whether `actions` proposes a change that a client has requested.
     has_client_change: bool,
     lone_expiry: LoneExpiry,
+    /// The applied index at the last batch, and the time up to which this leader had then served.
+    last_served: Option<(u64, Instant)>,
     /// [`ITERATION_EVENTS_MAX`], or less in a simulation.
     events_max: usize,
     pacer: Pacer,
@@ -176,6 +178,7 @@ impl SequencerTask {
             actions: Vec::new(),
             has_client_change: false,
             lone_expiry: LoneExpiry::default(),
+            last_served: None,
             events_max: capacity(ITERATION_EVENTS_MAX),
             pacer: Pacer::default(),
             wake_at: None,

@@ -45,11 +45,6 @@ impl Pacer {
         self.proposed_at.resize(pending, now);
     }
 
-    /// When the oldest pending entry was proposed.
-    pub(super) fn oldest_proposed_at(&self) -> Option<Instant> {
-        self.proposed_at.front().copied()
-    }
-
     /// When queued commands may start a batch. `None` if they must wait for a commit.
     ///
     /// That is also so once an entry has been pending for `stalled_after`. If the quorum is lost,
