@@ -65,6 +65,8 @@ async def test_only_its_own_health_check_brings_a_failed_node_back(t: Fixture) -
 async def test_a_wrong_ca_or_scheme_is_not_reported_as_an_outage(t: Fixture) -> None:
     async def check(url: str, cause: str) -> None:
         c, message = await t.client(url, timeout_ms=DEFAULT_TIMEOUT_MS), ""
+        # A runtime may need seconds to set up TLS on a busy machine.
+        await c("get_promotion", "P", timeout_ms=1000).fails("unavailable")
         while "no node is reachable" not in message:
             message = (await c.grab(unique("o")).fails("unavailable", "unknown"))["message"]
             assert re.search(cause, message, re.IGNORECASE) and "outage" not in message, message
@@ -83,15 +85,17 @@ def reject_once(mock: Mock, request: Request) -> None:
 
 
 async def test_an_attempt_that_the_deadline_cuts_off_does_not_hide_the_earlier_failure(t: Fixture) -> None:
-    # On a busy machine, the deadline may come before the second attempt.
-    for timeout_ms in (1000, 4000, 16_000):
-        mock = await t.mock()
-        read = (await t.client(mock, hedge_delay_ms=30_000))("get_promotion", "P", timeout_ms=timeout_ms)
-        mock.handler = partial(reject_once, mock)
-        message = (await read.fails("unavailable"))["message"]
-        if len(mock.requests) == 2:
-            break
-    assert "disk_on_fire" in message, message
+    # A read, and a call in a batch.
+    for op in ("get_promotion", "confirm"):
+        # On a busy machine, the deadline may come before the second attempt.
+        for timeout_ms in (1000, 4000, 16_000):
+            mock = await t.mock()
+            mock.handler = partial(reject_once, mock)
+            call = (await t.client(mock, hedge_delay_ms=30_000))(op, "id", timeout_ms=timeout_ms)
+            message = (await call.fails("unavailable", "unknown"))["message"]
+            if len(mock.requests) == 2:
+                break
+        assert "disk_on_fire" in message, message
 
 
 async def test_only_new_grabs_are_refused_in_an_outage_and_sales_resume_by_themselves(t: Fixture) -> None:

@@ -8,6 +8,8 @@ const BACKOFF_FIRST_MS = 20;
 const BACKOFF_MAX_MS = 500;
 /** The wait after a 429 without `Retry-After`. The results of a batch have no headers. */
 const OVERLOADED_MS = 1000;
+/** The timer of a call's batch may fire this much before the call's deadline. */
+const TIMER_SLACK_MS = 2;
 
 /** A read changes nothing. An idempotent write can be repeated. Other writes are retried only if nothing was done. */
 export type Effect = "read" | "idempotent" | "once";
@@ -44,7 +46,7 @@ export class Retrier {
         continue;
       }
       // An attempt that the deadline has cut off does not show why the call failed.
-      const isCutOff = !reply.status && (call.expired || performance.now() >= call.deadline);
+      const isCutOff = !reply.status && (call.expired || performance.now() + TIMER_SLACK_MS >= call.deadline);
       throw giveUp(call, reply.problem, isCutOff ? earlier : undefined);
     }
   }

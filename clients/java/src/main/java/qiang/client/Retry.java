@@ -78,7 +78,8 @@ final class Retry {
     private QiangException giveUp(Reply last) {
         String detail = last.problem().summary();
         // An attempt that the deadline has cut off does not show why the call failed.
-        if (call.expired && last.status() == 0 && earlier != null && earlier != last) {
+        boolean isCutOff = call.expired || System.nanoTime() - call.deadline >= 0;
+        if (isCutOff && last.status() == 0 && earlier != null && earlier != last) {
             detail += ", after " + earlier.problem().summary();
         }
         Throwable cause = last.status() == 0 ? null : last.exception();
