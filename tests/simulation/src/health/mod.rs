@@ -51,6 +51,10 @@ const PROMPT: Duration = Duration::from_millis(600);
 /// A repaired disk stays stalled for 30 s. This is a little less.
 const STILL_STALLED: Duration = Duration::from_secs(28);
 
+/// What remains of a hold, a second after 15 s without sales. An idle cluster takes up to five
+/// seconds to notice a hanging disk.
+const HOLD_MS_MIN: u64 = 9_000;
+
 /// The timeout of everything that a healthy cluster does by itself.
 const DONE_WITHIN: Duration = Duration::from_secs(45);
 
@@ -295,6 +299,26 @@ impl Run {
         processes.find_map(|(id, process)| process.node.expiry_hold().map(|_| id))
     }
 
+    /// Checks the hold that follows an outage of at least 15 s.
+    async fn check_expiry_is_held(&self) -> Result<(), String> {
+        // The outage ends once the leader has heard that the disks work. No order expires before.
+        sleep(2 * POLL_INTERVAL).await;
+        let remaining_ms =
+            |(_, it): (u64, Process)| Some(it.node.expiry_hold()?.until.ms_since(it.node.now()));
+        let processes = self.sim.processes().into_iter();
+        let held_ms = processes.filter_map(remaining_ms).max().unwrap_or(0);
+        // A slow disk commits now and then, which splits the outage.
+        let has_slow_disk = self
+            .case
+            .faults
+            .iter()
+            .any(|it| matches!(it, Fault::Slow(..)));
+        if held_ms < if has_slow_disk { 1 } else { HOLD_MS_MIN } {
+            return Err(format!("expiry is held for {held_ms} ms after the outage"));
+        }
+        Ok(())
+    }
+
     /// Repairs the faults, and checks the way back to a healthy cluster.
     async fn repair(&self, has_stopped: bool) -> Result<(), String> {
         let stopped_for = self.buyers.granted_at().elapsed();
@@ -309,10 +333,8 @@ impl Run {
         };
         let was_alone = self.sim.processes().iter().any(is_alone);
         self.expect_sale(DONE_WITHIN, "after the repair").await?;
-        // An idle cluster notices a hanging disk within five seconds.
-        let is_long = stopped_for >= KNOWN_AFTER && repaired_at.elapsed() < KNOWN_AFTER;
-        if has_stopped && is_long && !was_alone && self.expiry_holder().is_none() {
-            return Err("expiry is not held after the outage".to_owned());
+        if has_stopped && stopped_for >= KNOWN_AFTER && !was_alone {
+            self.check_expiry_is_held().await?;
         }
         let hanging = self.case.hanging();
         if !hanging.is_empty() {
