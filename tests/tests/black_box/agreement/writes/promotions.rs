@@ -243,8 +243,11 @@ pub fn stop_or_resume(step: &mut Step<'_>) -> Option<Response> {
     Some(step.sale.node.post_text(&path, ""))
 }
 
+/// Prefers a promotion with waiting orders, because few other writes leave an order unserved.
 pub fn call_off(step: &mut Step<'_>) -> Option<Response> {
-    let promotion = step.pick_promotion(|promotion| number(&promotion["granted"]) > 0)?;
+    let promotion = step
+        .pick_promotion(|promotion| number(&promotion["waiting"]) > 0)
+        .or_else(|| step.pick_promotion(|promotion| number(&promotion["granted"]) > 0))?;
     let refund = step.chance(60);
     let promotion = step
         .sale
