@@ -243,12 +243,13 @@ run_nightly() {
             --from) need_number "$@" && from=$2 && shift ;;
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
-            properties | features | simulation | mutants | upgrade | shops | site | containers | systemd | incidents) parts+=("$1") ;;
+            properties | features | simulation | mutants | upgrade | shops | site) parts+=("$1") ;;
+            containers | systemd | incidents | time-lapse) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd incidents)
+    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd incidents time-lapse)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -272,6 +273,7 @@ run_nightly() {
             containers) check containers test_containers ;;
             systemd) check systemd test_systemd ;;
             incidents) check incidents test_incidents ;;
+            time-lapse) check time-lapse test_time_lapse ;;
         esac
     done
     close_results
@@ -337,11 +339,20 @@ test_incidents() {
     echo "the runbooks work"
 }
 
+# Runs a shop through several retention periods.
+test_time_lapse() {
+    build_binary
+    # The machines have no network, so the shop's packages are installed first.
+    examples/python shop -c ''
+    on_stand_ins "production; CARGO_TARGET_DIR=${CARGO_TARGET_DIR@Q} time_lapse"
+    echo "the books agree at every stage"
+}
+
 # Usage: on_stand_ins COMMANDS
 on_stand_ins() {
     local home=$CARGO_TARGET_DIR/incidents
     mkdir -p "$home"
-    timeout --foreground --signal KILL 20m env -i unshare --mount-proc --net --pid --kill-child \
+    timeout --foreground --signal KILL 30m env -i unshare --mount-proc --net --pid --kill-child \
         bash -e tests/machines/stand-ins.sh "$1" "$CARGO_TARGET_DIR/debug/qiang" "$PWD" "$home" \
         '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4 10.2.0.1' || die "the runbook '$1' has failed"
 }

@@ -480,6 +480,27 @@ lost_uplink() {
     eventually is_healthy
 }
 
+# ---- The time-lapse test --------------------------------------------------------------------------------------
+
+time_lapse() {
+    sed -i 's/--keep 7d/--keep 1m --base-interval 30s/' cluster/*/archive.env
+    sink
+    SSL_CERT_FILE=$PWD/cluster/authority.pem "$repository/examples/python" shop "$repository/tests/shops/time_lapse.py"
+}
+
+# The test calls this when every disk is lost.
+restore_everything() {
+    await_archive
+    page 'restore#Stop the old cluster'
+    page 'restore#Restore the first node'
+    page 'restore#Start the nodes'
+    qiang raft take-over --yes
+    qiang promo create restored --quantity 1 --ends-at +1m --yes
+    page reconcile-sql '' 1
+    eventually prints '^restored$' mariadb -Ne 'SELECT promotion_id FROM qiang.promotions'
+    page reconcile-sql '' 2
+}
+
 # ---- These need a real systemd ------------------------------------------------------------------------------
 
 # The previous release has made the cluster and its directory, and the folder `new` has the package under test.
