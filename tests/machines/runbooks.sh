@@ -492,13 +492,13 @@ time_lapse() {
 restore_everything() {
     await_archive
     page 'restore#Stop the old cluster'
-    page 'restore#Restore the first node'
+    page 'restore#From an archive'
     page 'restore#Start the nodes'
-    qiang raft take-over --yes
+    page 'restore#Take over, and let buyers in' 's/$/ --yes/'
     qiang promo create restored --quantity 1 --ends-at +1m --yes
-    page reconcile-sql '' 1
+    page 'restore#Reconcile SQL tables' '' 1
     eventually prints '^restored$' mariadb -Ne 'SELECT promotion_id FROM qiang.promotions'
-    page reconcile-sql '' 2
+    page 'restore#Reconcile SQL tables' '' 2
 }
 
 # ---- These need a real systemd ------------------------------------------------------------------------------
