@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import re
+import sqlite3
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -21,7 +22,7 @@ from qiang import AsyncClient, Granted, OrderUpdated
 from buyers import ShopBuyer
 from network import Network
 from shop.catalogue import CURRENCY, PRODUCTS
-from stage import SALE, WITHIN_S, Stage, eventually, query
+from stage import SALE, WITHIN_S, Stage, eventually
 
 ROOT = Path(__file__).resolve().parents[2]
 RETENTION_S = 60
@@ -163,7 +164,8 @@ class TimeLapse:
         await self.stage.kill_shop()
         await shell("restore_everything")
         # The change feed has a new history, so the shop's reader starts again.
-        query("shop.db", "DELETE FROM feed")
+        with contextlib.closing(sqlite3.connect("shop.db")) as database, database:
+            database.execute("DELETE FROM feed")
         await self.stage.start_shop()
 
     async def metrics(self, machine: str) -> Counter[str]:
@@ -210,6 +212,7 @@ class TimeLapse:
         await shell("eventually is_healthy")
         for command in EVERYDAY.strip().splitlines():
             await shell(command)
+        await self.stage.shows("cable", SALE)
         return await self.check_capacity()
 
 
