@@ -71,6 +71,17 @@ async def shell(commands: str) -> str:
     return output
 
 
+async def when_available(command: str) -> None:
+    """A busy machine can cause an election at any time. Every other failure counts at once."""
+    try:
+        await shell(command)
+    except AssertionError as error:
+        if not re.search(r"(?m)^error: .*(is not ready|unavailable)", str(error)):
+            raise
+        print(f"repeating after an outage: {error}", flush=True)
+        await shell(f"qiang raft wait && {command}")
+
+
 async def sql(statement: str) -> Counter[str]:
     rows = (await shell(f'mariadb qiang -Ne "{statement}"')).splitlines()
     return Counter({name: int(number) for name, number in map(str.split, rows)})
@@ -211,7 +222,7 @@ class TimeLapse:
         await eventually(self.check_books)
         await shell("eventually is_healthy")
         for command in EVERYDAY.strip().splitlines():
-            await shell(command)
+            await when_available(command)
         await self.stage.shows("cable", SALE)
         return await self.check_capacity()
 
