@@ -181,7 +181,13 @@ impl Sale {
             .service
             .require_protocol(command.min_protocol_version())
         {
-            *parsed = Err(problem);
+            // The libraries send confirms instead of a settle without keys, so no payment fails.
+            let has_fallback = matches!(command, Command::Settle(settle) if settle.keys.is_empty());
+            *parsed = Err(if has_fallback {
+                problem.counted_as("upgrade_needed")
+            } else {
+                problem
+            });
         } else if is_audited(command) {
             *command = command.clone().audited(identity.name());
         }
@@ -256,7 +262,7 @@ impl Sale {
         }
         outcome.map_err(|failure| {
             let problem = Problem::from(failure);
-            count(problem.code());
+            count(problem.metric_label());
             if let (Some((batch, order_id)), Some(log)) = (in_batch, &self.access_log) {
                 log.record_element(batch, operation, order_id, &problem, completion.took);
             }

@@ -241,6 +241,25 @@ async fn a_settle_waits_for_protocol_18_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn before_protocol_18_only_a_settle_with_keys_counts_as_unavailable() {
+    let payment = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
+    let element = merged(json!({"order_id": "held"}), &payment);
+    let with_keys = merged(json!({"keys": {"card": "7"}}), &payment);
+    let batch = json!({"requests": [{"settle": element}]});
+    let requests = [
+        request("POST /v1/orders/held/settle", &payment),
+        request("POST /v1/batch", &batch),
+        request("POST /v1/orders/held/settle", &with_keys),
+        "GET /metrics ".to_owned(),
+    ];
+    let metrics = responses(17, &requests).await.pop().unwrap();
+    for (result, count) in [("upgrade_needed", 2), ("unavailable", 1)] {
+        let line = format!(r#"{{operation="settle",result="{result}"}} {count}"#);
+        assert!(metrics.contains(&line), "{line} is not in {metrics}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_waiting_lists_wait_for_protocol_15() {
     let is_refused = |response: &str| response.contains("needs peer protocol 15");
     assert_all(14, &list_option_requests(), is_refused).await;
