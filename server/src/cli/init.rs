@@ -20,7 +20,7 @@ const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"]
         .args(["node", "archiver", "sink", "add_node", "remove_node", "renew", "refresh"])),
     after_help = "Example:\n  qiang init cluster --node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1 --node b=10.1.0.2\n  \
     qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1 --archiver 10.1.0.1\n  \
-    qiang init cluster --add-node b=10.1.0.3\n  qiang init cluster --remove-node 10.1.0.1\n  \
+    qiang init cluster --add-node b=10.1.0.3 --copy-settings\n  qiang init cluster --remove-node 10.1.0.1\n  \
     qiang init cluster --archiver 10.0.0.2\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
     Offline. The directory gets one folder for each machine, and the script install.sh, which installs them.\n\
     A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the\n\
@@ -46,6 +46,10 @@ pub(crate) struct InitArgs {
     /// Write the folder of one more node, which joins the running cluster
     #[arg(long, value_name = "DC=HOST", group = "action")]
     add_node: Option<Machine>,
+    /// Give the added node the settings that all other nodes have in common, instead of the defaults
+    #[arg(long, requires = "add_node",
+        conflicts_with_all = ["node", "archiver", "sink", "remove_node", "renew", "refresh"])]
+    copy_settings: bool,
     /// Remove a node from the directory's files. The running cluster is not changed
     #[arg(long, value_name = "HOST", group = "action")]
     remove_node: Option<Host>,
@@ -82,7 +86,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
         return Ok((written, next));
     }
     if let Some(node) = &args.add_node {
-        let (written, id) = init::add_node(dir, node)?;
+        let (written, id) = init::add_node(dir, node, args.copy_settings)?;
         let wait = id.map(|id| format!(", and then `qiang raft wait --node {id}`"));
         let next = format!(
             "Run `{with_package} {}`{}.",

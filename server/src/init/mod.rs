@@ -151,7 +151,14 @@ fn changed_lists(
 
 /// Writes the folder of a node that joins the cluster in `dir`, and adds its address to the other
 /// files. Returns the changed files, and the node's id unless the cluster assigns it.
-pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<(Vec<PathBuf>, Option<u64>), Failure> {
+///
+/// The common settings are copied only on request. A script may add them itself, and TOML forbids
+/// duplicate keys.
+pub(crate) fn add_node(
+    dir: &Path,
+    node: &Machine,
+    copy_settings: bool,
+) -> Result<(Vec<PathBuf>, Option<u64>), Failure> {
     let credentials = read_credentials(dir)?;
     // The new folder links to this file.
     read(&dir.join(TOKENS))?;
@@ -167,10 +174,22 @@ pub(crate) fn add_node(dir: &Path, node: &Machine) -> Result<(Vec<PathBuf>, Opti
     nodes.push(node.clone());
     check_layout(&nodes)?;
     let mut files = NewFiles::default();
-    let text = settings::node(node, &nodes, Start::Join { id });
-    let text = settings::with_settings(&text, &common);
+    let mut text = settings::node(node, &nodes, Start::Join { id });
+    let complete = settings::with_settings(&text, &common);
+    if copy_settings {
+        text.clone_from(&complete);
+    }
+    let is_lacking = |line: &&str| text.lines().all(|own| own != *line);
+    let lacking: Vec<&str> = complete.lines().filter(is_lacking).collect();
     add_node_files(&mut files, &credentials, &node.host, text)?;
     let mut written = files.write(dir)?;
+    if !lacking.is_empty() {
+        print_stderr(format_args!(
+            "warning: without --copy-settings, {}/node.toml lacks these settings of all other nodes. Add them:\n{}",
+            node.host,
+            lacking.join("\n")
+        ));
+    }
     let lists = changed_lists(dir, &nodes, &[], |text| settings::with_nodes(text, &nodes))?;
     written.extend(lists.update(dir, &[])?);
     Ok((written, id))

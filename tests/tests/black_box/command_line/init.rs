@@ -27,6 +27,7 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
         ("--archiver one", "authority.pem"),
         ("--refresh", "authority.pem"),
         ("--refresh --archiver one", "cannot be used with"),
+        ("--renew --copy-settings", "--copy-settings"),
         ("--node a=10.0.0.1:7400", "without a port"),
         ("--node a=one --sink oracle://db", "--sink"),
         ("--node a=nodes.qiang.invalid", "share this name"),
@@ -213,7 +214,7 @@ fn an_added_node_gets_the_common_settings_and_is_in_every_list() {
         let more = format!("[log]\naccess_sample = 7\n[memory]\nbudget_bytes = {budget}\n");
         fs::write(dir.join(&file), text(&dir, &file) + &more).expect("a file");
     }
-    assert_eq!(add(&dir, "b", "three"), Some(3));
+    init(&dir, "--add-node b=three --copy-settings").ok();
     let mut print = Command::new(binary());
     print.args(["serve", "--print-config", "--config"]);
     let settings = run(print.arg(dir.join("three/node.toml")));
@@ -232,6 +233,15 @@ fn an_added_node_gets_the_common_settings_and_is_in_every_list() {
     assert!(
         admin.contains("https://three:7400'\n") && admin.ends_with("machines='one two three'\n")
     );
+
+    // A script for 0.4.0 adds the settings itself, so they must not be there yet.
+    let plain = init(&dir, "--add-node a=four");
+    plain.ok();
+    let added = text(&dir, "four/node.toml");
+    for line in ["availability_public = true", "[log]"] {
+        assert!(!added.contains(line), "{added}");
+        assert!(plain.stderr.contains(line), "{plain}");
+    }
 }
 
 #[test]
