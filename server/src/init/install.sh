@@ -103,7 +103,7 @@ replace_files() {
 
 # Reads the folder from stdin. The record has the checksums of the last installation, so later changes are noticed.
 install_files() {
-    local record=/etc/qiang/.installed units=(qiang qiang-archive qiang-sink) installed=() files changed unit
+    local record=/etc/qiang/.installed units=(qiang qiang-archive qiang-sink) installed=() failed=() files changed unit
     local -A actions
     getent passwd qiang >/dev/null || die "$host has no qiang yet: pass --package FILE"
     work=$(mktemp -d)
@@ -126,14 +126,16 @@ install_files() {
         say "$host: its new node.toml takes effect at the next restart, for example with --restart"
     fi
     replace_files
+    # A second run would find the files in place and do nothing, so one unit's failure must not skip the others.
     for unit in "${units[@]}"; do
         case ${actions[$unit]} in
             '') continue ;;
             enable | disable) systemctl --quiet "${actions[$unit]}" --now "$unit" ;;
             *) systemctl "${actions[$unit]}" "$unit" >/dev/null ;;
-        esac
+        esac || { failed+=("${actions[$unit]} $unit") && continue; }
         say "$host: ${actions[$unit]} $unit"
     done
+    ((!${#failed[@]})) || die "$host: systemctl has failed: ${failed[*]}"
 }
 
 # ---- On this machine ----------------------------------------------------------------------------------------

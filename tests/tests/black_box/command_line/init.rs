@@ -320,3 +320,28 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         );
     }
 }
+
+#[test]
+fn a_unit_that_fails_does_not_keep_the_script_from_starting_the_next() {
+    // The machine is the folder `$root`, and its archiver cannot start.
+    let script = r#"
+        export root=$1/machine
+        ssh() { bash -c "${6//\/etc\/qiang/$root}"; }
+        systemctl() { [[ $2 == enable && $4 != qiang-archive ]]; }
+        install() { if [[ $1 == -g ]]; then shift 2; fi; command install "$@"; }
+        getent() { :; }
+        sync() { :; }
+        export -f ssh systemctl install getent sync
+        mkdir "$root" && "$1/cluster/install.sh" spare
+    "#;
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    init(&dir, "--node a=one --archiver spare --sink webhook").ok();
+    edit(&dir, "/^expect/d", "one/node.toml");
+    let mut bash = Command::new("bash");
+    let done = run(bash.args(["-c", script, "bash"]).arg(home.path()));
+    done.exits(1);
+    for line in ["spare: enable qiang-sink", "failed: enable qiang-archive"] {
+        assert!(done.stderr.contains(line), "{done}");
+    }
+}
