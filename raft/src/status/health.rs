@@ -27,6 +27,9 @@ const META: &str = "meta";
 /// give it as the reason for catching up, which older nodes understand.
 pub(super) const DISK_FAILS: &str = "its disk is stalled";
 
+/// The same for a disk that is blocked, but not stalled.
+pub(super) const DISK_WAITS: &str = "a sync on its disk has waited for seconds";
+
 /// How long a successful probe shows that requests reach the leader. Probes are a second apart.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
 
@@ -348,7 +351,15 @@ impl NodeReport {
     pub fn has_failing_disk(&self) -> bool {
         match &self.health.0 {
             Some(health) => health.disk.is_failing(),
-            None => self.catching_up.0.as_deref() == Some(DISK_FAILS),
+            None => matches!(self.catching_up.0.as_deref(), Some(DISK_FAILS | DISK_WAITS)),
+        }
+    }
+
+    /// Whether the node's disk is stalled. `None` if the report does not say.
+    pub fn has_stalled_disk(&self) -> Option<bool> {
+        match &self.health.0 {
+            Some(health) => Some(health.disk.is_stalled),
+            None => (self.catching_up.0.as_deref() == Some(DISK_FAILS)).then_some(true),
         }
     }
 
@@ -356,8 +367,11 @@ impl NodeReport {
     /// if the node stays ready for lack of a healthy one.
     pub fn problem(&self) -> Option<String> {
         let health = self.health.0.as_ref();
-        if health.map_or(self.has_failing_disk(), |it| it.disk.is_stalled) {
+        if self.has_stalled_disk() == Some(true) {
             return Some(DISK_FAILS.to_owned());
+        }
+        if health.is_none() && self.has_failing_disk() {
+            return Some(DISK_WAITS.to_owned());
         }
         let sites = self.sites.0.as_ref();
         let facts = Facts {

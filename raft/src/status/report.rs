@@ -8,7 +8,7 @@ use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
 use super::Reporter;
-use super::health::DISK_FAILS;
+use super::health::{DISK_FAILS, DISK_WAITS};
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
 use crate::lease::leadership::Leadership;
@@ -118,8 +118,10 @@ impl Reporter {
     pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
         let mut report = self.report();
         if protocol < protocol::NODE_HEALTH {
-            if report.has_failing_disk() {
+            if report.has_stalled_disk() == Some(true) {
                 report.catching_up = Since(Some(DISK_FAILS.to_owned()));
+            } else if report.has_failing_disk() {
+                report.catching_up = Since(Some(DISK_WAITS.to_owned()));
             }
             report.health = Since(None);
         }

@@ -269,7 +269,7 @@ impl ClusterReport {
                 expires_at: Time(certificate.at),
             }),
             problem: report.and_then(NodeReport::problem),
-            disk_stalled: health.map(|it| it.disk.is_stalled),
+            disk_stalled: report.and_then(NodeReport::has_stalled_disk),
             disk_slow: health.map(|it| it.disk.is_slow || it.disk.is_blocked),
             silent_nodes: health.map_or(Vec::new(), |it| it.silent_nodes.clone()),
         }
