@@ -1,8 +1,8 @@
 //! Decides whether a node sells and whether it is ready, and gives the reason if not. The status,
 //! `/readyz`, the metrics and the log all get their answer from [`Facts::verdict`].
 //!
-//! Invariant: stalled disks never make the last serving nodes unready. Those still have the data
-//! for product pages.
+//! Invariant: if the disks of all serving nodes stall, those nodes stay ready. They still have the
+//! data for product pages. If only some stall and that stops sales, no node is ready.
 
 use std::sync::PoisonError;
 use std::time::Duration;
