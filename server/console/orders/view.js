@@ -103,9 +103,9 @@ async function loadPage(place, signal) {
   try {
     return await followPages(place, true, signal);
   } catch (thrown) {
-    // The nodes sort only once an upgrade is final.
+    // The nodes sort only once an upgrade is final. A later page then has the other list's cursor.
     const { message, told } = Problem.of(thrown);
-    if (!message.includes("needs peer protocol") && told.field !== "sort") throw thrown;
+    if (!message.includes("needs peer protocol") && told.field !== "sort" && told.field !== "after") throw thrown;
     return followPages(place, false, signal);
   }
 }
