@@ -219,7 +219,7 @@ impl LineResult {
         let zone = TimeZone::system();
         let changes = describe_changes(&self.changes, &Value::Null, &zone);
         let live = self.live.as_ref();
-        let kept = live.and_then(|live| describe_differences(live, &live.terms["price"], &zone));
+        let kept = live.and_then(|live| describe_differences(live, &stated_price(live), &zone));
         let changes = Some(changes).filter(|changes| !changes.is_empty());
         let changes = changes
             .into_iter()
@@ -229,6 +229,15 @@ impl LineResult {
         let changes = Some(changes.as_str()).filter(|changes| !changes.is_empty());
         let detail = text(self.detail.as_deref().or(changes));
         columns([&self.line.to_string(), &outcome, &promotion, &detail])
+    }
+}
+
+/// A price in the currency that the line states, which the promotion may not have.
+fn stated_price(live: &LiveJson) -> Value {
+    let mut differences = live.differences.iter();
+    match differences.find(|own| own.field == "price.currency") {
+        Some(currency) => json!({"currency": currency.sheet}),
+        None => live.terms["price"].clone(),
     }
 }
 
@@ -311,6 +320,21 @@ mod tests {
     fn parts_of(text: &str) -> Vec<LineChunk> {
         let mut parts = Parts::of(text.as_bytes());
         std::iter::from_fn(|| parts.next().unwrap()).collect()
+    }
+
+    #[test]
+    fn a_difference_shows_each_price_in_its_own_currency() {
+        let result = json!({"line": 1, "status": 200, "outcome": "exists", "live": {
+            "state": "active",
+            "price": {"promotion_cents": 990, "currency": "EUR"},
+            "differences": [
+                {"field": "price.currency", "sheet": "USD", "live": "EUR"},
+                {"field": "price.promotion_cents", "sheet": 500, "live": 990},
+            ],
+        }});
+        let row = serde_json::from_value::<LineResult>(result).unwrap().row();
+        let expected = "sale price will be 9.90 EUR, but the sheet says 5.00 USD";
+        assert!(row.contains(expected), "{row}");
     }
 
     #[test]
