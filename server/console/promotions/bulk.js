@@ -123,7 +123,7 @@ function reschedule(promotions) {
       questionsAboutChanges(promotions.filter(isSelected), (one) => newSchedule(one, promotions, values)),
     send: (values, tell) =>
       applyToEach(promotions, tell, (one) =>
-        // Without the version, a new end would reopen a sale that was cancelled in the meantime.
+        // Without the version, a new end would reopen a sale that was called off in the meantime.
         api.changePromotion(one.promotion_id, {
           ...newSchedule(one, promotions, values),
           expected_version: one.version,
