@@ -549,7 +549,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
     let added = add(&["--dc", "b"]);
     assert!(added.ok().contains("node 5 serves"), "{added}");
     assert!(
-        added.stderr.contains("groups"),
+        added.stderr.contains("node 5 joins: done"),
         "no progress was printed: {added}"
     );
     client.get("/readyz");

@@ -303,8 +303,8 @@ impl Reader {
         let demo = self.home.path().join("demo");
         command = command.replace("DATA/", &format!("{}/", demo.display()));
         let restart = "qiang serve --node-id 1 ";
-        if command == format!("{restart}…") {
-            command = format!("{restart}{}", self.printed_after(restart));
+        if command.ends_with(&format!("{restart}…")) {
+            command = command.replace('…', &self.printed_after(restart));
         }
         command
     }

@@ -24,7 +24,7 @@ const OF_NO_OPERATION: [(u16, &str); 5] = [
 
 /// Each request struct and its schema. A struct with `deny_unknown_fields` that is missing here
 /// fails the test.
-const BODIES: [(&str, &str); 29] = [
+const BODIES: [(&str, &str); 31] = [
     ("GrabBody", "Grab"),
     ("ItemBody", "GrabItem"),
     ("BatchBody", "GrabBatch"),
@@ -32,6 +32,8 @@ const BODIES: [(&str, &str); 29] = [
     ("ElementBody", "BatchRequest"),
     ("BatchConfirmBody", "BatchConfirm"),
     ("BatchCancelBody", "BatchCancel"),
+    ("BatchSettleBody", "BatchSettle"),
+    ("SettleBody", "SettleRequest"),
     ("ConfirmBody", "Confirm"),
     ("CancelBody", "Cancel"),
     ("ChangeOrderBody", "OrderChange"),
