@@ -33,6 +33,8 @@ const SEED: u64 = 1;
 
 /// Enough for every kind of write and of timed change, in about a minute.
 const STRETCHES: u64 = 5;
+/// The node runs in real time, so one seed does not always reach the same writes and changes.
+const EXTRA_STRETCHES_MAX: u64 = 4;
 const WRITES_PER_STRETCH: u64 = 200;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -50,17 +52,23 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
         return;
     };
     let mut writer = Writer::new(Random::from_seed(seed));
-    for stretch in 1..=stretches {
+    for stretch in 1.. {
         for _ in 0..WRITES_PER_STRETCH {
             writer.write(&mut sale);
         }
         let report = read_in_every_way(&mut sale, stretch.is_multiple_of(2));
         report.assert_is_empty(&format!("after stretch {stretch} of seed {seed}"));
         sale.skip_time();
-    }
-    if stretches >= STRETCHES {
-        writer.assert_every_kind_succeeded();
-        sale.assert_every_timed_change_happened();
+        if stretch < stretches {
+            continue;
+        }
+        let timed = sale.missing_timed_changes();
+        let missing = [writer.favour_missing_writes(), &timed].concat();
+        if stretches < STRETCHES || missing.is_empty() {
+            return;
+        }
+        let may_continue = stretch < stretches + EXTRA_STRETCHES_MAX;
+        assert!(may_continue, "never happened: {missing:?}");
     }
 }
 

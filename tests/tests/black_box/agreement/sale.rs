@@ -144,8 +144,8 @@ impl Sale {
         flows.rfind(|flow| flow["type"] != "checkpoint")
     }
 
-    /// Asserts that the run has reached the changes that the node makes by itself.
-    pub fn assert_every_timed_change_happened(&self) {
+    /// The changes that the node makes by itself, and that the run has not reached yet.
+    pub fn missing_timed_changes(&self) -> Vec<&'static str> {
         let kind = |flow: &Value| {
             let is_drawn = flow["draw"]["seed"].is_string().then_some("drawn");
             let is_served =
@@ -159,10 +159,9 @@ impl Sale {
             kinds.map(|kind| kind.unwrap_or_default().to_owned())
         };
         let seen: BTreeSet<String> = self.flows().iter().flat_map(kind).collect();
-        for kind in "expired not_served served drawn ended forgotten promotion_forgotten".split(' ')
-        {
-            assert!(seen.contains(kind), "no flow was {kind}: {seen:?}");
-        }
+        let kinds =
+            "expired not_served served drawn ended forgotten promotion_forgotten".split(' ');
+        kinds.filter(|kind| !seen.contains(*kind)).collect()
     }
 }
 

@@ -60,6 +60,9 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("erase a buyer", 2, orders::erase),
 ];
 
+/// The relative frequency of a write that is still missing at the end of a run.
+const FAVOURED: u64 = 80;
+
 /// The sale starts with this many promotions.
 const FIRST_PROMOTIONS: usize = 8;
 
@@ -67,6 +70,7 @@ pub struct Writer {
     random: Random,
     count: u64,
     succeeded: BTreeSet<&'static str>,
+    favoured: Vec<&'static str>,
 }
 
 /// What a write works with.
@@ -81,6 +85,7 @@ impl Writer {
             random,
             count: 0,
             succeeded: BTreeSet::new(),
+            favoured: Vec::new(),
         }
     }
 
@@ -88,9 +93,10 @@ impl Writer {
         // Each write has its own generator, so that its choices do not shift those of the next.
         self.count += 1;
         let mut random = self.random.fork(self.count);
-        let weighted = WRITES
-            .iter()
-            .flat_map(|write| (0..write.1).map(move |_| write));
+        let weighted = WRITES.iter().flat_map(|write| {
+            let is_favoured = self.favoured.contains(&write.0);
+            (0..if is_favoured { FAVOURED } else { write.1 }).map(move |_| write)
+        });
         let (name, _, write) = match sale.ids.promotions.len() {
             ..FIRST_PROMOTIONS => &WRITES[0],
             _ => *random.pick(&weighted.collect::<Vec<_>>()),
@@ -108,10 +114,13 @@ impl Writer {
         }
     }
 
-    pub fn assert_every_kind_succeeded(&self) {
-        for (name, ..) in WRITES {
-            assert!(self.succeeded.contains(name), "never succeeded: {name}");
-        }
+    /// Returns the writes that have never succeeded, and sends them more often from now on.
+    pub fn favour_missing_writes(&mut self) -> &[&'static str] {
+        let names = WRITES.iter().map(|write| write.0);
+        self.favoured = names
+            .filter(|name| !self.succeeded.contains(name))
+            .collect();
+        &self.favoured
     }
 }
 
