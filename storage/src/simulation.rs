@@ -167,8 +167,8 @@ impl StoreHandle {
         }
     }
 
-    /// In a simulation, writes and syncs all queued operations. That bypasses the simulated latency,
-    /// so the tests of the disk among them do not pass.
+    /// In a simulation, writes and syncs all queued operations. That bypasses the simulated
+    /// latency, so the tests of the disk among them do not pass.
     pub(crate) fn run_simulation(&self) {
         let Some(simulation) = &self.simulation else {
             return;

@@ -110,8 +110,8 @@ impl Admin {
     }
 
     /// Decides that this generation sells. It reverses the verdicts against this generation. On a
-    /// replacement, it also makes the replaced generations lose when they are met. Returns once this
-    /// node has told the others that it can reach.
+    /// replacement, it also makes the replaced generations lose when they are met. Returns once
+    /// this node has told the others that it can reach.
     ///
     /// # Errors
     /// If there is nothing to decide, or if this generation has no quorum.

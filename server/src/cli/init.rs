@@ -46,7 +46,8 @@ pub(crate) struct InitArgs {
     /// Write the folder of one more node, which joins the running cluster
     #[arg(long, value_name = "DC=HOST", group = "action")]
     add_node: Option<Machine>,
-    /// Give the added node the settings that all other nodes have in common, instead of the defaults
+    /// Give the added node the settings that all other nodes have in common, instead of the
+    /// defaults
     #[arg(long, requires = "add_node",
         conflicts_with_all = ["node", "archiver", "sink", "remove_node", "renew", "refresh"])]
     copy_settings: bool,

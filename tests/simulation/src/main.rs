@@ -26,7 +26,8 @@ struct Arguments {
     /// Simulate a running site that loses its uplink; 12 consecutive seeds cover all cases
     #[arg(long, conflicts_with_all = ["founding", "generations", "primary"])]
     uplink: bool,
-    /// Simulate sick nodes, and check the status and `raft wait`; 8 consecutive seeds cover all layouts
+    /// Simulate sick nodes, and check the status and `raft wait`; 8 consecutive seeds cover all
+    /// layouts
     #[arg(long, conflicts_with_all = ["founding", "generations", "primary", "uplink"])]
     health: bool,
     /// Number of seeds to run

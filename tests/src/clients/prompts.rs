@@ -25,7 +25,8 @@ impl Drop for Terminal {
 
 impl Node {
     /// Runs `qiang ARGUMENTS` against this node, and answers every question with "y" after closing
-    /// all connections. Fails unless there is a question. `stdout` has all that the terminal showed.
+    /// all connections. Fails unless there is a question. `stdout` has all that the terminal
+    /// showed.
     #[track_caller]
     pub fn cli_with_slow_yes(&self, arguments: &[&str]) -> Run {
         let proxy = TcpProxy::start(self.http_address().parse().expect("an address"));

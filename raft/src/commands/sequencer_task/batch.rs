@@ -139,8 +139,8 @@ impl SequencerTask {
             Instant::now().checked_sub(silence)
         });
         let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
-        // Hanging disks stop commits without ending the quorum. So while an entry is pending, only a
-        // commit shows that the leader still serves.
+        // Hanging disks stop commits without ending the quorum. So while an entry is pending, only
+        // a commit shows that the leader still serves.
         let applied = sequencer.applied_index();
         let quorum_at = match self.last_served {
             Some((index, at)) if index == applied && sequencer.pending() > 0 => quorum_at.min(at),

@@ -245,7 +245,8 @@ impl SiteSwitcher {
             can_store(id) && !is_blocked && groups.is_follower_current(SALES_GROUP, *id)
         };
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
-        // In an idle cluster, no entry waits for a site whose disks hang or whose shards have stopped.
+        // In an idle cluster, no entry waits for a site whose disks hang or whose shards have
+        // stopped.
         let block = groups.shards.commit_block();
         let block = block.filter(|(block, _)| *block == CommitBlock::OtherDc);
         let waits = [groups.shards.sites.held_since(), block.map(|(_, at)| at)];

@@ -58,8 +58,8 @@ impl Service {
     }
 
     /// A node without a leader may still reach one through another node. So it sends a read, which
-    /// only a leader that may sell can answer. A leader answers reads even if its disks hang, so the
-    /// verdict has the last word.
+    /// only a leader that may sell can answer. A leader answers reads even if its disks hang, so
+    /// the verdict has the last word.
     async fn can_sell(&self) -> bool {
         let status = self.node.status();
         if status.is_ready_for_sales() {

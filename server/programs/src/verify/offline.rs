@@ -168,7 +168,8 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
 }
 
 /// Replays the flows of a set of shards from the start of the log. If the first flows are gone, or
-/// damage stops the replay before the newest snapshot's position, replays from that snapshot instead.
+/// damage stops the replay before the newest snapshot's position, replays from that snapshot
+/// instead.
 pub fn rebuild_part(
     offline: &Offline,
     part: ShardRange,

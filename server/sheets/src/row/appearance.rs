@@ -1,7 +1,7 @@
 //! Checks that a row's stored values match what a person sees. Hidden rows, struck-out or merged
 //! cells, number formats and broken CSV lines can all make the stored values misleading. A quantity
-//! in a merged cell is refused, and so is a formula that was never calculated. A struck-out original
-//! price is imported normally, because that is how shops display it.
+//! in a merged cell is refused, and so is a formula that was never calculated. A struck-out
+//! original price is imported normally, because that is how shops display it.
 
 use qiang_api::fields::{Field, Measure};
 

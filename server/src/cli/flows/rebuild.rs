@@ -36,8 +36,8 @@ impl RebuiltShard<'_> {
 }
 
 /// Rebuilds every counter from the flows alone and compares it with the state derived from the
-/// newest snapshot. If the first flows are gone, starts from that snapshot. If data is damaged, uses the flows or the snapshot, whichever reaches the later
-/// log entry.
+/// newest snapshot. If the first flows are gone, starts from that snapshot. If data is damaged,
+/// uses the flows or the snapshot, whichever reaches the later log entry.
 pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let fail = |error: OfflineError| unreadable(dir, &error);

@@ -104,7 +104,8 @@ pub(crate) enum RaftCommand {
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),
-    /// After a restore, a recovery or a split brain: decide that this side sells, and stop the other
+    /// After a restore, a recovery or a split brain: decide that this side sells, and stop the
+    /// other
     #[command(
         after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
         Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a\n\

@@ -97,8 +97,8 @@ fn full_socket() -> (UnixStream, UnixStream) {
     (full, unread)
 }
 
-/// Runs a node whose settings cause a warning and whose start fails, and returns its standard error.
-/// With `is_journal`, that is the stream that systemd's variable names.
+/// Runs a node whose settings cause a warning and whose start fails, and returns its standard
+/// error. With `is_journal`, that is the stream that systemd's variable names.
 fn log_under_systemd(format: &str, is_journal: bool) -> String {
     let (mut journal, stream) = UnixStream::pair().expect("a pair of sockets");
     let stream = File::from(OwnedFd::from(stream));

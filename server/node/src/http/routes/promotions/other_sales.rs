@@ -1,5 +1,5 @@
-//! Finds the sales that a new sale of a plan may repeat: those in no plan, and those of other plans.
-//! Either may be the same sale, from before its row was moved or its file was renamed.
+//! Finds the sales that a new sale of a plan may repeat: those in no plan, and those of other
+//! plans. Either may be the same sale, from before its row was moved or its file was renamed.
 //!
 //! Invariant: a line is compared with a bounded number of sales for each of its SKUs.
 
