@@ -98,7 +98,7 @@ pub fn start() -> io::Result<()> {
         let name = thread.name().unwrap_or("<unnamed>");
         match trace.status() {
             BacktraceStatus::Captured => {
-                print_error(format_args!("thread '{name}' {panic}\n{trace}"))
+                print_error(format_args!("thread '{name}' {panic}\n{trace}"));
             }
             _ => print_error(format_args!("thread '{name}' {panic}")),
         }

@@ -52,7 +52,7 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
         return;
     };
     let mut writer = Writer::new(Random::from_seed(seed));
-    for stretch in 1.. {
+    for stretch in 1_u64.. {
         for _ in 0..WRITES_PER_STRETCH {
             writer.write(&mut sale);
         }

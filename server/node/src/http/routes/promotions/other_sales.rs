@@ -54,10 +54,10 @@ pub(super) async fn note(
         for sku in &sale.terms.sku_ids {
             match &owner {
                 None if sale.terms.starts_at > Some(now) => {
-                    unplanned.entry(sku).or_default().push(&sale.id)
+                    unplanned.entry(sku).or_default().push(&sale.id);
                 }
                 Some(owner) if owner != plan => {
-                    planned.entry(sku).or_default().push((sale, owner.clone()))
+                    planned.entry(sku).or_default().push((sale, owner.clone()));
                 }
                 _ => {}
             }
