@@ -50,6 +50,9 @@ fn the_php_page_reserves_and_settles() {
 
     let refusal = reserve("ann", &json!([line("A", 6)]), json!([]));
     assert_eq!(refusal["code"], "sold_out");
+    // A saved cart may outlive its sale. After an error, the buyer would try again for ever.
+    let refusal = reserve("ann", &json!([line("purged", 1)]), json!([]));
+    assert_eq!(refusal["code"], "promotion_not_found");
     // Two lines of a cart may share a promotion.
     let anns = json!([line("A", 1), line("7", 1), line("A", 1)]);
     assert!(reserve("ann", &anns, json!([]))["pay_by"].is_string());
