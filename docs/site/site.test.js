@@ -11,7 +11,7 @@ const ORIGIN = "http://localhost";
 
 // What a user types, and the pages that answer it.
 const SEARCHES = {
-  "replay flows": /getting-started|operations\/verify/,
+  "replay flows": /getting-started|damaged-disk/,
   "rollback grab": /getting-started|reference\/orders/,
   "release stock": /getting-started|reference\/orders/,
   "hot key": /operations\/scaling/,
@@ -25,9 +25,9 @@ const SEARCHES = {
   "rate limit": /purchase-limits|reference\/grabs/,
   cancel: /reference\/orders/,
   refund: /guides\/checkout/,
-  exchange: /order-changes/,
+  exchange: /reference\/orders/,
   timeout: /guides\/retries/,
-  failover: /layouts|reference\/clients/,
+  failover: /layouts|guides\/clients/,
   health: /reference\/cluster\./,
   port: /operations\/install/,
   CORS: /reference\/availability/,

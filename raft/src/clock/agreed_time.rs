@@ -8,6 +8,20 @@
 //! Invariant: the time is within [`CLOCK_TOLERANCE_MS`] of the median of all known clocks,
 //! including the local one. With an even number of clocks, any time between the two middle clocks
 //! could be the median. Of those times, the one nearest to the local clock is used.
+//!
+//! Which time a node uses, if its clock:
+//!
+//! - Differs by more than the tolerance from a majority of the clocks: The median, even while other
+//!   nodes are unreachable. A node that becomes the leader right after it starts first waits for
+//!   the other nodes' clocks.
+//! - Differs from exactly half of the clocks that it has seen since it started, as can happen with
+//!   two nodes or two data centres: Its own clock, because it cannot know which half is right.
+//!   Orders expire by the half that is behind. A witness breaks the tie.
+//! - Jumps by more than the tolerance: The time as it ran before the jump, until a majority of the
+//!   clocks agree with the new time or 10 s have passed.
+//!
+//! If the clock is set back by up to five seconds, the node's time pauses until the clock has
+//! caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -6,6 +6,14 @@
 //!
 //! Invariant: the operator is advised to replace this node only while a quorum is committing
 //! entries to the other log. Until then, this node may have the only good copy.
+//!
+//! Limits of the detection:
+//!
+//! - Only the leader from before the data loss can identify the restored node. That leader records
+//!   what each follower has acknowledged. The record can be up to a second old.
+//! - If only the group `meta` has diverged, only configuration or membership changes are lost, not
+//!   grabs. The history id does not change.
+//! - If no node with the lost entries returns, nothing is reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

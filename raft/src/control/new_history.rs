@@ -87,7 +87,7 @@ impl HistoryKeeper {
                 node = node_number(diverged),
                 history,
                 "acknowledged writes are lost: that node has committed entries that the cluster's log lacks. \
-                 The change feed has a new history, and its readers must start again. Run `qiang raft status`"
+                 The change feed has a new history, and its readers must start again. Run `qiang status`"
             );
         }
     }

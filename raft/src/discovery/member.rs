@@ -3,6 +3,9 @@
 //!
 //! Invariant: when this node finds a member at a new address, it changes only its local address
 //! book. The member updates the desired state itself, once the meta group has a leader again.
+//!
+//! While a node cannot reach another node, it queries the addresses in `--peers` and `--join` about
+//! once a second. It then queries every address that the responding nodes know.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,13 @@
 //! contain its effects. So the shards can be rebuilt even if the newest snapshot is damaged. The
 //! exception is an idle follower, which gets no new entries from which to build a second snapshot.
 //! It relies on a single snapshot, as a new replica does.
+//!
+//! Flows are deleted even when nothing is being sold.
+//!
+//! Deletion takes about ten seconds, plus the time to build two snapshots that are newer than the
+//! flows. A node builds snapshots for retention at most once per `flow_retention_ms`. The newest
+//! flows can be deleted only while the cluster has a leader. Once a flow is deleted, no request or
+//! command can read it. A database file keeps its disk space until all its data has been deleted.
 
 use std::io;
 use std::ops::Range;

@@ -145,7 +145,7 @@ impl Groups {
             tracing::error!(
                 group = name,
                 leader = number,
-                "rejecting a leader whose log contradicts the entries committed on this node: run `qiang raft status`"
+                "rejecting a leader whose log contradicts the entries committed on this node: run `qiang status`"
             );
         }
         format!(

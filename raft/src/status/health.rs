@@ -126,7 +126,7 @@ impl Facts<'_> {
             )
         } else if self.awaits_other_dc {
             cause = Cause::OtherDc;
-            "this node has not reached the other data centre since it started: start that data centre, or see `qiang raft status`".to_owned()
+            "this node has not reached the other data centre since it started: start that data centre, or see `qiang status`".to_owned()
         } else {
             return None;
         };

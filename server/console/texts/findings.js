@@ -8,8 +8,8 @@ import { t, textIfKnown } from "./language.js";
 const CHINESE = {
   "and {} more": "另有 {0} 项",
   "split brain: the generation at {} sells instead": "脑裂：正在售卖的是位于 {0} 的那一代集群",
-  "Run `qiang raft status`, which says how to resolve it": "运行 `qiang raft status`，它会给出解决办法",
-  "Run `qiang raft status` for the cause": "运行 `qiang raft status` 查看原因",
+  "Run `qiang status`, which says how to resolve it": "运行 `qiang status`，它会给出解决办法",
+  "Run `qiang status` for the cause": "运行 `qiang status` 查看原因",
   "another cluster at {} has the same units": "位于 {0} 的另一个集群持有同一批库存",
   "another generation was seen at {}": "在 {0} 发现了另一代集群",
   "the cluster that this one replaces can still win if it returns": "被本集群取代的旧集群恢复联系后仍可能胜出",
@@ -41,7 +41,7 @@ const CHINESE = {
   "Finish the upgrade, or roll it back": "完成升级，或者回滚",
   "there is no leader": "没有主节点",
   "node {} leads, in data centre {}": "主节点是机房 {1} 的节点 {0}",
-  "Name a data centre that `qiang raft status` lists": "指定 `qiang raft status` 列出的机房",
+  "Name a data centre that `qiang status` lists": "指定 `qiang status` 列出的机房",
   "no node is in data centre {}": "机房 {0} 没有节点",
   "Run `{}`": "运行 `{0}`",
   "the clock of node {} is off by {} ms": "节点 {0} 的时钟偏差 {1} 毫秒",
@@ -93,7 +93,7 @@ const CHINESE = {
   "{} overlaps another sale of its SKU and shares no pool with it":
     "{0} 与同一 SKU 的另一场活动时间重叠，且未共用库存池",
   "{} has not reported": "{0} 尚未上报",
-  "Start it, or compare its name with `qiang raft status -o json`": "启动它，或用 `qiang raft status -o json` 核对名称",
+  "Start it, or compare its name with `qiang status -o json`": "启动它，或用 `qiang status -o json` 核对名称",
   "Start `qiang archive`, or the unit qiang-archive": "启动 `qiang archive` 或 qiang-archive 服务",
   "no archiver has reported a backup": "没有归档程序上报过备份",
   "the archive {} was complete {} s ago": "归档 {0} 在 {1} 秒前是完整的",

@@ -98,7 +98,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     }
     if let Some(host) = &args.remove_node {
         let next = format!(
-            "If `qiang raft status` still lists the node, run `qiang raft remove-node`. Then run `{install}`."
+            "If `qiang status` still lists the node, run `qiang raft remove-node`. Then run `{install}`."
         );
         return Ok((init::remove_node(dir, host)?, next));
     }

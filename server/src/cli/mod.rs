@@ -149,10 +149,10 @@ enum TopLevelCommand {
     Changes(changes::ChangesArgs),
     /// Print the audit trail: which token changed a promotion, an order or the cluster
     Audit(audit::AuditArgs),
-    /// Flows (each shard's records): follow, export, verify, rebuild
+    /// Flows (each shard's records): verify or replay the counters, print, export
     #[command(subcommand)]
     Flows(flows::FlowsCommand),
-    /// Deliver every flow to a database, a webhook or Kafka
+    /// Copy orders and their changes to a database, a webhook or Kafka
     Sink(sink::SinkArgs),
     /// Continuously archive the cluster to a directory, for point-in-time restore
     Archive(archive::ArchiveArgs),
@@ -161,12 +161,23 @@ enum TopLevelCommand {
     /// The cluster: nodes, leaders, recovery
     #[command(subcommand)]
     Raft(RaftCommand),
-    /// Show the cluster's nodes; the same as `qiang raft status`
-    #[command(after_help = "Example:\n  qiang status")]
+    /// Show nodes and Raft groups; exit code 6 on a lost quorum, a split brain or a diverged node
+    #[command(
+        after_help = "Example:\n  qiang status\n  qiang status --stale --server 127.0.0.1:7402\n  \
+        qiang status -o json\n\n\
+        COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
+        yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
+        There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
+        Warnings go to stderr. During an upgrade, a line there says whether a rollback is possible."
+    )]
     Status(raft::StatusArgs),
-    /// Save the state of the whole cluster to a file; the same as `qiang raft snapshot save`
-    #[command(after_help = "Example:\n  qiang backup backup.qiang\n  \
-        qiang restore backup.qiang --data-dir /var/lib/qiang-new --replace")]
+    /// Save the state of the whole cluster to a file
+    #[command(
+        after_help = "Example:\n  qiang backup backup.qiang\n  qiang backup backup.qiang --yes --server 127.0.0.1:7402\n\n\
+        The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds\n\
+        the state, not the flows. An existing file is replaced only after confirmation or with --yes. If it is a backup of\n\
+        another cluster, it is kept as FILE.CLUSTER_ID."
+    )]
     Backup(raft::SaveArgs),
     /// Access tokens: generate one, or show what one may do
     #[command(subcommand)]

@@ -32,7 +32,7 @@ pub(crate) enum OrderCommand {
         orders of one promotion are listed by position.")]
     List(ListOrdersArgs),
     /// Confirm that an order was paid
-    #[command(after_help = "Example:\n  qiang order confirm o-1\n  qiang order confirm o-1 A:2")]
+    #[command(after_help = "Example:\n  qiang order confirm o-1")]
     Confirm(ConfirmArgs),
     /// Change an order: release, exchange or add units, extend the reservation, or transfer it to
     /// another buyer
@@ -43,17 +43,16 @@ pub(crate) enum OrderCommand {
         All changes are applied atomically."
     )]
     Update(UpdateOrderArgs),
-    /// Cancel an order and release its units
+    /// Cancel (roll back) or refund an order, and release its units
     #[command(
-        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --no-restock\n\n\
+        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --no-restock\n  \
+        qiang order cancel o-1 --refund\n\n\
+        qiang only records a refund; your shop pays the buyer. `qiang order update` refunds single items.\n\
         A cancellation that arrives before its grab blocks that grab, if you list the promotions with --promotions."
     )]
     Cancel(CancelArgs),
-    /// Cancel an order even if it was paid; the same as `order cancel --refund`
-    #[command(
-        after_help = "Example:\n  qiang order refund o-1\n  qiang order update o-1 --keep case:0 --refund\n\n\
-        The second command refunds only one item. qiang records the refund; your shop pays the buyer."
-    )]
+    /// An older name of `qiang order cancel --refund`
+    #[command(hide = true, after_help = "Example:\n  qiang order refund o-1")]
     Refund(RefundArgs),
 }
 

@@ -32,15 +32,17 @@ use super::values::Prompt;
 
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "Example:\n  qiang promo create A --quantity 100 --per-pin 2\n  qiang promo list"
+    after_help = "Example:\n  qiang promo create A --quantity 100 --per-pin 2 --ends-at +1d\n  qiang promo list"
 )]
 pub(crate) enum PromoCommand {
     /// Create a promotion
-    #[command(after_help = "Example:\n  qiang promo create A --quantity 100\n  \
-        qiang promo create B --quantity 500 --per-pin 2 --per-ip 10 --starts-at +10m\n  \
-        qiang promo create C --like B --starts-at +24h --price 39.90 --original-price 59\n  \
+    #[command(
+        after_help = "Example:\n  qiang promo create A --quantity 100 --ends-at +1d\n  \
+        qiang promo create B --quantity 500 --per-pin 2 --per-ip 10 --starts-at +10m --ends-at +2h\n  \
+        qiang promo create C --like B --starts-at +24h --ends-at +26h --price 39.90 --original-price 59\n  \
         qiang promo create --file promotion.json\n\n\
-        Creation is idempotent: repeating it succeeds, but different terms under the same id are an error.")]
+        Creation is idempotent: repeating it succeeds, but different terms under the same id are an error."
+    )]
     Create(Box<CreateArgs>),
     /// Show one promotion
     #[command(after_help = "Example:\n  qiang promo get A")]
@@ -75,16 +77,16 @@ pub(crate) enum PromoCommand {
     VerifyDraw(verify_draw::VerifyDrawArgs),
     /// Create the promotions of a spreadsheet, or of a file of JSON
     #[command(
-        after_help = "Example:\n  qiang promo import sale.xlsx --time-zone Asia/Shanghai --dry-run\n  \
-        qiang promo import sale.csv --time-zone +08:00 --column quantity=C --ignore-column D\n  \
-        qiang promo import week46.xlsx --time-zone +08:00 --id-from sku,start --slots each\n  \
+        after_help = "Example:\n  qiang promo import sale.xlsx --plan sale --time-zone Asia/Shanghai --dry-run\n  \
+        qiang promo import sale.csv --plan sale --time-zone +08:00 --column quantity=C --ignore-column D\n  \
+        qiang promo import week46.xlsx --plan weekly --time-zone +08:00 --id-from sku,start --slots each\n  \
         qiang promo import promotions.ndjson\n\n\
         A spreadsheet needs the headings 活动编号 (promotion_id) and 数量 (quantity). `promo list -o csv` \
         prints all headings. A column that is not understood is not read, and causes a warning. In a \
         terminal, the command suggests a field for it. Scripts should pass --strict.\n\n\
         If any row of a spreadsheet is refused, nothing is created. In a JSON file, only the invalid \
         promotions are refused. In both cases the exit code is 1. It is safe to import a file again: \
-        existing promotions stay unchanged."
+        a plan applies only the cells that have changed."
     )]
     Import(Box<import::ImportArgs>),
     /// Delete a promotion permanently; its held orders remain until they are paid or expire

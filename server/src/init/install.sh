@@ -225,7 +225,7 @@ finish_founding() {
             say "the nodes found the cluster once all of them run. $again"
             return
         fi
-        ((SECONDS < deadline)) || die "the nodes have not founded the cluster; \`qiang raft status\` says why. $again"
+        ((SECONDS < deadline)) || die "the nodes have not founded the cluster; \`qiang status\` says why. $again"
         sleep 1
     done
     forbid_founding

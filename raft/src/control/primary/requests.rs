@@ -48,7 +48,7 @@ impl Admin {
                 response.await.map_err(|_| MetaResponse::Unknown)?
             }
         };
-        let why = "no primary data centre is waiting for a confirmation: see `qiang raft status`";
+        let why = "no primary data centre is waiting for a confirmation: see `qiang status`";
         let refused = || MetaResponse::Refused(why.to_owned());
         was_needed.then_some(()).ok_or_else(refused)
     }

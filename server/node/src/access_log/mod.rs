@@ -2,6 +2,10 @@
 //!
 //! Invariant: a line never contains a token, a pin or an IP address. Paths, queries and error
 //! details can contain these, so a line has only the route's name and the error code.
+//!
+//! Redis commands that read no data, such as `PING` and `AUTH`, have no line. In a transaction, a
+//! command gets its line when `EXEC` executes it. A request may have no line if its client
+//! disconnects before the response is ready.
 
 pub(crate) mod request_ids;
 pub(crate) mod request_trace;

@@ -2,6 +2,11 @@
 //! arrives. If it is the only item, the order is cancelled.
 //!
 //! Invariant: after a successful reply, a grab of this item and order id reserves nothing.
+//!
+//! The placeholder promotion for early rollbacks appears in lists and in the change feed, but ends
+//! immediately and never goes on sale. After such a rollback, a grab with that order id returns −7,
+//! until the rollback's retention ends. A real Redis returns −5 until the promotion exists. If you
+//! delete the placeholder, its rollbacks lose their minimum retention of one day.
 
 use qiang_api::Problem;
 use qiang_api::request::grab_body::parse_id_arg;

@@ -7,6 +7,16 @@
 //! - A series' later base backups are stored only once the segments have reached their position.
 //! - Only a usage error, a rejected token or a cluster that is too new for this binary stops the
 //!   archiver. It retries everything else.
+//!
+//! An idle cluster produces no segments. Instead, the archiver writes an empty file, an *idle
+//! mark*, once in ten intervals (`--interval`). Its name holds the time up to which the archive is
+//! complete. So `UNTIL` in `qiang archive verify` keeps advancing, and `--until` accepts those
+//! times.
+//!
+//! The archiver writes a mark only after a node has confirmed with the leader that the archive has
+//! the whole log. While the node is cut off or the cluster has no leader, `UNTIL` does not advance.
+//! To allow for clock skew, a mark's time is one second before the node's or the archiver's clock,
+//! whichever is earlier. After a split brain, the marks in the loser's series are ignored.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -4,6 +4,9 @@
 //! nothing if there is a gap or a damaged file, or if the archive does not cover the target. A
 //! series that lacks the sales of the previous series is restored only if `--series` names it. So
 //! is the end of a generation that has lost to another.
+//!
+//! If the target is a time and the archive has later changes, the first of them must also be in an
+//! intact segment. That change proves that no earlier change is missing.
 
 use std::path::{Path, PathBuf};
 

@@ -39,7 +39,7 @@ const FLOW_TYPES: [&str; 20] = [
 pub enum Feed {
     /// One event for each decision, as in GET /v1/changes
     Changes,
-    /// The records of each shard, as in GET /v1/flows
+    /// The older feed: the records of each shard, as in GET /v1/flows
     #[default]
     Flows,
 }

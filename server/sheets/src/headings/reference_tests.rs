@@ -11,7 +11,7 @@ use super::suggest::key;
 
 const PATH: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/spreadsheets.md"
+    "/../../docs/reference/spreadsheet-formats.md"
 );
 
 const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-sheets reference";

@@ -20,10 +20,10 @@ use super::restore::{self, NewNodeArgs, PurposeArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "Example:\n  qiang flows tail --follow\n  qiang flows verify\n  qiang flows rebuild --data-dir qiang-data"
+    after_help = "Example:\n  qiang flows verify\n  qiang flows rebuild --data-dir qiang-data"
 )]
 pub(crate) enum FlowsCommand {
-    /// Print flows, and optionally follow new ones
+    /// Print the stored flows; to follow a sale, use `qiang changes`
     #[command(
         after_help = "Example:\n  qiang flows tail\n  qiang flows tail --promotion A --follow\n  \
         qiang flows tail --shard 3 --after 1200 --limit 50 -o json\n\n\

@@ -62,7 +62,7 @@ pub(crate) struct ImportArgs {
     sheet: Option<String>,
     #[command(flatten)]
     mapping: MappingArgs,
-    /// Also update the promotions that exist, where a row differs from them
+    /// Update the promotions that exist, even over edits by hand; for a spreadsheet, use --plan
     ///
     /// The stock changes by the difference to the quantity that was imported before. An empty cell
     /// removes its term, and a term without a column stays as it is.

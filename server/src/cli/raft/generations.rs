@@ -1,4 +1,4 @@
-//! `qiang raft take-over`, and what `qiang raft status` says about other generations.
+//! `qiang raft take-over`, and what `qiang status` says about other generations.
 
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
@@ -129,7 +129,7 @@ pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
         (Some(_), Some(why)) => format!("this side does not sell, because {}", printable(why)),
         (Some(_), None) => format!(
             "node {node} at {address} belongs to a generation that has lost to this one, and sells \
-             nothing. Stop its nodes. `qiang raft status` there says how to export its orders"
+             nothing. Stop its nodes. `qiang status` there says how to export its orders"
         ),
         // An older binary reports the other side, but decides nothing.
         (None, _) => format!("node {node} at {address} has the same units. Stop one side"),

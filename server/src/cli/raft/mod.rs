@@ -37,19 +37,12 @@ use super::output::Output;
 
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "Example:\n  qiang raft status\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
+    after_help = "Example:\n  qiang raft wait\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
     qiang raft move-leaders --dc b"
 )]
 pub(crate) enum RaftCommand {
-    /// Show nodes and Raft groups; exit code 6 on a lost quorum, a split brain or a diverged node
-    #[command(
-        after_help = "Example:\n  qiang raft status\n  qiang raft status --stale --server 127.0.0.1:7402\n  \
-        qiang raft status -o json\n\n\
-        COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
-        yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
-        There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
-        Warnings go to stderr. During an upgrade, a line there says whether a rollback is possible."
-    )]
+    /// An older name of `qiang status`
+    #[command(hide = true, after_help = "Example:\n  qiang raft status")]
     Status(StatusArgs),
     /// Wait until every node is ready and has caught up, so that one of them can be restarted
     #[command(
@@ -119,7 +112,7 @@ pub(crate) enum RaftCommand {
     #[command(after_help = "Example:\n  qiang raft finalize-upgrade\n\n\
         It is refused unless every node responds and runs the new binary.")]
     FinalizeUpgrade,
-    /// Backups: save one, or verify one
+    /// Verify a file of `qiang backup`
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
 }
@@ -148,7 +141,7 @@ pub(crate) async fn run(command: RaftCommand, session: &mut Session) -> Result<(
         RaftCommand::FinalizeUpgrade => upgrade::finalize(session).await,
         RaftCommand::Snapshot(command) => snapshot::run(command, session).await,
     };
-    result.map_err(|failure| failure.with_outcome_advice("or check `qiang raft status`"))
+    result.map_err(|failure| failure.with_outcome_advice("or check `qiang status`"))
 }
 
 /// The revision of the desired state that contains the change.

@@ -1,4 +1,4 @@
-//! What `qiang raft status` says about sick nodes, and about sales that have stopped.
+//! What `qiang status` says about sick nodes, and about sales that have stopped.
 
 use qiang_api::reply::cluster_view::{ClusterView, NodeView, NotSellingView};
 use qiang_programs::program::Failure;

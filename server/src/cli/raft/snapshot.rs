@@ -26,15 +26,13 @@ use crate::cli::restore::{self, NewNodeArgs};
 
 #[derive(Debug, Subcommand)]
 #[command(
-    after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot status backup.qiang"
+    after_help = "Example:\n  qiang backup backup.qiang\n  qiang raft snapshot status backup.qiang"
 )]
 pub(crate) enum SnapshotCommand {
-    /// Save the state of the whole cluster to a file
+    /// An older name of `qiang backup`
     #[command(
-        after_help = "Example:\n  qiang raft snapshot save backup.qiang\n  qiang raft snapshot save backup.qiang --yes --server 127.0.0.1:7402\n\n\
-        The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds\n\
-        the state, not the flows. An existing file is replaced only after confirmation or with --yes. If it is a backup of\n\
-        another cluster, it is kept as FILE.CLUSTER_ID."
+        hide = true,
+        after_help = "Example:\n  qiang raft snapshot save backup.qiang"
     )]
     Save(SaveArgs),
     /// Verify a backup file and show its contents; exit code 6 if it is damaged or truncated

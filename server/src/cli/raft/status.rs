@@ -1,4 +1,4 @@
-//! `qiang raft status`: prints one row per node, including unreachable nodes.
+//! `qiang status`: prints one row per node, including unreachable nodes.
 
 use clap::Args;
 use jiff::Timestamp;
@@ -38,7 +38,7 @@ const COLUMNS: [&str; 10] = [
 pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     let path = if args.stale {
-        client.require_one_node("qiang raft status --stale")?;
+        client.require_one_node("qiang status --stale")?;
         "/v1/cluster?local=true"
     } else {
         "/v1/cluster"

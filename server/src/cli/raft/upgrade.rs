@@ -1,4 +1,4 @@
-//! `qiang raft finalize-upgrade`, and the line of `qiang raft status` about a rollback.
+//! `qiang raft finalize-upgrade`, and the line of `qiang status` about a rollback.
 
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_programs::program::Failure;

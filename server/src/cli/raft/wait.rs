@@ -69,7 +69,7 @@ pub(super) async fn wait(
 fn lost_contact(failure: &Failure) -> String {
     format!(
         "cannot follow the change: {failure}. It is committed and the cluster continues it. Retrying for up to {} s; \
-         `qiang raft status --server` with another node shows its progress",
+         `qiang status --server` with another node shows its progress",
         STALL_TIMEOUT.as_secs()
     )
 }
@@ -79,7 +79,7 @@ fn stuck(reached: Option<String>, trouble: Option<Failure>) -> String {
     let trouble = trouble.map_or_else(String::new, |failure| format!("; last error: {failure}"));
     format!(
         "{reached}, and no progress for {} s{trouble}. The change is committed and the cluster continues it; \
-         `qiang raft status` shows its progress",
+         `qiang status` shows its progress",
         STALL_TIMEOUT.as_secs()
     )
 }

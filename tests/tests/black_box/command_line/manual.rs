@@ -128,18 +128,15 @@ impl Sandbox {
 fn the_api_examples_work_as_printed() {
     for page in [
         "reference/grabs.md",
-        "reference/batches.md",
         "reference/orders.md",
-        "reference/order-changes.md",
-        "reference/checkout.md",
+        "reference/carts.md",
         "reference/erasure.md",
         "reference/promotions.md",
         "reference/availability.md",
         "reference/timeline.md",
-        "reference/spreadsheets.md",
+        "reference/spreadsheet-formats.md",
         "reference/changes.md",
-        "reference/flows.md",
-        "reference/events.md",
+        "reference/older.md",
         "reference/audit.md",
     ] {
         Sandbox::new().run_examples(page);
@@ -180,7 +177,6 @@ fn the_cluster_api_examples_work_as_printed() {
         "reference/cluster.md",
         "reference/metrics.md",
         "reference/archive.md",
-        "reference/sinks.md",
         "reference/cluster-changes.md#Preview a rebalance",
         "reference/cluster-changes.md#Finalize an upgrade",
         "reference/cluster-changes.md#Add a node",

@@ -18,7 +18,7 @@ const MEMORY_PERCENT_MAX: u64 = 75;
 /// As in the alert `QiangDiskFills`.
 const FREE_BYTES_MIN: u64 = 5 << 30;
 
-const SEE_STATUS: &str = "Run `qiang raft status` for the cause";
+const SEE_STATUS: &str = "Run `qiang status` for the cause";
 
 /// The nodes that belong to the cluster and have responded.
 fn reachable(view: &ClusterView) -> impl Iterator<Item = &NodeView> {
@@ -32,10 +32,7 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         // Every other finding follows from this one.
         let address = &winner.peer_address;
         let detail = format!("split brain: the generation at {address} sells instead");
-        found.fail(
-            detail,
-            "Run `qiang raft status`, which says how to resolve it",
-        );
+        found.fail(detail, "Run `qiang status`, which says how to resolve it");
         return found.into_check("nodes", "");
     }
     if let Some(other) = &view.second_life {
@@ -163,7 +160,7 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
     };
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
     if !view.nodes.iter().any(|node| node.dc == dc) {
-        let remedy = "Name a data centre that `qiang raft status` lists";
+        let remedy = "Name a data centre that `qiang status` lists";
         found.fail(format!("no node is in data centre {dc}"), remedy);
     } else if leader.dc != dc {
         found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));

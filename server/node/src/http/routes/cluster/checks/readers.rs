@@ -37,7 +37,7 @@ fn named<'a>(
             Some(reader) => readers.push(reader),
             None => found.fail(
                 format!("{name} has not reported"),
-                "Start it, or compare its name with `qiang raft status -o json`",
+                "Start it, or compare its name with `qiang status -o json`",
             ),
         }
     }
