@@ -144,12 +144,14 @@ def agrees(paid: Paid, order: Json) -> bool:
 
 def repair(qiang: Cluster, order_id: str, paid: Paid) -> str:
     confirm = (f"/v1/orders/{quote(order_id, safe='')}/confirm", {"items": paid.lines})
+    grab: Json = {"order_id": order_id, "pin": paid.pin, "ip": paid.ip, "channel": paid.channel}
+    grab |= {"items": paid.lines, "replace": True, "revision": time.time_ns() // 1000}
+    if paid.keys:
+        # A confirm cannot name the keys that paid. If this grab is refused, the order keeps those that it has.
+        grab["keys"] = paid.keys
+        qiang.call("/v1/grabs", grab)
     code = qiang.call(*confirm).get("code")
     if code in ("order_not_found", "not_held", "price_changed", "order_returned"):
-        grab: Json = {"order_id": order_id, "pin": paid.pin, "ip": paid.ip, "channel": paid.channel}
-        grab |= {"items": paid.lines, "replace": True, "revision": time.time_ns() // 1000}
-        if paid.keys:
-            grab["keys"] = paid.keys
         code = qiang.call("/v1/grabs", grab).get("code") or qiang.call(*confirm).get("code")
     return f"refused: {code}" if code else "repaired"
 

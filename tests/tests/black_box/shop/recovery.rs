@@ -56,3 +56,27 @@ fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
     with_url.arg(format!("http://{}", node.http_address()));
     assert_eq!(run(with_url.arg("--repair").arg(&file)).stdout, listed);
 }
+
+#[test]
+fn a_repaired_order_counts_for_the_card_that_paid() {
+    if !succeeds("python3", &["--version"]) {
+        return skip_missing("python3-venv");
+    }
+    let node = Node::start();
+    let limits = json!({"per_key": {"card": 1}});
+    node.promotion("watch").with("limits", limits).create();
+    let grab = |id: &str, card: &str| {
+        let grab = node.grab(id, id).of("watch", 1).replace(1);
+        grab.with("keys", json!({"card": card}))
+    };
+    grab("o-1", "o-1").granted();
+    let file = node.scratch("paid.csv");
+    let paid = "order_id,pin,ip,channel,promotion_id,quantity,total_cents,currency,key:card\n\
+                o-1,o-1,203.0.113.1,web,watch,1,,,good\n";
+    std::fs::write(&file, paid).expect("a file");
+    let mut command = Command::new(format!("{ROOT}/examples/recovery/recover.py"));
+    command.arg(format!("http://{}", node.http_address()));
+    let run = run(command.arg("--repair").arg(&file));
+    assert_eq!(run.stdout, "o-1: repaired\nOrders that differ: 0\n");
+    grab("o-2", "good").refused(409, "key_limit");
+}
