@@ -29,6 +29,7 @@ const ROW_GROUPS: [&str; 5] = ["cluster", "cpu", "sale", "sql", "instructions"];
   qiang-load compare --quick               shorter runs: about twenty minutes
   qiang-load compare --only grabs-64 --only batch --rounds 3
   qiang-load compare --only cluster        the rows with four nodes
+  qiang-load compare --only headline --rounds 3 --duration-s 60
   qiang-load compare --only cpu --skip Redis
   qiang-load compare --only sale           the rows with TLS, confirms and reads
   qiang-load compare --only sale --only opening --preload 2000000

@@ -41,6 +41,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(10);
   qiang-load run spread --rate 20000 --html report.html  open loop at a fixed request rate
   qiang-load run cart --target 127.0.0.1:7400 --target 127.0.0.1:7401 --count 100000
   qiang-load run rush --target 127.0.0.1:7400 --target 127.0.0.1:7401 --rate 20000
+  qiang-load run purchase --batch 16                     reserves and settles, 16 in each request
   qiang-load run stampede --count 1000000 -o json
   qiang-load run opening --preload 2000000               the start of a sale on a full node
   qiang-load run checkout --pipeline 16 --target https://node-1:7400 --ca authority.pem --token @admin.tokens
@@ -107,9 +108,9 @@ pub(super) struct RunArgs {
     /// Units of each promotion; the default depends on the workload
     #[arg(long, value_name = "UNITS", value_parser = clap::value_parser!(u32).range(1..=QUANTITY_MAX))]
     quantity: Option<u32>,
-    /// Grabs per request in the workloads `batch` and `library`
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=BATCH_MAX))]
-    batch: u32,
+    /// Orders per request. Default: 1000 for `batch` and `library`; 1 for `purchase`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=BATCH_MAX))]
+    batch: Option<u32>,
     /// Items per order in the `cart` workload. Default: 2 to 5
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=CART_ITEMS_MAX))]
     items: Option<u32>,
@@ -194,7 +195,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     let mut workload = Workload::new(args.workload, args.seed);
     workload.promotions = args.promotions.unwrap_or(workload.promotions);
     workload.quantity = args.quantity.unwrap_or(workload.quantity);
-    workload.batch = args.batch;
+    workload.batch = args.batch.unwrap_or(workload.batch);
     if let Some(items) = args.items {
         workload.cart_items = (items, items);
     }
@@ -210,6 +211,11 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     let connections = args.connections.unwrap_or(args.workload.connections());
     let targets = if args.redis.is_empty() {
         &args.targets
+    } else if args.workload == WorkloadKind::Purchase {
+        return Err(LoadTestError::Usage(
+            "the Redis protocol has no reserve or settle: omit --redis, or run `confirm`"
+                .to_owned(),
+        ));
     } else if args.workload.sends_batches() {
         return Err(LoadTestError::Usage(
             "the Redis protocol has no batches: omit --redis, or run `spread` with --pipeline"

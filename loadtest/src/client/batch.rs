@@ -1,6 +1,6 @@
 //! Parses the response to a batch in one pass.
 //!
-//! It checks that there is one result per grab, and that each success names the order at the same
+//! It checks that there is one result per order, and that each success names the order at the same
 //! position in the request.
 //!
 //! A full JSON parse would cost the generator more CPU than a grab costs the server, so this only
@@ -20,6 +20,7 @@ const STATUS_DIGITS: usize = 3;
 pub(super) fn read_batch(
     body: &[u8],
     count: u32,
+    has_settles: bool,
     expected: impl Fn(usize, &mut Vec<u8>),
     fields: &FieldFinder,
     responses: &mut Vec<ResponseStatus>,
@@ -37,26 +38,29 @@ pub(super) fn read_batch(
             .ok_or_else(|| {
                 BadResponse("the status of a batch result is not a number".to_owned())
             })?;
-        let code = if status == 200 {
+        let response = if status == 200 {
             order.clear();
             expected(index, &mut order);
-            if !starts_with_id(rest, GRANT, &order) {
+            let response = if has_settles {
+                fields.settlement(rest, &order)
+            } else {
+                let is_named = starts_with_id(rest, GRANT, &order);
+                is_named.then(|| ResponseStatus::new(status, fields.grant(rest)))
+            };
+            response.ok_or_else(|| {
                 let order = String::from_utf8_lossy(&order);
-                return Err(BadResponse(format!(
-                    "result {index} does not name order {order}"
-                )));
-            }
-            fields.grant(rest)
+                BadResponse(format!("result {index} does not name order {order}"))
+            })?
         } else {
-            fields.code(rest)
+            ResponseStatus::new(status, fields.code(rest))
         };
-        responses.push(ResponseStatus::new(status, code));
+        responses.push(response);
         index += 1;
     }
     if index == count as usize {
         Ok(())
     } else {
-        Err(BadResponse(format!("{index} results for {count} grabs")))
+        Err(BadResponse(format!("{index} results for {count} orders")))
     }
 }
 
@@ -69,7 +73,15 @@ mod tests {
         let expected =
             |index: usize, out: &mut Vec<u8>| out.extend_from_slice(format!("o{index}").as_bytes());
         let fields = FieldFinder::default();
-        read_batch(body.as_bytes(), count, expected, &fields, &mut responses)?;
+        let has_settles = body.contains("unsold");
+        read_batch(
+            body.as_bytes(),
+            count,
+            has_settles,
+            expected,
+            &fields,
+            &mut responses,
+        )?;
         let text = responses.iter().map(|a| (a.status, a.code.as_str()));
         Ok(text.collect())
     }
@@ -88,6 +100,19 @@ mod tests {
         assert!(error.to_string().contains("order o2"), "{error}");
         let error = read(&BODY.replace("\"o2\"", "\"o22\""), 3).unwrap_err();
         assert!(error.to_string().contains("order o2"), "{error}");
+    }
+
+    #[test]
+    fn a_settle_succeeds_only_if_it_sold_everything_of_its_order() {
+        let sold = r#"{"results":[{"status":200,"sold":[{}],"unsold":[],"order":{"order_id":"o0","state":"confirmed"}}]}"#;
+        assert_eq!(read(sold, 1), Ok(vec![(200, "ok")]));
+        for wrong in [
+            sold.replace("[]", "[{}]"),
+            sold.replace("confirmed", "held"),
+        ] {
+            assert_eq!(read(&wrong, 1), Ok(vec![(409, "unsold")]));
+        }
+        assert!(read(&sold.replace("o0", "o1"), 1).is_err());
     }
 
     #[test]

@@ -61,7 +61,9 @@ impl BodyReader {
                 let response = ResponseStatus::new(200, ResponseCode::OK);
                 (PROMOTION, "promotion", response)
             }
-            LoadStep::Batch { .. } => unreachable!("a batch has its own reader"),
+            LoadStep::Batch { .. } | LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
+                unreachable!("a batch has its own reader")
+            }
         };
         if self.checks_ids && !starts_with_id(body, start, &self.id) {
             return Err(self.mismatch(expected, body));

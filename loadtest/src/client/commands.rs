@@ -71,7 +71,9 @@ impl Codec for CommandCodec {
                 push_promotion(promotion, out);
             }
             LoadStep::ReadPromotion { promotion } => push_stock_read(run, promotion, out),
-            LoadStep::Batch { .. } => unreachable!("the command line refuses batches with --redis"),
+            LoadStep::Batch { .. } | LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
+                unreachable!("the command line refuses batches with --redis")
+            }
         }
     }
 

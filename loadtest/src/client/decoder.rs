@@ -53,7 +53,15 @@ impl HttpDecoder {
                 self.run.push_order(order, out);
             };
             let count = step.responses() as u32;
-            read_batch(body, count, expected, &self.bodies.fields, responses)?;
+            let has_settles = matches!(step, LoadStep::Settle { .. });
+            read_batch(
+                body,
+                count,
+                has_settles,
+                expected,
+                &self.bodies.fields,
+                responses,
+            )?;
         } else {
             responses.push(self.bodies.read(step, body)?);
         }

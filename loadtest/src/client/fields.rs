@@ -4,7 +4,7 @@
 
 use memchr::memmem::Finder;
 
-use super::{OrderState, ResponseCode};
+use super::{OrderState, ResponseCode, ResponseStatus};
 
 /// Searchers for the field names. They are built once, because building costs more than a search.
 #[derive(Debug)]
@@ -12,6 +12,8 @@ pub(super) struct FieldFinder {
     code: Finder<'static>,
     replayed: Finder<'static>,
     state: Finder<'static>,
+    order: Finder<'static>,
+    nothing_unsold: Finder<'static>,
     pub(super) status: Finder<'static>,
 }
 
@@ -21,6 +23,8 @@ impl Default for FieldFinder {
             code: Finder::new(b"\"code\":\""),
             replayed: Finder::new(b"\"replayed\":true"),
             state: Finder::new(b"\"state\":\""),
+            order: Finder::new(b"\"order_id\":\""),
+            nothing_unsold: Finder::new(b"\"unsold\":[]"),
             status: Finder::new(b"\"status\":"),
         }
     }
@@ -44,6 +48,20 @@ impl FieldFinder {
         } else {
             ResponseCode::GRANTED
         }
+    }
+
+    /// The result of a settle with status 200, or `None` if it does not show the order `id`. Unsold
+    /// units count as a refusal, because the load pays only for units that it holds.
+    pub(super) fn settlement(&self, body: &[u8], id: &[u8]) -> Option<ResponseStatus> {
+        let order = &body[self.order.find(body)?..];
+        let state = self.state(order)?;
+        let is_sold = state == OrderState::Confirmed && self.nothing_unsold.find(body).is_some();
+        let response = if is_sold {
+            ResponseStatus::of_order(state)
+        } else {
+            ResponseStatus::new(409, ResponseCode::UNSOLD)
+        };
+        starts_with_id(order, self.order.needle(), id).then_some(response)
     }
 
     /// The `state` field of an order.

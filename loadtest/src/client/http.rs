@@ -151,6 +151,9 @@ impl Codec for HttpCodec {
                     out.push(b'}');
                 },
             ),
+            LoadStep::Reserve { .. } | LoadStep::Settle { .. } => {
+                unreachable!("`purchase` imitates the client libraries")
+            }
             LoadStep::ReadPromotion { promotion } => {
                 out.extend_from_slice(b"GET /v1/promotions/");
                 self.run.push_promotion(promotion, out);

@@ -1,11 +1,12 @@
-//! Encodes requests as the client libraries do: grabs go to `/v1/batch`, and a promotion is read
-//! through `/v1/availability`.
+//! Encodes requests as the client libraries do: grabs, reserves and settles go to `/v1/batch`, and
+//! a promotion is read through `/v1/availability`.
 //!
 //! Invariant: a request has the headers and fields of the Java client, in the same order. Only the
 //! name in `User-Agent` differs.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use hyper::header::HeaderValue;
 
@@ -13,7 +14,7 @@ use super::decoder::HttpDecoder;
 use super::{BadResponse, Codec, ResponseStatus};
 use crate::ids::{RunId, push_ip, push_number, push_pin};
 use crate::rng::SeededRng;
-use crate::workload::{LoadStep, Workload};
+use crate::workload::{CURRENCY, LoadStep, OrderRange, PRICE_CENTS, Workload};
 
 const USER_AGENT: &str = concat!("qiang-load/", env!("CARGO_PKG_VERSION"));
 
@@ -31,8 +32,8 @@ pub struct LibraryCodec {
 }
 
 impl LibraryCodec {
-    /// Creates a codec for the node at `host`. The workload must send only grabs and promotion
-    /// reads.
+    /// Creates a codec for the node at `host`. The workload must send no confirms, cancels or
+    /// order lookups.
     pub fn new(
         run: RunId,
         workload: Arc<Workload>,
@@ -77,6 +78,42 @@ impl LibraryCodec {
         body.extend_from_slice(b"]}");
     }
 
+    /// Writes a batch of reserves if there is a revision, and otherwise of settles.
+    fn write_purchases(&mut self, orders: OrderRange, mut revision: Option<u64>) {
+        let body = &mut self.body;
+        body.extend_from_slice(b"{\"requests\":[");
+        for order in orders.numbers() {
+            let item = self.workload.items(order)[0];
+            body.extend_from_slice(match revision {
+                Some(_) => b"{\"grab\":{\"order_id\":\"",
+                None => b"{\"settle\":{\"order_id\":\"",
+            });
+            self.run.push_order(order, body);
+            body.extend_from_slice(b"\",\"items\":[{\"promotion_id\":\"");
+            self.run.push_promotion(item.promotion, body);
+            body.extend_from_slice(b"\",\"quantity\":");
+            push_number(u64::from(item.quantity), body);
+            body.extend_from_slice(b",\"total_cents\":");
+            push_number(u64::from(item.quantity) * PRICE_CENTS, body);
+            body.extend_from_slice(b",\"currency\":\"");
+            body.extend_from_slice(CURRENCY.as_bytes());
+            body.extend_from_slice(b"\"}]");
+            if let Some(revision) = &mut revision {
+                body.extend_from_slice(b",\"pin\":\"");
+                push_pin(order, body);
+                body.extend_from_slice(b"\",\"ip\":\"");
+                push_ip(self.workload.ip(order), body);
+                body.extend_from_slice(b"\",\"channel\":\"app\",\"replace\":true,\"revision\":");
+                push_number(*revision, body);
+                *revision += 1;
+            }
+            body.extend_from_slice(b"}},");
+        }
+        // Remove the last comma.
+        body.pop();
+        body.extend_from_slice(b"]}");
+    }
+
     /// Appends 32 random hexadecimal digits.
     fn push_request_id(&mut self, out: &mut Vec<u8>) {
         for _ in 0..2 {
@@ -99,8 +136,17 @@ impl Codec for LibraryCodec {
                 out.extend_from_slice(b"POST /v1/batch");
                 self.write_batch(step);
             }
+            LoadStep::Reserve { orders } => {
+                out.extend_from_slice(b"POST /v1/batch");
+                let now_us = UNIX_EPOCH.elapsed().map_or(1, |now| now.as_micros() as u64);
+                self.write_purchases(orders, Some(now_us));
+            }
+            LoadStep::Settle { orders, .. } => {
+                out.extend_from_slice(b"POST /v1/batch");
+                self.write_purchases(orders, None);
+            }
             LoadStep::Confirm { .. } | LoadStep::Cancel { .. } | LoadStep::ReadOrder { .. } => {
-                unreachable!("`rush` and `library` send only grabs and promotion reads")
+                unreachable!("no workload that imitates the libraries sends this request")
             }
         }
         out.extend_from_slice(b" HTTP/1.1\r\nContent-Length: ");
@@ -149,6 +195,21 @@ mod tests {
         );
         let read = LoadStep::ReadPromotion { promotion: 0 };
         assert_eq!(request(&read, Some(&token)), expected);
+    }
+
+    #[test]
+    fn a_reserve_and_a_settle_state_the_same_priced_line() {
+        let orders = OrderRange {
+            first: 7,
+            count: 1,
+            stride: 1,
+        };
+        let order = r#""order_id":"RUN-7","items":[{"promotion_id":"RUN-p0","quantity":1,"total_cents":100,"currency":"CNY"}]"#;
+        let reserve = request(&LoadStep::Reserve { orders }, None);
+        assert!(reserve.contains(&format!(r#"[{{"grab":{{{order},"pin":"b7","#)));
+        assert!(reserve.contains(r#","replace":true,"revision":"#));
+        let settle = request(&LoadStep::Settle { orders, retries: 0 }, None);
+        assert!(settle.ends_with(&format!(r#"[{{"settle":{{{order}}}}}]}}"#)));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 /// The codes that are counted under their own name. The search is linear, so the most frequent come
 /// first.
-const NAMES: [&str; 45] = [
+const NAMES: [&str; 46] = [
     "granted",
     "sold_out",
     "replayed",
@@ -49,6 +49,7 @@ const NAMES: [&str; 45] = [
     "disk_full",
     "redis_error",
     "other",
+    "unsold",
 ];
 
 /// The number of known codes.
@@ -75,6 +76,8 @@ impl ResponseCode {
     pub const REDIS_ERROR: ResponseCode = ResponseCode(43);
     /// A code that is not in the list of known codes.
     pub const OTHER: ResponseCode = ResponseCode(44);
+    /// A settle did not sell all paid units.
+    pub const UNSOLD: ResponseCode = ResponseCode(45);
 
     /// Looks up a code by name.
     pub fn of(name: &[u8]) -> Self {
@@ -181,17 +184,23 @@ impl ResponseStatus {
         self.status == 0 || (self.status >= 500 && self.code != ResponseCode::of(b"unavailable"))
     }
 
+    /// Whether a retry may get a result.
+    pub fn is_temporary(self) -> bool {
+        matches!(self.status, 0 | 429 | 500..)
+    }
+
     /// Whether the response implies that the order does not exist. An order that was granted must
     /// never get such a response. Refusals for the promotion's state, channel or rate limit are not
     /// included, because the server checks those before it looks up the order.
     pub fn denies_order(self) -> bool {
-        const DENIALS: [&str; 6] = [
+        const DENIALS: [&str; 7] = [
             "sold_out",
             "pin_limit",
             "ip_limit",
             "order_limit",
             "order_mismatch",
             "order_not_found",
+            "unsold",
         ];
         !self.is_success() && DENIALS.contains(&self.code.as_str())
     }
@@ -212,6 +221,7 @@ mod tests {
             (ResponseCode::NOT_REPLICATED, "not_replicated"),
             (ResponseCode::REDIS_ERROR, "redis_error"),
             (ResponseCode::OTHER, "other"),
+            (ResponseCode::UNSOLD, "unsold"),
         ] {
             assert_eq!(
                 (code.as_str(), ResponseCode::of(name.as_bytes())),

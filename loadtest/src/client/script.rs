@@ -5,6 +5,7 @@
 //!
 //! Grabs are pipelined in groups, called rounds. If Redis has replicas, each round ends with a
 //! `WAIT` command. The codec reports it if too few replicas acknowledge the round.
+//! A batch of reserves or settles is one pipeline, which has no result before its `WAIT` has one.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,7 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::resp::{RespReply, push_bulk, push_header, push_key, push_stock_read, push_written};
 use super::{BadResponse, Codec, OrderState, ResponseCode, ResponseStatus};
 use crate::ids::{RunId, push_ip, push_number, push_pin};
-use crate::workload::{LoadStep, Workload};
+use crate::workload::{LoadStep, PAYMENT_MS, Workload};
 
 /// The rate limit, per-pin limit and per-IP limit. As in qiang's promotions, they are so high that
 /// the checks run but never fail.
@@ -31,8 +32,10 @@ pub enum RedisScript {
     /// `q_min.lua`, which uses one hash and the fewest calls.
     Minimal,
     /// `q3.lua`, which checks only the order id, the pin and the stock. It is the only script with
-    /// confirms, cancels and order lookups.
+    /// cancels and order lookups.
     ThreeCommands,
+    /// `hold.lua`, which is `q3.lua` with a deadline, for purchases.
+    Hold,
 }
 
 /// The SHA-1 digests of the scripts that a server has loaded.
@@ -42,7 +45,7 @@ pub struct LoadedScripts {
     pub script: RedisScript,
     /// The digest of that script.
     pub grab: String,
-    /// The digest of `q3_confirm.lua`. Empty unless the script is `q3.lua`.
+    /// The digest of `q3_confirm.lua` or `hold_confirm.lua`. Empty for the other scripts.
     pub confirm: String,
     /// The digest of `q3_cancel.lua`. Empty unless the script is `q3.lua`.
     pub cancel: String,
@@ -92,7 +95,7 @@ pub struct ScriptCodec {
     /// The numbers of grabs sent and replies received in the current round.
     sent: usize,
     received: usize,
-    /// The cached Unix time, which `q_min.lua` takes as an argument.
+    /// The cached Unix time, for the arguments of `q_min.lua` and `hold.lua`.
     seconds: u64,
     /// Commands left until the cached time is refreshed.
     commands_until_refresh: u32,
@@ -111,6 +114,11 @@ impl ScriptCodec {
             RedisScript::Full => (b"SPIR", 7, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
             RedisScript::Minimal => (b"S", 8, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
             RedisScript::ThreeCommands => (b"SPR", 4, &[PIN_LIMIT]),
+            RedisScript::Hold => (b"SPRD", 5, &[PIN_LIMIT]),
+        };
+        let confirm_keys: &[u8] = match scripts.script {
+            RedisScript::Hold => b"RD",
+            _ => b"R",
         };
         let mut limits = Vec::new();
         for value in values {
@@ -121,7 +129,7 @@ impl ScriptCodec {
             workload,
             script: scripts.script,
             grab: ScriptCall::new(&scripts.grab, keys, arguments),
-            confirm: ScriptCall::new(&scripts.confirm, b"R", 1),
+            confirm: ScriptCall::new(&scripts.confirm, confirm_keys, 1),
             cancel: ScriptCall::new(&scripts.cancel, b"SPR", 1),
             limits,
             replicas,
@@ -151,7 +159,7 @@ impl ScriptCodec {
             prefix(b"p:", out);
             push_pin(order, out);
         });
-        if self.script != RedisScript::ThreeCommands {
+        if matches!(self.script, RedisScript::Full | RedisScript::Minimal) {
             push_written(out, |out| {
                 prefix(b"i:", out);
                 push_ip(self.workload.ip(order), out);
@@ -161,6 +169,8 @@ impl ScriptCodec {
         out.extend_from_slice(&self.limits);
         if is_minimal {
             push_written(out, |out| push_number(self.now(), out));
+        } else if self.script == RedisScript::Hold {
+            push_written(out, |out| push_number(self.now() + PAYMENT_MS / 1000, out));
         }
     }
 
@@ -183,6 +193,18 @@ impl Codec for ScriptCodec {
             LoadStep::Confirm { order, promotion } => {
                 self.confirm.push(run, promotion, out);
                 push_written(out, |out| run.push_order(order, out));
+            }
+            LoadStep::Reserve { orders } => {
+                for order in orders.numbers() {
+                    self.push_grab(order, out);
+                }
+            }
+            LoadStep::Settle { orders, .. } => {
+                for order in orders.numbers() {
+                    self.confirm
+                        .push(run, self.workload.items(order)[0].promotion, out);
+                    push_written(out, |out| run.push_order(order, out));
+                }
             }
             LoadStep::Cancel { order, item, .. } => {
                 self.cancel.push(run, item.promotion, out);
@@ -212,26 +234,34 @@ impl Codec for ScriptCodec {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let Some((reply, mut end)) = RespReply::parse(input)? else {
-            return Ok(None);
-        };
-        let mut response = status_of(step, reply)
-            .ok_or_else(|| BadResponse(format!("{reply:?} is no reply to {step:?}")))?;
+        let (first, mut end) = (responses.len(), 0);
+        for _ in 0..step.responses() {
+            let Some((reply, length)) = RespReply::parse(&input[end..])? else {
+                responses.truncate(first);
+                return Ok(None);
+            };
+            let response = status_of(step, reply)
+                .ok_or_else(|| BadResponse(format!("{reply:?} is no reply to {step:?}")))?;
+            responses.push(response);
+            end += length;
+        }
         if let Some(wanted) = self.replicas {
             if self.received + 1 == self.round {
                 let Some((waited, length)) = RespReply::parse(&input[end..])? else {
+                    responses.truncate(first);
                     return Ok(None);
                 };
                 end += length;
                 let is_replicated =
                     matches!(waited, RespReply::Integer(have) if have >= wanted.cast_signed());
-                if response.is_success() && !is_replicated {
-                    response = ResponseStatus::new(504, ResponseCode::NOT_REPLICATED);
+                for response in &mut responses[first..] {
+                    if response.is_success() && !is_replicated {
+                        *response = ResponseStatus::new(504, ResponseCode::NOT_REPLICATED);
+                    }
                 }
             }
             self.received = (self.received + 1) % self.round;
         }
-        responses.push(response);
         Ok(Some(end))
     }
 }
@@ -241,10 +271,14 @@ fn status_of(step: &LoadStep, reply: RespReply<'_>) -> Option<ResponseStatus> {
     let refused = |status, code: &[u8]| ResponseStatus::new(status, ResponseCode::of(code));
     Some(match (step, reply) {
         (_, RespReply::Error(message)) => ResponseStatus::of_redis_error(message),
-        (LoadStep::Grab { .. } | LoadStep::Repeat { .. }, RespReply::Integer(1)) => {
-            ResponseStatus::new(200, ResponseCode::GRANTED)
-        }
-        (LoadStep::Confirm { .. } | LoadStep::Cancel { .. }, RespReply::Integer(1))
+        (
+            LoadStep::Grab { .. } | LoadStep::Repeat { .. } | LoadStep::Reserve { .. },
+            RespReply::Integer(1),
+        ) => ResponseStatus::new(200, ResponseCode::GRANTED),
+        (
+            LoadStep::Confirm { .. } | LoadStep::Cancel { .. } | LoadStep::Settle { .. },
+            RespReply::Integer(1),
+        )
         | (LoadStep::ReadPromotion { .. }, RespReply::Bulk(_)) => {
             ResponseStatus::new(200, ResponseCode::OK)
         }

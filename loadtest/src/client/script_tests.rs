@@ -1,6 +1,6 @@
 use super::*;
 use crate::client::resp::parts;
-use crate::workload::WorkloadKind;
+use crate::workload::{OrderRange, WorkloadKind};
 
 fn resp(script: RedisScript, replicas: Option<u64>) -> ScriptCodec {
     let workload = Arc::new(Workload::new(WorkloadKind::Hot, 1));
@@ -50,6 +50,27 @@ fn a_replicated_grab_needs_its_replicas() {
     assert_eq!(read(b":1\r\n"), (Ok(None), None));
     let error = read(b"-NOSCRIPT no\r\n:0\r\n");
     assert_eq!(error, (Ok(Some(18)), Some("redis_error")));
+}
+
+#[test]
+fn a_batch_of_reserves_has_no_result_before_its_replicas_have_it() {
+    let mut resp = resp(RedisScript::Hold, Some(2));
+    let orders = OrderRange {
+        first: 0,
+        count: 2,
+        stride: 1,
+    };
+    let (step, mut out) = (LoadStep::Reserve { orders }, Vec::new());
+    resp.encode(&step, &mut out);
+    assert_eq!(parts(&out)[24..], ["WAIT", "2", "5000"]);
+    let mut read = |input: &[u8]| -> Vec<&str> {
+        let mut responses = Vec::new();
+        resp.decode(&step, input, &mut responses).unwrap();
+        responses.iter().map(|one| one.code.as_str()).collect()
+    };
+    assert!(read(b":1\r\n:1\r\n").is_empty());
+    assert_eq!(read(b":1\r\n:-4\r\n:2\r\n"), ["granted", "sold_out"]);
+    assert_eq!(read(b":1\r\n:1\r\n:1\r\n"), ["not_replicated"; 2]);
 }
 
 #[test]

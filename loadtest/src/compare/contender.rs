@@ -127,7 +127,7 @@ impl Contender {
                 }
             }
             Contender::TwoSites => {
-                nodes = start_in_two_sites(&mut servers, env, qiang)?;
+                nodes = start_in_two_sites(&mut servers, env, qiang, &secrets)?;
                 vec![nodes[0].address().clone()]
             }
             Contender::Redis(settings) => {

@@ -5,9 +5,11 @@ use serde::Serialize;
 
 use super::disk::DiskLatency;
 use super::running::Sample;
+use super::snapshots::SnapshotTimes;
 use crate::client::ResponseCode;
 use crate::opening::OpeningSummary;
 use crate::run::{ServerUsage, rate};
+use crate::workload::WorkloadKind;
 
 /// The figures of one measurement.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -15,8 +17,10 @@ pub struct Figures {
     /// The main result of the benchmark, such as throughput or latency. Its unit depends on the
     /// benchmark.
     pub value: f64,
-    /// Responses per second, without the failed ones.
+    /// Responses per second, without the failed ones. For purchases, only settles count.
     pub rate: f64,
+    /// The length of the measurement, in seconds.
+    pub measured_s: f64,
     /// The number of failed responses: all except successes, `sold_out` and `not_started`. A server
     /// that sheds load or returns errors must not look fast.
     pub failed: u64,
@@ -25,6 +29,9 @@ pub struct Figures {
     /// The results of an opening.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub opening: Option<OpeningSummary>,
+    /// The servers' snapshots, if the measurement waited for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<SnapshotTimes>,
     /// Median latency, in milliseconds.
     pub p50_ms: f64,
     /// 99th percentile latency, in milliseconds.
@@ -60,7 +67,11 @@ impl Figures {
             ResponseCode::of(b"not_started"),
         ];
         let served: u64 = served.into_iter().map(|code| responses.of(code)).sum();
-        let rate = rate(served, sample.load.measured);
+        let completed = match sample.plan.workload.name {
+            WorkloadKind::Purchase => responses.of(ResponseCode::OK),
+            _ => served,
+        };
+        let rate = rate(completed, sample.load.measured);
         let each = |all: f64| all / record.responses_total as f64;
         let server = |figure: fn(&ServerUsage) -> f64| {
             sample
@@ -71,9 +82,11 @@ impl Figures {
         Self {
             value: rate,
             rate,
+            measured_s: sample.load.measured.as_secs_f64(),
             failed: responses.total() - served,
             connections: sample.plan.connections,
             opening: OpeningSummary::of(&sample.plan.workload, record),
+            snapshots: None,
             p50_ms: ms(latency.value_at_quantile(0.5)),
             p99_ms: ms(latency.value_at_quantile(0.99)),
             max_ms: ms(latency.max()),

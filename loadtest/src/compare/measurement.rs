@@ -9,11 +9,12 @@ use super::cores::Cores;
 use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::{RunningContender, Sample};
+use super::snapshots::SnapshotWatch;
 use super::{ComparisonPlan, Effort, postgres};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
-use crate::workload::Workload;
+use crate::workload::{Workload, WorkloadKind};
 
 /// The response timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,8 +78,14 @@ fn measure(
     }
     match row.method {
         MeasureMethod::Rate => Ok(Figures::of(&running.sample(env, &plan)?)),
+        MeasureMethod::SustainedRate => {
+            let mut watch = SnapshotWatch::extend(&mut plan, running.snapshot_directories());
+            let mut figures = Figures::of(&running.observed_sample(env, &plan, &mut watch)?);
+            figures.snapshots = Some(watch.times);
+            Ok(figures)
+        }
         MeasureMethod::Latency { rate } => {
-            plan.pace = Pace::Open { rate: rate.into() };
+            plan.pace = open_loop(&plan.workload, rate.into());
             let mut figures = Figures::of(&running.sample(env, &plan)?);
             figures.value = figures.p99_ms;
             Ok(figures)
@@ -168,6 +175,15 @@ fn best_connections(
     Ok(best.1)
 }
 
+/// The pace for `rate` requests or purchases per second. A batch of purchases takes two requests.
+fn open_loop(workload: &Workload, rate: f64) -> Pace {
+    let rate = match workload.name {
+        WorkloadKind::Purchase => 2.0 * rate / f64::from(workload.batch),
+        _ => rate,
+    };
+    Pace::Open { rate }
+}
+
 fn by_orders(plan: LoadPlan, orders: u64) -> LoadPlan {
     LoadPlan {
         warm_up: Duration::ZERO,
@@ -178,11 +194,15 @@ fn by_orders(plan: LoadPlan, orders: u64) -> LoadPlan {
 
 fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {
     const SEED: u64 = 1;
+    let (mut workload, mut pipeline) = (Workload::new(case.workload, SEED), case.pipeline);
+    if case.workload == WorkloadKind::Purchase {
+        (workload.batch, pipeline) = (pipeline as u32, 1);
+    }
     LoadPlan {
-        workload: Arc::new(Workload::new(case.workload, SEED)),
+        workload: Arc::new(workload),
         targets: Vec::new(),
         connections: case.connections,
-        pipeline: case.pipeline,
+        pipeline,
         pace: Pace::Closed,
         workers: 1,
         warm_up: effort.warm_up,

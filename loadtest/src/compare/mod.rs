@@ -19,6 +19,7 @@ mod peer_setups;
 mod postgres;
 mod print;
 pub(crate) mod process;
+mod purchase_rows;
 mod redis;
 mod redis_data;
 mod rows;
@@ -28,6 +29,7 @@ mod sale_rows;
 mod security;
 mod shop_rows;
 mod sites;
+mod snapshots;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -40,10 +42,11 @@ pub use rows::{ComparisonRow, rows};
 
 use contender::Contender;
 use peer::PeerProgram;
-use rows::Case;
+use rows::{Case, MeasureMethod};
 
 use crate::drive::RunLimit;
 use crate::error::LoadTestError;
+use crate::workload::WorkloadKind;
 
 /// The number and length of the measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +80,7 @@ impl Effort {
 }
 
 /// What to measure.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ComparisonPlan {
     /// The benchmarks, in order.
     pub rows: Vec<ComparisonRow>,
@@ -140,37 +143,65 @@ pub fn compare(
         let peer = case.contender.peer();
         plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
     };
-    let cases = plan.rows.iter().flat_map(|row| &row.cases);
+    let is_sustained = |row: &&ComparisonRow| row.method == MeasureMethod::SustainedRate;
+    let rows = plan
+        .rows
+        .iter()
+        .chain(plan.rows.iter().filter(is_sustained));
+    let cases = rows.flat_map(|row| &row.cases);
     observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
     let mut compared = Vec::new();
     for row in &plan.rows {
-        let mut samples = vec![Vec::new(); row.cases.len()];
-        let mut paused: Vec<_> = row.cases.iter().map(|_| None).collect();
-        for round in 0..plan.effort.rounds {
-            for index in row.schedule(round) {
-                let case = &row.cases[index];
-                if !is_measured(case) {
-                    continue;
-                }
-                if env.stop.load(Ordering::Relaxed) {
-                    return Err(process::interrupted());
-                }
-                observer.on_case(row.name, &case.name(), round + 1);
-                let measured = measurement::take(env, &plan, row, case, &mut paused[index]);
-                if round + 1 == plan.effort.rounds {
-                    paused[index] = None;
-                }
-                samples[index].push(measured.map_err(|error| match error {
-                    LoadTestError::Audit(found) => {
-                        LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))
-                    }
-                    error => error,
-                })?);
-            }
+        let result = compare_row(env, &plan, row, is_measured, observer)?;
+        let latencies = purchase_rows::at_half_rate(row, &result);
+        compared.push(result);
+        if let Some(row) = latencies {
+            let plan = ComparisonPlan {
+                effort: purchase_rows::latency_effort(plan.effort),
+                ..plan.clone()
+            };
+            compared.push(compare_row(env, &plan, &row, is_measured, observer)?);
         }
-        compared.push(ComparedRow::new(row, samples));
     }
     Ok(compared)
+}
+
+fn compare_row(
+    env: &BenchEnv,
+    plan: &ComparisonPlan,
+    row: &ComparisonRow,
+    is_measured: impl Fn(&Case) -> bool,
+    observer: &mut impl CompareObserver,
+) -> Result<ComparedRow, LoadTestError> {
+    let mut samples = vec![Vec::new(); row.cases.len()];
+    let mut paused: Vec<_> = row.cases.iter().map(|_| None).collect();
+    for round in 0..plan.effort.rounds {
+        for index in row.schedule(round) {
+            let case = &row.cases[index];
+            if !is_measured(case) {
+                continue;
+            }
+            if env.stop.load(Ordering::Relaxed) {
+                return Err(process::interrupted());
+            }
+            observer.on_case(row.name, &case.name(), round + 1);
+            let measured = measurement::take(env, plan, row, case, &mut paused[index]);
+            if round + 1 == plan.effort.rounds {
+                paused[index] = None;
+            }
+            let figures = measured.map_err(|error| match error {
+                LoadTestError::Audit(found) => {
+                    LoadTestError::Audit(format!("{}: {}: {found}", row.name, case.name()))
+                }
+                error => error,
+            })?;
+            if case.workload == WorkloadKind::Purchase {
+                observer.on_note(&print::purchase_round(&figures));
+            }
+            samples[index].push(figures);
+        }
+    }
+    Ok(ComparedRow::new(row, samples))
 }
 
 /// The peers that the plan needs and that are installed. Reports each one's version or absence.
@@ -192,7 +223,9 @@ fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -
 mod tests {
     use super::*;
     use crate::client::RedisScript;
-    use crate::workload::WorkloadKind::{Checkout, Confirm, Hot, Read, Rush, Spread, Stampede};
+    use crate::workload::WorkloadKind::{
+        Checkout, Confirm, Hot, Purchase, Read, Rush, Spread, Stampede,
+    };
     use security::Protection;
 
     #[test]
@@ -210,6 +243,10 @@ mod tests {
                     Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
                         is_sale && peer.replicas == 0
                     }
+                    Contender::Redis(peer) if peer.script == RedisScript::Hold => {
+                        case.workload == Purchase
+                    }
+                    Contender::TwoSites if case.workload == Purchase => true,
                     Contender::Redis(_) => (only_grabs || case.workload == Rush) && is_plain,
                     _ => only_grabs && is_plain,
                 };

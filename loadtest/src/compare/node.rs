@@ -29,6 +29,15 @@ pub fn start_one(
         .args(["--listen", &address(port).to_string()])
         .args(["--peer-listen", &address(port + 1).to_string()])
         .args(["--redis-listen", &address(port + 2).to_string()]);
+    protect(&mut command, secrets);
+    servers.start(&mut command)?;
+    let node = admin_client(address(port), secrets)?;
+    wait_ready(servers, env, &node)?;
+    Ok((node, address(port + 2)))
+}
+
+/// Sets the certificate and the tokens for clients.
+fn protect(command: &mut Command, secrets: &ServerSecrets) {
     if let Some(tls) = &secrets.tls {
         command.env("QIANG_HTTP__TLS_CERTIFICATE", &tls.certificate);
         command.env("QIANG_HTTP__TLS_KEY", &tls.key);
@@ -37,14 +46,12 @@ pub fn start_one(
         command.env("QIANG_HTTP__CLIENT_TOKENS", client);
         command.env("QIANG_HTTP__ADMIN_TOKENS", admin);
     }
-    servers.start(&mut command)?;
-    let target = TargetAddress::from(address(port)).with_tls(secrets.tls.is_some());
-    let node = AdminClient::new(
-        target,
-        &secrets.credentials(secrets.admin_token.as_deref())?,
-    );
-    wait_ready(servers, env, &node)?;
-    Ok((node, address(port + 2)))
+}
+
+fn admin_client(http: SocketAddr, secrets: &ServerSecrets) -> Result<AdminClient, LoadTestError> {
+    let target = TargetAddress::from(http).with_tls(secrets.tls.is_some());
+    let credentials = secrets.credentials(secrets.admin_token.as_deref())?;
+    Ok(AdminClient::new(target, &credentials))
 }
 
 /// The offset of a demo's peer ports from its HTTP ports.
@@ -104,10 +111,12 @@ pub fn start_four(
 }
 
 /// Starts two nodes in each of two [distant data centres](super::sites). The first node leads.
+/// With TLS, the nodes also use it between each other.
 pub fn start_in_two_sites(
     servers: &mut Servers,
     env: &BenchEnv,
     binary: &Path,
+    secrets: &ServerSecrets,
 ) -> Result<Vec<AdminClient>, LoadTestError> {
     let slow_sync = build_slow_sync(servers.dir())?;
     let first_port = free_ports(8);
@@ -127,6 +136,12 @@ pub fn start_in_two_sites(
             .arg(servers.dir().join(format!("node-{id}")))
             .env("QIANG_PEER__ADVERTISE", &advertised)
             .env("LD_PRELOAD", &slow_sync);
+        protect(&mut command, secrets);
+        if let Some(tls) = &secrets.tls {
+            command.env("QIANG_PEER__TLS_CERTIFICATE", &tls.certificate);
+            command.env("QIANG_PEER__TLS_KEY", &tls.key);
+            command.env("QIANG_PEER__TLS_AUTHORITY", &tls.authority);
+        }
         if let Some(leader) = nodes.first() {
             servers.start(command.args(["--join", &address(1).to_string()]))?;
             let member = json!({"node_id": id, "address": advertised, "dc": dc});
@@ -135,7 +150,7 @@ pub fn start_in_two_sites(
         } else {
             servers.start(command.arg("--bootstrap"))?;
         }
-        let node = AdminClient::new(http.into(), &Credentials::default());
+        let node = admin_client(http, secrets)?;
         wait_ready(servers, env, &node)?;
         nodes.push(node);
     }

@@ -7,7 +7,7 @@ use super::peer::PeerProgram::{self, Redis, Valkey};
 use super::redis::Persistence::{self, Always, Memory};
 use super::redis::RedisSettings;
 use super::rows::Case;
-use crate::client::RedisScript::{self, Full, Minimal, ThreeCommands};
+use crate::client::RedisScript::{self, Full, Hold, Minimal, ThreeCommands};
 
 /// A setup and its label.
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +42,20 @@ pub const VALKEY_TWO_SITES: PeerSetup = PeerSetup::new(
     "Valkey q_min.lua, 2 + 2, always, WAIT 2",
     Valkey,
     Minimal,
+    Always,
+)
+.in_two_sites();
+pub const VALKEY_HOLD_REPLICATED: PeerSetup = PeerSetup::new(
+    "Valkey hold.lua, 1 + 3, always, WAIT 2",
+    Valkey,
+    Hold,
+    Always,
+)
+.replicated();
+pub const VALKEY_HOLD_TWO_SITES: PeerSetup = PeerSetup::new(
+    "Valkey hold.lua, 2 + 2, always, WAIT 2",
+    Valkey,
+    Hold,
     Always,
 )
 .in_two_sites();

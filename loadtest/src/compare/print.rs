@@ -7,6 +7,7 @@ use super::figures::{Figures, MinMedianMax};
 use super::rows::{ComparisonRow, Goal, MeasureMethod};
 use crate::opening::OpeningSummary;
 use crate::report::{table, thousands};
+use crate::workload::WorkloadKind;
 
 /// The results of one contender in a row.
 #[derive(Debug, Clone, Serialize)]
@@ -79,7 +80,7 @@ impl ComparedRow {
         let fastest = peers
             .filter_map(find)
             .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
-            .filter(|_| row.method == MeasureMethod::Rate);
+            .filter(|_| row.method.is_rate());
         let goals = row
             .goals
             .iter()
@@ -87,7 +88,10 @@ impl ComparedRow {
         Self {
             row: row.name,
             title: row.title,
-            unit: row.method.unit(),
+            unit: match row.cases[0].workload {
+                WorkloadKind::Purchase if row.method.is_rate() => "purchases/s",
+                _ => row.method.unit(),
+            },
             fastest_peer: find(0).zip(fastest).map(|(first, peer)| FastestPeer {
                 label: peer.label.clone(),
                 figure: peer.figure,
@@ -240,6 +244,32 @@ fn row_table(row: &ComparedRow) -> String {
         text.push_str(&table(&columns, &goals));
     }
     text
+}
+
+/// The result of one round of purchases. A median over the rounds would hide a slow one.
+pub(super) fn purchase_round(figures: &Figures) -> String {
+    let times = figures
+        .snapshots
+        .map(|times| (times.began_s, times.completed_s));
+    let snapshot = match times {
+        None => String::new(),
+        Some((None, _)) => "; no snapshot: raise --duration-s".to_owned(),
+        Some((Some(began), None)) => {
+            format!("; unfinished snapshot from {began:.0} s: raise --duration-s")
+        }
+        Some((Some(began), Some(completed))) => {
+            format!("; snapshot on all servers, from {began:.0} to {completed:.0} s")
+        }
+    };
+    format!(
+        "  {} purchases/s for {:.0} s; median {} ms, p99 {} ms, maximum {} ms; {} failed{snapshot}",
+        thousands(figures.rate),
+        figures.measured_s,
+        number(figures.p50_ms),
+        number(figures.p99_ms),
+        number(figures.max_ms),
+        figures.failed,
+    )
 }
 
 fn median_connections(case: &ComparedCase) -> String {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::compare::disk::DiskLatency;
-use crate::compare::rows;
+use crate::compare::{purchase_rows, rows};
 
 fn figures(value: f64) -> Figures {
     Figures {
@@ -9,6 +9,8 @@ fn figures(value: f64) -> Figures {
         failed: 0,
         connections: 64,
         opening: None,
+        snapshots: None,
+        measured_s: 1.0,
         p50_ms: 1.0,
         p99_ms: 2.0,
         max_ms: 3.0,
@@ -98,6 +100,18 @@ fn a_missed_goal_is_reported() {
     let compared = beside_valkey(13.0);
     assert!(!compared.goals[0].is_reached);
     assert!(tables(&[compared]).contains("missed"));
+}
+
+#[test]
+fn the_headline_is_followed_by_latencies_at_half_the_slower_median() {
+    let next = |name| {
+        let samples = [[900.0, 100.0, 800.0], [500.0, 300.0, 400.0]];
+        let samples = samples.map(|values| values.map(figures).to_vec()).to_vec();
+        let rates = ComparedRow::new(&row(name), samples);
+        purchase_rows::at_half_rate(&row(name), &rates).map(|next| next.method)
+    };
+    assert_eq!(next("headline"), Some(MeasureMethod::Latency { rate: 200 }));
+    assert_eq!(next("cluster-purchase"), None);
 }
 
 #[test]

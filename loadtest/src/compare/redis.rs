@@ -22,6 +22,15 @@ pub const WAIT_REPLICAS: u64 = 2;
 /// over 1,000 promotions would spend most of its time in that state, and a real sale would not.
 const TUNING: [&str; 2] = ["--hash-max-listpack-entries", "8"];
 
+/// For purchases. The set of deadlines is tuned like the hashes. The log is first rewritten at the
+/// size at which qiang writes a snapshot, instead of at a quarter of it.
+const HOLD_TUNING: [&str; 4] = [
+    "--zset-max-listpack-entries",
+    "8",
+    "--auto-aof-rewrite-min-size",
+    "256mb",
+];
+
 /// What Redis persists before it replies to a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Persistence {
@@ -60,7 +69,7 @@ pub struct RedisPorts {
     pub replicas: Vec<SocketAddr>,
 }
 
-/// Starts the servers and waits until the replicas are online. Only the master gets the secrets.
+/// Starts the servers and waits until the replicas are online. With TLS, they use it too.
 pub fn start(
     servers: &mut Servers,
     settings: RedisSettings,
@@ -68,6 +77,7 @@ pub fn start(
 ) -> Result<RedisPorts, LoadTestError> {
     let first = free_ports(2 + settings.replicas);
     let tls_port = first + 1 + settings.replicas;
+    let load_port = secrets.tls.as_ref().map_or(first, |_| tls_port);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let slow_sync = settings
         .has_two_sites
@@ -90,13 +100,17 @@ pub fn start(
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
         command.envs(slow_sync.iter().map(|library| ("LD_PRELOAD", library)));
+        if settings.script == RedisScript::Hold {
+            command.args(HOLD_TUNING);
+        }
+        protect(&mut command, secrets)?;
         if number > 1 && settings.has_two_sites {
-            let master = servers.long_link_to(address(first))?;
+            let master = servers.long_link_to(address(load_port))?;
             command.args(["--replicaof", "127.0.0.1", &master.port().to_string()]);
         } else if number > 0 {
-            command.args(["--replicaof", "127.0.0.1", &first.to_string()]);
-        } else {
-            protect(&mut command, secrets, tls_port)?;
+            command.args(["--replicaof", "127.0.0.1", &load_port.to_string()]);
+        } else if secrets.tls.is_some() {
+            command.args(["--tls-port", &tls_port.to_string()]);
         }
         servers.start(&mut command)?;
     }
@@ -109,29 +123,17 @@ pub fn start(
     Ok(RedisPorts {
         setup: address(first),
         replicas: (first + 1..tls_port).map(address).collect(),
-        load: address(if secrets.tls.is_some() {
-            tls_port
-        } else {
-            first
-        }),
+        load: address(load_port),
     })
 }
 
-fn protect(
-    command: &mut Command,
-    secrets: &ServerSecrets,
-    tls_port: u16,
-) -> Result<(), LoadTestError> {
+fn protect(command: &mut Command, secrets: &ServerSecrets) -> Result<(), LoadTestError> {
     if let Some(tls) = &secrets.tls {
-        command.args([
-            "--tls-port",
-            &tls_port.to_string(),
-            "--tls-auth-clients",
-            "no",
-        ]);
+        command.args(["--tls-replication", "yes", "--tls-auth-clients", "no"]);
         for (flag, file) in [
             ("--tls-cert-file", &tls.certificate),
             ("--tls-key-file", &tls.key),
+            ("--tls-ca-cert-file", &tls.authority),
         ] {
             // The server runs in a directory of its own.
             let file = std::path::absolute(file).map_err(|error| {
@@ -141,7 +143,7 @@ fn protect(
         }
     }
     if let Some(token) = &secrets.client_token {
-        command.args(["--requirepass", token]);
+        command.args(["--requirepass", token, "--masterauth", token]);
     }
     Ok(())
 }

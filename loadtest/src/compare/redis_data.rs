@@ -1,6 +1,7 @@
 //! The data of a Redis or Valkey contender: its scripts and promotions before a run, and the audit
 //! of its orders afterwards.
 
+use std::collections::HashSet;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -10,8 +11,8 @@ use crate::client::{LoadedScripts, OrderState, RedisScript, command, push_key};
 use crate::ids::RunId;
 use crate::workload::{OrderItem, Workload};
 
-/// The timeout of a setup command.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a setup command. The audit reads millions of orders with one command.
+const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A blocking plaintext connection for setup commands, without pipelining.
 pub struct SetupConnection(BufReader<TcpStream>);
@@ -57,6 +58,10 @@ impl SetupConnection {
             RedisScript::Minimal => {
                 self.load_grab(script, include_str!("../../peers/redis/q_min.lua"))
             }
+            RedisScript::Hold => Ok(LoadedScripts {
+                confirm: self.load(include_str!("../../peers/redis/hold_confirm.lua"))?,
+                ..self.load_grab(script, include_str!("../../peers/redis/hold.lua"))?
+            }),
             RedisScript::ThreeCommands => Ok(LoadedScripts {
                 script,
                 grab: self.load(include_str!("../../peers/redis/q3.lua"))?,
@@ -80,10 +85,14 @@ impl SetupConnection {
     ) -> io::Result<Differences> {
         let (suffix, prefix) = match script {
             RedisScript::Minimal => (b'S', "r:"),
-            RedisScript::Full | RedisScript::ThreeCommands => (b'R', ""),
+            RedisScript::Full | RedisScript::ThreeCommands | RedisScript::Hold => (b'R', ""),
         };
         let mut stored = StoredOrders::new(client);
         for promotion in 0..client.workload.promotions {
+            let unpaid = match script {
+                RedisScript::Hold => Some(self.members(&key(*client.run, promotion, b'D'))?),
+                _ => None,
+            };
             let count = self.call(&[b"HGETALL", &key(*client.run, promotion, suffix)])?;
             for _ in 0..count.parse::<u64>().map_err(io::Error::other)? / 2 {
                 let (field, record) = (self.reply()?, self.reply()?);
@@ -93,6 +102,12 @@ impl SetupConnection {
                 let (state, quantity) = parse_record(&record).ok_or_else(|| {
                     io::Error::other(format!("order {order} has the invalid record {record:?}"))
                 })?;
+                let state = match (state, &unpaid) {
+                    (OrderState::Held, Some(unpaid)) if !unpaid.contains(order) => {
+                        OrderState::Confirmed
+                    }
+                    _ => state,
+                };
                 stored.check_order(
                     order,
                     OrderItem {
@@ -113,6 +128,13 @@ impl SetupConnection {
     pub fn call(&mut self, parts: &[&[u8]]) -> io::Result<String> {
         self.0.get_mut().write_all(&command(parts))?;
         self.reply()
+    }
+
+    /// The members of a sorted set.
+    fn members(&mut self, key: &[u8]) -> io::Result<HashSet<String>> {
+        let count = self.call(&[b"ZRANGE", key, b"0", b"-1"])?;
+        let count: u64 = count.parse().map_err(io::Error::other)?;
+        (0..count).map(|_| self.reply()).collect()
     }
 
     fn reply(&mut self) -> io::Result<String> {
@@ -174,25 +196,7 @@ mod tests {
 
     #[test]
     fn the_three_command_scripts_keep_the_rules_of_a_sale() {
-        if PeerProgram::Redis.version().is_none() {
-            return qiang_testkit::skip_missing("redis-server");
-        }
-        let mut servers = Servers::new(&std::env::temp_dir(), Arc::default()).unwrap();
-        let settings = RedisSettings {
-            program: PeerProgram::Redis,
-            script: RedisScript::ThreeCommands,
-            persistence: Persistence::Memory,
-            replicas: 0,
-            io_threads: 1,
-            has_two_sites: false,
-        };
-        let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
-        let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
-        let workload = Workload::new(WorkloadKind::Hot, 1);
-        let scripts = setup
-            .prepare(settings.script, RunId::now(), &workload)
-            .unwrap();
-        for (call, expected) in [
+        let calls = [
             ("HSET S b 3", "1"),
             ("grab o1 ann 2 2", "1"),
             ("grab o1 ann 2 2", "1"),
@@ -216,10 +220,60 @@ mod tests {
             ("cancel o3", "-10"),
             ("HGET R o3", "c2|bob"),
             ("HGET S b", "1"),
-        ] {
+        ];
+        check_replies(RedisScript::ThreeCommands, ["3 S P R", "1 R"], &calls);
+    }
+
+    #[test]
+    fn a_hold_keeps_its_deadline_until_it_is_confirmed() {
+        let calls = [
+            ("HSET S b 3", "1"),
+            ("grab o1 ann 2 2 900", "1"),
+            ("grab o1 ann 2 2 999", "1"),
+            ("ZSCORE D o1", "900"),
+            ("grab o1 bob 2 2 900", "-6"),
+            ("grab o2 ann 1 2 900", "-2"),
+            ("grab o3 bob 2 2 900", "-4"),
+            ("HGET S b", "1"),
+            ("HLEN P", "1"),
+            ("confirm o3", "-9"),
+            ("confirm o1", "1"),
+            ("confirm o1", "1"),
+            ("grab o1 ann 2 2 900", "1"),
+            ("ZCARD D", "0"),
+            ("HSET R o4 r1|eve", "1"),
+            ("confirm o4", "-7"),
+        ];
+        check_replies(RedisScript::Hold, ["4 S P R D", "2 R D"], &calls);
+    }
+
+    /// `keys` has the keys of a grab and of a confirm.
+    fn check_replies(script: RedisScript, keys: [&str; 2], calls: &[(&str, &str)]) {
+        if PeerProgram::Redis.version().is_none() {
+            return qiang_testkit::skip_missing("redis-server");
+        }
+        let mut servers = Servers::new(&std::env::temp_dir(), Arc::default()).unwrap();
+        let settings = RedisSettings {
+            program: PeerProgram::Redis,
+            script,
+            persistence: Persistence::Memory,
+            replicas: 0,
+            io_threads: 1,
+            has_two_sites: false,
+        };
+        let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
+        let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
+        let workload = Workload::new(WorkloadKind::Hot, 1);
+        let scripts = setup
+            .prepare(settings.script, RunId::now(), &workload)
+            .unwrap();
+        for &(call, expected) in calls {
             let text = call
-                .replace("grab", &format!("EVALSHA {} 3 S P R", scripts.grab))
-                .replace("confirm", &format!("EVALSHA {} 1 R", scripts.confirm))
+                .replace("grab", &format!("EVALSHA {} {}", scripts.grab, keys[0]))
+                .replace(
+                    "confirm",
+                    &format!("EVALSHA {} {}", scripts.confirm, keys[1]),
+                )
                 .replace("cancel", &format!("EVALSHA {} 3 S P R", scripts.cancel));
             let parts: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
             assert_eq!(setup.call(&parts).unwrap(), expected, "{call}");

@@ -13,9 +13,12 @@ use crate::workload::WorkloadKind;
 pub enum MeasureMethod {
     /// Responses per second in a closed loop.
     Rate,
+    /// The same, in rounds that last until every server has written a snapshot. A row with the
+    /// latencies at half that rate follows.
+    SustainedRate,
     /// The p99 latency in milliseconds, in an open loop at the same rate for every contender.
     Latency {
-        /// Requests per second.
+        /// Requests per second, or purchases per second.
         rate: u32,
     },
     /// The server's CPU time per response in microseconds, in a closed loop. The server is pinned
@@ -37,14 +40,19 @@ impl MeasureMethod {
     pub(super) fn is_timed(self) -> bool {
         matches!(
             self,
-            Self::Rate | Self::Latency { .. } | Self::CpuTime | Self::SellOut
+            Self::Rate | Self::SustainedRate | Self::Latency { .. } | Self::CpuTime | Self::SellOut
         )
+    }
+
+    /// Whether the result is a rate. For every other result, less is better.
+    pub(super) fn is_rate(self) -> bool {
+        matches!(self, Self::Rate | Self::SustainedRate)
     }
 
     /// The unit of the figure.
     pub fn unit(self) -> &'static str {
         match self {
-            MeasureMethod::Rate => "answers/s",
+            MeasureMethod::Rate | MeasureMethod::SustainedRate => "answers/s",
             MeasureMethod::Latency { .. } => "p99 ms",
             MeasureMethod::CpuTime => "CPU µs/request",
             MeasureMethod::Memory => "bytes/order",
@@ -66,9 +74,9 @@ pub struct Case {
     pub workload: WorkloadKind,
     /// The number of connections. PostgreSQL gets the number with which it is fastest instead.
     pub connections: usize,
-    /// Requests in flight on each connection.
+    /// Requests in flight on each connection. Purchases send them as one batch.
     pub pipeline: usize,
-    /// Whether the load uses TLS and a token. Only single servers support them.
+    /// Whether the load uses TLS and a token. Only single servers and two sites support them.
     pub protection: Protection,
     /// Whether the case runs the qiang binary of `--baseline`.
     pub is_baseline: bool,
@@ -154,10 +162,10 @@ impl ComparisonRow {
                 is_baseline: true,
                 ..case
             });
-            // For every figure except a rate, less is better.
-            let (of, to) = match self.method {
-                MeasureMethod::Rate => (current, baseline),
-                _ => (baseline, current),
+            let (of, to) = if self.method.is_rate() {
+                (current, baseline)
+            } else {
+                (baseline, current)
             };
             self.goals.push(Goal::MinRatio {
                 of,
@@ -190,6 +198,7 @@ pub fn rows() -> Vec<ComparisonRow> {
     rows.extend(super::grab_rows::rows());
     rows.extend(super::rush_rows::rows());
     rows.extend(super::cpu_rows::rows());
+    rows.extend(super::purchase_rows::rows());
     rows
 }
 

@@ -139,7 +139,7 @@ impl RunningContender {
             .secrets
             .credentials(self.secrets.client_token.as_deref())?;
         let mut targets = self.targets.clone();
-        if plan.workload.name.imitates_libraries() {
+        if plan.workload.name == WorkloadKind::Rush {
             targets.extend_from_slice(&self.replicas);
         }
         let targets = targets
@@ -151,8 +151,8 @@ impl RunningContender {
         })
     }
 
-    /// `progress` observes only a load on qiang.
-    fn observed_sample(
+    /// `progress` observes only a load on qiang, Redis or Valkey.
+    pub(super) fn observed_sample(
         &self,
         env: &BenchEnv,
         plan: &LoadPlan,
@@ -162,7 +162,7 @@ impl RunningContender {
         let disk = disk::probe(self.servers.dir())?;
         let (load, client_cpu_seconds, server) = match (self.contender, self.postgres) {
             (_, Some(postgres)) => postgres.drive(plan, self.monitored())?,
-            (Contender::Redis(settings), _) => self.drive_peer(settings, plan)?,
+            (Contender::Redis(settings), _) => self.drive_peer(settings, plan, progress)?,
             (Contender::Bare, _) => {
                 let (run, host) = (RunId::now(), self.targets[0].as_str());
                 let codec = |_: &Endpoint| {
@@ -219,6 +219,7 @@ impl RunningContender {
         &self,
         settings: RedisSettings,
         plan: &LoadPlan,
+        progress: &mut impl ProgressObserver,
     ) -> Result<MeasuredLoad, LoadTestError> {
         let (run, script, workload) = (RunId::now(), settings.script, &plan.workload);
         let scripts = self.with_setup(|setup| {
@@ -233,10 +234,7 @@ impl RunningContender {
         let codec = |_: &Endpoint| {
             ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
         };
-        let mut progress = RunProgress::hidden(plan.limit);
-        let measured = measure(Some(self.monitored()), || {
-            drive(plan, &codec, &mut progress)
-        })?;
+        let measured = measure(Some(self.monitored()), || drive(plan, &codec, progress))?;
         let client = ClientView {
             run: &run,
             workload,
@@ -289,6 +287,16 @@ impl RunningContender {
         value.ok_or_else(|| {
             LoadTestError::Server(format!("{} has no metric {name}", node.address()))
         })
+    }
+
+    /// The directory of each server's snapshots, for a contender in two sites.
+    pub fn snapshot_directories(&self) -> Vec<PathBuf> {
+        let directory = |index| match self.contender {
+            Contender::Redis(_) => format!("redis-{index}/appendonlydir"),
+            _ => format!("node-{}/snapshots/0", index + 1),
+        };
+        let directories = (0..self.pids.len()).map(directory);
+        directories.map(|at| self.servers.dir().join(at)).collect()
     }
 
     /// The total size of the contender's files, in bytes.

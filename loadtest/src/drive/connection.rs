@@ -2,6 +2,7 @@
 //!
 //! It normally has one target. If the workload imitates the client libraries, it has a socket to
 //! every target. Promotion reads then rotate over the sockets, and the first socket gets the grabs.
+//! `purchase` has no reads, so it has a socket only to the first reachable target.
 //!
 //! Invariant: every request that was sent is reported to the worker exactly once, with its response
 //! or with [`ResponseStatus::NONE`] if the connection was lost. So every order has a ledger entry.
@@ -28,8 +29,8 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_mins(1);
 /// the longest that they wait.
 const DROPPED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The targets of one connection, each with an open socket.
-pub(super) type OpenTargets = Vec<(Endpoint, Transport)>;
+/// The targets of one connection, with their open sockets.
+pub(super) type OpenTargets = Vec<(Endpoint, Option<Transport>)>;
 
 /// A request that awaits its response.
 struct InFlightRequest {
@@ -106,7 +107,7 @@ impl<P: Codec> LoadConnection<P> {
         let mut targets = Vec::new();
         let mut sockets = Vec::new();
         for (target, transport) in opened {
-            sockets.push(Socket::new(targets.len(), transport));
+            sockets.extend(transport.map(|open| Socket::new(targets.len(), open)));
             let codec = codec(&target);
             targets.push((target, codec));
         }
@@ -153,6 +154,9 @@ impl<P: Codec> LoadConnection<P> {
                 if let Ok(transport) = target.connect().await {
                     codec.on_reconnect();
                     self.sockets.push(Socket::new(index, transport));
+                    if self.worker.workload().name.uses_one_socket() {
+                        break;
+                    }
                 }
             }
             if !self.sockets.is_empty() {
@@ -287,6 +291,7 @@ impl<P: Codec> LoadConnection<P> {
             self.worker
                 .on_responses(&request.step, request.started, now, &self.responses);
         self.generator.on_end(&request.step, step_result);
+        self.generator.queue_settles(&request.step, &self.responses);
     }
 
     /// How the buyer of the last request sent will disconnect, or `None` if that buyer stays

@@ -220,7 +220,13 @@ impl WorkerSetup<'_> {
         for number in (self.number..self.plan.connections).step_by(self.plan.workers) {
             let mut opened = Vec::new();
             for target in self.plan.targets_of(number) {
-                opened.push((target.clone(), target.connect().await?));
+                let is_spare = !opened.is_empty() && self.plan.workload.name.uses_one_socket();
+                let socket = if is_spare {
+                    None
+                } else {
+                    Some(target.connect().await?)
+                };
+                opened.push((target.clone(), socket));
             }
             streams.push((number, opened));
         }

@@ -215,14 +215,17 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
     };
     let denied = entry.grab() == GrabResult::Granted && response.denies_order();
     match step {
-        LoadStep::Grab { .. } | LoadStep::Repeat { .. } | LoadStep::Batch { .. } => {
+        LoadStep::Grab { .. }
+        | LoadStep::Repeat { .. }
+        | LoadStep::Batch { .. }
+        | LoadStep::Reserve { .. } => {
             entry.on_grab(match result {
                 RequestResult::Done => GrabResult::Granted,
                 RequestResult::Unknown => GrabResult::Unknown,
                 _ => GrabResult::Refused,
             });
         }
-        LoadStep::Confirm { .. } => entry.on_confirm(result),
+        LoadStep::Confirm { .. } | LoadStep::Settle { .. } => entry.on_confirm(result),
         LoadStep::Cancel { .. } => entry.on_cancel(result),
         LoadStep::ReadOrder { .. } | LoadStep::ReadPromotion { .. } => {}
     }
@@ -243,6 +246,7 @@ fn record_response(entry: &mut LedgerEntry, step: &LoadStep, response: ResponseS
 mod tests {
     use super::*;
     use crate::client::ResponseCode;
+    use crate::workload::OrderRange;
 
     fn response(status: u16, code: &str) -> ResponseStatus {
         ResponseStatus::new(status, ResponseCode::of(code.as_bytes()))
@@ -292,6 +296,13 @@ mod tests {
         assert_eq!(ends_as(&repeat, 409, "order_returned"), GrabResult::Granted);
         assert_eq!(ends_as(&repeat, 429, "overloaded"), GrabResult::Granted);
         let (order, promotion) = (0, 0);
+        let orders = OrderRange {
+            first: order,
+            count: 1,
+            stride: 1,
+        };
+        let settle = LoadStep::Settle { orders, retries: 0 };
+        assert_eq!(ends_as(&settle, 409, "unsold"), GrabResult::Contradicted);
         let confirm = LoadStep::Confirm { order, promotion };
         assert_eq!(
             ends_as(&confirm, 404, "order_not_found"),

@@ -6,7 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{Behaviour, LoadStep, Workload, WorkloadKind};
+use super::{Behaviour, LoadStep, OrderRange, Workload, WorkloadKind};
+use crate::client::ResponseStatus;
 use crate::ledger::WorkerLedger;
 use crate::rng::SeededRng;
 
@@ -14,7 +15,7 @@ use crate::rng::SeededRng;
 /// read them later.
 const REMEMBERED_MAX: usize = 256;
 
-/// How often the `retry` workload retries an order whose outcome is unknown, at most.
+/// How often `retry` retries an order, and `purchase` a settle, at most.
 const RETRIES_MAX: u8 = 20;
 
 /// How often a buyer in `rush` loads the product page before the grab.
@@ -118,6 +119,16 @@ impl StepGenerator {
                     count,
                     stride,
                 })
+            }
+            WorkloadKind::Purchase => {
+                let (first, count) = orders.begin_many(self.workload.batch)?;
+                let stride = orders.stride;
+                let orders = OrderRange {
+                    first,
+                    count,
+                    stride,
+                };
+                Some(LoadStep::Reserve { orders })
             }
             WorkloadKind::Mixed => self.next_mixed(orders),
             WorkloadKind::Confirm => {
@@ -254,6 +265,31 @@ impl StepGenerator {
         }
     }
 
+    /// Queues the settles that a response calls for: those of granted reserves, and those that
+    /// have no result yet.
+    pub fn queue_settles(&mut self, step: &LoadStep, responses: &[ResponseStatus]) {
+        let (sent, retries, is_due): (_, _, fn(ResponseStatus) -> bool) = match *step {
+            LoadStep::Reserve { orders } => (orders, 0, ResponseStatus::is_success),
+            LoadStep::Settle { orders, retries } if retries < RETRIES_MAX => {
+                (orders, retries + 1, ResponseStatus::is_temporary)
+            }
+            _ => return,
+        };
+        let mut index = 0;
+        for alike in responses.chunk_by(|one, next| is_due(*one) == is_due(*next)) {
+            if is_due(alike[0]) {
+                let orders = OrderRange {
+                    first: sent.order(index),
+                    count: alike.len() as u32,
+                    ..sent
+                };
+                self.queued
+                    .push_back((LoadStep::Settle { orders, retries }, 0));
+            }
+            index += alike.len();
+        }
+    }
+
     fn on_grab(&mut self, order: u64, step_result: StepResult) {
         match self.workload.name {
             WorkloadKind::Retry => {
@@ -287,6 +323,7 @@ impl StepGenerator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::ResponseCode;
     use crate::workload::RequestKind;
 
     fn generator(name: WorkloadKind) -> (StepGenerator, OrderSource) {
@@ -338,6 +375,33 @@ mod tests {
             generator.next(&mut orders).unwrap().kind(),
             RequestKind::Grab
         );
+    }
+
+    #[test]
+    fn a_granted_reserve_is_settled_until_there_is_a_result() {
+        let (mut generator, _) = generator(WorkloadKind::Purchase);
+        let mut after = |step: LoadStep, statuses: &[u16]| -> Vec<LoadStep> {
+            let response = |status: &u16| ResponseStatus::new(*status, ResponseCode::OTHER);
+            generator.queue_settles(&step, &statuses.iter().map(response).collect::<Vec<_>>());
+            std::iter::from_fn(|| generator.next(&mut OrderSource::new(0, 2, 0))).collect()
+        };
+        let range = |first, count| OrderRange {
+            first,
+            count,
+            stride: 2,
+        };
+        let settle = |first, count, retries| LoadStep::Settle {
+            orders: range(first, count),
+            retries,
+        };
+        let orders = range(0, 5);
+        let settles = after(LoadStep::Reserve { orders }, &[200, 200, 409, 504, 200]);
+        assert_eq!(settles, [settle(0, 2, 0), settle(8, 1, 0)]);
+        assert_eq!(
+            after(settle(0, 5, 0), &[200, 0, 429, 503, 404]),
+            [settle(2, 3, 1)]
+        );
+        assert_eq!(after(settle(0, 1, RETRIES_MAX), &[503]), []);
     }
 
     #[test]

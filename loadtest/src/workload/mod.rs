@@ -11,13 +11,19 @@ use serde_json::{Value, json};
 use smallvec::SmallVec;
 
 pub use generator::{OrderSource, StepGenerator, StepResult};
-pub use step::{LoadStep, RequestKind};
+pub use step::{LoadStep, OrderRange, RequestKind};
 
 use crate::ids::RunId;
 use crate::rng::SeededRng;
 
 /// The default payment timeout: a month, so that no order expires during a run.
-const PAYMENT_MS: u64 = 30 * 24 * 3_600_000;
+pub const PAYMENT_MS: u64 = 30 * 24 * 3_600_000;
+
+/// The price of a unit in `purchase`.
+pub const PRICE_CENTS: u64 = 100;
+
+/// The currency of that price.
+pub const CURRENCY: &str = "CNY";
 
 /// The payment timeout of promotions whose orders should expire during the run.
 const EXPIRING_PAYMENT_MS: u64 = 1_000;
@@ -89,6 +95,8 @@ pub enum WorkloadKind {
     Rush,
     /// Many independent grabs per request, as the client libraries send them
     Library,
+    /// Each buyer reserves a unit of one promotion and settles it, as the client libraries do
+    Purchase,
 }
 
 impl WorkloadKind {
@@ -101,7 +109,10 @@ impl WorkloadKind {
             | WorkloadKind::Read
             | WorkloadKind::Checkout
             | WorkloadKind::Library => 1_000,
-            WorkloadKind::Hot | WorkloadKind::Stampede | WorkloadKind::Rush => 1,
+            WorkloadKind::Hot
+            | WorkloadKind::Stampede
+            | WorkloadKind::Rush
+            | WorkloadKind::Purchase => 1,
             WorkloadKind::Retry
             | WorkloadKind::Mixed
             | WorkloadKind::Cart
@@ -122,7 +133,15 @@ impl WorkloadKind {
     /// Whether the workload imitates the client libraries. It then uses their routes and headers,
     /// spreads its reads over all targets, and sends its grabs to the leader.
     pub fn imitates_libraries(self) -> bool {
-        matches!(self, WorkloadKind::Rush | WorkloadKind::Library)
+        matches!(
+            self,
+            WorkloadKind::Rush | WorkloadKind::Library | WorkloadKind::Purchase
+        )
+    }
+
+    /// Whether a connection needs a socket to only one of its targets at a time.
+    pub fn uses_one_socket(self) -> bool {
+        self == WorkloadKind::Purchase
     }
 
     /// Whether a request holds many grabs, which only HTTP allows.
@@ -139,7 +158,8 @@ impl WorkloadKind {
             | WorkloadKind::Confirm
             | WorkloadKind::Read
             | WorkloadKind::Checkout
-            | WorkloadKind::Library => PLENTY,
+            | WorkloadKind::Library
+            | WorkloadKind::Purchase => PLENTY,
             WorkloadKind::Opening | WorkloadKind::Rush => 1_000,
             WorkloadKind::Stampede => 100,
             WorkloadKind::Cart => 100_000,
@@ -185,7 +205,7 @@ pub struct Workload {
     pub promotions: u32,
     /// The units of each promotion. In `opening`, only the promotion that opens is limited.
     pub quantity: u32,
-    /// Grabs per request in `batch` and `library`.
+    /// Orders per request in `batch`, `library` and `purchase`.
     pub batch: u32,
     /// The minimum and maximum number of items in a cart.
     pub cart_items: (u32, u32),
@@ -201,7 +221,11 @@ impl Workload {
             seed,
             promotions: name.promotions(),
             quantity: name.quantity(),
-            batch: 1_000,
+            batch: if name == WorkloadKind::Purchase {
+                1
+            } else {
+                1_000
+            },
             cart_items: CART_ITEMS,
             cart_percent: 0,
         }
@@ -299,6 +323,16 @@ impl Workload {
 
     /// The request body that creates a promotion.
     pub fn create_request(&self, run: &RunId, promotion: u32) -> Value {
+        if self.name == WorkloadKind::Purchase {
+            return json!({
+                "promotion_id": run.promotion(promotion),
+                "title": "load test",
+                "quantity": self.quantity,
+                "limits": {"per_pin": UNITS_PER_BUYER},
+                "price": {"original_cents": 2 * PRICE_CENTS, "promotion_cents": PRICE_CENTS, "currency": CURRENCY},
+                "payment_timeout_ms": PAYMENT_MS,
+            });
+        }
         let expires = self.expires(promotion);
         let mut request = json!({
             "promotion_id": run.promotion(promotion),

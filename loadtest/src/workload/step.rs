@@ -23,11 +23,15 @@ pub enum RequestKind {
     RushGrant,
     /// In `opening`, any other grab of that promotion.
     RushRefusal,
+    /// In `purchase`, one or more reserves.
+    Reserve,
+    /// In `purchase`, one or more settles.
+    Settle,
 }
 
 impl RequestKind {
     /// All kinds, in the order of reports.
-    pub const ALL: [RequestKind; 8] = [
+    pub const ALL: [RequestKind; 10] = [
         RequestKind::Grab,
         RequestKind::Repeat,
         RequestKind::Batch,
@@ -36,6 +40,8 @@ impl RequestKind {
         RequestKind::Read,
         RequestKind::RushGrant,
         RequestKind::RushRefusal,
+        RequestKind::Reserve,
+        RequestKind::Settle,
     ];
 
     /// The kind's name in reports.
@@ -49,7 +55,32 @@ impl RequestKind {
             RequestKind::Read => "read",
             RequestKind::RushGrant => "rush_grant",
             RequestKind::RushRefusal => "rush_refusal",
+            RequestKind::Reserve => "reserve",
+            RequestKind::Settle => "settle",
         }
+    }
+}
+
+/// Consecutive orders of one worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OrderRange {
+    /// The first order number.
+    pub first: u64,
+    /// The number of orders.
+    pub count: u32,
+    /// The difference between consecutive order numbers.
+    pub stride: u64,
+}
+
+impl OrderRange {
+    /// The number of the `index`-th order.
+    pub fn order(self, index: usize) -> u64 {
+        self.first + index as u64 * self.stride
+    }
+
+    /// All order numbers.
+    pub fn numbers(self) -> impl Iterator<Item = u64> {
+        (0..self.count as usize).map(move |index| self.order(index))
     }
 }
 
@@ -74,6 +105,18 @@ pub enum LoadStep {
         count: u32,
         /// The difference between consecutive order numbers.
         stride: u64,
+    },
+    /// Reserves orders, as a shop does at a checkout.
+    Reserve {
+        /// The orders.
+        orders: OrderRange,
+    },
+    /// Reports the payments of reserved orders.
+    Settle {
+        /// The orders.
+        orders: OrderRange,
+        /// How often these payments were reported before.
+        retries: u8,
     },
     /// Confirms an order.
     Confirm {
@@ -112,16 +155,19 @@ impl LoadStep {
             LoadStep::Grab { .. } => RequestKind::Grab,
             LoadStep::Repeat { .. } => RequestKind::Repeat,
             LoadStep::Batch { .. } => RequestKind::Batch,
+            LoadStep::Reserve { .. } => RequestKind::Reserve,
+            LoadStep::Settle { .. } => RequestKind::Settle,
             LoadStep::Confirm { .. } => RequestKind::Confirm,
             LoadStep::Cancel { .. } => RequestKind::Cancel,
             LoadStep::ReadPromotion { .. } | LoadStep::ReadOrder { .. } => RequestKind::Read,
         }
     }
 
-    /// The number of results in the response: one per grab for a batch, otherwise one.
+    /// The number of results in the response: one per order for a batch, otherwise one.
     pub fn responses(&self) -> usize {
         match self {
             LoadStep::Batch { count, .. } => *count as usize,
+            LoadStep::Reserve { orders } | LoadStep::Settle { orders, .. } => orders.count as usize,
             _ => 1,
         }
     }
@@ -130,6 +176,9 @@ impl LoadStep {
     pub fn order(&self, index: usize) -> Option<u64> {
         match self {
             LoadStep::Batch { first, stride, .. } => Some(first + index as u64 * stride),
+            LoadStep::Reserve { orders } | LoadStep::Settle { orders, .. } => {
+                Some(orders.order(index))
+            }
             LoadStep::Grab { order }
             | LoadStep::Repeat { order }
             | LoadStep::Confirm { order, .. }

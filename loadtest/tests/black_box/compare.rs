@@ -73,6 +73,21 @@ fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn the_headline_measures_purchases_and_admits_a_round_without_a_snapshot() {
+    let (row, errors) = compare("headline", &["--count", "1000"]);
+    assert_eq!(row["unit"], "purchases/s");
+    assert!(errors.contains("no snapshot"), "{errors}");
+    assert!(errors.contains("headline-p99: qiang"), "{errors}");
+    for case in row["cases"].as_array().expect("cases") {
+        let figure = |name: &str| case["samples"][0][name].as_f64().expect("a number");
+        // A purchase counts once, although it has two responses.
+        assert!(figure("rate") * figure("measured_s") < 1000.5, "{case}");
+        assert!(figure("p50_ms") >= 11.0, "{case}");
+    }
+}
+
+#[test]
 fn a_row_is_compared_and_everything_is_stopped() {
     let (row, errors) = compare("sold-out-64", &[]);
     let labels = labels(&row);

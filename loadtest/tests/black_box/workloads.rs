@@ -57,6 +57,24 @@ fn a_rush_reads_three_times_for_each_grab_in_both_protocols() {
 }
 
 #[test]
+fn every_granted_reserve_is_settled_alone_and_in_batches() {
+    let node = TestNode::start();
+    for (batch, requests) in [(&[][..], 200), (&["--batch", "16"], 14)] {
+        let sale = ["--count", "200", "--quantity", "150", "--threads", "2"];
+        let run = node.load("purchase", &[&sale, batch].concat()).clean();
+        let responses = ["granted", "sold_out", "ok"].map(|code| run.responses(code));
+        assert_eq!(responses, [150, 50, 150]);
+        assert_eq!(run.number("/kinds/0/requests"), requests);
+        assert_eq!(run.number("/orders/confirmed"), 150);
+        assert_eq!(run.number("/audit/flows"), 1 + 2 * 150);
+    }
+    assert_eq!(
+        node.load("purchase", &["--redis", &node.redis]).code,
+        Some(2)
+    );
+}
+
+#[test]
 fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
     let node = TestNode::start();
     node.load("stampede", &["--count", "7"]).clean();

@@ -1,0 +1,72 @@
+//! The rows for purchases of one hot promotion on four nodes, which include the README's headline.
+//!
+//! Invariant: both systems get the same batches. A batch's settles are sent after its reserves have
+//! been acknowledged by three servers.
+
+use super::Effort;
+use super::contender::Contender;
+use super::peer_setups::{VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES};
+use super::print::ComparedRow;
+use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
+use super::security::Protection;
+use crate::drive::RunLimit;
+use crate::workload::WorkloadKind::Purchase;
+
+/// The rows, in the order of the report.
+pub fn rows() -> [ComparisonRow; 2] {
+    let leader = Contender::FourNodes { target_count: 1 };
+    let near = Case {
+        pipeline: 16,
+        ..case("qiang, four nodes", leader, Purchase, 64)
+    };
+    // A purchase takes at least 22 ms, so these 4,096 callers can make 186,000 per second.
+    let far = Case {
+        pipeline: 32,
+        protection: Protection::TlsAndToken,
+        ..case("qiang, 2 + 2 nodes", Contender::TwoSites, Purchase, 128)
+    };
+    [
+        ComparisonRow {
+            name: "cluster-purchase",
+            title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes on this machine",
+            method: MeasureMethod::Rate,
+            cases: vec![near, VALKEY_HOLD_REPLICATED.beside(near)],
+            goals: vec![Goal::MinRatio {
+                of: 0,
+                to: 1,
+                least: 2.0,
+            }],
+        },
+        ComparisonRow {
+            name: "headline",
+            title: "Purchases of one promotion by 4,096 callers, TLS, 10 ms round trip between the sites, 1 ms sync",
+            method: MeasureMethod::SustainedRate,
+            cases: vec![far, VALKEY_HOLD_TWO_SITES.beside(far)],
+            goals: Vec::new(),
+        },
+    ]
+}
+
+/// The row that follows a sustained rate: the latencies at half the slowest case's median rate.
+pub fn at_half_rate(row: &ComparisonRow, rates: &ComparedRow) -> Option<ComparisonRow> {
+    let medians = rates.cases.iter().map(|case| case.figure.median);
+    let slowest = medians.min_by(f64::total_cmp)?;
+    #[expect(clippy::cast_sign_loss, reason = "the value is at least 1")]
+    let rate = (slowest / 2.0).max(1.0) as u32;
+    (row.method == MeasureMethod::SustainedRate).then(|| ComparisonRow {
+        name: "headline-p99",
+        title: "Latency of a reserve or a settle at half the slower system's rate, open loop",
+        method: MeasureMethod::Latency { rate },
+        cases: row.cases.clone(),
+        goals: Vec::new(),
+    })
+}
+
+/// The rounds of that row are a third as long, because they wait for no snapshot.
+pub fn latency_effort(effort: Effort) -> Effort {
+    let limit = match effort.limit {
+        RunLimit::Duration(duration) => RunLimit::Duration(duration / 3),
+        orders @ RunLimit::Orders(_) => orders,
+    };
+    Effort { limit, ..effort }
+}
