@@ -10,9 +10,10 @@ function tokenize(text: string): string[] {
   return [...pairs, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
 }
 
-/** Removes common English endings, so that "refunds" finds "refunded". */
+/** Removes common English endings, so that "refunds" finds "refunded". "Center" finds "centre". */
 function processTerm(term: string): string {
-  return term.toLowerCase().replace(/(?<=^[a-z]{4,})(ies|ied|ings?|ed|es?|y)$|(?<=^[a-z]{3,})(?<!s)s$/, "");
+  const word = term.toLowerCase().replace(/^center/, "centre");
+  return word.replace(/(?<=^[a-z]{4,})(ies|ied|ings?|ed|es?|y)$|(?<=^[a-z]{3,})(?<!s)s$/, "");
 }
 
 /** The changelog comes after the manual. */
