@@ -43,16 +43,17 @@ pub(crate) enum OrderCommand {
         All changes are applied atomically."
     )]
     Update(UpdateOrderArgs),
-    /// Cancel (roll back) or refund an order, and release its units
+    /// Cancel (roll back) an order and release its units
     #[command(
-        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --no-restock\n  \
-        qiang order cancel o-1 --refund\n\n\
-        qiang only records a refund; your shop pays the buyer. `qiang order update` refunds single items.\n\
+        after_help = "Example:\n  qiang order cancel o-1\n  qiang order cancel o-1 --no-restock\n\n\
         A cancellation that arrives before its grab blocks that grab, if you list the promotions with --promotions."
     )]
     Cancel(CancelArgs),
-    /// An older name of `qiang order cancel --refund`
-    #[command(hide = true, after_help = "Example:\n  qiang order refund o-1")]
+    /// Cancel an order even if it was paid
+    #[command(
+        after_help = "Example:\n  qiang order refund o-1\n  qiang order update o-1 --keep case:0 --refund\n\n\
+        The second command refunds only one item. qiang records the refund; your shop pays the buyer."
+    )]
     Refund(RefundArgs),
 }
 
@@ -155,7 +156,7 @@ pub(crate) struct CancelArgs {
     /// The reason for the cancellation [default: user, or stock with --no-restock or --missing]
     #[arg(long, value_enum)]
     reason: Option<ReasonArg>,
-    /// Cancel the order even if it was paid
+    /// Cancel the order even if it was paid; for a plain refund, use `qiang order refund`
     #[arg(long)]
     refund: bool,
     /// Do not return the order's units to stock
