@@ -532,7 +532,7 @@ export const en = {
   "cell.not_an_id": "An ID must be a single line of up to 128 bytes.",
   "cell.too_long": "This value is too long.",
   "cell.unknown_channel": "Use App, WeChat, QQ, Web or a channel from the cluster configuration.",
-  "cell.unclear_currency": "Use one currency for both prices, such as CNY.",
+  "cell.unclear_currency": "The currency is unclear. Enter its code in “Currency”, and use it for both prices.",
   "cell.error_cell": "This formula has no result.",
   "cell.extra_cells": "This row has more columns than the header row.",
   "cell.duplicate_id": "This ID is already used in an earlier row.",

@@ -512,7 +512,7 @@ export const zh = {
   "cell.not_an_id": "编号不能换行，最长 128 字节（约 42 个汉字）。",
   "cell.too_long": "内容过长。",
   "cell.unknown_channel": "渠道只能是 App、微信、QQ、网页，或集群配置中声明的渠道。",
-  "cell.unclear_currency": "币种不明确，请统一注明，如 CNY。",
+  "cell.unclear_currency": "币种不明确。请在「币种」中填写代码，两个价格须使用同一币种。",
   "cell.error_cell": "公式出错或没有计算结果。",
   "cell.extra_cells": "这一行的列数比表头多。",
   "cell.duplicate_id": "活动编号与前面的行重复。",
