@@ -363,7 +363,7 @@ hold_expiry() {
 rehearsal() {
     qiang raft transfer-leader 1
     page 'sale-night#Rehearse' 's/-s 30/-s 3/; s/--rate [0-9]*/--rate 200/; s/--quantity 5000/--quantity 50/
-        /run mixed/s/.*/& \& eventually has_load; units "kill --signal KILL" 10.0.0.1; units start 10.0.0.1; wait $!/'
+        /--promotions/s/.*/& \& eventually has_load; units "kill --signal KILL" 10.0.0.1; units start 10.0.0.1; wait $!/'
     fails has_load
     qiang raft wait
     sell
