@@ -200,6 +200,8 @@ class OscarBuyer(Buyer):
             return "declined"
         if "your sale goods (" in page:
             return find(r"your sale goods \((\w+)\)", page)
+        if 'value="place_order"' in page:
+            return "shown_again"
         self._number = find(r"Order (\d+)", page)
         self._paid |= {sku: (self._number, position) for position, sku in enumerate(self._cart)}
         self._cart = {}

@@ -338,6 +338,8 @@ async def a_page_is_still_open_after_the_expiry_and_the_sell_out(s: Stage) -> No
     await s.qiang.merge_promotion(sale, payment_timeout_ms=600_000)
     await s.pays(await s.reserves(bob), SALE, mug=1)
     assert await ann.pay() == "sold_out"
+    # The page still shows the sale price, so a second click must not charge the usual one.
+    assert await ann.pay() is not None
     await s.gets(ann, 0)
 
 

@@ -74,18 +74,21 @@ class PreviewView(CardPaymentView):
         return self.reserve_or_redirect() or super().get(request, *args, **kwargs)
 
     def handle_place_order_submission(self, request: Any) -> Any:
-        # The deadline may have passed, or another tab may have changed the basket.
         cart, items = cart_of(request.basket), self.items()
-        is_outdated = items and (cart.reserved != repr(items) or cart.pay_by <= timezone.now())
-        return (is_outdated and self.reserve_or_redirect()) or super().handle_place_order_submission(request)
+        if cart.reserved != repr(items):
+            # A refusal or another tab has changed the prices that this page shows.
+            return redirect("checkout:preview")
+        is_late = items and cart.pay_by <= timezone.now()
+        return (is_late and self.reserve_or_redirect()) or super().handle_place_order_submission(request)
 
     def reserve_or_redirect(self) -> Any:
-        items = self.items()
+        basket, items = self.request.basket, self.items()
         try:
             refusal = self.reserve(items)
         except QiangError:
             refusal = "unavailable"
         if not (refusal and items):
+            basket.carts.filter(pk=cart_of(basket).pk).update(reserved=repr(items))
             return None
         messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
         return redirect("basket:summary")
@@ -100,7 +103,7 @@ class PreviewView(CardPaymentView):
         keys = {"card": number}
         result = qiang.reserve(order_id=number, pin=cart.pin, ip=ip, channel="web", items=items, keys=keys, timeout=2)
         if result.granted:
-            basket.carts.filter(pk=cart.pk).update(reserved=repr(items), pay_by=result.pay_by)
+            basket.carts.filter(pk=cart.pk).update(pay_by=result.pay_by)
             return None
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:

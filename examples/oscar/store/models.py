@@ -10,7 +10,7 @@ class Cart(models.Model):
     pin = models.CharField(max_length=64)
     # The promotion and the price in cents of each SKU, as they were shown.
     quotes = models.JSONField(default=dict)
-    # The sale lines that qiang last granted, and their deadline.
+    # The sale lines of the last preview, which qiang has granted, and their deadline.
     reserved = models.TextField()
     pay_by = models.DateTimeField(null=True)
 
