@@ -142,7 +142,7 @@ certificates() {
             openssl x509 | cmp - "cluster/$1/node.pem"
     }
     cp cluster/10.0.0.1/node.pem before.pem
-    page certificates
+    page 'tokens#Renew a TLS certificate'
     fails cmp -s before.pem cluster/10.0.0.1/node.pem
     is_served 10.0.0.1
     # Another node's certificate has the shared name too.
@@ -230,7 +230,7 @@ reinstallation() {
     page 'production#Start the nodes'
     cannot_found
     for m in $machines; do
-        eventually prints 'no peer has a cluster, and this node founds none' qiang raft status --server "https://$m:7400"
+        eventually prints 'no peer has a cluster, and this node founds none' qiang status --server "https://$m:7400"
     done
 }
 
@@ -429,14 +429,14 @@ primary() {
     qiang raft primary --dc b --yes
     units stop 10.0.0.{1,2}
     sell
-    prints 'stored in one data centre, b' qiang raft status
+    prints 'stored in one data centre, b' qiang status
     units start 10.0.0.{1,2}
     eventually prints 'ok +redundancy' qiang check
     qiang raft primary --dc a --yes
 
     units 'kill --signal KILL' 10.{0,1}.0.{1,2}
     units start 10.0.0.{1,2}
-    eventually prints continue-alone qiang raft status
+    eventually prints continue-alone qiang status
     page 'primary#The primary starts without the other data centre' 's/$/ --yes/'
     sell
     units stop 10.0.0.2
@@ -525,7 +525,7 @@ upgrade() {
     ssh root@10.0.0.1 'install qiang /usr/bin && timeout 60 systemctl restart qiang'
     qiang raft wait
     ssh root@10.0.0.1 systemctl reload qiang
-    page 'upgrade#Roll back'
+    page 'upgrade#Rollback (downgrade)'
     sell
 
     rm before-upgrade.qiang
