@@ -8,6 +8,7 @@
 
 mod against_model;
 mod audit;
+mod capacity;
 mod changes;
 mod channels;
 mod checkout;

@@ -90,11 +90,16 @@ impl OrderExtras {
     pub(crate) fn item_count(&self) -> usize {
         self.pools.len()
             + self.keys.len().div_ceil(2)
-            + self.additions.len()
+            + self.key_owners().count().div_ceil(3)
+            + self.rare_item_count()
+    }
+
+    /// The same without the keys and the pools.
+    pub(crate) fn rare_item_count(&self) -> usize {
+        self.additions.len()
             + self.abandoned.len()
             + self.missing.len()
             + self.earlier_unpaid.len()
-            + self.key_owners().count().div_ceil(3)
             + usize::from(self.served_units().is_some())
     }
 }

@@ -12,7 +12,7 @@ use super::{GrantedItem, GrantedItems, Item, Items};
 use crate::ids::PromotionId;
 
 /// One of an order's items takes units from this pool.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PoolLink {
     /// The promotion of the item.
     pub member: PromotionId,

@@ -133,7 +133,7 @@ impl OrderView<'_> {
         }
         let (order, mut items) = (self.stored(), self.items_as_granted());
         // If the order was reduced while it waited, report the reduced quantity as granted.
-        if let Some(units) = self.extras().and_then(OrderExtras::served_units) {
+        if let Some(units) = self.rare_extras().and_then(OrderExtras::served_units) {
             items[0].quantity = units;
         } else if order.listing().is_some_and(|listing| listing.is_shrunk)
             && order.line.quantity > 0

@@ -45,8 +45,8 @@ impl<'a> OrderView<'a> {
         self.shard.orders.cart(self.slot)
     }
 
-    pub(crate) fn extras(self) -> Option<&'a OrderExtras> {
-        self.shard.orders.extras(self.slot)
+    pub(crate) fn rare_extras(self) -> Option<&'a OrderExtras> {
+        self.shard.orders.rare_extras(self.slot)
     }
 
     pub(crate) fn pool_links(self) -> &'a [PoolLink] {
@@ -182,16 +182,6 @@ impl<'a> OrderView<'a> {
             ip: self.ip(),
             channel: self.shard.orders.channel(self.slot),
         });
-        let checkout = self.shard.orders.checkout(self.slot);
-        let extras =
-            (order.has_extras() || checkout.is_some() || order.listing().is_some()).then(|| {
-                let stored = self.extras().cloned().unwrap_or_default();
-                Box::new(OrderExtras {
-                    listing: stored.listing.or(order.listing()),
-                    checkout,
-                    ..stored
-                })
-            });
         let mut order = SubOrder {
             order_id: self.id(),
             buyer,
@@ -202,7 +192,7 @@ impl<'a> OrderView<'a> {
             cart: self.cart().cloned().map(Box::new),
             as_granted: self.original_grant().cloned().map(Box::new),
             prices: Prices::new(),
-            extras,
+            extras: self.shard.orders.extras(self.slot),
             refund: self.shard.orders.refund(self.slot).cloned().map(Box::new),
         };
         let items = order.all_items().iter();

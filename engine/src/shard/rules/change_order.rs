@@ -103,7 +103,7 @@ impl ShardSet<'_> {
             }
         }
         let withdrawn = if change.restock { &[] } else { &back[..] };
-        let extras = view.extras();
+        let extras = view.rare_extras();
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
         let mut records = if grows || has_additions && !back.is_empty() {
             let target = TargetLines {

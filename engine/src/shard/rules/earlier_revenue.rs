@@ -150,7 +150,7 @@ impl ShardSet<'_> {
     ) {
         let shard = self.shard(sub_order.shard_index);
         let price = shard.promotions.price(line.price);
-        let extras = shard.orders.extras(sub_order.slot);
+        let extras = shard.orders.rare_extras(sub_order.slot);
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
         if !(has_additions || is_pool && price.is_some()) {
             return visit(price, line.quantity);

@@ -105,7 +105,7 @@ impl ShardSet<'_> {
         let sub_orders = self.sub_orders_of(first);
         let mut extras = sub_orders
             .iter()
-            .filter_map(|it| self.order_at(*it).extras());
+            .filter_map(|it| self.order_at(*it).rare_extras());
         if extras.any(|extras| !extras.earlier_unpaid.is_empty()) {
             return self.replace_and_pay(first, self.whole_order(first), context);
         }

@@ -84,7 +84,7 @@ impl<'a> LimitRules<'a> {
     /// orders are checked, because the other limits already count this order.
     pub(crate) fn is_waiting_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
-        let keys = self.orders.keys(slot);
+        let keys = self.orders.keys().get(slot);
         let mut uncounted = self
             .orders
             .lines(slot)
@@ -99,7 +99,7 @@ impl<'a> LimitRules<'a> {
                 new_units: line.quantity,
                 now,
             };
-            let checked = self.check_usage::<true>(line.promotion, &purchase, keys, keys.len());
+            let checked = self.check_usage::<true>(line.promotion, &purchase, &keys, keys.len());
             checked.is_err()
         })
     }

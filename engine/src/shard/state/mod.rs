@@ -18,6 +18,7 @@ pub(super) mod caller_windows;
 mod chunk;
 pub(super) mod discarded;
 pub(super) mod index;
+mod interner;
 mod known_keys;
 pub(super) mod member_lists;
 pub(super) mod numbers;

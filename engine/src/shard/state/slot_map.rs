@@ -36,6 +36,11 @@ impl<N: RowNumber + Eq + Hash, T> SlotMap<N, T> {
         self.len
     }
 
+    /// The approximate memory. A table that has grown is about two thirds full.
+    pub(crate) fn bytes(&self) -> usize {
+        self.len * size_of::<(N, T)>() * 3 / 2
+    }
+
     pub(crate) fn get(&self, slot: N) -> Option<&T> {
         self.chunks.get(chunk_of(slot))?.get(&slot)
     }

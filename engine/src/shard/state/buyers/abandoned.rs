@@ -31,7 +31,7 @@ impl Buyers {
         orders: &Orders,
         promotions: &Promotions,
     ) {
-        let Some(extras) = orders.extras(slot) else {
+        let Some(extras) = orders.rare_extras(slot) else {
             return;
         };
         let is_marked = |line: &Line| {
@@ -56,7 +56,7 @@ impl Buyers {
         promotions: &Promotions,
     ) {
         let Some(extras) = orders
-            .extras(slot)
+            .rare_extras(slot)
             .filter(|it| !it.earlier_unpaid.is_empty())
         else {
             return;

@@ -8,7 +8,7 @@ use super::networks::network_of;
 use super::timed_usage::{TimedUnits, TimedUsage};
 use super::{Buyers, stored_ip};
 use crate::ids::UnixMs;
-use crate::keys::{KeyHash, OrderKey};
+use crate::keys::KeyHash;
 use crate::order::OrderState;
 use crate::promotion::Limits;
 use crate::shard::state::discarded::Discards;
@@ -138,7 +138,7 @@ impl Buyers {
             self.count_abandoned(slot, add, orders, promotions);
             return;
         }
-        let (usage, keys) = (&mut self.limit_usage, orders.keys(slot));
+        let usage = &mut self.limit_usage;
         for line in orders
             .lines(slot)
             .filter(|line| line.counts(state, promotions))
@@ -149,15 +149,15 @@ impl Buyers {
                 period.count(line.pin, ip, grants_of(slot, line, orders, promotions), add);
                 usage.periods_bytes += period.bytes();
             }
-            let is_own = |key: &&OrderKey| key.promotion_id == promotions[line.promotion].id;
-            for key in keys.iter().filter(is_own) {
+            let own = &promotions[line.promotion].id;
+            for (_, hash) in orders.keys().hashes(slot).filter(|(id, _)| *id == own) {
                 if add {
                     for filter in self.filters.iter() {
-                        filter.insert(filter.limit_key(&key.hash));
+                        filter.insert(filter.limit_key(hash));
                     }
                 }
                 for grant in grants_of(slot, line, orders, promotions) {
-                    usage.keys.count(key.hash, grant, add);
+                    usage.keys.count(*hash, grant, add);
                 }
             }
         }
@@ -206,7 +206,7 @@ fn grants_of(
         _ => order.granted_at(),
     };
     let id = &promotions[line.promotion].id;
-    let additions = orders.extras(slot).into_iter();
+    let additions = orders.rare_extras(slot).into_iter();
     let additions = additions.flat_map(|extras| extras.additions.iter().rev());
     let additions = additions.filter(move |added| added.promotion_id == *id);
     let parts = additions.map(|added| (added.at, added.quantity));

@@ -131,8 +131,9 @@ impl Buyers {
                 keys.push(filter.network(id, network));
             }
         }
-        if let Some(extras) = orders.extras(slot) {
-            keys.extend(extras.keys.iter().map(|key| filter.limit_key(&key.hash)));
+        if orders.get(slot).has_extras() {
+            let hashes = orders.keys().hashes(slot);
+            keys.extend(hashes.map(|(_, hash)| filter.limit_key(hash)));
         }
     }
 }

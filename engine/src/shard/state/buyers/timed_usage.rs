@@ -1,11 +1,11 @@
 //! Usage with the time of each grant, so that the units of any recent period can be summed.
 //!
-//! Invariant: the content depends only on the current set of grants. Old grants are not dropped as
+//! Invariant: each result depends only on the current set of grants. Old grants are not dropped as
 //! time passes. So none is missing after a revert, after the period is made longer, or after the
 //! clock is set back.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Range;
+use std::collections::btree_map::{Entry, Range};
 
 use crossbeam::atomic::AtomicCell;
 
@@ -14,7 +14,7 @@ use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::size::entries_bytes;
 
 /// Units of one order that were granted at one time.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimedUnits {
     pub(crate) at: UnixMs,
     pub(crate) slot: OrderSlot,
@@ -24,6 +24,8 @@ pub(crate) struct TimedUnits {
 /// The grants of each buyer. `B` identifies a buyer, such as a pin or the hash of a key.
 #[derive(Debug, Clone)]
 pub(crate) struct TimedUsage<B> {
+    /// The buyers with just one grant. Most are such, and they need neither of the other tables.
+    singles: BTreeMap<B, TimedUnits>,
     totals: BTreeMap<B, Total>,
     /// Units by buyer, time and order slot.
     grants: BTreeMap<(B, UnixMs, OrderSlot), u32>,
@@ -56,6 +58,7 @@ impl Clone for Total {
 impl<B> Default for TimedUsage<B> {
     fn default() -> Self {
         TimedUsage {
+            singles: BTreeMap::new(),
             totals: BTreeMap::new(),
             grants: BTreeMap::new(),
         }
@@ -65,11 +68,27 @@ impl<B> Default for TimedUsage<B> {
 impl<B: Ord + Copy> TimedUsage<B> {
     /// The number of buyers that have a grant.
     pub(crate) fn buyers(&self) -> usize {
-        self.totals.len()
+        self.singles.len() + self.totals.len()
     }
 
     /// Adds a grant, or removes one that was added.
     pub(crate) fn count(&mut self, buyer: B, grant: TimedUnits, add: bool) {
+        match self.singles.entry(buyer) {
+            Entry::Vacant(entry) if add && !self.totals.contains_key(&buyer) => {
+                entry.insert(grant);
+            }
+            Entry::Vacant(_) => self.count_in_total(buyer, grant, add),
+            Entry::Occupied(entry) => {
+                let single = entry.remove();
+                if add || single != grant {
+                    self.count_in_total(buyer, single, true);
+                    self.count_in_total(buyer, grant, add);
+                }
+            }
+        }
+    }
+
+    fn count_in_total(&mut self, buyer: B, grant: TimedUnits, add: bool) {
         let key = (buyer, grant.at, grant.slot);
         let change = if add { 1 } else { -1 } * i64::from(grant.units);
         let changed = |units: u64| units.checked_add_signed(change);
@@ -98,7 +117,9 @@ impl<B: Ord + Copy> TimedUsage<B> {
     /// range gives the result.
     pub(crate) fn units_since(&self, buyer: B, start: UnixMs) -> u64 {
         let Some(total) = self.totals.get(&buyer) else {
-            return 0;
+            return self
+                .single_since(buyer, start)
+                .map_or(0, |grant| grant.units.into());
         };
         let Earlier { than, units } = total.earlier.load();
         let key = |at: u64| (buyer, UnixMs(at), OrderSlot::MIN);
@@ -123,6 +144,10 @@ impl<B: Ord + Copy> TimedUsage<B> {
         total.units - units
     }
 
+    fn single_since(&self, buyer: B, start: UnixMs) -> Option<&TimedUnits> {
+        self.singles.get(&buyer).filter(|grant| grant.at >= start)
+    }
+
     fn grants_since(&self, buyer: B, start: UnixMs) -> Range<'_, (B, UnixMs, OrderSlot), u32> {
         (self.grants)
             .range((buyer, start, OrderSlot::MIN)..=(buyer, UnixMs(u64::MAX), OrderSlot::MAX))
@@ -132,16 +157,18 @@ impl<B: Ord + Copy> TimedUsage<B> {
     /// for each of its grants.
     pub(crate) fn slots_since(&self, buyer: B, start: UnixMs) -> impl Iterator<Item = OrderSlot> {
         let grants = self.grants_since(buyer, start);
-        grants.rev().map(|((.., slot), _)| *slot)
+        let single = self.single_since(buyer, start).map(|grant| grant.slot);
+        grants.rev().map(|((.., slot), _)| *slot).chain(single)
     }
 
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.totals.is_empty() && self.grants.is_empty()
+        self.buyers() == 0 && self.grants.is_empty()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        entries_bytes::<(B, Total)>(self.totals.len())
+        entries_bytes::<(B, TimedUnits)>(self.singles.len())
+            + entries_bytes::<(B, Total)>(self.totals.len())
             + entries_bytes::<(B, UnixMs, u64)>(self.grants.len())
     }
 }

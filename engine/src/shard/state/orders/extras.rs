@@ -1,68 +1,112 @@
 //! The extras of a shard's orders, and the marks that a return adds to them.
 //!
-//! Invariant: the index by pin lists exactly the key owners of the stored extras.
+//! In some shops every order has a key or a pool, so both have compact tables. All other extras are
+//! *rare*, and are stored as they are.
+//!
+//! Invariant: the rare extras are not empty, and have neither keys nor pools.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::ids::{Pin, PromotionId};
-use crate::keys::OrderKey;
-use crate::order::OrderExtras;
+use super::keys::StoredKeys;
+use crate::ids::PromotionId;
+use crate::order::pool::PoolLink;
+use crate::order::{Addition, OrderExtras};
+use crate::shard::state::interner::Interner;
 use crate::shard::state::numbers::OrderSlot;
-use crate::shard::state::size::{entries_bytes, map_bytes};
+use crate::shard::state::size::map_bytes;
+use crate::shard::state::slot_map::SlotMap;
 
 /// The extras of the orders that have any. An order's `Listing` is stored in its `StoredOrder`.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct StoredExtras {
-    by_slot: BTreeMap<OrderSlot, OrderExtras>,
-    /// Each account in [`OrderKey::added_by`], with the slot of its order, for erasures.
-    by_key_owner: BTreeSet<(Pin, OrderSlot)>,
+#[derive(Debug, Clone)]
+pub(super) struct StoredExtras {
+    keys: StoredKeys,
+    pools: SlotMap<OrderSlot, Arc<[PoolLink]>>,
+    pool_lists: Interner<PoolLink>,
+    rare: BTreeMap<OrderSlot, Box<OrderExtras>>,
 }
 
 /// Selects one of the lists of promotions that an order gets when it is returned.
 pub(super) type Marks = fn(&mut OrderExtras) -> &mut Vec<PromotionId>;
 
 impl StoredExtras {
-    pub(crate) fn get(&self, slot: OrderSlot) -> Option<&OrderExtras> {
-        self.by_slot.get(&slot)
-    }
-
-    /// Adds the extras of an order that has none here.
-    pub(crate) fn insert(&mut self, slot: OrderSlot, extras: OrderExtras) {
-        let owners = extras.key_owners().map(|pin| (pin.clone(), slot));
-        self.by_key_owner.extend(owners);
-        self.by_slot.insert(slot, extras);
-    }
-
-    pub(crate) fn remove(&mut self, slot: OrderSlot) {
-        let extras = self.by_slot.remove(&slot);
-        for pin in extras.iter().flat_map(OrderExtras::key_owners) {
-            self.by_key_owner.remove(&(pin.clone(), slot));
+    pub(super) fn new() -> Self {
+        StoredExtras {
+            keys: StoredKeys::new(),
+            pools: SlotMap::new(),
+            pool_lists: Interner::new(),
+            rare: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn mark(&mut self, slot: OrderSlot, marks: Marks, promotions: &[PromotionId]) {
-        *marks(self.by_slot.entry(slot).or_default()) = promotions.to_vec();
+    pub(super) fn keys(&self) -> &StoredKeys {
+        &self.keys
     }
 
-    /// Clears the marks, and removes the extras if nothing else is in them.
-    pub(crate) fn unmark(&mut self, slot: OrderSlot, marks: Marks) {
-        if let Some(extras) = self.by_slot.get_mut(&slot) {
+    pub(super) fn pools(&self, slot: OrderSlot) -> &[PoolLink] {
+        self.pools.get(slot).map_or(&[], |pools| pools)
+    }
+
+    pub(super) fn rare(&self, slot: OrderSlot) -> Option<&OrderExtras> {
+        self.rare.get(&slot).map(Box::as_ref)
+    }
+
+    /// A copy of all extras of an order.
+    pub(super) fn get(&self, slot: OrderSlot) -> OrderExtras {
+        OrderExtras {
+            keys: self.keys.get(slot),
+            pools: self.pools(slot).to_vec(),
+            ..self.rare(slot).cloned().unwrap_or_default()
+        }
+    }
+
+    /// Adds the extras of an order that has none here.
+    pub(super) fn insert(&mut self, slot: OrderSlot, extras: &OrderExtras) {
+        if !extras.keys.is_empty() {
+            self.keys.insert(slot, &extras.keys);
+        }
+        if !extras.pools.is_empty() {
+            let pools = self.pool_lists.acquire(&extras.pools);
+            self.pools.insert(slot, pools);
+        }
+        if extras.rare_item_count() > 0 {
+            let rare = OrderExtras {
+                keys: Vec::new(),
+                pools: Vec::new(),
+                ..extras.clone()
+            };
+            self.rare.insert(slot, Box::new(rare));
+        }
+    }
+
+    pub(super) fn remove(&mut self, slot: OrderSlot) {
+        self.keys.remove(slot);
+        if let Some(pools) = self.pools.remove(slot) {
+            self.pool_lists.release(&pools);
+        }
+        self.rare.remove(&slot);
+    }
+
+    pub(super) fn mark(&mut self, slot: OrderSlot, marks: Marks, promotions: &[PromotionId]) {
+        *marks(self.rare.entry(slot).or_default()) = promotions.to_vec();
+    }
+
+    /// Clears the marks, and removes the rare extras if nothing else is in them.
+    pub(super) fn unmark(&mut self, slot: OrderSlot, marks: Marks) {
+        if let Some(extras) = self.rare.get_mut(&slot) {
             marks(extras).clear();
-            if extras.item_count() == 0 {
-                self.remove(slot);
+            if extras.rare_item_count() == 0 {
+                self.rare.remove(&slot);
             }
         }
     }
 
-    /// The slots of the orders to which this account added a key after it had received them.
-    pub(crate) fn slots_with_keys_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
-        let own = (pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX);
-        self.by_key_owner.range(own).map(|(_, slot)| *slot)
-    }
-
-    /// The approximate memory. Each order is assumed to have one key or something of that size.
-    pub(crate) fn bytes(&self) -> usize {
-        map_bytes::<(OrderExtras, OrderKey)>(self.by_slot.len())
-            + entries_bytes::<(Pin, OrderSlot)>(self.by_key_owner.len())
+    /// The approximate memory. Rare extras are assumed to be one addition, or of that size.
+    pub(super) fn bytes(&self) -> usize {
+        self.keys.bytes()
+            + self.pools.bytes()
+            + self.pool_lists.bytes()
+            + map_bytes::<Box<OrderExtras>>(self.rare.len())
+            + self.rare.len() * size_of::<(OrderExtras, Addition)>()
     }
 }

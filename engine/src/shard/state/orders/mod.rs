@@ -9,6 +9,7 @@ mod closing_times;
 mod deadlines;
 mod extras;
 mod grant_times;
+mod keys;
 mod original_grants;
 mod stored;
 
@@ -25,7 +26,6 @@ use super::slab::Slab;
 use super::slot_map::SlotMap;
 use super::texts::Texts;
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
-use crate::keys::OrderKey;
 use crate::limits::ORDERS_MAX;
 use crate::money::Refund;
 use crate::order::legacy::Told;
@@ -39,6 +39,7 @@ use closing_times::ClosingTimes;
 use deadlines::Deadlines;
 use extras::{Marks, StoredExtras};
 use grant_times::{GRANT_TIMES_BYTES, GrantTimes};
+use keys::StoredKeys;
 use original_grants::OriginalGrants;
 
 pub(crate) use deadlines::bucket_number;
@@ -102,7 +103,7 @@ impl Orders {
             more_lines: SlotMap::new(),
             carts: SlotMap::new(),
             original_grants: OriginalGrants::new(),
-            extras: StoredExtras::default(),
+            extras: StoredExtras::new(),
             refunds: SlotMap::new(),
             checkouts: SlotMap::new(),
             declared_channels: BTreeMap::new(),
@@ -165,7 +166,7 @@ impl Orders {
     /// The changed orders that were granted to this account, and those to which it added a key.
     pub(crate) fn with_traces_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
         let changed = self.original_grants.slots_of(pin);
-        changed.chain(self.extras.slots_with_keys_of(pin))
+        changed.chain(self.keys().slots_of(pin))
     }
 
     /// An order whose deadline has passed, if there is one.
@@ -241,10 +242,24 @@ impl Orders {
         }
     }
 
-    /// The pools, keys and additions of an order, if it has any.
-    pub(crate) fn extras(&self, slot: OrderSlot) -> Option<&OrderExtras> {
+    /// A copy of all optional parts of an order, if it has any.
+    pub(crate) fn extras(&self, slot: OrderSlot) -> Option<Box<OrderExtras>> {
+        let (order, checkout) = (self.get(slot), self.checkout(slot));
+        let mut extras = if order.has_extras() {
+            Box::new(self.extras.get(slot))
+        } else if checkout.is_some() || order.listing().is_some() {
+            Box::default()
+        } else {
+            return None;
+        };
+        (extras.listing, extras.checkout) = (extras.listing.or(order.listing()), checkout);
+        Some(extras)
+    }
+
+    /// The additions, marks and served units of an order, if it has any.
+    pub(crate) fn rare_extras(&self, slot: OrderSlot) -> Option<&OrderExtras> {
         if self.get(slot).has_extras() {
-            self.extras.get(slot)
+            self.extras.rare(slot)
         } else {
             None
         }
@@ -252,12 +267,12 @@ impl Orders {
 
     /// The pools of the order whose first sub-order is at `slot`.
     pub(crate) fn pool_links(&self, slot: OrderSlot) -> &[PoolLink] {
-        self.extras(slot).map_or(&[], |extras| &extras.pools)
+        self.extras.pools(slot)
     }
 
     /// The hashed keys that count towards limits.
-    pub(crate) fn keys(&self, slot: OrderSlot) -> &[OrderKey] {
-        self.extras(slot).map_or(&[], |extras| &extras.keys)
+    pub(crate) fn keys(&self) -> &StoredKeys {
+        self.extras.keys()
     }
 
     pub(crate) fn channel(&self, slot: OrderSlot) -> Channel {
@@ -305,7 +320,7 @@ impl Orders {
             self.declared_channels.insert(slot, *channel);
         }
         if let Some(extras) = new.extras.filter(|_| order.has_extras()) {
-            self.extras.insert(slot, extras.clone());
+            self.extras.insert(slot, extras);
         }
         if !more.is_empty() {
             self.more_lines.insert(slot, more.into());
@@ -426,7 +441,7 @@ impl Orders {
     /// Removes the marks of an order whose return is reverted.
     pub(crate) fn unmark(&mut self, slot: OrderSlot, marks: Marks) {
         self.extras.unmark(slot, marks);
-        let has_extras = self.extras.get(slot).is_some();
+        let has_extras = self.extras.get(slot).item_count() > 0;
         self.slots.get_mut(slot).set_has_extras(has_extras);
     }
 
@@ -472,12 +487,13 @@ impl Orders {
         self.len() * (size_of::<StoredOrder>() + INDEX_BYTES_PER_ENTRY + BITMAP_BYTES)
             + self.len() * GRANT_TIMES_BYTES
             + self.ids.bytes()
-            + map_bytes::<(Box<[Line]>, Line)>(self.more_lines.len())
-            + map_bytes::<SubOrderLink>(self.carts.len())
+            + self.more_lines.bytes()
+            + self.more_lines.len() * size_of::<Line>()
+            + self.carts.bytes()
             + self.carts.len() * size_of::<GrantedItem>()
             + self.original_grants.bytes()
             + map_bytes::<Refund>(self.refunds.len())
-            + map_bytes::<Checkout>(self.checkouts.len())
+            + self.checkouts.bytes()
             + self.extras.bytes()
     }
 
