@@ -338,3 +338,14 @@ fn a_settle_has_the_results_of_the_client_libraries() {
         assert!(reached.contains_key(&situation), "{situation}: {reached:?}");
     }
 }
+
+#[test]
+fn a_hold_that_is_older_than_the_period_keeps_to_the_limit_of_its_new_key() {
+    let mut sale = SaleScript::of(
+        "create A quantity=9 per_card=1 period_ms=1000; grab first bob ::2 A:1 card=x; \
+         grab o ann ::1 A:1 card=y",
+    );
+    sale.now = sale.now.plus_ms(2000);
+    sale.accepts("settle first paid=A:1 card=z");
+    assert_eq!(sale.settle("paid=A:1 card=z"), "returned [] [A:1]");
+}

@@ -209,7 +209,9 @@ impl ShardSet<'_> {
         }
         // A late payment checks all its limits afterwards.
         if before.state.live() {
-            self.check_changed_keys(changed_keys, target.lines, context.now)?;
+            // The units keep the time of their grant, so a limit's period is counted back from it.
+            let granted_at = before.granted_at.min(context.now);
+            self.check_changed_keys(changed_keys, target.lines, granted_at)?;
         }
         let before = before.with_keys(changed_keys);
         self.exchanged_order(first, &before, &change, &target, context)

@@ -49,14 +49,14 @@ impl ShardSet<'_> {
         &self,
         changed: &[OrderKey],
         lines: &[Item],
-        now: UnixMs,
+        granted_at: UnixMs,
     ) -> Result<(), Rejection> {
         for key in changed {
             let (id, shard) = (&key.promotion_id, self.shard_of(&key.promotion_id));
             let units = units_in(lines, id);
             if units > 0 {
                 let number = known_promotion(&shard.promotions, id)?;
-                LimitRules::of(shard).check_key(number, key, units, now)?;
+                LimitRules::of(shard).check_key(number, key, units, granted_at)?;
             }
         }
         Ok(())

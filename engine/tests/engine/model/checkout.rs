@@ -224,8 +224,9 @@ impl Model {
     ) -> Checked {
         let (mut change, taken) = (change_of(order.order_id.as_str()), units(&exchange.take));
         let (changed, all) = (self.changed_keys(order, stated), self.with_pools(&taken));
+        let granted_at = order.granted_at.min(now);
         let refusals = (changed.iter())
-            .filter_map(|(id, key)| self.check_key(id, key, *all.get(id)?, now).err());
+            .filter_map(|(id, key)| self.check_key(id, key, *all.get(id)?, granted_at).err());
         self.other_refusals = refusals.collect();
         self.other_refusals.pop().map_or(Ok(()), Err)?;
         self.set_keys(order, &changed);
