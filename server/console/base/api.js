@@ -60,7 +60,7 @@ export const api = {
 
   /** @type {(query: Query, signal: AbortSignal) => Promise<Schemas["Orders"]>} */
   orders: (query, signal) => ask("GET", `/v1/orders`, { query, signal }),
-  /** @type {(name: string, query: Query, signal: AbortSignal) => Promise<Order>} */
+  /** @type {(name: string, query: Query, signal?: AbortSignal) => Promise<Order>} */
   order: (name, query, signal) => ask("GET", `/v1/orders/${id(name)}`, { query, signal }),
   /** @type {(name: string, query: Query, body: Schemas["OrderChange"]) => Promise<Order>} */
   changeOrder: (name, query, body) => ask("PATCH", `/v1/orders/${id(name)}`, { query, body }),

@@ -1,7 +1,7 @@
 // What can be done with an order, and with its buyer.
 
 import { may } from "../base/access.js";
-import { api } from "../base/api.js";
+import { api, Problem } from "../base/api.js";
 import { element, show } from "../base/dom.js";
 import { sum } from "../base/format.js";
 import { fromField, now, toField } from "../base/time.js";
@@ -132,6 +132,10 @@ function change(order, among, titles) {
       ...(state === "held" ? [timeField("pay_by", t("order.pay_by"), pay_by)] : []),
     ],
     action: t("word.save"),
+    doubts: async (values) => {
+      checkConflicts(changesOf(order, values), order, await api.order(id, among));
+      return [];
+    },
     send: (values) => api.changeOrder(id, among, changesOf(order, values)),
     done: () => t("change.done", { id }),
   });
@@ -164,6 +168,26 @@ function suggestPromotions(input) {
     const option = (/** @type {Promotion} */ one) => element("option", { value: one.promotion_id, label: one.title });
     show(options, found.slice(0, SUGGESTIONS).map(option));
   });
+}
+
+/**
+ * Throws if somebody else has changed the same part of the order since the form was `opened`. The items
+ * are one part, because two exchanges of the same unit would give the buyer both new items.
+ * @type {(changes: Schemas["OrderChange"], opened: Order, current: Order) => void}
+ */
+function checkConflicts(changes, opened, current) {
+  /** @param {Order} order */
+  const itemsOf = ({ items }) => items.map(({ promotion_id, quantity }) => `${promotion_id} × ${quantity}`).join(", ");
+  const [before, after] = [opened, current].map(itemsOf);
+  const changesItems = changes.items || changes.take;
+  const found = [
+    changesItems && before !== after && `${before} → ${after}`,
+    // New units of an order that was paid meanwhile would count as paid.
+    changesItems && opened.state !== current.state && t("word.state"),
+    changes.pin && opened.pin !== current.pin && t("order.pin"),
+    changes.pay_by && opened.pay_by !== current.pay_by && t("order.pay_by"),
+  ].filter(Boolean);
+  if (found.length > 0) throw new Problem({ detail: t("change.conflict", { changes: found.join("; ") }) });
 }
 
 /** @param {{ quantity: number }[]} items */

@@ -139,4 +139,20 @@ fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
     page.fill("Shirt S (small)", "0")
         .press("Save")
         .sees("large 1 CN¥30.00");
+
+    // A colleague exchanges the same unit while the form is open.
+    node.promotion("huge").price(9000, 7000).create();
+    page.press("Edit")
+        .fill("Shirt L (large)", "0")
+        .fill("Promotion ID of the new item", "small");
+    let exchange = json!({
+        "items": [{"promotion_id": "large", "quantity": 0}],
+        "take": [{"promotion_id": "huge", "quantity": 1}],
+        "refund": true,
+    });
+    node.order("o-6").change(&exchange).expect(200);
+    page.press("Save")
+        .sees("someone else has just changed this: large × 1 → huge × 1")
+        .press("Close");
+    assert_eq!(node.promotion_by_id("small").view()["confirmed"], 0);
 }
