@@ -15,6 +15,10 @@ use super::import_report::listed;
 use super::lines::{Mode, Tally};
 use crate::cli::values::Prompt;
 
+/// The warnings that a script gets for JSON lines. Those about absent terms would be noise, because
+/// an update keeps them.
+const FOR_SCRIPTS: [Warning; 2] = [Warning::PriceAboveOriginal, Warning::PriceNearZero];
+
 fn ids_of(rows: &[Row], is_meant: impl Fn(&Row) -> bool) -> Vec<String> {
     let meant = rows.iter().filter(|row| is_meant(row));
     meant.map(|row| row.id().to_owned()).collect()
@@ -147,11 +151,13 @@ pub(super) fn review_lines(text: &[u8], mode: Mode<'_>, prompt: Prompt) -> Resul
     }
     let free_count = free.len();
     warn_of_terms(free, endless);
-    if mode.dry_run || !prompt.has_person() || counts.is_empty() {
-        return Ok(());
-    }
+    let asks = !mode.dry_run && prompt.has_person();
+    counts.retain(|warning, _| asks || FOR_SCRIPTS.contains(warning));
     for (warning, count) in &counts {
         print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
+    }
+    if !asks || counts.is_empty() {
+        return Ok(());
     }
     confirm_free(free_count, prompt)?;
     prompt.confirm("Go ahead?")

@@ -124,3 +124,17 @@ fn the_command_line_shows_the_warnings_and_adds_a_missing_end() {
     assert_eq!(promo("update A --ends-at +1h").stderr, "");
     promo("update A --no-end --price 0").fails_naming(0, &["A is free", "A has no end"]);
 }
+
+#[test]
+fn a_script_that_imports_json_lines_is_warned_of_a_price_above_the_original() {
+    let node = Node::start();
+    let price = json!({"original_cents": 500, "promotion_cents": 900, "currency": "EUR"});
+    let line = json!({"promotion_id": "A", "quantity": 5, "price": price});
+    let file = node.scratch("lines").display().to_string();
+    std::fs::write(&file, line.to_string()).expect("room for a file");
+    for flag in ["--dry-run", "--yes"] {
+        let run = node.cli(&["promo", "import", &file, flag]);
+        run.fails_naming(0, &["costs more than its original price"]);
+    }
+    assert_eq!(node.promotion_by_id("A").remaining(), 5);
+}
