@@ -172,6 +172,12 @@ impl Facts<'_> {
         2 * running().count() > voters.len() && 2 * storing.count() <= voters.len()
     }
 
+    /// Whether disks are blocked, but none is stalled. Grabs may then still commit in time.
+    fn are_disks_only_slow(&self) -> bool {
+        let disks = || self.members.iter().map(|it| it.health.disk);
+        disks().any(|it| it.is_blocked) && !disks().any(|it| it.is_stalled)
+    }
+
     /// One clause for each kind of fault that a member has.
     fn faults(&self) -> Vec<String> {
         let clause = |has: fn(&MemberFacts) -> bool, before: &str, after: &str| {
@@ -210,6 +216,7 @@ impl Facts<'_> {
         }
         // A primary ends its wait by itself, and a full cluster serves everything but new grabs.
         let stop = stop.filter(|it| matches!(it.cause, Cause::DiskStalled | Cause::NoCommit));
+        let stop = stop.filter(|it| it.cause != Cause::DiskStalled || !self.are_disks_only_slow());
         // Restarting another node while this one catches up could stop sales.
         let behind = self.catching_up.as_ref();
         self.group_problems()
@@ -288,6 +295,12 @@ impl Reporter {
     pub fn record_leader_probe(&self) {
         let probed_at = self.leader_probed_at.lock();
         *probed_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Whether the disk of this node, or of a node that it reaches, is stalled.
+    pub fn is_any_disk_stalled(&self) -> bool {
+        let is_stalled = |id| self.groups.health_of(id).disk.is_stalled;
+        is_stalled(self.groups.node_id) || self.groups.other_nodes().into_iter().any(is_stalled)
     }
 
     /// The health of this node's disk.

@@ -172,6 +172,17 @@ fn a_leader_with_a_quorum_that_cannot_commit_names_the_nodes() {
 }
 
 #[test]
+fn disks_that_are_slow_but_not_stalled_leave_a_node_with_a_quorum_ready() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[3, 4], &[]);
+    facts.commit_block = Some(CommitBlock::Disks);
+    for member in &mut facts.members {
+        member.health.disk.is_stalled = false;
+    }
+    assert_eq!(facts.verdict().not_ready, None);
+}
+
+#[test]
 fn a_waiting_primary_and_a_full_cluster_do_not_sell_but_stay_ready() {
     let groups = groups();
     let mut facts = facts(&groups, &[], &[]);

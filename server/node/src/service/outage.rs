@@ -1,6 +1,6 @@
 //! Detects a known outage, in which new grabs fail at once instead of waiting for their timeout.
 //!
-//! Invariant: a node that is ready, or whose requests still reach a leader, reports no outage.
+//! Invariant: a node whose requests still reach a leader reports an outage only for a stalled disk.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,6 +25,27 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
+/// Whether a new grab could be granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sales {
+    Running,
+    /// Syncs take seconds, but may end within a request's timeout. If they turn out to hang, the
+    /// outage has begun with this state.
+    Slow,
+    Stopped,
+}
+
+impl Sales {
+    /// The state of a node whose reads reach the leader.
+    fn with_leader(cause: Option<Cause>, is_any_disk_stalled: bool) -> Self {
+        match cause {
+            Some(Cause::DiskStalled) if is_any_disk_stalled => Sales::Stopped,
+            Some(Cause::DiskStalled) => Sales::Slow,
+            _ => Sales::Running,
+        }
+    }
+}
+
 impl Service {
     /// Whether this node has been unable to sell for long.
     #[inline]
@@ -43,8 +64,11 @@ impl Service {
         while !self.draining() {
             sleep(CHECK_INTERVAL).await;
             let since = Instant::now();
-            while !self.draining() && !self.can_sell().await {
-                let is_known = since.elapsed() >= self.outage_threshold();
+            while !self.draining()
+                && let sales @ (Sales::Slow | Sales::Stopped) = self.sales().await
+            {
+                let is_known =
+                    sales == Sales::Stopped && since.elapsed() >= self.outage_threshold();
                 self.shared.has_outage.store(is_known, Ordering::Relaxed);
                 sleep(PROBE_PAUSE).await;
             }
@@ -60,10 +84,10 @@ impl Service {
     /// A node without a leader may still reach one through another node. So it sends a read, which
     /// only a leader that may sell can answer. A leader answers reads even if its disks hang, so
     /// the verdict has the last word.
-    async fn can_sell(&self) -> bool {
+    async fn sales(&self) -> Sales {
         let status = self.node.status();
         if status.is_ready_for_sales() {
-            return true;
+            return Sales::Running;
         }
         let promotion_id = PromotionId::new("qiang-probe").expect("a valid id");
         let probe = Command::GetPromotion { promotion_id };
@@ -72,11 +96,23 @@ impl Service {
             result.await,
             Err(Refusal::Unavailable | Refusal::OutcomeUnknown)
         ) {
-            return false;
+            return Sales::Stopped;
         }
         status.record_leader_probe();
-        status
-            .why_not_selling()
-            .is_none_or(|stop| stop.cause != Cause::DiskStalled)
+        let cause = status.why_not_selling().map(|stop| stop.cause);
+        Sales::with_leader(cause, status.is_any_disk_stalled())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_cause_an_outage_only_if_one_is_stalled() {
+        let disks = Some(Cause::DiskStalled);
+        assert_eq!(Sales::with_leader(disks, false), Sales::Slow);
+        assert_eq!(Sales::with_leader(disks, true), Sales::Stopped);
+        assert_eq!(Sales::with_leader(None, true), Sales::Running);
     }
 }
