@@ -87,10 +87,10 @@ async def sql(statement: str) -> Counter[str]:
     return Counter({name: int(number) for name, number in map(str.split, rows)})
 
 
-def rule(resource: str) -> list[int]:
-    """The numbers in the manual's rule of thumb for this resource."""
+def rule(name: str) -> list[int]:
+    """The numbers in this row of the manual's capacity tables."""
     rows = (ROOT / "docs/operations/capacity.md").read_text().splitlines()
-    (text,) = [row.split("|")[2] for row in rows if row.startswith(f"| {resource} |")]
+    (text,) = [row for row in rows if row.startswith(f"| {name} |")]
     return [int(number.replace(",", "")) for number in re.findall(r"\d[\d,]*", text)]
 
 
@@ -200,8 +200,9 @@ class TimeLapse:
         assert +await sql(f"SELECT l.promotion_id, sum(l.quantity) FROM {lines} GROUP BY 1") == paid
 
     async def check_capacity(self) -> str:
-        base_mb, per_order, per_promotion, per_sku = rule("Memory")
-        headroom_gb, disk_per_order, per_flows = rule("Disk")
+        base_mb, per_promotion, per_sku, _example = rule("Memory")
+        headroom_gb, _example = rule("Disk")
+        per_order, disk_per_order, per_flows = rule("An order of one line")
         memories, disks = [], []
         for machine in self.machines:
             metrics = await self.metrics(machine)

@@ -35,6 +35,10 @@ const ORDER: &str = "An order of one line";
 const LINE: &str = "Each further line";
 const POOL: &str = "Each pool";
 const KEY: &str = "Each limited key";
+const REPEAT: &str = "Each repeated checkout";
+
+/// Ends a cart that is reserved with another card than the one that pays.
+const OTHER_CARD: &str = " card=other";
 
 #[test]
 fn an_order_of_one_line_fits_the_rules() {
@@ -70,13 +74,18 @@ fn an_order_of_two_lines_with_a_key_fits_the_rules() {
 
 #[test]
 fn a_repeated_checkout_fits_the_rules() {
-    let rows = [ORDER, "Each repeated checkout"];
-    check("", &["summer-phone:1"; 2], &rows);
+    check("", &["summer-phone:1"; 2], &[ORDER, REPEAT]);
+}
+
+#[test]
+fn a_key_that_changes_with_the_payment_fits_the_rules() {
+    let cart = format!("summer-phone:1{OTHER_CARD}");
+    check("per_card=2", &[&cart], &[ORDER, KEY, REPEAT]);
 }
 
 #[test]
 fn a_changed_cart_fits_the_rules() {
-    let rows = [ORDER, "Each repeated checkout", "A changed cart"];
+    let rows = [ORDER, REPEAT, "A changed cart"];
     check("", &["summer-phone:1", "summer-phone:2"], &rows);
 }
 
@@ -158,7 +167,8 @@ fn measure(terms: &str, carts: &[&str]) -> [usize; 4] {
 
 /// Returns the bytes of the log entries. Order ids and pins are as long as UUIDs.
 fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
-    let paid = carts.last().unwrap().replace(' ', ",");
+    let paid = carts.last().unwrap().trim_end_matches(OTHER_CARD);
+    let paid = paid.replace(' ', ",");
     let mut bytes = 0;
     for first in buyers.step_by(BATCH_ORDERS as usize) {
         let mut send = |line: &dyn Fn(u32) -> String| {
@@ -170,9 +180,14 @@ fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
         };
         // The libraries use the time in microseconds as the revision.
         for (revision, cart) in (BEGINNING.0 * 1_000..).zip(carts) {
+            let card = if cart.ends_with(OTHER_CARD) {
+                ""
+            } else {
+                " card="
+            };
             send(&|id| {
                 let ip = Ipv4Addr::from(id);
-                format!("grab {id:036} {id:036} {ip} {cart} card={id} revision={revision}")
+                format!("grab {id:036} {id:036} {ip} {cart}{card}{id} revision={revision}")
             });
         }
         send(&|id| format!("settle {id:036} paid={paid} card={id}"));
