@@ -29,19 +29,35 @@ const PROBE_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sales {
     Running,
-    /// Syncs take seconds, but may end within a request's timeout. If they turn out to hang, the
-    /// outage has begun with this state.
+    /// The leader responds, but syncs take seconds. They may end within a request's timeout.
     Slow,
-    Stopped,
+    NoLeader,
 }
 
-impl Sales {
-    /// The state of a node whose reads reach the leader.
-    fn with_leader(cause: Option<Cause>, is_any_disk_stalled: bool) -> Self {
-        match cause {
-            Some(Cause::DiskStalled) if is_any_disk_stalled => Sales::Stopped,
-            Some(Cause::DiskStalled) => Sales::Slow,
-            _ => Sales::Running,
+/// An uninterrupted time in which sales are not [`Sales::Running`].
+struct Disruption {
+    began_at: Instant,
+    leader_reached_at: Instant,
+}
+
+impl Disruption {
+    fn new(now: Instant) -> Self {
+        Disruption {
+            began_at: now,
+            leader_reached_at: now,
+        }
+    }
+
+    /// Returns for how long no grab could be granted. Slow disks cost the leader its lease now and
+    /// then, so the time before such a gap counts only if a disk has turned out to hang.
+    fn observe(&mut self, sales: Sales, is_any_disk_stalled: bool, now: Instant) -> Duration {
+        if sales == Sales::Slow {
+            self.leader_reached_at = now;
+        }
+        if is_any_disk_stalled {
+            now - self.began_at
+        } else {
+            now - self.leader_reached_at
         }
     }
 }
@@ -63,12 +79,13 @@ impl Service {
     pub(super) async fn watch_for_outages(self) {
         while !self.draining() {
             sleep(CHECK_INTERVAL).await;
-            let since = Instant::now();
+            let mut disruption = Disruption::new(Instant::now());
             while !self.draining()
-                && let sales @ (Sales::Slow | Sales::Stopped) = self.sales().await
+                && let sales @ (Sales::Slow | Sales::NoLeader) = self.sales().await
             {
-                let is_known =
-                    sales == Sales::Stopped && since.elapsed() >= self.outage_threshold();
+                let is_stalled = self.node.status().is_any_disk_stalled();
+                let stopped_for = disruption.observe(sales, is_stalled, Instant::now());
+                let is_known = stopped_for >= self.outage_threshold();
                 self.shared.has_outage.store(is_known, Ordering::Relaxed);
                 sleep(PROBE_PAUSE).await;
             }
@@ -96,11 +113,13 @@ impl Service {
             result.await,
             Err(Refusal::Unavailable | Refusal::OutcomeUnknown)
         ) {
-            return Sales::Stopped;
+            return Sales::NoLeader;
         }
         status.record_leader_probe();
-        let cause = status.why_not_selling().map(|stop| stop.cause);
-        Sales::with_leader(cause, status.is_any_disk_stalled())
+        match status.why_not_selling().map(|stop| stop.cause) {
+            Some(Cause::DiskStalled) => Sales::Slow,
+            _ => Sales::Running,
+        }
     }
 }
 
@@ -108,11 +127,25 @@ impl Service {
 mod tests {
     use super::*;
 
+    /// The seconds without sales after each observation. The observations are a second apart.
+    fn seconds_stopped<const N: usize>(observations: [(Sales, bool); N]) -> [u64; N] {
+        let mut now = Instant::now();
+        let mut disruption = Disruption::new(now);
+        observations.map(|(sales, is_stalled)| {
+            now += Duration::from_secs(1);
+            disruption.observe(sales, is_stalled, now).as_secs()
+        })
+    }
+
     #[test]
     fn disks_cause_an_outage_only_if_one_is_stalled() {
-        let disks = Some(Cause::DiskStalled);
-        assert_eq!(Sales::with_leader(disks, false), Sales::Slow);
-        assert_eq!(Sales::with_leader(disks, true), Sales::Stopped);
-        assert_eq!(Sales::with_leader(None, true), Sales::Running);
+        let (slow, stalled) = ((Sales::Slow, false), (Sales::Slow, true));
+        assert_eq!(seconds_stopped([slow, slow, stalled]), [0, 0, 3]);
+    }
+
+    #[test]
+    fn a_failed_probe_does_not_count_the_slow_time_before_it() {
+        let (slow, failed) = ((Sales::Slow, false), (Sales::NoLeader, false));
+        assert_eq!(seconds_stopped([slow, failed, failed, slow]), [0, 1, 2, 0]);
     }
 }
