@@ -24,10 +24,13 @@ const RENAMED: [(&str, &[&str]); 10] = [
     ("original_cents", &["original-price"]),
 ];
 
+/// The API's advice for a paid order.
+const SEND_REFUND: &str = "send \"refund\": true";
+
 /// Replacements for advice in API errors. Each entry has the text to replace, the flag to name
 /// instead, and a prefix for that flag.
 const ADVICE: [(&str, &str, &str); 3] = [
-    ("send \"refund\": true", "refund", "add "),
+    (SEND_REFUND, "refund", "add "),
     ("?promotion_id=", "promotion", ""),
     ("the option wait", "wait", ""),
 ];
@@ -82,6 +85,9 @@ impl Call<'_> {
         {
             (out, rest) = (format!("{name}: "), what.to_owned());
         }
+        if self.is_plain_cancel() {
+            rest = rest.replace(SEND_REFUND, "use `qiang order refund`");
+        }
         for (advice, flag, before) in ADVICE {
             if self.argument(&[flag]).is_some() {
                 rest = rest.replace(advice, &format!("{before}--{flag}"));
@@ -97,6 +103,12 @@ impl Call<'_> {
             out.push_str(&piece[word.len()..]);
         }
         out
+    }
+
+    /// Whether this is an `order cancel` that returns all units to stock, as `order refund` does.
+    fn is_plain_cancel(&self) -> bool {
+        let withholds = self.argument(&["no-restock", "missing"]);
+        self.command.get_name() == "cancel" && withholds.is_some_and(|flag| !self.is_given(flag))
     }
 
     /// The argument that sets a field, such as `--per-pin` for `limits.per_pin`.
@@ -226,7 +238,11 @@ mod tests {
     #[test]
     fn a_refusal_names_flags_but_keeps_ids_and_its_code() {
         for (line, code, expected) in [
-            ("order cancel o-1", Code::OrderConfirmed, "add --refund"),
+            (
+                "order cancel o-1",
+                Code::OrderConfirmed,
+                "use `qiang order refund`",
+            ),
             (
                 "order get o-1",
                 Code::AmbiguousOrder,

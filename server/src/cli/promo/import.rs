@@ -289,7 +289,7 @@ async fn import_sheet(
         print_table(&sheet.rows, zone, out)?;
     }
     let has_unread = print_left_out(&sheet, prompt.has_person() && !out.is_json());
-    print_advice(&sheet.rows);
+    print_advice(&sheet);
     if preview.update && sheet.current_stock {
         print_stderr(
             "the quantity is read as the current stock: a lower one only caps what remains",

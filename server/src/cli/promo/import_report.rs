@@ -61,7 +61,19 @@ fn suggestion_advice(layout: &Layout) -> Vec<String> {
 }
 
 /// Names the flags that resolve the problems of the rows, on stderr.
-pub(super) fn print_advice(rows: &[Row]) {
+pub(super) fn print_advice(sheet: &Sheet) {
+    let rows = &sheet.rows;
+    // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
+    let flag = if sheet.is_export {
+        "--update"
+    } else {
+        "--plan NAME"
+    };
+    let correct_or_add = format!(
+        "to move or correct the sales that exist, add {flag}; to add other sales of the same SKUs, \
+         add --id-from sku,start"
+    );
+    let correct = format!("to change the promotions that exist, add {flag}");
     let has =
         |row: &Row, codes: &[&str]| row.problems.iter().any(|own| codes.contains(&&*own.code));
     let any = |code| rows.iter().any(|row| has(row, &[code]));
@@ -80,18 +92,11 @@ pub(super) fn print_advice(rows: &[Row]) {
             any("duplicate_id"),
             "to sell one SKU at several times, add --id-from sku,start",
         ),
-        (
-            exists,
-            "to move or correct the sales that exist, add --update; to add other sales of the same \
-             SKUs, add --id-from sku,start",
-        ),
-        (
-            !exists && any("promotion_exists"),
-            "to change the promotions that exist, add --update",
-        ),
+        (exists, &correct_or_add),
+        (!exists && any("promotion_exists"), &correct),
         (
             dated().any(|row| moves(row) || has(row, &["already_started", "ended"])),
-            "--update moves the sale that exists; to add another sale, add --id-from sku,start",
+            "a new start moves the sale that exists; to add another sale, add --id-from sku,start",
         ),
         (
             rows.iter().any(|row| row.plan.other_plan.is_some()),
@@ -127,13 +132,29 @@ fn kept_edits(row: &Row, zone: &TimeZone) -> Option<String> {
     Some(printable(&format!("row {number}, differs: {kept} ({id})")))
 }
 
-/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand,
-/// unless the output `is_json`.
+/// The state after the import, if the promotion will not sell and the outcome does not show that.
+pub(super) fn idle_state(live: &LiveJson, outcome: Outcome) -> Option<&str> {
+    let is_shown = matches!(outcome, Outcome::Past | Outcome::Removed | Outcome::Ended);
+    Some(live.state.as_str()).filter(|state| !is_shown && matches!(*state, "stopped" | "ended"))
+}
+
+fn idle_note(row: &Row) -> Option<String> {
+    let state = idle_state(row.live.as_ref()?, row.outcome)?;
+    let (number, id) = (row.number, row.id());
+    let line = format!("row {number}, {state}: it will not be on sale after the import ({id})");
+    Some(printable(&line))
+}
+
+/// Lists what a plan adopts and what it leaves alone, on stderr. The table shows the edits by hand
+/// and the stopped sales, unless the output `is_json`.
 pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
     for row in rows {
         if is_json {
             let lines = overridden_edits(row).into_iter();
-            lines.chain(kept_edits(row, zone)).for_each(print_stderr);
+            lines
+                .chain(kept_edits(row, zone))
+                .chain(idle_note(row))
+                .for_each(print_stderr);
         }
         let what = match row.outcome {
             Outcome::Removed => "was discarded or deleted, and stays so",
@@ -250,7 +271,7 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
                 out.text(&line)?;
             }
         }
-        if let Some(line) = kept_edits(row, zone) {
+        for line in kept_edits(row, zone).into_iter().chain(idle_note(row)) {
             out.text(&line)?;
         }
         // Unread content is listed once for the whole sheet.

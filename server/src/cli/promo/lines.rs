@@ -19,7 +19,7 @@ use qiang_sheets::Outcome;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::import_report::{describe_changes, describe_differences};
+use super::import_report::{describe_changes, describe_differences, idle_state};
 use crate::cli::output::Output;
 
 /// What a node does with the lines.
@@ -220,10 +220,12 @@ impl LineResult {
         let changes = describe_changes(&self.changes, &Value::Null, &zone);
         let live = self.live.as_ref();
         let kept = live.and_then(|live| describe_differences(live, &stated_price(live), &zone));
+        let idle = live.and_then(|live| idle_state(live, self.outcome?));
         let changes = Some(changes).filter(|changes| !changes.is_empty());
         let changes = changes
             .into_iter()
             .chain(kept)
+            .chain(idle.map(|state| format!("{state}: it will not be on sale")))
             .collect::<Vec<_>>()
             .join("; ");
         let changes = Some(changes.as_str()).filter(|changes| !changes.is_empty());

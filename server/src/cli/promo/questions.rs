@@ -52,12 +52,18 @@ fn warn_of_terms(free: Vec<String>, endless: Vec<String>) {
     }
 }
 
+fn promotions(count: usize) -> String {
+    let ending = if count == 1 { "" } else { "s" };
+    format!("{count} promotion{ending}")
+}
+
 fn confirm_free(count: usize, prompt: Prompt) -> Result<(), Failure> {
     if count == 0 {
         return Ok(());
     }
     prompt.confirm(&format!(
-        "The new price of {count} is 0. Give these goods away?"
+        "{} will have a sale price of 0. Give these goods away?",
+        promotions(count)
     ))
 }
 
@@ -107,14 +113,14 @@ pub(super) fn confirm(
         (created, updated) => format!("Create {created} and update {updated}"),
     };
     let clauses = [
-        (true, format!("{action} of {}", rows.len())),
+        (true, format!("{action} of {}", promotions(rows.len()))),
         (
             adopted > 0,
             format!("including {adopted} that the plan adopts"),
         ),
         (
             overridden > 0,
-            format!("overriding the edits by hand of {overridden}"),
+            format!("overriding {overridden} that staff edited by hand"),
         ),
         (
             has_unread,
@@ -124,7 +130,10 @@ pub(super) fn confirm(
             may_repeat,
             "in addition to the sales outside the plan".to_owned(),
         ),
-        (pruned > 0, format!("and discard {pruned}")),
+        (
+            pruned > 0,
+            format!("and discard {pruned} that the sheet no longer has"),
+        ),
     ];
     let clauses = clauses
         .into_iter()

@@ -96,7 +96,15 @@ fn a_paid_order_is_cancelled_only_by_a_refund() {
     node.grab("o-1", "alice").of("A", 1).granted();
     node.order("o-1").confirm().expect(200);
     node.cli(&["order", "cancel", "o-1"])
-        .fails_naming(1, &["add --refund", "(order_confirmed)"]);
+        .fails_naming(1, &["use `qiang order refund`", "(order_confirmed)"]);
+    for (action, flag) in [
+        ("cancel", "--no-restock"),
+        ("cancel", "--missing=A"),
+        ("update", "--keep=A:0"),
+    ] {
+        node.cli(&["order", action, "o-1", flag])
+            .fails_naming(1, &["add --refund", "(order_confirmed)"]);
+    }
     let order = node
         .cli(&["order", "refund", "o-1", "--reason", "stock", "-o", "json"])
         .json();

@@ -25,7 +25,7 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
     node.promotion_by_id("A").patch(&by_hand).expect(200);
 
     let corrected = "A,150,45,,s2";
-    import(&node, corrected, &[]).fails_naming(1, &["add --update"]);
+    import(&node, corrected, &[]).fails_naming(1, &["add --plan NAME"]);
     let preview = import(&node, corrected, &["--update", "--dry-run"]);
     for change in [
         "quantity 100 → 150",

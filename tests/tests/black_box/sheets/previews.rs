@@ -67,10 +67,28 @@ fn a_preview_has_the_values_that_stay_on_sale_and_marks_them() {
 }
 
 #[test]
+fn a_preview_names_a_sale_that_stays_stopped() {
+    let node = Node::start();
+    import(&node, SHEET, "--plan weekly").ok();
+    node.cli(&["promo", "stop", "M"]).ok();
+    let note = "row 2, stopped: it will not be on sale after the import (M)";
+    for sheet in [SHEET, &SHEET.replace("9.90", "8")] {
+        let run = import(&node, sheet, "--plan weekly");
+        shows(run.ok(), &[note]);
+        assert_eq!(run.ok().matches("stopped").count(), 1);
+        import(&node, sheet, "--plan weekly -o json").fails_naming(0, &[note]);
+    }
+    assert_eq!(node.promotion_by_id("M").view()["state"], "stopped");
+    let line = r#"{"promotion_id":"M","quantity":100}"#;
+    let run = import(&node, line, "--update --dry-run");
+    shows(run.ok(), &["stopped: it will not be on sale"]);
+}
+
+#[test]
 fn a_person_is_asked_about_a_new_price_of_0_and_a_script_is_warned() {
     let node = Node::start();
     let free = SHEET.replace("9.90", "0.00");
-    let question = "The new price of 1 is 0. Give these goods away? [y/N]";
+    let question = "1 promotion will have a sale price of 0. Give these goods away? [y/N]";
     let line =
         r#"{"promotion_id":"M","quantity":1,"price":{"promotion_cents":0,"currency":"CNY"}}"#;
     for file in [free.as_str(), line] {
@@ -149,7 +167,7 @@ fn a_person_overwrites_no_edit_by_hand_without_being_asked() {
     assert_eq!(price(&node, "M"), 700);
     shows(
         typed(&node, &import, "y").ok(),
-        &["overriding the edits by hand of 1? [y/N]"],
+        &["Update 1 of 2 promotions, overriding 1 that staff edited by hand? [y/N]"],
     );
     assert_eq!(price(&node, "M"), 800);
 }

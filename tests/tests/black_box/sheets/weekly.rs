@@ -31,7 +31,7 @@ fn a_sku_sells_again_and_a_row_with_its_sku_and_start_is_the_existing_promotion(
         format!("SKU,qty,price,period\n{}", rows.concat())
     };
     import(&node, &sheet(&[(11, 10)], 9), "").ok();
-    let both_choices = ["to move or correct", "--update", "--id-from sku,start"];
+    let both_choices = ["to move or correct", "--plan NAME", "--id-from sku,start"];
     import(&node, &sheet(&[(18, 10)], 9), "").fails_naming(1, &both_choices);
     let weeks = [(11, 10), (18, 10)];
     import(&node, &sheet(&weeks, 9), "").fails_naming(1, &["several times, add --id-from"]);
