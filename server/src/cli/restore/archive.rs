@@ -165,10 +165,15 @@ pub(super) async fn run(
         });
         return out.json(&summary.to_string());
     }
+    let next_step = if node.is_copy() {
+        "Start it"
+    } else {
+        "Stop the old cluster, then start it"
+    };
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
          Promotions: {}. Held orders: {}, of which {} are overdue. Expiry is held for a while after the start\n\
-         Stop the old cluster, then start it: {}",
+         {next_step}: {}",
         options.data_dir.display(),
         options.node_id,
         point.cluster_id,

@@ -275,3 +275,15 @@ fn a_restore_includes_an_erasure_unless_it_ends_before_it() {
     assert_eq!(erase(&earlier, LEAVER).expect(200)["erased_orders"], 5);
     assert_shows_no_leaver(&earlier);
 }
+
+#[test]
+fn a_copy_does_not_ask_to_stop_the_original() {
+    let node = Node::start();
+    let archive = Archive::of(&node, &[]);
+    for (flag, asks) in [("--copy", false), ("--replace", true)] {
+        let mut command = archive.command(&["restore", flag]);
+        let restored = run(command.arg("--data-dir").arg(node.scratch(flag)));
+        let text = restored.ok();
+        assert_eq!(text.contains("Stop the old cluster"), asks, "{restored}");
+    }
+}
