@@ -12,7 +12,8 @@ use crate::cli::cells::local_time;
 const REPLACED_LOSE: &str = "The cluster that this one replaces will stop when the two meet, however many orders it has. \
     If it is still selling, every change that it has accepted since the backup or the recovery is discarded, \
     including paid orders, and those units are sold again. So first make sure that buyers reach only this cluster, \
-    and recover the paid orders that it lacks.";
+    and recover the paid orders that it lacks. If the old cluster was itself recovered or restored after the two \
+    parted, it can still win when they first meet. In that case, run this command again afterwards.";
 
 /// The warning on a replacement that has not taken over yet.
 const OLD_SIDE_CAN_WIN: &str = "warning: the cluster that this one replaces can still win if it returns, and would \

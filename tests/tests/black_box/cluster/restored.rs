@@ -219,7 +219,7 @@ fn after_an_early_take_over_a_busier_source_loses_until_it_takes_over_too() {
     needless.fails_naming(1, &["replaces none"]);
     assert!(warns_of_old_side(&new) && !warns_of_old_side(&source));
     let unconfirmed = new.cli(&["raft", "take-over"]);
-    unconfirmed.fails_naming(2, &["still selling", "is discarded"]);
+    unconfirmed.fails_naming(2, &["still selling", "is discarded", "itself recovered"]);
     for _ in 0..2 {
         new.cli(&["raft", "take-over", "--yes"]).ok();
     }
