@@ -22,8 +22,8 @@ const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"]
     qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1 --archiver 10.1.0.1\n  \
     qiang init cluster --add-node b=10.1.0.3 --copy-settings\n  qiang init cluster --remove-node 10.1.0.1\n  \
     qiang init cluster --archiver 10.0.0.2\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
-    Offline. The directory gets one folder for each machine, and the script install.sh, which installs them.\n\
-    A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the\n\
+    Offline. The directory gets one folder for each machine, and the script install.sh, which installs them. \
+    A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the \
     certificate authority, and the admin token."
 )]
 pub(crate) struct InitArgs {
