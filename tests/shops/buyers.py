@@ -106,11 +106,15 @@ class ShopBuyer(Buyer):
             self._cart[sku] = (self._cart.get(sku) or await self._product(sku)) | {"quantity": quantity}
 
     async def check_out(self) -> str | None:
-        refusal = await self._act("PUT", "", [line for line in self._cart.values() if line["quantity"]])
+        lines = [line for line in self._cart.values() if line["quantity"]]
+        async with self.http.put(f"/api/orders/{self._key}", json=lines) as response:
+            reply = await response.json()
+        refusal = None if response.ok else str(reply["code"])
         self._key += refusal == "order_returned"
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
-                line.update(await self._product(sku))
+                if line["promotion_id"] not in reply.get("kept", []):
+                    line.update(await self._product(sku))
         return refusal
 
     async def pay(self, card: str = "") -> str | None:

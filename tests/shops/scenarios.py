@@ -411,6 +411,31 @@ async def two_held_lines_grow_after_their_prices_have_changed(s: Stage) -> None:
     await s.pays(await s.reserves(ann), 6_000, mug=2, cable=2)
 
 
+@scenario
+async def a_buyer_keeps_the_last_unit_when_the_price_of_another_line_changes(s: Stage) -> None:
+    _, cables = await asyncio.gather(s.sale("mug", 1), s.sale("cable", 9))
+    ann = await s.reserves(mug=1)
+    await ann.choose(cable=1)
+    await s.qiang.merge_promotion(cables, price={"promotion_cents": 1_500})
+    await s.shows("cable", 1_500)
+    assert await s.checks_out(ann) == "price_changed"
+    await s.pays(await s.reserves(ann), SALE + 1_500, mug=1, cable=1)
+
+
+@scenario
+async def a_refused_checkout_does_not_hide_the_last_unit_from_its_buyer(s: Stage) -> None:
+    _, cables, lamps = await asyncio.gather(s.sale("mug", 1), s.sale("cable", 9), s.sale("lamp", 9))
+    ann = await s.reserves(cable=1)
+    await ann.choose(cable=2, mug=1)
+    await s.qiang.merge_promotion(cables, price={"promotion_cents": 1_500})
+    await s.shows("cable", 1_500)
+    assert await s.checks_out(ann) == "price_changed"
+    # Once the shop shows this change, it also shows what the refused checkout has reserved.
+    await s.qiang.merge_promotion(lamps, price={"promotion_cents": 1_500})
+    await s.shows("lamp", 1_500)
+    await s.pays(await s.reserves(ann), SALE + 3_000, mug=1, cable=2)
+
+
 async def purges(s: Stage, order_id: str) -> None:
     async def check() -> None:
         try:

@@ -109,7 +109,7 @@ class PreviewView(CardPaymentView):
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.
             held.remove(result.promotion_id)
-            self.reserve([item for item in items if item.promotion_id != result.promotion_id])
+            self.reserve([item for item in items if item.promotion_id in held])
         cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if quote[0] in held}
         cart.save(update_fields=["quotes"])
         if result.code in ("order_returned", "order_confirmed", "order_mismatch"):

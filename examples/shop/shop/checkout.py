@@ -6,6 +6,8 @@ Invariant: a paid unit is shipped only if qiang has sold it, and is refunded oth
 import asyncio
 import contextlib
 from collections import Counter
+from collections.abc import Collection
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from weakref import WeakValueDictionary
 
@@ -20,6 +22,13 @@ from .provider import Provider
 RESERVE_TIMEOUT_S = 2.0
 
 
+@dataclass(frozen=True)
+class CartRefusal:
+    code: str
+    # The promotions whose lines keep their prices. The other lines get today's.
+    kept: Collection[str] = ()
+
+
 class Checkout:
     def __init__(self, qiang: AsyncClient, db: Database, provider: Provider) -> None:
         self.qiang, self.db, self.provider = qiang, db, provider
@@ -29,16 +38,16 @@ class Checkout:
         """Lets one task at a time call qiang about an order. Refunds do not take this lock."""
         return self._locks.setdefault(order_id, asyncio.Lock())
 
-    async def check_out(self, order_id: str, buyer: str, ip: str, cart: list[Line]) -> str | None:
-        """Makes the cart the content of the order. Returns the reason for a refusal, or None."""
+    async def check_out(self, order_id: str, buyer: str, ip: str, cart: list[Line]) -> CartRefusal | None:
+        """Makes the cart the content of the order."""
         async with self.lock(order_id):
-            if refusal := self.db.why_final(order_id):
-                return refusal
+            if code := self.db.why_final(order_id):
+                return CartRefusal(code)
             pay_by = None
             if items := sale_lines(cart):
-                result = await self.reserve(order_id, ip, items)
+                result, held = await self.reserve(order_id, ip, items)
                 if not result.granted:
-                    return result.code
+                    return CartRefusal(result.code, held)
                 pay_by = result.pay_by
             else:
                 # Ordinary goods sell without qiang. If this fails, any units that the cart had will expire.
@@ -48,18 +57,22 @@ class Checkout:
                 self.db.cancel(order_id)
                 # Sale units that do not exist must not go to the next buyer.
                 await self.cancel(order_id, "stock", missing=list(sale_units(lacking)))
-                return "out_of_stock"
+                return CartRefusal("out_of_stock")
             return None
 
-    async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> Granted | Refusal:
+    async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
+        """Also returns the promotions that the order now holds."""
         pin, keys = self.db.pin(order_id), {"card": order_id}
         result = await self.qiang.reserve(
             order_id=order_id, pin=pin, ip=ip, channel="web", items=items, keys=keys, timeout=RESERVE_TIMEOUT_S
         )
-        if not result.granted and result.code == "price_changed" and result.order and result.order.state == "held":
+        if result.granted:
+            return result, {it.promotion_id for it in items}
+        held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
+        if result.code == "price_changed" and result.promotion_id in held:
             # A line of this shop has one price, so it gives up the units that it holds at the old one.
-            await self.reserve(order_id, ip, [item for item in items if item.promotion_id != result.promotion_id])
-        return result
+            _, held = await self.reserve(order_id, ip, [it for it in items if it.promotion_id != result.promotion_id])
+        return result, held
 
     async def cancel(self, order_id: str, reason: str, missing: list[str] | None = None) -> None:
         """Ends an unpaid order early. If that fails, its units expire."""
@@ -77,7 +90,7 @@ class Checkout:
             and is_late
             and (refusal := await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id)))
         ):
-            return refusal
+            return refusal.code
         if order and not self.db.why_final(order_id):
             self.db.record_payment(order_id, self.provider.charge(order_id, order["total_cents"], card))
             return None

@@ -13,9 +13,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from qiang import AsyncSalesView, Availability, QiangError
 
-from .cart import is_offered, parse_cart, parse_line
+from .cart import is_offered, parse_cart, parse_line, sale_units
 from .catalogue import CURRENCY, PRODUCTS, Product
-from .checkout import Checkout
+from .checkout import CartRefusal, Checkout
 from .database import Order
 from .offers import shown_offer
 from .provider import DeclinedError
@@ -82,12 +82,15 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
             cart = parse_cart(await request.json())
         except ValueError as error:
             return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
-        if not all(is_offered(line, view, db.cart(order_id)) for line in cart):
-            return order_response(order_id, "unavailable" if view.stale else "price_changed")
+        reserved = db.cart(order_id)
+        if outdated := [line for line in cart if not is_offered(line, view, reserved)]:
+            kept = sale_units(cart + reserved).keys() - sale_units(outdated)
+            return refusal_response(CartRefusal("unavailable" if view.stale else "price_changed", kept))
         account = request.cookies.get("account", "")
         db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
         # Behind a proxy, take the address from the header that your proxy sets.
-        return order_response(order_id, await checkout.check_out(order_id, buyer, str(request.remote), cart))
+        refusal = await checkout.check_out(order_id, buyer, str(request.remote), cart)
+        return refusal_response(refusal) if refusal else order_response(order_id)
 
     @routes.post(f"{order_path}/pay")
     async def pay(request: web.Request) -> web.Response:
@@ -129,6 +132,10 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
     app = web.Application(middlewares=[report_outage])
     app.add_routes(routes)
     return app
+
+
+def refusal_response(refusal: CartRefusal) -> web.Response:
+    return web.json_response({"code": refusal.code, "kept": sorted(refusal.kept)}, status=409)
 
 
 def shown(product: Product, offer: Availability | None) -> dict[str, object]:

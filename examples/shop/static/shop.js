@@ -9,6 +9,7 @@ import { drawShelves } from "./shelves.js";
 
 /** @typedef {import("./shelves.js").Product} Product */
 /** @typedef {{ sku: string, quantity: number, price_cents: number, promotion_id: string | null }} Line */
+/** @typedef {{ code?: string, kept?: string[] }} Refusal The lines of the promotions in `kept` keep their prices. */
 
 /**
  * @typedef {object} Order
@@ -184,18 +185,18 @@ async function refresh() {
 }
 
 /**
- * Sends one action of the buyer. Once its outcome is known, `onResponse` gets the code of the refusal, if any.
- * @type {(method: string, path: string, body?: object, onResponse?: (code?: string) => void) => Promise<void>}
+ * Sends one action of the buyer. Once its outcome is known, `onResponse` gets the refusal, if any.
+ * @type {(method: string, path: string, body?: object, onResponse?: (reply: Refusal) => void) => Promise<void>}
  */
 async function act(method, path, body, onResponse) {
   [isBusy, refusal] = [true, ""];
   draw();
   try {
     const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
-    const { code } = await response.json();
+    const { code, kept } = await response.json();
     if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
     // After a 503, the grab may still be granted, so a retry must use the same order id.
-    if (response.status !== 503) onResponse?.(code);
+    if (response.status !== 503) onResponse?.({ code, kept });
   } catch {
     refusal = REFUSALS.unavailable ?? "";
   } finally {
@@ -231,11 +232,13 @@ find("#buy").addEventListener("click", () => {
   }));
   const { key, lines: before } = draft;
   setDraft(key, body);
-  return act("PUT", `orders/${key}`, body, (code) => {
+  return act("PUT", `orders/${key}`, body, ({ code, kept = [] }) => {
     if (!code) cart.clear();
     if (!code || FINAL.includes(code)) return setDraft(newKey(), []);
-    const isHeld = code !== "price_changed" && keyOf(page?.order) === key && page?.order?.state === "held";
-    setDraft(key, isHeld ? before : []);
+    // The order may still hold a line that the buyer has removed.
+    const removed = before.filter(({ sku, promotion_id }) => promotion_id && !body.some((line) => line.sku === sku));
+    const own = [...body, ...removed].filter(({ promotion_id }) => !promotion_id || kept.includes(promotion_id));
+    setDraft(key, own);
   });
 });
 find("#back").addEventListener("click", () => {

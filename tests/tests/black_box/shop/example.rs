@@ -177,7 +177,22 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     page.sees("Your order is cancelled").sees(&left(2));
 
     check_out(page.press(on_sale), "Reserved for you");
-    page.press("Back to the cart").reload();
+    // A refusal for the speaker's outdated price leaves the held earbuds at theirs.
+    let costs = |cents: u32| {
+        let price = json!({"promotion_cents": cents, "original_cents": 39_900, "currency": "CNY"});
+        earbuds.patch(&json!({"price": price})).expect(200);
+    };
+    costs(29_900);
+    page.press("Back to the cart").until(&format!(
+        "const draft = JSON.parse(sessionStorage.draft);
+        draft.lines[1] = {};
+        return sessionStorage.draft = JSON.stringify(draft)",
+        line("speaker", 100, Some("speaker-sale"))
+    ));
+    check_out(page.reload().sees("Add for ¥299.00"), "A price has changed");
+    page.sees("Your cart ¥528.00");
+    costs(19_900);
+    page.reload();
     page.sees(&left(1)).press("Add for ¥29.00: Charging cable");
     check_out(&page, "Reserved for you");
     page.reload();
