@@ -25,6 +25,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a leader may commit nothing for an unknown reason. It is a request's default timeout.
 const UNEXPLAINED_AFTER: Duration = Duration::from_secs(5);
 
+/// An entry that commits within this time leaves its grabs a second of their default timeout.
+const TIMELY_WITHIN: Duration = Duration::from_secs(4);
+
 /// Tests the disk and watches the commits, until the store fails or the task is dropped.
 pub async fn run_health_monitor(groups: Arc<Groups>) {
     let mut watch = CommitWatch::default();
@@ -50,6 +53,37 @@ struct CommitWatch {
     /// For how long the leader has waited for a commit without getting one.
     waited: Duration,
     last_round_at: Option<Instant>,
+    commits: CommitTimer,
+}
+
+/// Times one entry after another. Disks that count as blocked may still commit in time for a grab.
+#[derive(Default)]
+struct CommitTimer {
+    /// The index of the timed entry, and how long it has waited.
+    entry: Option<(u64, Duration)>,
+    /// For how much longer the last timely commit disproves a block.
+    disproves_for: Duration,
+}
+
+impl CommitTimer {
+    /// Runs one round. Returns `block`, unless an entry has just committed in time despite it.
+    fn confirm(
+        &mut self,
+        block: Option<CommitBlock>,
+        applied: u64,
+        last_index: u64,
+    ) -> Option<CommitBlock> {
+        self.disproves_for = self.disproves_for.saturating_sub(ROUND_INTERVAL);
+        let committed = self.entry.take_if(|(index, _)| *index <= applied);
+        if block.is_some() && committed.is_some_and(|(_, waited)| waited < TIMELY_WITHIN) {
+            self.disproves_for = TIMELY_WITHIN;
+        }
+        if last_index > applied {
+            let (_, waited) = self.entry.get_or_insert((last_index, Duration::ZERO));
+            *waited += ROUND_INTERVAL;
+        }
+        block.filter(|_| self.disproves_for.is_zero())
+    }
 }
 
 impl CommitWatch {
@@ -59,6 +93,7 @@ impl CommitWatch {
         let was_frozen = last_round_at.is_some_and(|at| at.elapsed() > groups.lost_after());
         if was_frozen || shards.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
             (self.led_for, self.waited) = (Duration::ZERO, Duration::ZERO);
+            self.commits = CommitTimer::default();
             return None;
         }
         self.led_for += ROUND_INTERVAL;
@@ -69,6 +104,8 @@ impl CommitWatch {
         self.waited = u32::from(is_stuck) * (self.waited + ROUND_INTERVAL);
         let mode = shards.sites.mode();
         let known = shards.with_metrics(|metrics| self.known_block(groups, metrics, &mode))?;
+        let last_index = shards.with_metrics(|metrics| metrics.last_log_index.unwrap_or(0))?;
+        let known = self.commits.confirm(known, applied, last_index);
         known.or((self.waited >= UNEXPLAINED_AFTER).then_some(CommitBlock::Unexplained))
     }
 
@@ -98,5 +135,46 @@ impl CommitWatch {
         let mut dcs = config.nodes().map(|(_, info)| info.dc.as_str());
         dcs.any(|dc| mode.requires(dc) && !is_covered(dc))
             .then_some(CommitBlock::OtherDc)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BLOCK: Option<CommitBlock> = Some(CommitBlock::Disks);
+
+    /// The rounds, of the first 100, that report a block. One entry is always pending.
+    fn blocked_rounds(applied_in: fn(u64) -> u64) -> Vec<u64> {
+        let mut timer = CommitTimer::default();
+        let is_blocked = |round: &u64| {
+            let applied = applied_in(*round);
+            timer.confirm(BLOCK, applied, applied + 1).is_some()
+        };
+        (0..100).filter(is_blocked).collect()
+    }
+
+    #[test]
+    fn slow_disks_are_no_block_while_entries_commit_in_time() {
+        assert_eq!(blocked_rounds(|round| round / 10), Vec::from_iter(0..10));
+    }
+
+    #[test]
+    fn commits_after_a_grabs_timeout_leave_the_block() {
+        assert_eq!(blocked_rounds(|round| round / 20).len(), 100);
+    }
+
+    #[test]
+    fn the_block_returns_once_the_commits_stop() {
+        let expected: Vec<u64> = (0..1).chain(17..100).collect();
+        assert_eq!(blocked_rounds(|round| round.min(1)), expected);
+    }
+
+    #[test]
+    fn a_commit_before_the_block_does_not_delay_its_report() {
+        let mut timer = CommitTimer::default();
+        timer.confirm(None, 0, 1);
+        timer.confirm(None, 1, 1);
+        assert_eq!(timer.confirm(BLOCK, 1, 1), BLOCK);
     }
 }
