@@ -240,7 +240,7 @@ impl<'de> Deserialize<'de> for Pin {
 impl OrderId {
     /// Creates the id from bytes that were validated before they were stored.
     pub(crate) fn from_stored(bytes: &[u8]) -> Self {
-        Self(CompactString::from_utf8_lossy(bytes))
+        Self(stored_text(bytes))
     }
 }
 
@@ -257,8 +257,13 @@ impl Pin {
 
     /// Creates the id from bytes that were validated before they were stored.
     pub(crate) fn from_stored(bytes: &[u8]) -> Self {
-        Self(CompactString::from_utf8_lossy(bytes))
+        Self(stored_text(bytes))
     }
+}
+
+/// The strict conversion is much faster, and accepts every validated id.
+fn stored_text(bytes: &[u8]) -> CompactString {
+    CompactString::from_utf8(bytes).unwrap_or_else(|_| CompactString::from_utf8_lossy(bytes))
 }
 
 /// Number of a shard, from 0.

@@ -210,15 +210,12 @@ impl Order {
         };
         let mut additions = std::mem::take(&mut extras.additions);
         additions.retain(|added| extras.is_own(added));
-        let extras = OrderExtras {
-            position: position(),
-            additions,
-            keys: Vec::new(),
-            abandoned: Vec::new(),
-            earlier_unpaid: Vec::new(),
-            ..*extras
-        };
-        (self.extras, self.lines_with_pools) = (extras.boxed(), Vec::new());
+        (extras.position, extras.additions) = (position(), additions);
+        extras.keys.clear();
+        extras.abandoned.clear();
+        extras.earlier_unpaid.clear();
+        self.extras = (*extras != NO_EXTRAS).then_some(extras);
+        self.lines_with_pools = Vec::new();
         self
     }
 }

@@ -10,7 +10,7 @@ use qiang_api::{Problem, Route};
 use qiang_engine::{Answer, UnixMs};
 
 use super::ServerContext;
-use super::sale::{RESULT_BYTES, success_status, write_answer};
+use super::sale::{result_bytes, success_status, write_answer};
 use crate::access_log::request_trace::RequestTrace;
 use crate::sale::SaleList;
 
@@ -46,7 +46,8 @@ pub(crate) async fn serve(
         Route::GrabsBatch => SaleList::Grabs,
         _ => SaleList::Mixed,
     };
-    let mut out = Vec::with_capacity(16 + RESULT_BYTES * requests.len());
+    let results = requests.iter().map(|it| result_bytes(it.operation));
+    let mut out = Vec::with_capacity(16 + results.sum::<usize>());
     out.extend_from_slice(b"{\"results\":[");
     let encode = |result| {
         write_result(result, || context.service.now(), &mut out);

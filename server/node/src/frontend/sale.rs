@@ -28,7 +28,13 @@ use crate::sale::{SaleList, success_label};
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Estimated size of one result, used as the initial buffer capacity.
-pub(crate) const RESULT_BYTES: usize = 256;
+pub(crate) fn result_bytes(operation: Operation) -> usize {
+    match operation {
+        Operation::Grab => 256,
+        // The other results contain the whole order.
+        _ => 704,
+    }
+}
 
 /// Whether an HTTP request is a sale request.
 pub(crate) fn is_sale_request(route: Route<'_>, method: &Method, query: Option<&str>) -> bool {
@@ -129,7 +135,7 @@ pub(crate) async fn serve(
 ) -> ApiResult {
     let operation = Operation::of(route, request.method);
     let list = [SaleRequest { operation, command }].into();
-    let (mut head, mut body) = (None, Vec::with_capacity(RESULT_BYTES));
+    let (mut head, mut body) = (None, Vec::with_capacity(result_bytes(operation)));
     let encode = |result| head = Some(reply(context, result, &mut body));
     let (sale, trace, started_at) = (&context.sale, request.trace, request.started_at);
     sale.serve(trace, started_at, SaleList::Single, list, encode)

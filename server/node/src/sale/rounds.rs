@@ -93,13 +93,15 @@ fn first_round(requests: &[Command]) -> &[Command] {
     if requests.iter().all(is_grab) {
         return requests;
     }
-    let mut closed = HashSet::new();
+    let mut closed = HashSet::with_capacity(requests.len());
     for (position, request) in requests.iter().enumerate() {
-        if closed.contains(order_of(request)) {
+        let was_closed = if !is_grab(request) || request.states_items() {
+            !closed.insert(order_of(request))
+        } else {
+            closed.contains(order_of(request))
+        };
+        if was_closed {
             return &requests[..position];
-        }
-        if !is_grab(request) || request.states_items() {
-            closed.insert(order_of(request));
         }
     }
     requests
