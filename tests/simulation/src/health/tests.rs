@@ -99,3 +99,8 @@ fn each_node_can_stop_while_all_disks_are_just_fast_enough() {
     let stops = lines.iter().filter(|it| it.contains("a restart is safe"));
     assert_eq!(stops.count(), 4, "{}", lines.join("\n"));
 }
+
+#[test]
+fn a_node_that_is_cut_off_from_the_leader_reports_that_the_leader_cannot_commit() {
+    run_health(24).unwrap_or_else(|trace| panic!("{trace}"));
+}

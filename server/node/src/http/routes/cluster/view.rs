@@ -17,7 +17,8 @@ use qiang_api::reply::time::Time;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{UnixMs, protocol};
 use qiang_raft::{
-    Cause, Cluster, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo, NodeReport, SelfCheck,
+    Cause, Cluster, Duty, ExpiryHold, GroupStatus, LineageStatus, NodeInfo, NodeReport, NotSelling,
+    SelfCheck,
 };
 use qiang_storage::node_number;
 
@@ -180,12 +181,9 @@ impl ClusterReport {
         // A follower that has no leader and no cause either sells through another node.
         let is_cut_off = |own: &GroupStatus| !own.leads && !own.has_quorum;
         let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
-        match report
-            .health
-            .0
-            .as_ref()
-            .and_then(|it| it.not_selling.as_ref())
-        {
+        let health = report.health.0.as_ref();
+        let stop = health.and_then(|it| it.not_selling.as_ref());
+        match stop.or_else(|| self.stop_seen_by_followers().filter(|_| is_relayed)) {
             Some(stop) => Some(NotSellingView {
                 cause: stop.cause.as_str().to_owned(),
                 detail: stop.detail.clone(),
@@ -196,6 +194,16 @@ impl ClusterReport {
                 detail: "no leader with a quorum responds".to_owned(),
             }),
         }
+    }
+
+    /// Why the leader commits nothing, according to a node in contact with it. Such a leader still
+    /// answers the reads of a node that reaches it only through others.
+    fn stop_seen_by_followers(&self) -> Option<&NotSelling> {
+        let reports = self.nodes.values().filter_map(|(_, it)| it.report());
+        let following = reports.filter(|it| it.groups.first().is_some_and(|own| own.has_quorum));
+        let mut stops = following.filter_map(|it| it.health.0.as_ref()?.not_selling.as_ref());
+        let causes = [Cause::DiskStalled, Cause::OtherDc, Cause::NoCommit];
+        stops.find(|stop| causes.contains(&stop.cause))
     }
 
     /// The responding nodes, each with its shared settings if it has sent them.
