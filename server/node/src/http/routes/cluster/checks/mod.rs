@@ -46,10 +46,10 @@ pub(super) async fn run(context: &ServerContext, query: Option<&str>) -> ApiResu
         nodes::switches(&view, &service.config().document),
         promotions,
         retention,
-        self_checks::settings(&cluster.settings()),
         self_checks::tokens(&reports),
         self_checks::reloads(&reports),
         self_checks::storage(&reports),
+        self_checks::settings(&cluster.settings()),
     ];
     Ok(Reply::json(200, &ChecksView { checks }))
 }
