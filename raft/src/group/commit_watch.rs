@@ -156,7 +156,10 @@ mod tests {
 
     #[test]
     fn slow_disks_are_no_block_while_entries_commit_in_time() {
-        assert_eq!(blocked_rounds(|round| round / 10), Vec::from_iter(0..10));
+        assert_eq!(
+            blocked_rounds(|round| round / 10),
+            (0..10).collect::<Vec<_>>()
+        );
     }
 
     #[test]

@@ -69,6 +69,7 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
         }
         let may_continue = stretch < stretches + EXTRA_STRETCHES_MAX;
         assert!(may_continue, "never happened: {missing:?}");
+        println!("not yet after stretch {stretch}: {missing:?}");
     }
 }
 

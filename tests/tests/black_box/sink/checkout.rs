@@ -39,8 +39,8 @@ fn changes_keys(database: &Database, node: &Node) {
     let hash = |change: usize, key: usize| changes[change]["key_hashes"][key]["hash"].as_str();
     let expected = format!(
         "card={} device={}",
-        hash(1, 0).unwrap(),
-        hash(0, 1).unwrap()
+        hash(1, 0).expect("a key"),
+        hash(0, 1).expect("a key")
     );
     let rows = database.query("SELECT key_hashes FROM order_lines WHERE promotion_id = 'keyed'");
     assert_eq!(rows.concat(), [expected.as_str(); 2]);
