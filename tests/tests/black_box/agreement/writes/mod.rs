@@ -77,6 +77,8 @@ pub struct Writer {
 pub struct Step<'a> {
     sale: &'a mut Sale,
     random: Random,
+    /// Whether the run is about to end, and this write has never succeeded.
+    is_favoured: bool,
 }
 
 impl Writer {
@@ -101,7 +103,13 @@ impl Writer {
             ..FIRST_PROMOTIONS => &WRITES[0],
             _ => *random.pick(&weighted.collect::<Vec<_>>()),
         };
-        let Some(response) = write(&mut Step { sale, random }) else {
+        let is_favoured = self.favoured.contains(name);
+        let mut step = Step {
+            sale,
+            random,
+            is_favoured,
+        };
+        let Some(response) = write(&mut step) else {
             return;
         };
         assert!(
@@ -111,10 +119,11 @@ impl Writer {
         );
         if response.status < 300 {
             self.succeeded.insert(name);
+            self.favoured.retain(|other| other != name);
         }
     }
 
-    /// Returns the writes that have never succeeded, and sends them more often from now on.
+    /// Returns the writes that have never succeeded, and sends them more often until they do.
     pub fn favour_missing_writes(&mut self) -> &[&'static str] {
         let names = WRITES.iter().map(|write| write.0);
         self.favoured = names
