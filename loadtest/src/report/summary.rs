@@ -157,6 +157,7 @@ impl RunSummary {
         let (record, measured) = (&load.record, load.measured);
         let latency = record.latency();
         let responses = record.responses();
+        let unanswered = responses.of(crate::client::ResponseCode::NO_ANSWER);
         let per_second = |count| rate(count, measured);
         Self {
             run: result.run.to_string(),
@@ -174,7 +175,7 @@ impl RunSummary {
             },
             measured_ms: measured.as_millis() as u64,
             requests_per_second: per_second(latency.len()),
-            answers_per_second: per_second(responses.total()),
+            answers_per_second: per_second(responses.total() - unanswered),
             granted_per_second: per_second(responses.of(crate::client::ResponseCode::GRANTED)),
             latency: Latency::of(&latency),
             distribution: distribution(&latency),

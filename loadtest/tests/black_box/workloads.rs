@@ -96,6 +96,8 @@ fn retries_are_replayed_and_never_granted_twice() {
         .clean();
     assert!(run.responses("replayed") > 0, "{}", run.summary);
     assert!(run.responses("no_answer") > 0, "{}", run.summary);
+    let rate = |name: &str| run.summary[name].as_f64().expect("a rate");
+    assert!(rate("answers_per_second") < rate("requests_per_second"));
     assert!(run.responses("sold_out") > 0, "{}", run.summary);
     assert!(run.number("/orders/granted") <= 64 * 40);
 }
