@@ -16,8 +16,8 @@ use super::values::{ItemArg, KeyArg, TotalArg};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 A:1 B:2\n\n\
-    Grabs are idempotent: a retry with the same order id returns the original result and reserves nothing twice."
+    after_help = "Example:\n  qiang grab --order o-1 --pin alice --ip 203.0.113.9 --replace A:1 B:2\n\n\
+    A retry with the same order id reserves nothing twice. With --replace, other items change the order."
 )]
 pub(crate) struct GrabArgs {
     /// The order id, which is also the idempotency key

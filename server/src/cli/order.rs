@@ -19,7 +19,7 @@ use super::output::Output;
 use super::values::{ItemArg, KeptArg, KeyArg, TimeArg, TotalArg};
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Example:\n  qiang order get o-1\n  qiang order confirm o-1")]
+#[command(after_help = "Example:\n  qiang order get o-1\n  qiang order list --pin alice")]
 pub(crate) enum OrderCommand {
     /// Show an order
     #[command(after_help = "Example:\n  qiang order get o-1")]
@@ -32,7 +32,8 @@ pub(crate) enum OrderCommand {
         orders of one promotion are listed by position.")]
     List(ListOrdersArgs),
     /// Confirm that an order was paid
-    #[command(after_help = "Example:\n  qiang order confirm o-1")]
+    #[command(after_help = "Example:\n  qiang order confirm o-1\n\n\
+        This is for staff. A shop reports its payments with a settle.")]
     Confirm(ConfirmArgs),
     /// Change an order: release, exchange or add units, extend the reservation, or transfer it to
     /// another buyer

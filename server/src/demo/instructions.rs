@@ -38,7 +38,8 @@ impl Shell {
     /// A first grab on `node`, in each of its protocols.
     fn first_grabs(&self, node: &NodeSpec) -> Vec<String> {
         let (program, at) = (&self.program, self.at(node));
-        let http = format!("{program} grab{at} --order o-1 --pin alice --ip 203.0.113.9 open:1");
+        let http =
+            format!("{program} grab{at} --order o-1 --pin alice --ip 203.0.113.9 --replace open:1");
         let redis = node.redis.map(|redis| {
             let port = redis.port();
             format!("redis-cli -p {port} GRAB o-7 grace 203.0.113.11 app open 1")
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn commands_name_the_server_unless_it_is_the_default() {
-        let grab = "--order o-1 --pin alice --ip 203.0.113.9 open:1";
+        let grab = "--order o-1 --pin alice --ip 203.0.113.9 --replace open:1";
         let first = |port, program| shell(program).first_grabs(&specs(1, port)[0]);
         assert_eq!(first(7400, "qiang"), [format!("qiang grab {grab}")]);
         let named = format!("./qiang grab --server 127.0.0.1:8400 {grab}");
