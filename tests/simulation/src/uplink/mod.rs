@@ -376,8 +376,8 @@ mod tests {
 
     #[test]
     fn a_lost_uplink_costs_no_paid_order() {
-        // These are the cases with a primary.
-        for seed in 0..4 {
+        // These cases have a primary. The last one fails if a lone primary expires orders on time.
+        for seed in [0, 1, 2, 3, 24] {
             crate::run_uplink(seed).unwrap_or_else(|trace| panic!("{trace}"));
         }
     }
