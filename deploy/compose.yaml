@@ -24,13 +24,14 @@ x-node: &node
   # This is also the node's memory budget. Without it, each node would count on all of the machine's memory.
   mem_limit: ${NODE_MEMORY:-1g}
   healthcheck:
-    test: [CMD, qiang, health]
+    # The first ready node removes the setting `expect`, which secrets.sh wrote. With it, four nodes that have lost
+    # their volumes would found a second cluster, and sell the same units again.
+    test: [CMD-SHELL, "qiang health && truncate --size=0 /run/founding/node.toml"]
     interval: 5s
     timeout: 3s
     start_period: 60s
   environment:
     QIANG_DISCOVERY__PEERS: node-1:7500,node-2:7500,node-3:7500,node-4:7500
-    QIANG_DISCOVERY__EXPECT: "4"
     QIANG_PEER__LISTEN: 0.0.0.0:7500
     # On a busy machine, the default of 200 ms lets a leader lose its quorum while all nodes are up.
     QIANG_PEER__ELECTION_TIMEOUT_MS: "1000"
@@ -40,7 +41,7 @@ x-node: &node
     QIANG_TOKEN: "@/run/qiang/admin.token"
 
 services:
-  # Generates random tokens and passwords at the first start, then exits.
+  # At the first start, generates random tokens and passwords, and lets the nodes found a cluster. Then it exits.
   secrets:
     image: qiang:compose
     pull_policy: build
@@ -54,31 +55,31 @@ services:
     network_mode: none
     entrypoint: [bash, /secrets.sh]
     healthcheck: {disable: true}
-    volumes: ["secrets:/run/qiang", "./compose/secrets.sh:/secrets.sh:ro"]
+    volumes: ["secrets:/run/qiang", "founding:/run/founding", "./compose/secrets.sh:/secrets.sh:ro"]
 
   node-1:
     <<: *node
-    command: [serve, --node-id=1, --dc=a, "--peer-advertise=node-1:7500"]
+    command: [serve, --config=/run/founding/node.toml, --node-id=1, --dc=a, "--peer-advertise=node-1:7500"]
     ports: ["127.0.0.1:7400:7400"]
-    volumes: ["node-1:/var/lib/qiang", "secrets:/run/qiang:ro"]
+    volumes: ["node-1:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-2:
     <<: *node
-    command: [serve, --node-id=2, --dc=a, "--peer-advertise=node-2:7500"]
+    command: [serve, --config=/run/founding/node.toml, --node-id=2, --dc=a, "--peer-advertise=node-2:7500"]
     ports: ["127.0.0.1:7401:7400"]
-    volumes: ["node-2:/var/lib/qiang", "secrets:/run/qiang:ro"]
+    volumes: ["node-2:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-3:
     <<: *node
-    command: [serve, --node-id=3, --dc=b, "--peer-advertise=node-3:7500"]
+    command: [serve, --config=/run/founding/node.toml, --node-id=3, --dc=b, "--peer-advertise=node-3:7500"]
     ports: ["127.0.0.1:7402:7400"]
-    volumes: ["node-3:/var/lib/qiang", "secrets:/run/qiang:ro"]
+    volumes: ["node-3:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-4:
     <<: *node
-    command: [serve, --node-id=4, --dc=b, "--peer-advertise=node-4:7500"]
+    command: [serve, --config=/run/founding/node.toml, --node-id=4, --dc=b, "--peer-advertise=node-4:7500"]
     ports: ["127.0.0.1:7403:7400"]
-    volumes: ["node-4:/var/lib/qiang", "secrets:/run/qiang:ro"]
+    volumes: ["node-4:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   mariadb:
     image: docker.io/library/mariadb:11.4
@@ -141,6 +142,7 @@ services:
 
 volumes:
   secrets:
+  founding:
   node-1:
   node-2:
   node-3:

@@ -2,8 +2,14 @@
 # Generates the secrets of compose.yaml, once. Each file is readable only by the users that need it.
 set -euo pipefail
 cd /run/qiang
-[[ ! -e complete ]] || exit 0
 umask 077
+founding=/run/founding/node.toml
+touch $founding
+chown 740:740 $founding
+[[ ! -e complete ]] || exit 0
+
+# Only a project with new secrets may found a cluster. The nodes' health check empties this file.
+printf '[discovery]\nexpect = 4\n' >$founding
 
 random() { od -An -N32 -tx1 /dev/urandom | tr -d ' \n'; }
 
@@ -18,5 +24,5 @@ chown 740:740 ./*
 chown 65534:65534 monitor.token
 chown 740:999 database.password
 chmod 640 database.password
-sync ./*
+sync ./* $founding
 touch complete

@@ -77,3 +77,22 @@ class Compose(ContainerTest):
         wait_until("MariaDB has all orders", lambda: images.count_orders(container("mariadb")) == len(sale.orders))
         wait_until("Prometheus scrapes the nodes and the sink", lambda: scraped_services() == {*NODES, "sink"})
         self.assertTrue(request(PROMETHEUS, "/api/v1/rules")[1]["data"]["groups"], "Prometheus has no alerts")
+
+    def test_empty_nodes_found_no_second_cluster_until_all_volumes_are_deleted(self) -> None:
+        def found() -> str:
+            compose("up", "--detach", "secrets", *NODES)
+            wait_until("node-1 is healthy", lambda: podman("healthcheck", "run", container("node-1").name) == "")
+            token = container("node-1").execute("cat", "/run/qiang/admin.token")
+            return Shop(token, lambda: PUBLISHED).wait_for_all_nodes()
+
+        first = found()
+        # The second case is also the state of a project that is older than the volume `founding`.
+        for lost in [NODES, [*NODES, "founding"]]:
+            compose("down")
+            podman("volume", "rm", *(f"qiang_{volume}" for volume in lost))
+            compose("up", "--detach", "secrets", *NODES)
+            for node in NODES:
+                container(node).wait_for_log("founds none without --expect")
+
+        compose("down", "--volumes")
+        self.assertNotEqual(found(), first)

@@ -7,7 +7,12 @@ import urllib.error
 
 from container import Database
 from control_plane import NAMESPACE, ControlPlane, create_certificate
-from disasters import lose_all_volumes, refuse_to_restore_beside_a_cluster, upgrade_without_a_zone
+from disasters import (
+    lose_all_volumes,
+    refuse_to_restore_beside_a_cluster,
+    reinstall_on_empty_disks,
+    upgrade_without_a_zone,
+)
 from kubelet import DOMAIN, Kubelet, claim_folder, secret_value
 from network import add_local_name, publish
 from sale import Sale
@@ -48,7 +53,7 @@ class Release:
         database = Database(self.machine, "chart-mariadb", password)
         network = self.machine.network
         network.resolve = lambda name: []
-        self.api.helm("install", *RELEASE)
+        self.helm_install()
         wait_until("all nodes are live", lambda: sum(bool(pod.is_live()) for pod in self.pods()) == len(NODES))
         time.sleep(3)  # The fault: for this long, no name resolves.
         check(self.unready() == set(NODES), "a node is ready although it has no cluster")
@@ -56,6 +61,9 @@ class Release:
         self.wait_for_new_pods()
         check(all(pod.starts == 1 for pod in self.pods()), "a node exited while it waited for DNS")
         return database, tls / "ca.crt"
+
+    def helm_install(self) -> str:
+        return self.api.helm("install", *RELEASE)
 
     def helm_upgrade(self, *values: str) -> None:
         self.api.helm("upgrade", *RELEASE, *(f"--set={value}" for value in values), "--timeout=10m")
@@ -144,3 +152,4 @@ def rehearse(machine, load_seconds):
     archive = machine.volume(claim_folder(release.api, "qiang-archive")) / "archive"
     print(run(machine.qiang, "archive", "verify", archive))
     say("ok: the archive is intact")
+    reinstall_on_empty_disks(release)

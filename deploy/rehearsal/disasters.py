@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 import secrets
+import shutil
 import time
 import urllib.request
 from typing import TYPE_CHECKING
 
 from control_plane import NAMESPACE
-from kubelet import ZONES
+from kubelet import ZONES, claim_folder
 from sale import Sale
 from support import Failure, check, say, wait_until
 
@@ -60,6 +61,15 @@ def upgrade_without_a_zone(release: Release, sale: Sale) -> None:
     say("ok: an upgrade succeeded while a zone was lost, and restarted no surviving node")
 
 
+def wait_for_refusals_to_found(release: Release, logged: dict[str, int]) -> None:
+    """`logged` has the length of each pod's log before its restart."""
+
+    def are_waiting() -> bool:
+        return all("founds none without --expect" in release.log(name)[start:] for name, start in logged.items())
+
+    wait_until("all nodes wait for a cluster", are_waiting)
+
+
 def lose_all_volumes(release: Release, sale: Sale) -> None:
     sold, old = sale.sold(), release.pods()
     started = time.monotonic()
@@ -80,11 +90,7 @@ def lose_all_volumes(release: Release, sale: Sale) -> None:
     logged = {pod.name: len(release.log(pod.name)) for pod in old}
     wait_until("the pods are deleted", lambda: all(pod.is_deleted for pod in old))
     release.kubelet.lost_zones.clear()
-
-    def are_waiting() -> bool:
-        return all("founds none without --expect" in release.log(name)[start:] for name, start in logged.items())
-
-    wait_until("all nodes wait for a cluster", are_waiting)
+    wait_for_refusals_to_found(release, logged)
     say("ok: after the loss of all volumes, the nodes founded no cluster, although foundCluster is true")
 
     release.helm_upgrade(IMAGE, "restore.enabled=true")
@@ -97,3 +103,38 @@ def lose_all_volumes(release: Release, sale: Sale) -> None:
     check(sale.sold() == sold, f"{sold} units were sold, but the restored cluster has {sale.sold()}")
     grab(sale)
     say(f"ok: the restore Job brought back all {sold} sold units, and five voters sell again")
+
+
+def reinstall_on_empty_disks(release: Release) -> None:
+    api, names = release.api, [pod.name for pod in release.pods()]
+    claims = "persistentvolumeclaims?labelSelector=app.kubernetes.io/component="
+
+    def delete_claims(component: str) -> None:
+        api.call("DELETE", claims + component)
+        wait_until("the claims are deleted", lambda: not api.call("GET", claims + component)["items"])
+
+    def uninstall() -> None:
+        api.helm("uninstall", "qiang")
+        wait_until("the pods are deleted", lambda: not release.pods())
+        # The archive alone would prevent a founding.
+        delete_claims("archiver")
+
+    def are_annotated() -> bool:
+        items = api.call("GET", claims + "node")["items"]
+        return all("qiang/had-cluster" in claim["metadata"].get("annotations", {}) for claim in items)
+
+    wait_until("the Job has annotated the claims", are_annotated)
+    uninstall()
+    for name in names:
+        shutil.rmtree(release.machine.volume(claim_folder(api, f"data-{name}")))
+    logged = {name: len(release.log(name)) for name in names}
+    notes = release.helm_install()
+    check("an earlier cluster has left its volume claims" in notes, notes)
+    wait_for_refusals_to_found(release, logged)
+    say("ok: a new installation on empty disks founded no cluster")
+
+    uninstall()
+    delete_claims("node")
+    release.helm_install()
+    release.wait_for_new_pods()
+    say("ok: a new installation founded a cluster after the claims were deleted")

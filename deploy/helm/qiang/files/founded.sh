@@ -7,9 +7,19 @@ has_cluster() {
     answer=$(api "$pods?$nodes" | jq "$conditions any(.items[]; ready)") && [[ $answer == true ]]
 }
 
+# merge OBJECT JSON
+merge() {
+    content_type=application/merge-patch+json api "api/v1/namespaces/$NAMESPACE/$1" \
+        --output /dev/null --request PATCH --data "$2"
+}
+
 record() {
-    content_type=application/merge-patch+json api "api/v1/namespaces/$NAMESPACE/configmaps/${CONFIG_MAP:?}" \
-        --output /dev/null --request PATCH --data '{"data": {"EXPECT": "0"}}'
+    local claim status=0
+    merge "configmaps/${CONFIG_MAP:?}" '{"data": {"EXPECT": "0"}}' || status=1
+    for claim in ${CLAIMS:?}; do
+        merge "persistentvolumeclaims/$claim" '{"metadata": {"annotations": {"qiang/had-cluster": "true"}}}' || status=1
+    done
+    return $status
 }
 
 until has_cluster && record; do sleep 1; done

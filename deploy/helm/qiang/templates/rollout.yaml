@@ -18,6 +18,7 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ $pods }}}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ $pods }}}
   - {apiGroups: [""], resources: [configmaps], verbs: [patch], resourceNames: [{{ include "qiang.name" . }}-founded]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [patch], resourceNames: {{ include "qiang.nodeClaims" . }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
