@@ -30,10 +30,10 @@ pub(crate) enum ConfigCommand {
     #[command(
         after_help = "Example:\n  qiang config set degraded=true\n  qiang config set expiry_held_until=+30m\n  \
         qiang config set rate.window_ms=1s rate.attempts=60000\n  qiang config set --file config.json\n\n\
-        Values are parsed as JSON; anything else is a string. Other fields keep their values. If another client\n\
-        changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
+        Values are parsed as JSON; anything else is a string. Other fields keep their values. If another \
+        client changed the configuration in the meantime, nothing is changed and the exit code is 1.\n\
         A duration takes a unit, as in flow_retention_ms=7d.\n\
-        The field channels also accepts names separated by commas. The field expiry_held_until accepts a time,\n\
+        The field channels also accepts names separated by commas. The field expiry_held_until accepts a time, \
         or a time from now such as +30m; null ends the hold."
     )]
     Set(SetArgs),
@@ -52,7 +52,7 @@ pub(crate) enum ConfigCommand {
 pub(crate) struct SetArgs {
     /// A field and its value; write nested fields with a dot, as in rate.attempts
     #[arg(
-        value_name = "MEMBER=VALUE",
+        value_name = "FIELD=VALUE",
         required_unless_present = "file",
         conflicts_with = "file"
     )]
@@ -92,11 +92,11 @@ impl std::str::FromStr for SettingArg {
     fn from_str(text: &str) -> Result<Self, String> {
         let (path, value) = text
             .split_once('=')
-            .ok_or("write MEMBER=VALUE, such as degraded=true")?;
+            .ok_or("write FIELD=VALUE, such as degraded=true")?;
         let path: Vec<String> = path.split('.').map(str::to_owned).collect();
         if path.iter().any(String::is_empty) {
             return Err(
-                "the field name is missing: write MEMBER=VALUE, such as degraded=true".to_owned(),
+                "the field name is missing: write FIELD=VALUE, such as degraded=true".to_owned(),
             );
         }
         let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
@@ -142,7 +142,11 @@ pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result
 /// its version.
 async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> {
     let mut document = match &args.file {
-        Some(file) => read_json(file)?,
+        Some(file) => {
+            let mut document = read_json(file)?;
+            convert_durations(&mut document)?;
+            document
+        }
         None => client.get("/v1/config").await?.json()?,
     };
     for SettingArg { path, value } in args.settings {
@@ -152,6 +156,20 @@ async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> 
         put(&mut document, &["version".to_owned()], json!(version))?;
     }
     client.put("/v1/config", &document).await
+}
+
+/// Replaces each duration that has a unit with its milliseconds, which the API takes.
+fn convert_durations(document: &mut Value) -> Result<(), Failure> {
+    for (name, value) in document.as_object_mut().into_iter().flatten() {
+        match value {
+            Value::String(duration) if units::is_in("ms", name) => {
+                let invalid = |why| Failure::Usage(format!("{name}: {why}"));
+                *value = units::milliseconds(duration).map_err(invalid)?.into();
+            }
+            _ => convert_durations(value)?,
+        }
+    }
+    Ok(())
 }
 
 fn put(document: &mut Value, path: &[String], value: Value) -> Result<(), Failure> {

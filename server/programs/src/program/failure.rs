@@ -138,7 +138,12 @@ fn orders_in(problem: &Value) -> Option<String> {
     };
     let items: Vec<String> = order["items"].as_array()?.iter().map(item).collect();
     let (pin, items) = (cell(&order["pin"]), items.join(" "));
-    Some(format!("; it is {items} for {pin}"))
+    // A returned order still lists the items that it last held.
+    Some(if order["state"] == "returned" {
+        format!("; the order of {pin} holds nothing")
+    } else {
+        format!("; it is {items} for {pin}")
+    })
 }
 
 /// A write to stdout fails either because the pipe was closed or because of an I/O error.

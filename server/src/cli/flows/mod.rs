@@ -27,7 +27,7 @@ pub(crate) enum FlowsCommand {
     #[command(
         after_help = "Example:\n  qiang flows tail\n  qiang flows tail --promotion A --follow\n  \
         qiang flows tail --shard 3 --after 1200 --limit 50 -o json\n\n\
-        Every flow has a cursor that increases within its shard. Resuming with --after CURSOR neither skips nor\n\
+        Every flow has a cursor that increases within its shard. Resuming with --after CURSOR neither skips nor \
         repeats a flow."
     )]
     Tail(TailArgs),
@@ -35,7 +35,7 @@ pub(crate) enum FlowsCommand {
     #[command(after_help = "Example:\n  qiang flows export > flows.ndjson\n  \
         qiang flows export --data-dir qiang-data --shard 3 --out shard-3.ndjson\n  \
         qiang flows export --data-dir qiang-data --salvage --out flows.ndjson\n\n\
-        With --salvage, damaged data does not abort the export. Intact flows are written, missing ones are reported,\n\
+        With --salvage, damaged data does not abort the export. Intact flows are written, missing ones are reported, \
         and the exit code is 5.")]
     Export(ExportArgs),
     /// Compare every promotion's counters with its flows; exit code 6 if they differ or a node has
@@ -49,9 +49,9 @@ pub(crate) enum FlowsCommand {
     #[command(
         after_help = "Example:\n  qiang flows rebuild --data-dir qiang-data\n  \
         qiang flows rebuild --data-dir qiang-data --out states.ndjson\n\n\
-        The directory is not modified. The rebuilt counters are compared with those derived from the newest snapshot;\n\
-        exit code 6 if they differ. If the first flows are gone, after retention or a restore, the replay starts from that\n\
-        snapshot instead, and says so. If data is damaged, the counters are those from just before the damage or from\n\
+        The directory is not modified. The rebuilt counters are compared with those derived from the newest snapshot; \
+        exit code 6 if they differ. If the first flows are gone, after retention or a restore, the replay starts from that \
+        snapshot instead, and says so. If data is damaged, the counters are those from just before the damage or from \
         the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5."
     )]
     Rebuild(RebuildArgs),

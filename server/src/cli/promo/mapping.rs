@@ -63,8 +63,7 @@ pub(super) struct MappingArgs {
     date_order: Option<DateOrder>,
     /// Import the sheet as this plan: only the cells that have changed since its last import apply
     ///
-    /// A plan implies --update. Edits by hand stay, past rows are ignored, and an end date without
-    /// a time includes that day.
+    /// Edits by hand stay, past rows are ignored, and an end date without a time includes that day.
     #[arg(long, value_name = "NAME")]
     plan: Option<PlanName>,
     /// Read the table with a saved mapping, or with the built-in one for shopify or woocommerce

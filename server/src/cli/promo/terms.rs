@@ -51,11 +51,11 @@ pub(super) struct TermsArgs {
     original_price: Option<String>,
     /// As --original-price, in minor units; needs --promotion-cents and --currency
     #[arg(long, value_name = "CENTS", requires_all = ["promotion_cents", "currency"])]
-    #[arg(value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
+    #[arg(hide = true, value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
     original_cents: Option<u64>,
     /// As --price, in minor units; needs --currency
     #[arg(long, value_name = "CENTS", requires = "currency")]
-    #[arg(value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
+    #[arg(hide = true, value_parser = clap::value_parser!(u64).range(..=CENTS_MAX))]
     promotion_cents: Option<u64>,
     /// ISO 4217 currency code; defaults to the promotion's current currency, or CNY
     #[arg(long, value_name = "CODE", requires = "prices")]

@@ -54,7 +54,7 @@ pub(crate) enum RaftCommand {
     #[command(
         after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
         qiang raft add-node 6 --address 10.0.0.6:7500 --dc b --learner\n\n\
-        Waits until the node has joined and, if planned, has become a voter. A learner has all data but does not\n\
+        Waits until the node has joined and, if planned, has become a voter. A learner has all data but does not \
         vote; run the same command without --learner to promote it."
     )]
     AddNode(nodes::AddArgs),
@@ -92,8 +92,8 @@ pub(crate) enum RaftCommand {
         - a node of the lost data centre responds or still sends messages;\n\
         - a node of the surviving data centre does not respond, unless --lost-node names it;\n\
         - no lost node is a voter in any group.\n\
-        Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a\n\
-        majority of a group (as a primary is, or with a witness), or if a survivor knows that the cluster continued\n\
+        Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a \
+        majority of a group (as a primary is, or with a witness), or if a survivor knows that the cluster continued \
         elsewhere and that side is lost too."
     )]
     Recover(recovery::RecoverArgs),

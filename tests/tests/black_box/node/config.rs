@@ -109,11 +109,13 @@ fn known_fields_from_a_newer_version_take_effect_and_unknown_ones_are_kept() {
     assert_eq!(changed["degraded_permill"], 70, "{changed}");
     // Replacing the whole configuration also keeps the unknown field.
     let whole = folder.path().join("config.json");
-    let text = json!({"version": changed["version"], "grab_concurrency": 8}).to_string();
-    fs::write(&whole, text).expect("written");
+    let rate = json!({"attempts": 5, "window_ms": "2s"});
+    let document = json!({"version": changed["version"], "grab_concurrency": 8, "rate": rate});
+    fs::write(&whole, document.to_string()).expect("written");
     let whole = whole.to_str().expect("a UTF-8 path");
     let replaced = config(&node, &["set", "--file", whole]);
     assert_eq!(replaced["degraded_permill"], 70, "{replaced}");
+    assert_eq!(replaced["rate"]["window_ms"], 2000, "{replaced}");
     node.cli(&["config", "set", "degraded_permill=71"])
         .fails_naming(2, &["degraded_permill"]);
 }

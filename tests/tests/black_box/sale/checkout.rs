@@ -131,4 +131,14 @@ fn a_batch_and_the_command_line_take_the_same_options() {
     assert!(refused.is_some_and(|why| why.contains("stated total")));
     cli("order confirm p A:1 --total A:100:CNY").ok();
     assert_eq!((sale.remaining(), sale.number("confirmed")), (97, 3));
+
+    let cart = |items: &str| {
+        cli(&format!(
+            "grab --order q --pin cai --ip ::1 --replace{items}"
+        ))
+    };
+    cart(" A:2").ok();
+    cart(" A:500").fails_naming(1, &["it is A:2 for cai"]);
+    cart("").ok();
+    cart(" A:500").fails_naming(1, &["the order of cai holds nothing"]);
 }
