@@ -10,6 +10,20 @@ function tokenize(text: string): string[] {
   return [...pairs, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
 }
 
+/**
+ * Every term of a query must match, so the words that only make it a question are dropped. Most Chinese words have two
+ * characters. The pairs overlap only at the end of an odd run, so that the order of the words does not matter.
+ */
+function tokenizeQuery(query: string): string[] {
+  const question = /\b(how|what|do|does|can|i|is|to|an?|the|my)\b|如何|怎么办?|怎样|什么是/gi;
+  const text = query.replace(question, " ").trim() || query;
+  const pairs = (text.match(/\p{sc=Han}+/gu) ?? []).flatMap((run) => [
+    ...(run.match(/..(?=.)/gu) ?? []),
+    run.slice(-2),
+  ]);
+  return [...pairs, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
+}
+
 /** Removes common English endings, so that "refunds" finds "refunded". "Center" finds "centre". */
 function processTerm(term: string): string {
   const word = term.toLowerCase().replace(/^center/, "centre");
@@ -28,6 +42,7 @@ export const search: DefaultTheme.LocalSearchOptions = {
   miniSearch: {
     options: { tokenize, processTerm },
     searchOptions: {
+      tokenize: tokenizeQuery,
       combineWith: "AND",
       // In a short word, one different letter makes another word.
       fuzzy: (term) => (term.length > 6 ? 1 : false),
