@@ -54,6 +54,12 @@ const SEARCHES = {
   restock: /faq|reference\/order/,
   backups: /operations\/backup/,
   idempotency: /guides\/retries/,
+  nodejs: /clients\/typescript/,
+  bundle: /faq/,
+  presale: /faq/,
+  令牌过期: /zh-CN\/production/,
+  slow: /troubleshooting.html#slow/,
+  "connection refused": /troubleshooting.html#connection/,
   per_pin: /purchase-limits|reference\/promotions/,
 };
 

@@ -4,10 +4,14 @@
 import type { DefaultTheme } from "vitepress";
 import { isInternal } from "./pages";
 
-/** Chinese has no spaces, so each pair of characters is a term. A name such as `per_pin` also counts as its words. */
+/**
+ * Chinese has no spaces, so each pair of characters is a term. A name such as `per_pin` also counts as its words, and
+ * one such as "Node.js" also counts without its dot.
+ */
 function tokenize(text: string): string[] {
   const pairs = [...text.matchAll(/(?=(\p{sc=Han}{2}|(?<!\p{sc=Han})\p{sc=Han}))/gu)].map((match) => match[1]);
-  return [...pairs, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
+  const undotted = (text.match(/[a-z]+\.js\b/gi) ?? []).map((name) => name.replace(".", ""));
+  return [...pairs, ...undotted, ...(text.match(/[a-z\d]+/gi) ?? []), ...(text.match(/[a-z\d]+(_[a-z\d]+)+/gi) ?? [])];
 }
 
 /**
