@@ -187,8 +187,24 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     }
     match summary.broken {
         Some(broken) => Err(LoadTestError::Server(broken)),
-        None => Ok(()),
+        None => require_a_purchase(&summary),
     }
+}
+
+/// Fails if `purchase` has completed none of its orders. Its figures then describe only failures.
+fn require_a_purchase(summary: &RunSummary) -> Result<(), LoadTestError> {
+    let orders = summary.orders;
+    if summary.workload != WorkloadKind::Purchase || orders.begun == 0 || orders.confirmed > 0 {
+        return Ok(());
+    }
+    let step = if orders.granted > 0 {
+        "settle"
+    } else {
+        "reserve"
+    };
+    Err(LoadTestError::Server(format!(
+        "no {step} succeeded, so this run measured no purchase: see the response codes in the report. `purchase` needs qiang 0.5.0 or later on every node"
+    )))
 }
 
 fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestError> {

@@ -214,6 +214,26 @@ fn a_response_for_another_order_is_caught() {
 }
 
 #[test]
+fn a_purchase_run_fails_if_no_settle_succeeds() {
+    let node = TestNode::start();
+    let address = tampering_proxy(&node, |path, body| {
+        if path == "/v1/batch" && body.contains("\"unsold\"") {
+            r#"{"results":[{"status":504,"code":"outcome_unknown"}]}"#.to_owned()
+        } else {
+            body
+        }
+    });
+    let run = load_at(
+        &address,
+        "purchase",
+        &["--count", "4", "--connections", "4"],
+    );
+    assert_eq!(run.code, Some(5), "{}", run.errors);
+    assert!(run.errors.contains("no settle succeeded"), "{}", run.errors);
+    assert_eq!(run.number("/orders/granted"), 4);
+}
+
+#[test]
 fn the_audit_reads_no_flows_of_earlier_sales() {
     let node = TestNode::start();
     node.load("hot", &["--count", "50"]).clean();
