@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::{AuditMark, AuditedChange};
 use crate::codec::{self, DecodeError};
-use crate::details::OrderDetails;
+use crate::details::{NewDetails, OrderDetails};
 use crate::ids::{ShardIndex, UnixMs};
 use crate::record::FlowRecord;
 
@@ -101,7 +101,7 @@ impl EncodedRecords {
     }
 
     /// Adds the details of a decision. The decision wrote the last `records` records of this shard.
-    pub(crate) fn push_details(&mut self, records: usize, details: &OrderDetails) {
+    pub(crate) fn push_details(&mut self, records: usize, details: &NewDetails<'_>) {
         codec::put(&(self.count - records, details), &mut self.details);
     }
 

@@ -4,36 +4,40 @@
 //!
 //! Invariant: details never affect the state. Replicas skip them without decoding them.
 
+use std::ops::Deref;
+
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Answer, Command};
 use crate::ids::{Pin, PromotionId};
-use crate::order::{Items, OrderExtras, OrderLine, Prices, ReturnReason, listed_prices};
+use crate::order::{Items, OrderExtras, OrderLine, Prices, ReturnReason, list_of, listed_prices};
 use crate::record::FlowRecord;
 
 /// The details of one decision about an order. They belong to the decision's first record.
 ///
 /// The order of the fields is the stored format (see [`crate::codec`]).
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct OrderDetails {
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OrderDetails<Extras = Box<OrderExtras>> {
     /// The buyer after the decision. `None` for a grant, whose record has the buyer.
     pub(crate) pin: Option<Pin>,
     /// The items of the whole order after the decision. Empty if the record lists them.
     pub(crate) items: Items,
     /// The unit prices of the whole order's items. Empty if no item has a price.
     pub(crate) prices: Prices,
-    more: MoreDetails,
+    more: MoreDetails<Extras>,
 }
 
+/// Details that are about to be written. They borrow from the response.
+pub(crate) type NewDetails<'a> = OrderDetails<&'a OrderExtras>;
+
 /// The details that few decisions have. The first two variants are encoded like an `Option`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-enum MoreDetails {
-    #[default]
+#[derive(Debug, Serialize, Deserialize)]
+enum MoreDetails<Extras> {
     Nothing,
     Release(Release),
-    WithExtras(Option<Release>, Box<OrderExtras>),
+    WithExtras(Option<Release>, Extras),
     /// A payment whose request has replaced the order just before. Since protocol 17.
-    SecondStep(Option<Box<OrderExtras>>),
+    SecondStep(Option<Extras>),
 }
 
 /// Why a change of an order released units, and whether they are on sale again.
@@ -44,7 +48,7 @@ pub struct Release {
     pub restocked: bool,
 }
 
-impl OrderDetails {
+impl<Extras: Deref<Target = OrderExtras>> OrderDetails<Extras> {
     /// How a change of the order releases units.
     pub(crate) fn release(&self) -> Option<Release> {
         match self.more {
@@ -77,10 +81,16 @@ impl OrderDetails {
     pub(crate) fn is_second_step(&self) -> bool {
         matches!(self.more, MoreDetails::SecondStep(_))
     }
+}
 
+impl<'a> NewDetails<'a> {
     /// Given the details of a confirm that first replaces its order, those of the payment itself.
     pub(crate) fn into_second_step(self) -> Self {
-        let more = MoreDetails::SecondStep(self.extras().cloned().map(Box::new));
+        let more = MoreDetails::SecondStep(match self.more {
+            MoreDetails::WithExtras(_, extras) => Some(extras),
+            MoreDetails::SecondStep(extras) => extras,
+            _ => None,
+        });
         OrderDetails { more, ..self }
     }
 
@@ -88,13 +98,15 @@ impl OrderDetails {
     /// the records need no details, as for a grant without prices.
     pub(crate) fn of(
         first: &FlowRecord,
-        answer: &Answer,
+        answer: &'a Answer,
         command: Option<&Command>,
     ) -> Option<Self> {
         match answer {
             Answer::Granted(granted) if !granted.prices.is_empty() => Some(OrderDetails {
+                pin: None,
+                items: Items::new(),
                 prices: Prices::from_slice(&granted.prices),
-                ..Self::default()
+                more: MoreDetails::Nothing,
             }),
             Answer::Order(order) => {
                 let is_change = matches!(
@@ -108,10 +120,10 @@ impl OrderDetails {
                 let release = command.filter(|_| is_change).and_then(release_of);
                 Some(OrderDetails {
                     pin: Some(order.buyer.as_ref()?.pin.clone()),
-                    items: items.map(OrderLine::to_item).collect(),
+                    items: list_of(items.map(OrderLine::to_item)),
                     prices: listed_prices(order.items.iter().map(|item| item.price)),
-                    more: match &order.extras {
-                        Some(extras) => MoreDetails::WithExtras(release, extras.clone()),
+                    more: match order.extras.as_deref() {
+                        Some(extras) => MoreDetails::WithExtras(release, extras),
                         None => release.map_or(MoreDetails::Nothing, MoreDetails::Release),
                     },
                 })

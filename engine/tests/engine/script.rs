@@ -279,7 +279,7 @@ impl<'l> ScriptLine<'l> {
                 promotion_hint: self.text("lead").map(promotion_id),
                 payment: Since(self.payment().map(Box::new)),
             },
-            "settle" => Command::Settle(Box::new(Settle {
+            "settle" => Command::Settle(std::sync::Arc::new(Settle {
                 order_id: order(),
                 payment: self.payment().expect("paid="),
                 keys: self.keys(),

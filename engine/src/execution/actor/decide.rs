@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use super::audit::mark_records;
 use super::{Actors, RunQueue, ShardActor};
 use crate::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
-use crate::details::OrderDetails;
+use crate::details::NewDetails;
 use crate::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
@@ -193,7 +193,7 @@ impl DecideJob {
             }
         };
         if context.protocol_version >= protocol::ORDER_DETAILS
-            && let Some(details) = OrderDetails::of(first, &answer, Some(command))
+            && let Some(details) = NewDetails::of(first, &answer, Some(command))
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
         {
             owner.describe(records, &details);
@@ -238,7 +238,7 @@ impl DecideJob {
 fn describe_second_step(
     owner: &mut ShardActor,
     records: &[(ShardIndex, FlowRecord)],
-    first_step: OrderDetails,
+    first_step: NewDetails<'_>,
 ) {
     let pays = |(_, record): &(_, FlowRecord)| matches!(record, FlowRecord::Confirmed { .. });
     if let Some(start) = records.iter().position(pays) {

@@ -19,7 +19,7 @@ use run_queue::RunQueue;
 
 use crate::change_set::EncodedRecords;
 use crate::command::{ChangeSetSize, CommandResult};
-use crate::details::OrderDetails;
+use crate::details::NewDetails;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::CHECKPOINT_RECORDS;
 use crate::record::FlowRecord;
@@ -99,7 +99,7 @@ impl ShardActor {
     pub(crate) fn describe(
         &mut self,
         records: &[(ShardIndex, FlowRecord)],
-        details: &OrderDetails,
+        details: &NewDetails<'_>,
     ) {
         let own = records.iter().filter(|(shard, _)| *shard == self.index);
         self.records.push_details(own.count(), details);

@@ -5,7 +5,7 @@ use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
 use crate::actor::{ShardActor, for_each};
 use crate::change_set::ChangeSet;
 use crate::command::{ChangeSetSize, Refusal};
-use crate::details::OrderDetails;
+use crate::details::NewDetails;
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
@@ -161,7 +161,7 @@ impl<R> Sequencer<R> {
         );
         if closes_order && context.protocol_version >= protocol::ORDER_DETAILS {
             let answer = self.shard_set().answer_to(records, context);
-            if let Some(details) = OrderDetails::of(first, &answer, None) {
+            if let Some(details) = NewDetails::of(first, &answer, None) {
                 self.replica.actors[shard.index()].describe(records, &details);
                 self.batch.size.items += details.item_count();
             }

@@ -13,6 +13,8 @@ mod search;
 mod settle;
 mod size;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::codec::Since;
@@ -134,7 +136,7 @@ pub enum Command {
     /// Read or write what a plan has said about its promotions.
     Plan(Box<PlanCommand>),
     /// Report a payment, and make the order final. Since protocol 18.
-    Settle(Box<Settle>),
+    Settle(Arc<Settle>),
 }
 
 impl Command {

@@ -85,9 +85,7 @@ fn sold_cents(order: &Order, item: &Item, paid: LineTotal, units: u32) -> u64 {
     };
     let (value, of_units) = match line.price {
         Some(price) if price.currency_code() == paid.currency => {
-            let lots = order.lots();
-            let lots = lots.filter(|lot| *lot.promotion_id == item.promotion_id);
-            let values = lots.map(|lot| {
+            let values = order.lots_of(line).map(|lot| {
                 u128::from(lot.price.map_or(0, |price| price.cents)) * u128::from(lot.quantity)
             });
             (values.sum(), line.quantity)

@@ -1,7 +1,7 @@
 //! Bookings: the payments and refunds of one decision about an order. Also the refund totals that
 //! an order stores.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use smallvec::SmallVec;
 
 use super::{Cents, Currency, Total};
@@ -9,8 +9,8 @@ use crate::ids::{OrderId, PromotionId, UnixMs};
 
 /// The payments and refunds of a decision on one shard. In the log, a booking directly follows the
 /// record that confirms, returns or changes the sub-order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedBooking", into = "EncodedBooking")]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedBooking")]
 pub struct Booking {
     pub order_id: OrderId,
     /// The amounts to add to the revenue of this shard's promotions.
@@ -42,10 +42,11 @@ impl Amount {
     }
 }
 
+/// The ids are borrowed for writing.
 #[derive(Serialize, Deserialize)]
-struct EncodedBooking {
-    order_id: OrderId,
-    amounts: SmallVec<[(PromotionId, Total); 1]>,
+struct EncodedBooking<O = OrderId, P = PromotionId> {
+    order_id: O,
+    amounts: SmallVec<[(P, Total); 1]>,
     more: MoreFields,
     at: UnixMs,
 }
@@ -59,22 +60,24 @@ enum MoreFields {
     Moved(Option<Box<Refund>>, Vec<i128>),
 }
 
-impl From<Booking> for EncodedBooking {
-    fn from(booking: Booking) -> Self {
-        let more = if booking.moves_revenue() {
-            let moved = booking.amounts.iter().map(|amount| amount.moved);
-            MoreFields::Moved(booking.refund, moved.collect())
+impl Serialize for Booking {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let refund = self.refund.clone();
+        let more = if self.moves_revenue() {
+            let moved = self.amounts.iter().map(|amount| amount.moved);
+            MoreFields::Moved(refund, moved.collect())
         } else {
-            (booking.refund).map_or(MoreFields::Nothing, MoreFields::Refund)
+            refund.map_or(MoreFields::Nothing, MoreFields::Refund)
         };
-        let amounts = booking.amounts.into_iter();
-        let amounts = amounts.map(|amount| (amount.promotion_id, amount.total));
-        EncodedBooking {
-            order_id: booking.order_id,
+        let amounts = self.amounts.iter();
+        let amounts = amounts.map(|amount| (&amount.promotion_id, amount.total));
+        let encoded = EncodedBooking {
+            order_id: &self.order_id,
             amounts: amounts.collect(),
             more,
-            at: booking.at,
-        }
+            at: self.at,
+        };
+        encoded.serialize(serializer)
     }
 }
 

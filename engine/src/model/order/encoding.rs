@@ -3,7 +3,9 @@
 //!
 //! Invariant: an order is written with the oldest variant that can hold it.
 
-use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::legacy::EncodedLink;
 use super::pool::PoolLink;
@@ -137,75 +139,75 @@ impl From<EncodedOrder> for SubOrder {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct EncodedExtras {
+pub(super) struct EncodedExtras<'a> {
     listing: Option<Listing>,
-    more: MoreExtras,
-    pools: Vec<PoolLink>,
-    keys: Vec<OrderKey>,
-    additions: Vec<Addition>,
-    abandoned: Vec<PromotionId>,
+    more: MoreExtras<'a>,
+    pools: Cow<'a, [PoolLink]>,
+    keys: Cow<'a, [OrderKey]>,
+    additions: Cow<'a, [Addition]>,
+    abandoned: Cow<'a, [PromotionId]>,
 }
 
 /// The first two variants are encoded like an optional position, so old data still decodes.
 #[derive(Serialize, Deserialize)]
-enum MoreExtras {
+enum MoreExtras<'a> {
     Nothing,
     Position(u32),
     /// Since protocol 16.
     All {
         position: Option<u32>,
-        missing: Vec<PromotionId>,
+        missing: Cow<'a, [PromotionId]>,
         /// The field `added_by` of each key.
         key_owners: Vec<Option<Box<Pin>>>,
     },
     /// Since protocol 17. Such an order never waits, so it has no position.
     WithCheckout {
-        missing: Vec<PromotionId>,
+        missing: Cow<'a, [PromotionId]>,
         key_owners: Vec<Option<Box<Pin>>>,
         checkout: Checkout,
-        earlier_unpaid: Vec<EarlierUnpaid>,
+        earlier_unpaid: Cow<'a, [EarlierUnpaid]>,
     },
 }
 
-impl From<OrderExtras> for EncodedExtras {
-    fn from(mut extras: OrderExtras) -> Self {
-        let more = if let Some(checkout) = extras.checkout {
-            let key_owners = extras.keys.iter_mut().map(|key| key.added_by.take());
+impl Serialize for OrderExtras {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let key_owners = || self.keys.iter().map(|key| key.added_by.clone()).collect();
+        let more = if let Some(checkout) = self.checkout {
             MoreExtras::WithCheckout {
-                missing: extras.missing,
-                key_owners: key_owners.collect(),
+                missing: Cow::Borrowed(&self.missing),
+                key_owners: key_owners(),
                 checkout,
-                earlier_unpaid: extras.earlier_unpaid,
+                earlier_unpaid: Cow::Borrowed(&self.earlier_unpaid),
             }
-        } else if extras.missing.is_empty() && extras.key_owners().next().is_none() {
-            (extras.position).map_or(MoreExtras::Nothing, MoreExtras::Position)
+        } else if self.missing.is_empty() && self.key_owners().next().is_none() {
+            (self.position).map_or(MoreExtras::Nothing, MoreExtras::Position)
         } else {
-            let key_owners = extras.keys.iter_mut().map(|key| key.added_by.take());
             MoreExtras::All {
-                position: extras.position,
-                missing: extras.missing,
-                key_owners: key_owners.collect(),
+                position: self.position,
+                missing: Cow::Borrowed(&self.missing),
+                key_owners: key_owners(),
             }
         };
-        EncodedExtras {
-            listing: extras.listing,
+        let encoded = EncodedExtras {
+            listing: self.listing,
             more,
-            pools: extras.pools,
-            keys: extras.keys,
-            additions: extras.additions,
-            abandoned: extras.abandoned,
-        }
+            pools: Cow::Borrowed(&self.pools),
+            keys: Cow::Borrowed(&self.keys),
+            additions: Cow::Borrowed(&self.additions),
+            abandoned: Cow::Borrowed(&self.abandoned),
+        };
+        encoded.serialize(serializer)
     }
 }
 
-impl From<EncodedExtras> for OrderExtras {
-    fn from(stored: EncodedExtras) -> Self {
+impl From<EncodedExtras<'_>> for OrderExtras {
+    fn from(stored: EncodedExtras<'_>) -> Self {
         let mut extras = OrderExtras {
             listing: stored.listing,
-            pools: stored.pools,
-            keys: stored.keys,
-            additions: stored.additions,
-            abandoned: stored.abandoned,
+            pools: stored.pools.into_owned(),
+            keys: stored.keys.into_owned(),
+            additions: stored.additions.into_owned(),
+            abandoned: stored.abandoned.into_owned(),
             ..OrderExtras::default()
         };
         let mut owners = Vec::new();
@@ -216,15 +218,19 @@ impl From<EncodedExtras> for OrderExtras {
                 position,
                 missing,
                 key_owners,
-            } => (extras.position, extras.missing, owners) = (position, missing, key_owners),
+            } => {
+                (extras.missing, owners) = (missing.into_owned(), key_owners);
+                extras.position = position;
+            }
             MoreExtras::WithCheckout {
                 missing,
                 key_owners,
                 checkout,
                 earlier_unpaid,
             } => {
-                (extras.missing, owners) = (missing, key_owners);
-                (extras.checkout, extras.earlier_unpaid) = (Some(checkout), earlier_unpaid);
+                (extras.missing, owners) = (missing.into_owned(), key_owners);
+                extras.checkout = Some(checkout);
+                extras.earlier_unpaid = earlier_unpaid.into_owned();
             }
         }
         for (key, owner) in extras.keys.iter_mut().zip(owners) {

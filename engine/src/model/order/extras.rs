@@ -12,8 +12,8 @@ use crate::limits::ITEMS_MAX;
 use crate::waiting_list::Listing;
 
 /// The optional parts of an order. If all are empty, the order stores `None` instead.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "EncodedExtras", into = "EncodedExtras")]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedExtras<'static>")]
 pub struct OrderExtras {
     /// Set if the order has joined a waiting list.
     pub listing: Option<Listing>,
@@ -63,7 +63,12 @@ pub(super) static NO_EXTRAS: OrderExtras = OrderExtras {
 impl OrderExtras {
     /// The value for [`SubOrder::extras`]: `None` if nothing is set.
     pub fn boxed(self) -> Option<Box<Self>> {
-        (self != NO_EXTRAS).then(|| Box::new(self))
+        (!self.is_empty()).then(|| Box::new(self))
+    }
+
+    /// Whether nothing is set. Most extras have a checkout, which saves the full comparison.
+    pub(super) fn is_empty(&self) -> bool {
+        self.checkout.is_none() && *self == NO_EXTRAS
     }
 
     /// Whether the order was served as an [offer](Listing::is_offer).

@@ -6,7 +6,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Order, UnitPrice};
+use super::{Order, OrderLine, UnitPrice, line_of};
 use crate::ids::PromotionId;
 use crate::money::{Amount, Cents, Currency, LineTotal, Total};
 
@@ -22,23 +22,28 @@ impl Order {
     /// The lots of all items. Each item has one lot for the original grab and one for each exchange
     /// that added units. Empty lots are left out.
     pub(crate) fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
-        let lots = self.items.iter().flat_map(move |item| {
-            let lot = |price, quantity| Lot {
-                promotion_id: &item.promotion_id,
-                price,
-                quantity,
-            };
-            let added: u32 = self.additions_to(item).map(|added| added.quantity).sum();
-            let additions = self.additions_to(item);
-            let additions = additions.map(move |added| lot(added.price, added.quantity));
-            additions.chain([lot(item.price, item.quantity.saturating_sub(added))])
-        });
+        self.items.iter().flat_map(|item| self.lots_of(item))
+    }
+
+    /// The [lots](Order::lots) of one item.
+    #[inline]
+    pub(crate) fn lots_of<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = Lot<'a>> {
+        let lot = move |price, quantity| Lot {
+            promotion_id: &item.promotion_id,
+            price,
+            quantity,
+        };
+        let added: u32 = self.additions_to(item).map(|added| added.quantity).sum();
+        let original = lot(item.price, item.quantity.saturating_sub(added));
+        let additions = self.additions_to(item);
+        let additions = additions.map(move |added| lot(added.price, added.quantity));
+        let lots = additions.chain(std::iter::once(original));
         lots.filter(|lot| lot.quantity > 0)
     }
 
     /// What all units of an item cost. `None` unless they all have a price in the same currency.
     pub(crate) fn total_of(&self, id: &PromotionId) -> Option<LineTotal> {
-        let lots = self.lots().filter(|lot| lot.promotion_id == id);
+        let lots = self.lots_of(line_of(&self.items, id)?);
         let mut totals = lots.map(|lot| Some(lot.price?.times(lot.quantity)));
         let first = totals.next()??;
         totals.try_fold(first, |sum, total| sum.plus(total?))
@@ -81,7 +86,8 @@ pub(crate) fn amounts_between(
 ) -> SmallVec<[Amount; 1]> {
     let mut moved: SmallVec<[(&PromotionId, UnitPrice, i64); 2]> = SmallVec::new();
     for (order, sign) in [(before, -1), (after, 1)] {
-        for lot in order.into_iter().flat_map(Order::lots) {
+        let Some(order) = order else { continue };
+        for lot in order.lots() {
             let Some(price) = lot.price else { continue };
             let units = sign * i64::from(lot.quantity);
             let mut known = moved.iter_mut();

@@ -56,6 +56,17 @@ pub(crate) fn copy_of(items: &Items) -> Items {
     }
 }
 
+/// Like `collect`, with a fast path for one element.
+#[inline]
+pub(crate) fn list_of<T>(mut elements: impl Iterator<Item = T>) -> SmallVec<[T; 1]> {
+    if elements.size_hint().1 == Some(1) {
+        let only = elements.next();
+        only.map_or_else(SmallVec::new, |only| SmallVec::from_buf([only]))
+    } else {
+        elements.collect()
+    }
+}
+
 /// A granted item, with the stock that remained right after the grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedItem {
@@ -110,7 +121,7 @@ pub type Prices = SmallVec<[Option<UnitPrice>; 1]>;
 
 /// Collects prices for a response or a stored order. The list is empty if no item has a price.
 pub(crate) fn listed_prices(prices: impl Iterator<Item = Option<UnitPrice>>) -> Prices {
-    let prices: Prices = prices.collect();
+    let prices = list_of(prices);
     if prices.iter().any(Option::is_some) {
         prices
     } else {

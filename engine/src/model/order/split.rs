@@ -9,7 +9,7 @@
 
 use super::{
     AsGranted, CartRole, GrantedItem, GrantedItems, Order, OrderLine, OrderLines, SubOrder,
-    SubOrderLink, listed_prices,
+    SubOrderLink, list_of, listed_prices,
 };
 use crate::ids::{PromotionId, ShardIndex};
 use crate::routing::shard_of;
@@ -33,7 +33,7 @@ impl SubOrder {
             remaining: item.remaining,
             price: self.prices.get(position).copied().flatten(),
         };
-        self.all_items().iter().enumerate().map(line).collect()
+        list_of(self.all_items().iter().enumerate().map(line))
     }
 }
 

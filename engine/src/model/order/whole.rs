@@ -191,6 +191,7 @@ impl Order {
     }
 
     /// The units that exchanges added to an item, oldest first.
+    #[inline]
     pub fn additions_to<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = &'a Addition> {
         let (extras, id) = (self.extras(), &item.promotion_id);
         let additions = extras.additions.iter();
@@ -205,8 +206,14 @@ impl Order {
     /// and the lines of its pools.
     #[must_use]
     pub(crate) fn into_response(mut self, position: impl FnOnce() -> Option<u32>) -> Self {
+        self.prepare_response(position);
+        self
+    }
+
+    /// Like [`Order::into_response`], in place.
+    pub(crate) fn prepare_response(&mut self, position: impl FnOnce() -> Option<u32>) {
         let Some(mut extras) = self.extras.take() else {
-            return self;
+            return;
         };
         let mut additions = std::mem::take(&mut extras.additions);
         additions.retain(|added| extras.is_own(added));
@@ -214,9 +221,8 @@ impl Order {
         extras.keys.clear();
         extras.abandoned.clear();
         extras.earlier_unpaid.clear();
-        self.extras = (*extras != NO_EXTRAS).then_some(extras);
+        self.extras = (!extras.is_empty()).then_some(extras);
         self.lines_with_pools = Vec::new();
-        self
     }
 }
 

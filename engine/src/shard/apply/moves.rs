@@ -3,7 +3,7 @@
 
 use crate::ids::OrderId;
 use crate::money::Refund;
-use crate::order::{CartRole, OrderState, ReturnReason, SubOrder};
+use crate::order::{CartRole, OrderState, ReturnReason, SubOrder, list_of};
 use crate::shard::read::digest;
 use crate::shard::state::index::Vacancy;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
@@ -155,7 +155,7 @@ impl Shard {
     /// Moves an order, its units and its usage to another state.
     pub(crate) fn move_order(&mut self, slot: OrderSlot, to: OrderState) -> Result<(), ApplyError> {
         let from = self.orders.get(slot).state();
-        let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
+        let lines = list_of(self.orders.lines(slot));
         // No units move when a waiting order is closed, because it never held any.
         let moves_units = from.holds_units() || to.holds_units();
         for line in lines.iter().filter(|_| moves_units) {

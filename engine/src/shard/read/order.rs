@@ -7,7 +7,7 @@ use crate::ids::{OrderId, Pin, PromotionId};
 use crate::order::pool::{PoolLink, units_from, units_in, without_pools};
 use crate::order::{
     AsGranted, Buyer, CartRole, GrantedItem, GrantedItems, Item, Items, OrderExtras, OrderState,
-    Prices, SubOrder, SubOrderLink, UnitPrice, items_of, listed_prices,
+    Prices, SubOrder, SubOrderLink, UnitPrice, items_of, list_of, listed_prices,
 };
 use crate::shard::Shard;
 use crate::shard::state::numbers::OrderSlot;
@@ -87,7 +87,7 @@ impl<'a> OrderView<'a> {
             promotion_id: self.shard.promotions[line.promotion].id.clone(),
             quantity: line.quantity,
         };
-        self.lines().map(item).collect()
+        list_of(self.lines().map(item))
     }
 
     /// All items of the whole order.
@@ -185,7 +185,7 @@ impl<'a> OrderView<'a> {
         let mut order = SubOrder {
             order_id: self.id(),
             buyer,
-            items: self.lines().map(|line| self.item_of(line)).collect(),
+            items: list_of(self.lines().map(|line| self.item_of(line))),
             granted_at: order.granted_at(),
             pay_by: order.pay_by(),
             state: order.state(),
@@ -195,8 +195,14 @@ impl<'a> OrderView<'a> {
             extras: self.shard.orders.extras(self.slot),
             refund: self.shard.orders.refund(self.slot).cloned().map(Box::new),
         };
-        let items = order.all_items().iter();
-        order.prices = listed_prices(items.map(|item| self.price_of(item)));
+        order.prices = if order.cart.is_none() {
+            listed_prices(
+                self.lines()
+                    .map(|line| self.shard.promotions.price(line.price)),
+            )
+        } else {
+            listed_prices(order.all_items().iter().map(|item| self.price_of(item)))
+        };
         order
     }
 

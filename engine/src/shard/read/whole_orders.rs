@@ -20,6 +20,9 @@ impl ShardSet<'_> {
     /// The order with this first sub-order.
     pub(crate) fn whole_order(&self, first: SubOrderRef) -> Order {
         let stored = |sub_order: SubOrderRef| self.order_at(sub_order).to_sub_order();
+        if self.order_at(first).cart().is_none() {
+            return Order::join(stored(first), []);
+        }
         let others = self.sub_orders_of(first).into_iter().skip(1);
         Order::join(stored(first), others.map(stored))
     }

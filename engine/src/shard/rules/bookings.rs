@@ -11,7 +11,7 @@ use super::sub_orders::SubOrderRef;
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::money::{Amount, Booking, Refund, offset_refunds};
 use crate::order::pool::units_in;
-use crate::order::{Order, OrderLines, OrderState, amounts_between};
+use crate::order::{Order, OrderLines, OrderState, amounts_between, list_of};
 use crate::protocol;
 use crate::record::FlowRecord;
 use crate::shard::DecisionContext;
@@ -70,8 +70,12 @@ impl ShardSet<'_> {
         if context.protocol_version < protocol::EXACT_MONEY && !amounts.iter().any(is_counted) {
             return;
         }
+        // A first payment has no refund to offset.
         // A revenue that is not counted yet may lack the payment that would move away from it.
-        if context.protocol_version >= protocol::MOVED_REVENUE && amounts.iter().all(is_counted) {
+        if paid_at.is_some()
+            && context.protocol_version >= protocol::MOVED_REVENUE
+            && amounts.iter().all(is_counted)
+        {
             offset_refunds(&mut amounts);
         }
         let mut booked: SmallVec<[ShardIndex; 2]> = SmallVec::new();
@@ -84,7 +88,7 @@ impl ShardSet<'_> {
             booked.push(shard_index);
             let is_here =
                 |amount: &&Amount| self.shard_index_of(&amount.promotion_id) == shard_index;
-            let own = amounts.iter().filter(is_here).cloned().collect();
+            let own = list_of(amounts.iter().filter(is_here).cloned());
             let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
             let shard = self.shard(shard_index);
             if let Some(booking) = booking(

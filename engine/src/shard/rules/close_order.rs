@@ -216,13 +216,15 @@ impl ShardSet<'_> {
         outcome: Closing,
         now: UnixMs,
     ) -> Records {
-        let first = sub_orders[0];
-        let record = |sub_order: &SubOrderRef| {
-            let record = closing_record(self.order_at(*sub_order), outcome, now)?;
-            Some((sub_order.shard_index, record))
-        };
-        let mut records: Records = sub_orders.iter().filter_map(record).collect();
-        records.extend(self.note_told(first, outcome, now));
+        let mut records = Records::new();
+        for sub_order in sub_orders {
+            if let Some(record) = closing_record(self.order_at(*sub_order), outcome, now) {
+                records.push((sub_order.shard_index, record));
+            }
+        }
+        if let Some(told) = self.note_told(sub_orders[0], outcome, now) {
+            records.push(told);
+        }
         records
     }
 }

@@ -25,7 +25,7 @@ impl ShardSet<'_> {
         payment: &Payment,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let before = self.whole_order(first);
+        let before = Box::new(self.whole_order(first));
         let check_prices = |order: &Order| {
             check_totals(&payment.items, &payment.totals, |item| {
                 order.total_of(&item.promotion_id)
@@ -79,12 +79,12 @@ impl ShardSet<'_> {
     pub(super) fn pay(
         &self,
         first: SubOrderRef,
-        mut before: Order,
+        mut before: Box<Order>,
         changed: Option<Order>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         if changed.is_some() || !before.extras().earlier_unpaid.is_empty() {
-            return self.replace_and_pay(first, changed.unwrap_or(before), context);
+            return self.replace_and_pay(first, changed.unwrap_or(*before), context);
         }
         let (sub_orders, at) = (self.sub_orders_of(first), context.now);
         let mut records = self.close_sub_orders(&sub_orders, Closing::Confirmed, at);
@@ -92,8 +92,8 @@ impl ShardSet<'_> {
             self.book(first, &before, &mut records, context);
         }
         before.state = OrderState::Confirmed { at };
-        let paid = Box::new(before.into_response(|| None));
-        Ok(Decision::Paid(records, paid))
+        before.prepare_response(|| None);
+        Ok(Decision::Paid(records, before))
     }
 
     /// Pays all units of a held order, without reading the whole order unless that is needed.

@@ -49,7 +49,7 @@ impl ShardSet<'_> {
         settle: &Settle,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let before = self.whole_order(first);
+        let before = Box::new(self.whole_order(first));
         if before.state.has_deadline() || before.accepts_late_payment(context.now) {
             let keys = self.changed_keys(&before, &settle.keys);
             let mut items = copy_of(&settle.payment.items);

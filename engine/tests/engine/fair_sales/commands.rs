@@ -62,7 +62,7 @@ impl Clients {
                 if model.last_confirms(&settle, now).len() > 1 {
                     confirm(settle.order_id, settle.payment)
                 } else {
-                    Command::Settle(Box::new(settle))
+                    Command::Settle(settle.into())
                 }
             }
             Step::Retry(pick) => {

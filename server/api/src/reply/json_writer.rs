@@ -52,6 +52,7 @@ fn has_special(bytes: &[u8]) -> bool {
 fn is_plain(text: &[u8]) -> bool {
     let length = text.len();
     !match length {
+        1..4 => has_special(&[text[0], text[length / 2], text[length - 1]]),
         4..8 => has_special(&text[..4]) || has_special(&text[length - 4..]),
         8..16 => has_special(&text[..8]) || has_special(&text[length - 8..]),
         16..32 => has_special(&text[..16]) || has_special(&text[length - 16..]),

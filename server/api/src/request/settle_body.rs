@@ -1,5 +1,7 @@
 //! Parses a settle. The single route takes `order_id` from the path. In a batch, it is a field.
 
+use std::sync::Arc;
+
 use qiang_engine::command::{Payment, Settle};
 use qiang_engine::{Command, OrderId};
 use serde::Deserialize;
@@ -37,7 +39,7 @@ impl SettleBody {
             given = given.summed()?;
         }
         let ItemsBody { items, totals } = given;
-        Ok(Command::Settle(Box::new(Settle {
+        Ok(Command::Settle(Arc::new(Settle {
             order_id,
             payment: Payment { items, totals },
             keys: self.keys.into_keys(),

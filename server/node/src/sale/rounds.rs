@@ -12,9 +12,9 @@
 //! Invariant: a confirm or cancel gets `order_not_found` only if every earlier request for its
 //! order has a final result, and the order did not exist after them.
 
-use std::collections::{HashMap, HashSet};
 use std::iter::zip;
 
+use foldhash::{HashMap, HashMapExt, HashSet, HashSetExt};
 use qiang_api::limits::BATCH_GRABS_MAX;
 use qiang_engine::command::Code;
 use qiang_engine::{Command, OrderId, Refusal};

@@ -153,7 +153,7 @@ impl Shop {
             promotion_hint: None,
             scope: Since(None),
         };
-        let settle = Command::Settle(Box::new(Settle {
+        let settle = Command::Settle(Arc::new(Settle {
             order_id: order.clone(),
             payment: Payment {
                 items: Items::from_buf([item]),

@@ -213,6 +213,7 @@ impl Orders {
 
     /// The lines of an order, which are its items on this shard. A tombstone (an order that was
     /// cancelled before its grab arrived) has one line with no units.
+    #[inline]
     pub(crate) fn lines(&self, slot: OrderSlot) -> impl Iterator<Item = Line> + use<'_> {
         let order = self.get(slot);
         let more = if order.has_more_lines() {
@@ -234,6 +235,7 @@ impl Orders {
     }
 
     /// The sub-order link of an order, if it spans several shards.
+    #[inline]
     pub(crate) fn cart(&self, slot: OrderSlot) -> Option<&SubOrderLink> {
         if self.get(slot).has_cart() {
             self.carts.get(slot)

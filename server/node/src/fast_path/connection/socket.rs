@@ -107,7 +107,10 @@ impl BufferedSocket {
         if self.sent == self.write_buffer.len() {
             self.sent = 0;
             self.write_buffer.clear();
-            self.write_buffer.shrink_to(WRITE_BUFFER_BYTES_KEPT);
+            if self.write_buffer.capacity() > WRITE_BUFFER_BYTES_KEPT {
+                // `shrink_to` would copy the old bytes.
+                self.write_buffer = Vec::with_capacity(WRITE_BUFFER_BYTES_KEPT);
+            }
         }
     }
 
