@@ -319,10 +319,23 @@ impl Offline {
         Ok(false)
     }
 
-    /// The entries of a log that are known to be committed. Later entries are left out, because the
-    /// other nodes may have overwritten them. Entries that a snapshot covers are always committed.
-    /// With a single voter, all entries are committed.
-    fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
+    /// How many entries at the ends of the logs are not known to be committed, and are not read.
+    pub fn uncertain_entries(&self) -> Result<u64, OfflineError> {
+        let mut count = 0;
+        for log in 0..self.log_layout.logs() {
+            let last = self.store.log(GroupId(log))?.last_index();
+            // Opening a snapshot takes long, and is rarely needed.
+            if last > self.last_committed(log, None)? {
+                let committed = self.last_committed(log, self.snapshot_index(log)?)?;
+                count += last.unwrap_or(0).saturating_sub(committed.unwrap_or(0));
+            }
+        }
+        Ok(count)
+    }
+
+    /// The last entry of a log that is known to be committed. Entries that a snapshot covers are
+    /// always committed. With a single voter, all entries are committed.
+    fn last_committed(&self, log: u16, snapshot: Option<u64>) -> Result<Option<u64>, OfflineError> {
         let entries = self.store.log(GroupId(log))?;
         let mut committed = entries.committed().map(|(index, _)| index).max(snapshot);
         if self.is_end_lost {
@@ -330,10 +343,17 @@ impl Offline {
             committed = committed.min(entries.last_index());
         }
         let voters = self.cluster.as_ref().map(|cluster| cluster.voters().len());
-        let last = match voters {
+        Ok(match voters {
             Some(0 | 1) => entries.last_index().max(committed),
             _ => committed,
-        };
+        })
+    }
+
+    /// The entries of a log that are known to be committed. Later entries are left out, because the
+    /// other nodes may have overwritten them.
+    fn entries(&self, log: u16, snapshot: Option<u64>) -> Result<EntryReader, OfflineError> {
+        let entries = self.store.log(GroupId(log))?;
+        let last = self.last_committed(log, snapshot)?;
         let shards = self.log_layout.shards_of(log).collect();
         let mut entries = EntryReader::new(entries, shards, last, self.is_damaged);
         if self.is_end_lost {

@@ -37,7 +37,20 @@ pub fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
 
 /// Opens the data directory of a stopped node.
 pub fn open(dir: &Path) -> Result<Offline, Failure> {
-    qiang_raft::offline::open(dir).map_err(|error| unreadable(dir, &error))
+    let offline = qiang_raft::offline::open(dir).map_err(|error| unreadable(dir, &error))?;
+    warn_of_uncertain_entries(&offline);
+    Ok(offline)
+}
+
+/// An error is ignored here, because reading the log reports it.
+fn warn_of_uncertain_entries(offline: &Offline) {
+    if let Ok(count @ 1..) = offline.uncertain_entries() {
+        let entries = if count == 1 { "entry" } else { "entries" };
+        print_stderr(format_args!(
+            "warning: the result omits {count} log {entries} that this node did not know to be committed, so the last \
+             acknowledged changes may be missing; to include them, let the node rejoin its cluster first"
+        ));
+    }
 }
 
 /// Opens the intact parts of a directory, and prints any damage that it finds. The returned flag is
@@ -48,6 +61,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, bool), Failure> {
     for damage in &damage {
         print_stderr(format_args!("{damage}"));
     }
+    warn_of_uncertain_entries(&offline);
     Ok((offline, !damage.is_empty()))
 }
 

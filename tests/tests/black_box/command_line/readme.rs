@@ -279,6 +279,8 @@ impl Reader {
     /// Rewrites a command to use the test's binary, data directory, ports and processes.
     fn on_my_machine(&self, command: &str) -> String {
         let mut command = command.replace("./dev demo", "qiang demo");
+        // A reader pauses too. Meanwhile, the node saves which of its entries are committed.
+        command = command.replace("kill -9 ", "sleep 1; kill -9 ");
         if let Some((before, after)) = command.clone().split_once("qiang demo") {
             let data = if after.contains("--data-dir") {
                 String::new()

@@ -4,7 +4,7 @@
 //! Invariant: a refused start changes nothing in the directory.
 
 use qiang_tests::{
-    Flow, FlowKind, Node, Random, Run, audit, binary, run, shard_of, skip, wait_until,
+    Cluster, Flow, FlowKind, Node, Random, Run, audit, binary, run, shard_of, skip, wait_until,
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +67,28 @@ fn a_directory_in_use_is_refused_and_its_owner_keeps_running() {
     refused_naming(&second.serve_and_fail(true), &[path_str(node.data_dir())]);
     node.grab("o-2", "alice").of("A", 1).granted();
     audit(&node);
+}
+
+#[test]
+fn a_rebuild_after_a_crash_has_the_last_acknowledged_grab_or_warns() {
+    let mut cluster = Cluster::of_one(Node::builder().patient());
+    cluster.add_with(Node::builder().node_id(2, "b").patient());
+    cluster.settle();
+    cluster.node(1).promotion("A").create();
+    cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
+    let node = cluster.node_mut(2);
+    node.kill();
+
+    let data_dir = path_str(node.data_dir());
+    let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
+    let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
+    let warns = rebuilt
+        .stderr
+        .contains("acknowledged changes may be missing");
+    assert!(
+        warns || reported["promotions"][0]["granted"] == 1,
+        "{rebuilt}"
+    );
 }
 
 #[test]
