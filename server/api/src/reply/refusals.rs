@@ -176,7 +176,7 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::new(422, "order_mismatch", "Order ID already in use", detail)
         }
         Code::OrderReturned => {
-            let detail = "this order expired or was cancelled, possibly before the grab arrived; its id cannot be used for another grab";
+            let detail = "this order expired or was cancelled, possibly before the grab arrived; this grab cannot use its id";
             Problem::new(409, "order_returned", "Order cancelled or expired", detail)
         }
         Code::OrderLimit => Problem::new(
