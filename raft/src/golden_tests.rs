@@ -372,6 +372,7 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
     let disk = DiskHealth {
         is_slow: false,
         is_blocked: true,
+        is_hanging: true,
         is_stalled: true,
     };
     let heartbeat = NodeHeartbeat {

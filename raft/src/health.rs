@@ -2,16 +2,23 @@
 //! and `status::health` decides what follows from it.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// A request's default timeout. If a commit takes longer, its grabs fail.
+pub const GRAB_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The result of a node's disk tests. The default is a healthy disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each ends at its own time")]
 pub struct DiskHealth {
     /// Its syncs take too long for an election that needs this node's vote.
     pub is_slow: bool,
     /// Its current or last sync has waited for seconds, so a commit cannot rely on it now.
     pub is_blocked: bool,
+    /// Its current or last sync has outlasted a grab's timeout. Such a disk is also blocked.
+    pub is_hanging: bool,
     /// A sync has waited 10 s, at most 30 s ago.
     pub is_stalled: bool,
 }

@@ -58,6 +58,8 @@ pub struct Serving {
     pub now: UnixMs,
     /// When a quorum last confirmed this leader.
     pub quorum_at: Instant,
+    /// A shorter gap is only the wait for a slow commit. Zero while the disks are fast.
+    pub commit_time: Duration,
     /// Without unpaid orders, an outage has cost no confirmation, and nothing is held.
     pub has_unpaid_orders: bool,
     /// `None` while the cluster's configuration is unknown.
@@ -174,7 +176,7 @@ impl UptimeState {
         let served_at = UnixMs(now.0.saturating_sub(quorum_age_ms));
         let limit_ms = serving.policy.map_or(0, |policy| policy.outage_hold_ms_max);
         let mut held_until = self.held_until().min(now.plus_ms(limit_ms));
-        let outage_ms = self.outage_ms(served_at, quorum_at);
+        let outage_ms = self.outage_ms(served_at, &serving);
         let hold_ms = outage_ms.unwrap_or(u64::MAX).min(limit_ms);
         if hold_ms > 0 && serving.has_unpaid_orders {
             held_until = held_until.max(now.plus_ms(hold_ms));
@@ -187,10 +189,11 @@ impl UptimeState {
     }
 
     /// The length of the outage that ends now: 0 if there was none, and `None` if it is unknown.
-    /// The arguments are one moment, on the agreed clock and on the monotonic clock.
-    fn outage_ms(&self, served_at: UnixMs, quorum_at: Instant) -> Option<u64> {
+    /// `served_at` is `serving.quorum_at` on the agreed clock.
+    fn outage_ms(&self, served_at: UnixMs, serving: &Serving) -> Option<u64> {
+        let gap_min = self.outage_min.max(serving.commit_time);
         // The monotonic clock tells a jump of the wall clock from an outage.
-        let is_recent = |at: Instant| quorum_at.duration_since(at) < self.outage_min;
+        let is_recent = |at: Instant| serving.quorum_at.duration_since(at) < gap_min;
         if self.served_here_at.is_some_and(is_recent) {
             return Some(0);
         }

@@ -32,6 +32,7 @@ fn serving(ms: u64) -> Serving {
     Serving {
         now: at(ms),
         quorum_at: Instant::now(),
+        commit_time: Duration::ZERO,
         has_unpaid_orders: true,
         policy: Some(POLICY),
     }
@@ -51,6 +52,25 @@ async fn a_new_leader_holds_expiry_for_the_length_of_the_outage_up_to_the_limit(
     assert_eq!([0, 1_999].map(after), [0, 0], "an election is no outage");
     assert_eq!([2_000, 50_000].map(after), [2_000, 50_000]);
     assert_eq!(after(DAY_MS), LIMIT_MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_slow_commit_is_no_outage_but_a_longer_gap_is() {
+    let uptime = started(0, Some(served(0)));
+    let commit_time = Duration::from_secs(5);
+    let may_expire_at = |ms| {
+        uptime.record_serving(Serving {
+            commit_time,
+            ..serving(ms)
+        })
+    };
+    for ms in [0, 3_000, 6_000] {
+        assert!(may_expire_at(ms));
+        advance(Duration::from_secs(3)).await;
+    }
+    advance(Duration::from_secs(3)).await;
+    assert!(!may_expire_at(12_000));
+    assert_eq!(held_ms(&uptime, 12_000), 6_000);
 }
 
 #[tokio::test(start_paused = true)]

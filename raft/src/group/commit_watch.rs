@@ -14,7 +14,7 @@ use qiang_engine::sites::SiteMode;
 use tokio::time::Instant;
 
 use crate::group::groups::Groups;
-use crate::health::CommitBlock;
+use crate::health::{CommitBlock, DiskHealth, GRAB_TIMEOUT};
 use crate::log::group_id::GROUPS;
 use crate::log::types::TypeConfig;
 use crate::runtime::sleep_to_tick;
@@ -22,11 +22,8 @@ use crate::runtime::sleep_to_tick;
 /// The time between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a leader may commit nothing for an unknown reason. It is a request's default timeout.
-const UNEXPLAINED_AFTER: Duration = Duration::from_secs(5);
-
-/// An entry that commits within this time leaves its grabs a second of their default timeout.
-const TIMELY_WITHIN: Duration = Duration::from_secs(4);
+/// For how long a timely commit shows that slow disks suffice. A stop must be logged within 15 s.
+const TIMELY_COUNTS_FOR: Duration = Duration::from_secs(8);
 
 /// Tests the disk and watches the commits, until the store fails or the task is dropped.
 pub async fn run_health_monitor(groups: Arc<Groups>) {
@@ -40,6 +37,11 @@ pub async fn run_health_monitor(groups: Arc<Groups>) {
             .disk_test
             .run_round(&groups.store, log_wait.unwrap_or_default());
         groups.shards.set_commit_block(watch.observe(&groups));
+        let is_slow = !watch.slow_disks.delay_for.is_zero();
+        groups
+            .shards
+            .has_slow_commits
+            .store(is_slow, Ordering::Relaxed);
         sleep_to_tick(ROUND_INTERVAL).await;
     }
     groups.shards.set_commit_block(None);
@@ -53,36 +55,30 @@ struct CommitWatch {
     /// For how long the leader has waited for a commit without getting one.
     waited: Duration,
     last_round_at: Option<Instant>,
-    commits: CommitTimer,
+    slow_disks: SlowDisks,
 }
 
-/// Times one entry after another. Disks that count as blocked may still commit in time for a grab.
+/// Disks that are blocked, but do not hang, may still commit in time for a grab.
 #[derive(Default)]
-struct CommitTimer {
-    /// The index of the timed entry, and how long it has waited.
-    entry: Option<(u64, Duration)>,
-    /// For how much longer the last timely commit disproves a block.
-    disproves_for: Duration,
+struct SlowDisks {
+    /// For how much longer they count as fast enough.
+    suffice_for: Duration,
+    /// For how much longer a request may be waiting because of them.
+    delay_for: Duration,
 }
 
-impl CommitTimer {
-    /// Runs one round. Returns `block`, unless an entry has just committed in time despite it.
-    fn confirm(
-        &mut self,
-        block: Option<CommitBlock>,
-        applied: u64,
-        last_index: u64,
-    ) -> Option<CommitBlock> {
-        self.disproves_for = self.disproves_for.saturating_sub(ROUND_INTERVAL);
-        let committed = self.entry.take_if(|(index, _)| *index <= applied);
-        if block.is_some() && committed.is_some_and(|(_, waited)| waited < TIMELY_WITHIN) {
-            self.disproves_for = TIMELY_WITHIN;
+impl SlowDisks {
+    /// Runs one round. Returns whether they stop sales.
+    fn observe(&mut self, are_needed: bool, is_timely: bool) -> bool {
+        self.suffice_for = self.suffice_for.saturating_sub(ROUND_INTERVAL);
+        self.delay_for = self.delay_for.saturating_sub(ROUND_INTERVAL);
+        if are_needed {
+            self.delay_for = GRAB_TIMEOUT;
+            if is_timely {
+                self.suffice_for = TIMELY_COUNTS_FOR;
+            }
         }
-        if last_index > applied {
-            let (_, waited) = self.entry.get_or_insert((last_index, Duration::ZERO));
-            *waited += ROUND_INTERVAL;
-        }
-        block.filter(|_| self.disproves_for.is_zero())
+        are_needed && self.suffice_for.is_zero()
     }
 }
 
@@ -92,8 +88,10 @@ impl CommitWatch {
         let last_round_at = self.last_round_at.replace(Instant::now());
         let was_frozen = last_round_at.is_some_and(|at| at.elapsed() > groups.lost_after());
         if was_frozen || shards.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
-            (self.led_for, self.waited) = (Duration::ZERO, Duration::ZERO);
-            self.commits = CommitTimer::default();
+            *self = CommitWatch {
+                last_round_at: self.last_round_at,
+                ..CommitWatch::default()
+            };
             return None;
         }
         self.led_for += ROUND_INTERVAL;
@@ -103,19 +101,32 @@ impl CommitWatch {
         let is_stuck = std::mem::replace(&mut self.applied, applied) == applied && is_waiting;
         self.waited = u32::from(is_stuck) * (self.waited + ROUND_INTERVAL);
         let mode = shards.sites.mode();
-        let known = shards.with_metrics(|metrics| self.known_block(groups, metrics, &mode))?;
-        let last_index = shards.with_metrics(|metrics| metrics.last_log_index.unwrap_or(0))?;
-        let known = self.commits.confirm(known, applied, last_index);
-        known.or((self.waited >= UNEXPLAINED_AFTER).then_some(CommitBlock::Unexplained))
+        let block_by = |fails: fn(DiskHealth) -> bool| {
+            shards.with_metrics(|metrics| self.known_block(groups, metrics, &mode, fails))?
+        };
+        let has_committed = shards.has_timely_commit.swap(false, Ordering::Relaxed);
+        if let Some(block) = block_by(|disk| disk.is_hanging) {
+            self.slow_disks = SlowDisks::default();
+            return Some(block);
+        }
+        // Appends to a blocked disk time out, so an idle cluster must assume the worst. A single
+        // node sends none.
+        let is_timely = has_committed || !is_waiting && groups.other_nodes().is_empty();
+        let block = block_by(|disk| disk.is_blocked);
+        let is_too_slow = self.slow_disks.observe(block.is_some(), is_timely);
+        (is_too_slow || self.waited >= GRAB_TIMEOUT)
+            .then(|| block.unwrap_or(CommitBlock::Unexplained))
     }
 
+    /// What prevents a commit, if it cannot use the disks for which `fails` is true.
     fn known_block(
         &self,
         groups: &Groups,
         metrics: &RaftMetrics<TypeConfig>,
         mode: &SiteMode,
+        fails: fn(DiskHealth) -> bool,
     ) -> Option<CommitBlock> {
-        let is_blocked = |id: &u64| groups.health_of(*id).disk.is_blocked;
+        let is_blocked = |id: &u64| fails(groups.health_of(*id).disk);
         let responds = |id: &u64| {
             let acked_at = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
             let silence = acked_at.map_or(Duration::MAX, |at| at.into_inner().elapsed());
@@ -142,42 +153,29 @@ impl CommitWatch {
 mod tests {
     use super::*;
 
-    const BLOCK: Option<CommitBlock> = Some(CommitBlock::Disks);
-
-    /// The rounds, of the first 100, that report a block. One entry is always pending.
-    fn blocked_rounds(applied_in: fn(u64) -> u64) -> Vec<u64> {
-        let mut timer = CommitTimer::default();
-        let is_blocked = |round: &u64| {
-            let applied = applied_in(*round);
-            timer.confirm(BLOCK, applied, applied + 1).is_some()
-        };
-        (0..100).filter(is_blocked).collect()
+    /// The rounds, of the first 100, in which slow disks stop sales.
+    fn stopped_rounds(is_timely: fn(u64) -> bool) -> Vec<u64> {
+        let mut disks = SlowDisks::default();
+        let stops = |round: &u64| disks.observe(true, is_timely(*round));
+        (0..100).filter(stops).collect()
     }
 
     #[test]
     fn slow_disks_are_no_block_while_entries_commit_in_time() {
-        assert_eq!(
-            blocked_rounds(|round| round / 10),
-            (0..10).collect::<Vec<_>>()
-        );
+        let expected: Vec<u64> = (0..10).collect();
+        assert_eq!(stopped_rounds(|round| round % 20 == 10), expected);
     }
 
     #[test]
-    fn commits_after_a_grabs_timeout_leave_the_block() {
-        assert_eq!(blocked_rounds(|round| round / 20).len(), 100);
-    }
-
-    #[test]
-    fn the_block_returns_once_the_commits_stop() {
-        let expected: Vec<u64> = (0..1).chain(17..100).collect();
-        assert_eq!(blocked_rounds(|round| round.min(1)), expected);
+    fn the_block_returns_once_the_timely_commits_stop() {
+        let expected: Vec<u64> = (0..1).chain(33..100).collect();
+        assert_eq!(stopped_rounds(|round| round == 1), expected);
     }
 
     #[test]
     fn a_commit_before_the_block_does_not_delay_its_report() {
-        let mut timer = CommitTimer::default();
-        timer.confirm(None, 0, 1);
-        timer.confirm(None, 1, 1);
-        assert_eq!(timer.confirm(BLOCK, 1, 1), BLOCK);
+        let mut disks = SlowDisks::default();
+        assert!(!disks.observe(false, true));
+        assert!(disks.observe(true, false));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use qiang_storage::Store;
 use tokio::time::Instant;
 
-use crate::health::DiskHealth;
+use crate::health::{DiskHealth, GRAB_TIMEOUT};
 use crate::options::Timing;
 
 /// The pause between two tests.
@@ -41,6 +41,10 @@ struct TestState {
     running: Option<RunningTest>,
     next_at: Instant,
     last_took: Duration,
+    /// The longest single sync that the last test waited for.
+    last_sync: Duration,
+    /// The store's count of syncs in the last round.
+    syncs: u64,
     slow_tests: u32,
     /// When a wait of [`STALLED_AFTER`] was last observed. `None` once the disk is healthy again.
     stalled_at: Option<Instant>,
@@ -50,6 +54,10 @@ struct RunningTest {
     /// The wait up to `observed_at`.
     waited: Duration,
     observed_at: Instant,
+    /// Under load, a test first waits for the sync before its own. This is the part of `waited`
+    /// that went to finished syncs.
+    queued: Duration,
+    longest_sync: Duration,
     /// False after the store has failed or refused the test. It is then submitted again.
     is_submitted: bool,
 }
@@ -68,7 +76,7 @@ impl DiskTest {
     pub fn run_round(&self, store: &Store, log_wait: Duration) {
         let mut state = self.lock();
         let was_stalled = state.stalled_at.is_some();
-        let is_due = state.run_round(Instant::now(), log_wait);
+        let is_due = state.run_round(Instant::now(), log_wait, store.stats().syncs);
         let is_stalled = state.stalled_at.is_some();
         drop(state);
         let dir = store.dir().display();
@@ -96,8 +104,12 @@ impl DiskTest {
 }
 
 impl RunningTest {
-    fn waited_at(&self, now: Instant) -> Duration {
-        self.waited + now.duration_since(self.observed_at).min(ROUND_MAX)
+    fn observe(&mut self, now: Instant) {
+        self.waited += now.duration_since(self.observed_at).min(ROUND_MAX);
+        self.observed_at = now;
+        self.longest_sync = self
+            .longest_sync
+            .max(self.waited.saturating_sub(self.queued));
     }
 }
 
@@ -108,6 +120,8 @@ impl TestState {
             running: None,
             next_at: now + TEST_INTERVAL,
             last_took: Duration::ZERO,
+            last_sync: Duration::ZERO,
+            syncs: 0,
             slow_tests: 0,
             stalled_at: None,
         }
@@ -115,28 +129,36 @@ impl TestState {
 
     fn health(&self) -> DiskHealth {
         let waited = self.running.as_ref().map(|test| test.waited);
+        let sync = self.running.as_ref().map(|test| test.longest_sync);
         DiskHealth {
             is_slow: self.slow_tests >= SLOW_TESTS,
             is_blocked: waited.unwrap_or_default().max(self.last_took) >= BLOCKED_AFTER,
+            is_hanging: sync.unwrap_or_default().max(self.last_sync) >= GRAB_TIMEOUT,
             is_stalled: self.stalled_at.is_some(),
         }
     }
 
     /// Returns whether a test must be submitted.
-    fn run_round(&mut self, now: Instant, log_wait: Duration) -> bool {
+    fn run_round(&mut self, now: Instant, log_wait: Duration, syncs: u64) -> bool {
+        let has_synced = std::mem::replace(&mut self.syncs, syncs) != syncs;
         // A waiting log entry starts the test early, so that the whole wait of its sync counts.
         if self.running.is_none() && (now >= self.next_at || log_wait >= ROUND_MAX / 2) {
             self.running = Some(RunningTest {
                 waited: log_wait.min(ROUND_MAX),
                 observed_at: now,
+                queued: Duration::ZERO,
+                longest_sync: Duration::ZERO,
                 is_submitted: false,
             });
         }
         let mut is_due = false;
         if let Some(test) = &mut self.running {
-            (test.waited, test.observed_at) = (test.waited_at(now), now);
+            test.observe(now);
+            if has_synced {
+                test.queued = test.waited;
+            }
             is_due = !std::mem::replace(&mut test.is_submitted, true);
-            if test.waited >= STALLED_AFTER {
+            if test.waited >= test.queued + STALLED_AFTER {
                 self.stalled_at = Some(now);
             }
         }
@@ -154,7 +176,8 @@ impl TestState {
             return;
         }
         let was_blocked = self.last_took >= BLOCKED_AFTER;
-        self.last_took = test.waited_at(now);
+        test.observe(now);
+        (self.last_took, self.last_sync) = (test.waited, test.longest_sync);
         let is_slow = self.last_took >= self.slow_after;
         self.slow_tests = u32::from(is_slow) * self.slow_tests.saturating_add(1);
         // The end of a hang must show at once. A disk that stays slow gets no extra work.
@@ -200,7 +223,7 @@ mod tests {
                 if let Some(at) = self.submitted_at.take_if(|at| *at + sync <= self.now) {
                     self.state.finish(began.max(at + sync), true);
                 }
-                if self.state.run_round(self.now, Duration::ZERO) {
+                if self.state.run_round(self.now, Duration::ZERO, 0) {
                     self.submitted_at = Some(self.now);
                 }
             }
@@ -234,11 +257,27 @@ mod tests {
     }
 
     #[test]
+    fn the_syncs_before_a_test_do_not_add_up_to_a_hang_or_a_stall() {
+        let after_two_syncs_of = |seconds: u32| {
+            let Bench { mut state, now, .. } = Bench::new();
+            for round in 0..8 * seconds {
+                let syncs = u64::from(round / (4 * seconds));
+                state.run_round(now + TEST_INTERVAL + round * ROUND, Duration::ZERO, syncs);
+            }
+            let health = state.health();
+            [health.is_blocked, health.is_hanging, health.is_stalled]
+        };
+        assert_eq!(after_two_syncs_of(4), [true, false, false]);
+        assert_eq!(after_two_syncs_of(9), [true, true, false]);
+        assert_eq!(after_two_syncs_of(11), [true; 3]);
+    }
+
+    #[test]
     fn a_frozen_process_does_not_blame_its_disk() {
         let mut bench = Bench::new();
         bench.run(2, HANGS);
         bench.now += Duration::from_mins(1);
-        bench.state.run_round(bench.now, Duration::from_mins(1));
+        bench.state.run_round(bench.now, Duration::from_mins(1), 0);
         assert_eq!(bench.state.health(), DiskHealth::default());
     }
 
@@ -246,7 +285,7 @@ mod tests {
     fn a_test_that_keeps_failing_counts_as_one_long_wait() {
         let Bench { mut state, now, .. } = Bench::new();
         for round in 8..=48 {
-            assert!(state.run_round(now + round * ROUND, Duration::ZERO));
+            assert!(state.run_round(now + round * ROUND, Duration::ZERO, 0));
             assert_eq!(state.health().is_stalled, round == 48);
             state.finish(now + round * ROUND, false);
         }

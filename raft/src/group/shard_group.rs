@@ -88,6 +88,10 @@ pub struct ShardGroup {
     /// When the sequencer last stopped accepting writes.
     write_session_ended_at: Mutex<Option<Instant>>,
     pub pending: AtomicUsize,
+    /// Set when an entry commits in time for its grabs. `commit_watch` clears it.
+    pub has_timely_commit: AtomicBool,
+    /// On the leader: whether commits need a disk that is blocked but does not hang, or just did.
+    pub has_slow_commits: AtomicBool,
     /// On the leader: why no grab can be acknowledged, and since when that is known.
     commit_block: Mutex<Option<(CommitBlock, Instant)>>,
     /// The term in which the sequencer accepts writes, or 0 if it accepts none. On a new leader, it
@@ -158,6 +162,8 @@ impl ShardGroup {
             deciding: AtomicBool::new(false),
             write_session_ended_at: Mutex::default(),
             pending: AtomicUsize::new(0),
+            has_timely_commit: AtomicBool::new(false),
+            has_slow_commits: AtomicBool::new(false),
             commit_block: Mutex::default(),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),

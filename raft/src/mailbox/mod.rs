@@ -219,6 +219,11 @@ impl Mailbox {
         self.0.commands_waiting.load(Ordering::Relaxed)
     }
 
+    /// Whether a new grab would be refused.
+    pub fn is_full(&self) -> bool {
+        self.depth() >= self.0.commands_max
+    }
+
     /// Takes the oldest queued commands, excluding searches.
     pub(crate) fn take_commands(&self) -> Option<(CommandChunk, ReplySender)> {
         let mut begun = self.begun();

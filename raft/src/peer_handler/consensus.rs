@@ -7,6 +7,7 @@ use qiang_storage::GroupId;
 
 use super::{decode, error_text};
 use crate::group::messages::{Append, AppendResponse, RequestVote};
+use crate::health::GRAB_TIMEOUT;
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::peer::rpc::GroupMessage;
@@ -28,10 +29,11 @@ pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse
         groups.mark_initialized().await.map_err(error_text)?;
     }
     // A follower whose disk hangs keeps following, but must not count towards the leader's quorum.
+    // A slow one still counts, because its vote would be too slow to elect another leader.
     if is_heartbeat && matches!(appended, AppendResponse::Success) {
         let log = groups.store.log(id).map_err(error_text)?;
-        if groups.sync_progress.stalled_for(&log) > groups.timing.lease() {
-            return Err("the disk has not synced the log within an election timeout".to_owned());
+        if groups.sync_progress.stalled_for(&log) > GRAB_TIMEOUT {
+            return Err("the disk has not synced the log within a grab's timeout".to_owned());
         }
     }
     Ok(appended)

@@ -151,6 +151,10 @@ impl Facts<'_> {
                 (Cause::OtherDc, "grabs wait for the other data centre")
             }
             Some(_) if sales.has_quorum => (Cause::NoCommit, "the leader commits nothing"),
+            // Following a new leader needs a sync, so this node cannot know whether there is one.
+            _ if !is_led && self.disk.is_hanging => {
+                (Cause::NoLeader, "this node cannot follow a leader")
+            }
             _ if !is_led => (Cause::NoLeader, "no leader with a quorum accepts writes"),
             _ => return self.full.map(refusal),
         };

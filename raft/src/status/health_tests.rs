@@ -5,6 +5,7 @@ use super::*;
 const STALLED: DiskHealth = DiskHealth {
     is_slow: false,
     is_blocked: true,
+    is_hanging: true,
     is_stalled: true,
 };
 
@@ -149,6 +150,13 @@ fn shards_are_summarised_and_listed() {
         verdict.not_selling.unwrap().detail,
         "no leader with a quorum accepts writes: nodes 3 and 4 cannot be reached"
     );
+}
+
+#[test]
+fn a_node_whose_disk_hangs_does_not_claim_that_the_others_have_no_leader() {
+    let stop = facts(&without_quorum(), &[1], &[]).verdict().not_selling;
+    let detail = "this node cannot follow a leader: syncs hang on node 1";
+    assert_eq!(stop.unwrap().detail, detail);
 }
 
 #[test]

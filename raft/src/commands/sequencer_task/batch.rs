@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::SequencerTask;
 use crate::clock::uptime::Serving;
 use crate::group::status::members;
+use crate::health::GRAB_TIMEOUT;
 use crate::lease::leadership::Leadership;
 use crate::mailbox::command_list::ReplySender;
 use crate::options::ExpiryPolicy;
@@ -122,8 +123,10 @@ impl SequencerTask {
         sequencer: &Sequencer<ReplySender>,
         policy: Option<ExpiryPolicy>,
     ) -> Option<u64> {
-        // An outage lasts while nothing could commit, even if no entry is pending.
-        if self.group.commit_block().is_some() {
+        // An outage lasts while nothing could commit, even if no entry is pending. Slow disks
+        // still commit payments, even if too late for their responses.
+        let is_slow = self.group.has_slow_commits.load(Ordering::Relaxed);
+        if self.group.commit_block().is_some() && !is_slow {
             return None;
         }
         let acked_at = self
@@ -148,17 +151,22 @@ impl SequencerTask {
         };
         self.last_served = Some((applied, quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
+        // A hold after each slow commit would never end. Instead, orders expire so late that a
+        // payment from before the deadline has had its whole timeout.
+        let commit_time = u32::from(is_slow) * GRAB_TIMEOUT;
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
             quorum_at,
+            commit_time,
             has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
             policy: policy.filter(|_| is_current),
         });
         // A leader that has lost its quorum still proposes entries, and they are committed when the
         // quorum returns. So the deadlines are paused from the end of its lease.
         let without_quorum = quorum_at.elapsed().saturating_sub(self.context.lease.get());
-        let without_quorum_ms = u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX);
-        may_expire.then(|| without_quorum_ms.saturating_add(self.context.clock.uncertainty_ms()))
+        let delay = without_quorum + commit_time;
+        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        may_expire.then(|| delay_ms.saturating_add(self.context.clock.uncertainty_ms()))
     }
 
     /// How long past its deadline an order must be to expire, given that a primary data centre

@@ -64,6 +64,9 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the size of the shards is estimated for the memory budget.
 const SIZE_INTERVAL: Duration = Duration::from_millis(20);
 
+/// An entry that commits within this time leaves its grabs half a second of their default timeout.
+const TIMELY_WITHIN: Duration = Duration::from_millis(4_500);
+
 /// The parts of the node that the sequencer's task uses, besides its group.
 #[derive(Clone)]
 pub struct SequencerContext {
@@ -213,7 +216,13 @@ impl SequencerTask {
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, StopReason> {
         let had_events = self.handle_log_events(sequencer).await?;
-        self.pacer.track(sequencer.pending());
+        let commit_time = self.pacer.track(sequencer.pending());
+        // With a backlog, even the newest grab of an entry has first waited for earlier commits.
+        let mailbox = &self.group.mailbox;
+        let has_backlog = || mailbox.is_full() || mailbox.depth() > self.events_max;
+        if commit_time.is_some_and(|time| time < TIMELY_WITHIN) && !has_backlog() {
+            self.group.has_timely_commit.store(true, Ordering::Relaxed);
+        }
         if sequencer.is_unloaded() {
             // The empty shards must not be published. Loading the snapshot may fail and stop Raft.
             if let Some(fault) = self.group.raft().and_then(|raft| raft.fault()) {

@@ -32,9 +32,10 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Follows the number of pending entries. Call it after log events, and after each batch.
-    pub(super) fn track(&mut self, pending: usize) {
+    /// If entries have committed, it returns how long the newest of them took.
+    pub(super) fn track(&mut self, pending: usize) -> Option<Duration> {
         if pending == self.proposed_at.len() {
-            return;
+            return None;
         }
         let now = Instant::now();
         let resolved = self.proposed_at.len().saturating_sub(pending);
@@ -43,6 +44,7 @@ impl Pacer {
             self.off_until = Some(now + SHORT_LINK_MEMORY);
         }
         self.proposed_at.resize(pending, now);
+        newest.map(|at| now - at)
     }
 
     /// When queued commands may start a batch. `None` if they must wait for a commit.

@@ -330,11 +330,15 @@ impl ClusterView {
 
     /// Returns a warning message if node `id` is unavailable, because it cannot become leader then.
     pub fn absence_of_leader(&self, id: u64) -> Option<String> {
-        let node = self.node(id).filter(|node| node.is_absent())?;
-        Some(format!(
-            "node {id} is {}, and leads only once it is back",
-            node.state
-        ))
+        let (node, state) = self.node(id).map(|node| (node, &node.state))?;
+        if node.is_absent() {
+            return Some(format!(
+                "node {id} is {state}, and leads only once it is back"
+            ));
+        }
+        let stalled =
+            || format!("node {id} has a stalled disk, and leads only once that is healthy");
+        node.disk_stalled?.then(stalled)
     }
 
     pub fn groups_count(&self) -> usize {

@@ -411,6 +411,18 @@ fn progress_names_an_unreachable_planned_leader() {
 }
 
 #[test]
+fn progress_names_the_stalled_disk_of_a_planned_leader() {
+    let mut cluster = cluster();
+    set_for_shards(&mut cluster, "planned_leader", &json!(4));
+    cluster["nodes"][3]["disk_stalled"] = json!(true);
+    let stage = leaders::transferred(&view(&cluster), 0, 4).unwrap();
+    assert_eq!(
+        stage.blocked_by.unwrap(),
+        "node 4 has a stalled disk, and leads only once that is healthy"
+    );
+}
+
+#[test]
 fn recovery_lists_excluded_nodes_before_and_after() {
     let question = |force| {
         let args = recovery::RecoverArgs {

@@ -30,7 +30,7 @@ pub struct Sight(pub Vec<Answer>);
 
 impl Sight {
     pub async fn of(sim: &Sim) -> Self {
-        let ask = async |(id, Process { life, node, .. }): (u64, Process)| {
+        let ask = |(id, Process { life, node, .. }): (u64, Process)| async move {
             let sales = node.status().group_statuses().swap_remove(0);
             let not_selling = node.status().why_not_selling();
             let is_ready = node.status().why_not_ready().is_none();

@@ -104,3 +104,18 @@ fn each_node_can_stop_while_all_disks_are_just_fast_enough() {
 fn a_node_that_is_cut_off_from_the_leader_reports_that_the_leader_cannot_commit() {
     run_health(24).unwrap_or_else(|trace| panic!("{trace}"));
 }
+
+#[test]
+fn sales_continue_while_the_syncs_of_a_data_centre_outlast_an_election_timeout() {
+    let faults = [3, 4].map(|id| Slow(id, Duration::from_millis(1_300)));
+    check(&idle(Layout::Four, &faults), false);
+}
+
+#[test]
+fn commits_that_are_too_late_for_a_backlog_of_grabs_count_as_a_stop() {
+    let faults = [1, 3].map(|id| Slow(id, Duration::from_millis(2_200)));
+    let mut case = idle(Layout::Four, &faults);
+    case.is_loaded = true;
+    let trace = simulated(1, play_case(1, case));
+    assert!(trace.violation().is_none(), "{trace}");
+}
