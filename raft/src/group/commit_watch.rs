@@ -68,17 +68,19 @@ struct SlowDisks {
 }
 
 impl SlowDisks {
-    /// Runs one round. Returns whether they stop sales.
-    fn observe(&mut self, are_needed: bool, is_timely: bool) -> bool {
+    /// Runs one round. `block` is what would prevent a commit without them. Returns whether they
+    /// stop sales.
+    fn observe(&mut self, block: Option<CommitBlock>, is_timely: bool) -> bool {
         self.suffice_for = self.suffice_for.saturating_sub(ROUND_INTERVAL);
         self.delay_for = self.delay_for.saturating_sub(ROUND_INTERVAL);
-        if are_needed {
+        // A primary that waits for the other data centre refuses payments, which is an outage.
+        if block == Some(CommitBlock::Disks) {
             self.delay_for = GRAB_TIMEOUT;
-            if is_timely {
-                self.suffice_for = TIMELY_COUNTS_FOR;
-            }
         }
-        are_needed && self.suffice_for.is_zero()
+        if block.is_some() && is_timely {
+            self.suffice_for = TIMELY_COUNTS_FOR;
+        }
+        block.is_some() && self.suffice_for.is_zero()
     }
 }
 
@@ -113,7 +115,11 @@ impl CommitWatch {
         // node sends none.
         let is_timely = has_committed || !is_waiting && groups.other_nodes().is_empty();
         let block = block_by(|disk| disk.is_blocked);
-        let is_too_slow = self.slow_disks.observe(block.is_some(), is_timely);
+        let is_too_slow = self.slow_disks.observe(block, is_timely);
+        // Payments then time out, or find no ready node. That is an outage, not a delay.
+        if is_too_slow && (is_waiting || groups.is_any_disk_stalled()) {
+            self.slow_disks.delay_for = Duration::ZERO;
+        }
         (is_too_slow || self.waited >= GRAB_TIMEOUT)
             .then(|| block.unwrap_or(CommitBlock::Unexplained))
     }
@@ -153,10 +159,12 @@ impl CommitWatch {
 mod tests {
     use super::*;
 
+    const BLOCK: Option<CommitBlock> = Some(CommitBlock::Disks);
+
     /// The rounds, of the first 100, in which slow disks stop sales.
     fn stopped_rounds(is_timely: fn(u64) -> bool) -> Vec<u64> {
         let mut disks = SlowDisks::default();
-        let stops = |round: &u64| disks.observe(true, is_timely(*round));
+        let stops = |round: &u64| disks.observe(BLOCK, is_timely(*round));
         (0..100).filter(stops).collect()
     }
 
@@ -173,9 +181,18 @@ mod tests {
     }
 
     #[test]
+    fn a_primarys_wait_for_slow_disks_is_more_than_a_delay() {
+        let mut disks = SlowDisks::default();
+        disks.observe(Some(CommitBlock::OtherDc), true);
+        assert_eq!(disks.delay_for, Duration::ZERO);
+        disks.observe(BLOCK, true);
+        assert_eq!(disks.delay_for, GRAB_TIMEOUT);
+    }
+
+    #[test]
     fn a_commit_before_the_block_does_not_delay_its_report() {
         let mut disks = SlowDisks::default();
-        assert!(!disks.observe(false, true));
-        assert!(disks.observe(true, false));
+        assert!(!disks.observe(None, true));
+        assert!(disks.observe(BLOCK, false));
     }
 }

@@ -65,6 +65,11 @@ impl Groups {
         }
     }
 
+    pub fn is_any_disk_stalled(&self) -> bool {
+        let is_stalled = |id| self.health_of(id).disk.is_stalled;
+        is_stalled(self.node_id) || self.other_nodes().into_iter().any(is_stalled)
+    }
+
     /// Whether readers may use this node's sales log. False if the node is excluded, superseded or
     /// diverged. Its log may then be incomplete, and readers could not detect that.
     pub fn is_log_readable(&self) -> bool {

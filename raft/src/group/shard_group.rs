@@ -90,7 +90,7 @@ pub struct ShardGroup {
     pub pending: AtomicUsize,
     /// Set when an entry commits in time for its grabs. `commit_watch` clears it.
     pub has_timely_commit: AtomicBool,
-    /// On the leader: whether commits need a disk that is blocked but does not hang, or just did.
+    /// On the leader: whether slow disks delay commits, or just did, without causing an outage.
     pub has_slow_commits: AtomicBool,
     /// On the leader: why no grab can be acknowledged, and since when that is known.
     commit_block: Mutex<Option<(CommitBlock, Instant)>>,

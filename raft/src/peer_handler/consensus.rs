@@ -2,10 +2,14 @@
 //!
 //! Invariant: an append or a vote reaches Raft only after this node's own checks have accepted it.
 
+use std::time::Duration;
+
 use openraft::raft::TransferLeaderRequest;
+use qiang_engine::protocol;
 use qiang_storage::GroupId;
 
 use super::{decode, error_text};
+use crate::group::groups::Groups;
 use crate::group::messages::{Append, AppendResponse, RequestVote};
 use crate::health::GRAB_TIMEOUT;
 use crate::log::types::TypeConfig;
@@ -29,14 +33,24 @@ pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse
         groups.mark_initialized().await.map_err(error_text)?;
     }
     // A follower whose disk hangs keeps following, but must not count towards the leader's quorum.
-    // A slow one still counts, because its vote would be too slow to elect another leader.
     if is_heartbeat && matches!(appended, AppendResponse::Success) {
         let log = groups.store.log(id).map_err(error_text)?;
-        if groups.sync_progress.stalled_for(&log) > GRAB_TIMEOUT {
-            return Err("the disk has not synced the log within a grab's timeout".to_owned());
+        if groups.sync_progress.stalled_for(&log) > sync_timeout(groups) {
+            return Err("the disk has not synced the log in time".to_owned());
         }
     }
     Ok(appended)
+}
+
+/// A slow follower stays in the quorum, because its vote would be too slow to elect another leader.
+/// But an older leader notices an outage only by the loss of its quorum.
+fn sync_timeout(groups: &Groups) -> Duration {
+    let lease = groups.timing.lease();
+    if groups.protocol_version() >= protocol::NODE_HEALTH {
+        lease.max(GRAB_TIMEOUT)
+    } else {
+        lease
+    }
 }
 
 pub(super) async fn vote(

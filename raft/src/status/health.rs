@@ -303,8 +303,7 @@ impl Reporter {
 
     /// Whether the disk of this node, or of a node that it reaches, is stalled.
     pub fn is_any_disk_stalled(&self) -> bool {
-        let is_stalled = |id| self.groups.health_of(id).disk.is_stalled;
-        is_stalled(self.groups.node_id) || self.groups.other_nodes().into_iter().any(is_stalled)
+        self.groups.is_any_disk_stalled()
     }
 
     /// The health of this node's disk.

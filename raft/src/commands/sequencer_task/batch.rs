@@ -69,6 +69,11 @@ impl SequencerTask {
             || self.paced_batch_at().is_some_and(|at| at <= Instant::now())
     }
 
+    /// Whether a new command would miss the next batch.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.group.mailbox.is_full() || self.group.mailbox.depth() > self.events_max
+    }
+
     /// When the [pacer](super::pacer) starts a batch for the queued commands.
     pub(super) fn paced_batch_at(&self) -> Option<Instant> {
         let due = self.pacer.next_batch_at(self.context.lease.get())?;
@@ -118,15 +123,16 @@ impl SequencerTask {
 
     /// Records that this leader serves. Returns how long past its deadline an order must be to
     /// expire in this batch, in milliseconds, or `None` if expiry is held.
-    fn record_serving(
+    pub(super) fn record_serving(
         &mut self,
         sequencer: &Sequencer<ReplySender>,
         policy: Option<ExpiryPolicy>,
     ) -> Option<u64> {
         // An outage lasts while nothing could commit, even if no entry is pending. Slow disks
-        // still commit payments, even if too late for their responses.
+        // still commit a payment, unless it must wait behind a backlog.
         let is_slow = self.group.has_slow_commits.load(Ordering::Relaxed);
-        if self.group.commit_block().is_some() && !is_slow {
+        let is_blocked = self.group.commit_block().is_some();
+        if is_slow && self.has_backlog() || !is_slow && is_blocked {
             return None;
         }
         let acked_at = self

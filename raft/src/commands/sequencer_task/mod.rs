@@ -218,9 +218,7 @@ impl SequencerTask {
         let had_events = self.handle_log_events(sequencer).await?;
         let commit_time = self.pacer.track(sequencer.pending());
         // With a backlog, even the newest grab of an entry has first waited for earlier commits.
-        let mailbox = &self.group.mailbox;
-        let has_backlog = || mailbox.is_full() || mailbox.depth() > self.events_max;
-        if commit_time.is_some_and(|time| time < TIMELY_WITHIN) && !has_backlog() {
+        if commit_time.is_some_and(|time| time < TIMELY_WITHIN) && !self.has_backlog() {
             self.group.has_timely_commit.store(true, Ordering::Relaxed);
         }
         if sequencer.is_unloaded() {

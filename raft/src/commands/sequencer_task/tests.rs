@@ -18,7 +18,7 @@ use crate::commands::early_response::EarlyResponder;
 use crate::log::group_id::SALES_GROUP;
 use crate::mailbox::Mailbox;
 use crate::mailbox::command_list::{CommandList, chunks_of};
-use crate::options::{Policy, Timing};
+use crate::options::{ExpiryPolicy, Policy, Timing};
 use crate::runtime::Clock;
 
 fn task() -> SequencerTask {
@@ -108,6 +108,23 @@ fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer
     sequencer.end_batch(true);
     assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 1));
     sequencer
+}
+
+#[tokio::test]
+async fn slow_commits_delay_expiry_and_hold_it_while_a_payment_may_wait_in_a_backlog() {
+    let mut task = task();
+    let sequencer = sequencer_with_a_pending_change_set(&mut task);
+    task.group.has_current_config.store(true, Ordering::Release);
+    task.group.has_slow_commits.store(true, Ordering::Relaxed);
+    let policy = Some(ExpiryPolicy {
+        held_until: None,
+        outage_hold_ms_max: 1,
+    });
+    assert!(task.record_serving(&sequencer, policy) >= Some(5_000));
+
+    let backlog = CommandList::new(vec![create("B"); task.events_max + 1]);
+    task.group.mailbox.put(ShardIndex(0), &backlog);
+    assert_eq!(task.record_serving(&sequencer, policy), None);
 }
 
 #[tokio::test]

@@ -119,3 +119,8 @@ fn commits_that_are_too_late_for_a_backlog_of_grabs_count_as_a_stop() {
     let trace = simulated(1, play_case(1, case));
     assert!(trace.violation().is_none(), "{trace}");
 }
+
+#[test]
+fn expiry_is_held_while_a_stalled_disk_and_a_slow_one_make_all_nodes_unready() {
+    run_health(40).unwrap_or_else(|trace| panic!("{trace}"));
+}
