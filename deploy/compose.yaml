@@ -23,10 +23,11 @@ x-node: &node
   stop_grace_period: 30s
   # This is also the node's memory budget. Without it, each node would count on all of the machine's memory.
   mem_limit: ${NODE_MEMORY:-1g}
+  entrypoint: [bash, -c, 'source /run/founding/env && exec qiang "$$@"', qiang]
   healthcheck:
     # The first ready node removes the setting `expect`, which secrets.sh wrote. With it, four nodes that have lost
     # their volumes would found a second cluster, and sell the same units again.
-    test: [CMD-SHELL, "qiang health && truncate --size=0 /run/founding/node.toml"]
+    test: [CMD-SHELL, "qiang health && truncate --size=0 /run/founding/env"]
     interval: 5s
     timeout: 3s
     start_period: 60s
@@ -59,25 +60,25 @@ services:
 
   node-1:
     <<: *node
-    command: [serve, --config=/run/founding/node.toml, --node-id=1, --dc=a, "--peer-advertise=node-1:7500"]
+    command: [serve, --node-id=1, --dc=a, "--peer-advertise=node-1:7500"]
     ports: ["127.0.0.1:7400:7400"]
     volumes: ["node-1:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-2:
     <<: *node
-    command: [serve, --config=/run/founding/node.toml, --node-id=2, --dc=a, "--peer-advertise=node-2:7500"]
+    command: [serve, --node-id=2, --dc=a, "--peer-advertise=node-2:7500"]
     ports: ["127.0.0.1:7401:7400"]
     volumes: ["node-2:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-3:
     <<: *node
-    command: [serve, --config=/run/founding/node.toml, --node-id=3, --dc=b, "--peer-advertise=node-3:7500"]
+    command: [serve, --node-id=3, --dc=b, "--peer-advertise=node-3:7500"]
     ports: ["127.0.0.1:7402:7400"]
     volumes: ["node-3:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 
   node-4:
     <<: *node
-    command: [serve, --config=/run/founding/node.toml, --node-id=4, --dc=b, "--peer-advertise=node-4:7500"]
+    command: [serve, --node-id=4, --dc=b, "--peer-advertise=node-4:7500"]
     ports: ["127.0.0.1:7403:7400"]
     volumes: ["node-4:/var/lib/qiang", "secrets:/run/qiang:ro", "founding:/run/founding"]
 

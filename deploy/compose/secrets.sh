@@ -3,13 +3,14 @@
 set -euo pipefail
 cd /run/qiang
 umask 077
-founding=/run/founding/node.toml
+founding=/run/founding/env
 touch $founding
 chown 740:740 $founding
 [[ ! -e complete ]] || exit 0
 
 # Only a project with new secrets may found a cluster. The nodes' health check empties this file.
-printf '[discovery]\nexpect = 4\n' >$founding
+# shellcheck disable=SC2016 # The node's shell expands it.
+echo 'export QIANG_DISCOVERY__EXPECT=${QIANG_DISCOVERY__EXPECT:-4}' >$founding
 
 random() { od -An -N32 -tx1 /dev/urandom | tr -d ' \n'; }
 
