@@ -193,9 +193,12 @@ impl Facts<'_> {
             };
             Some(format!("{before}{nodes}{after}"))
         };
-        let is_slow = |it: &MemberFacts| it.health.disk.is_slow && !it.health.disk.is_blocked;
+        let is_slow = |it: &MemberFacts| {
+            let disk = it.health.disk;
+            (disk.is_slow || disk.is_blocked) && !disk.is_hanging
+        };
         let clauses = [
-            clause(|it| it.health.disk.is_blocked, "syncs hang on ", ""),
+            clause(|it| it.health.disk.is_hanging, "syncs hang on ", ""),
             clause(is_slow, "syncs are slow on ", ""),
             clause(
                 |it| it.health.has_stopped_shards,

@@ -180,6 +180,17 @@ fn a_leader_with_a_quorum_that_cannot_commit_names_the_nodes() {
 }
 
 #[test]
+fn a_slow_disk_is_not_said_to_hang() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[3, 4], &[]);
+    facts.members[2].health.disk.is_hanging = false;
+    assert_eq!(
+        facts.faults(),
+        ["syncs hang on node 4", "syncs are slow on node 3"]
+    );
+}
+
+#[test]
 fn disks_that_are_slow_but_not_stalled_leave_a_node_with_a_quorum_ready() {
     let groups = groups();
     let mut facts = facts(&groups, &[3, 4], &[]);

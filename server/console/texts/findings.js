@@ -26,6 +26,7 @@ const CHINESE = {
   "node {} ({}) is {}": "节点 {0}（{1}）：{2}",
   "Start it, wait until it has caught up, or remove it": "启动该节点、等它追上进度，或将它移除",
   "{} of {} ready": "{1} 个节点中 {0} 个就绪",
+  "a Raft group has no quorum": "有一个 Raft 组失去了多数派",
   "the voters are not the planned ones": "投票节点与规划不一致",
   "grabs are stored in one data centre, {}": "订单只保存在机房 {0}",
   "Restore the other data centre": "恢复另一个机房",

@@ -104,7 +104,9 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
     }
     let total: usize = voters.values().sum();
     let mut found = Findings::default();
-    if !view.groups().all(GroupView::votes_as_planned) {
+    if view.groups().any(|group| group.has_quorum != Some(true)) {
+        found.fail("a Raft group has no quorum", SEE_STATUS);
+    } else if !view.groups().all(GroupView::votes_as_planned) {
         found.fail("the voters are not the planned ones", SEE_STATUS);
     }
     if let Some(primary) = &view.primary {

@@ -152,6 +152,16 @@ fn each_fault_fails_its_own_check() {
 }
 
 #[test]
+fn a_lost_quorum_is_not_called_a_change_of_the_voters() {
+    let mut cluster = healthy();
+    cluster["meta"]["has_quorum"] = false.into();
+    let redundancy = problems(cluster)
+        .into_iter()
+        .find(|it| it.name == "redundancy");
+    assert_eq!(redundancy.unwrap().detail, "a Raft group has no quorum");
+}
+
+#[test]
 fn sick_nodes_and_stopped_sales_are_named() {
     let found = |change: fn(&mut Value)| {
         let mut cluster = healthy();
