@@ -166,11 +166,11 @@ caught_by_test() {
 # Runs qiang-load against a node with the mutant. Its audit must find a mismatch.
 caught_by_audit() {
     patched_cargo build --workspace --bin qiang --bin qiang-load
-    local address=127.0.0.1:47400 workload output status data
+    local address=127.0.0.1:27400 workload output status data
     data=$(mktemp -d)
     : >"$data/log"
     MUTANT=$1 "$patched/debug/qiang" serve --bootstrap --data-dir "$data/node" --listen "$address" \
-        --peer-listen 127.0.0.1:47500 >"$data/log" 2>&1 &
+        --peer-listen 127.0.0.1:27500 >"$data/log" 2>&1 &
     local server=$! deadline=$((SECONDS + 60))
     # A node listens before it is ready, and qiang-load refuses a node that is not.
     until grep -q 'serving;' "$data/log" && curl -fsS --noproxy '*' -o /dev/null "http://$address/readyz"; do
