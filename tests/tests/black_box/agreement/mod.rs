@@ -33,7 +33,7 @@ const SEED: u64 = 1;
 
 /// Enough for every kind of write and of timed change, in about a minute.
 const STRETCHES: u64 = 5;
-/// The node runs in real time, so one seed does not always reach the same writes and changes.
+/// The node runs in real time, so one seed does not always reach the same writes.
 const EXTRA_STRETCHES_MAX: u64 = 4;
 const WRITES_PER_STRETCH: u64 = 200;
 
@@ -56,14 +56,20 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
         for _ in 0..WRITES_PER_STRETCH {
             writer.write(&mut sale);
         }
+        if stretch == 1 {
+            writer.prepare_timed_changes(&mut sale);
+        }
         let report = read_in_every_way(&mut sale, stretch.is_multiple_of(2));
         report.assert_is_empty(&format!("after stretch {stretch} of seed {seed}"));
+        if stretch == STRETCHES {
+            let missing = sale.missing_timed_changes();
+            assert!(missing.is_empty(), "never happened: {missing:?}");
+        }
         sale.skip_time();
         if stretch < stretches {
             continue;
         }
-        let timed = sale.missing_timed_changes();
-        let missing = [writer.favour_missing_writes(), &timed].concat();
+        let missing = writer.favour_missing_writes();
         if stretches < STRETCHES || missing.is_empty() {
             return;
         }

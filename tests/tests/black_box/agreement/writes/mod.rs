@@ -6,6 +6,7 @@
 
 mod orders;
 mod promotions;
+mod timed;
 
 use std::collections::BTreeSet;
 
@@ -121,6 +122,15 @@ impl Writer {
             self.succeeded.insert(name);
             self.favoured.retain(|other| other != name);
         }
+    }
+
+    /// Makes every kind of timed change certain. Call it once, after the last write of a stretch.
+    pub fn prepare_timed_changes(&mut self, sale: &mut Sale) {
+        timed::prepare_changes(&mut Step {
+            sale,
+            random: self.random.fork(0),
+            is_favoured: false,
+        });
     }
 
     /// Returns the writes that have never succeeded, and sends them more often until they do.

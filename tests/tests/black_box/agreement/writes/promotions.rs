@@ -205,7 +205,7 @@ pub fn import_correction(step: &mut Step<'_>) -> Option<Response> {
 }
 
 /// Creates a draw with more entries than units.
-fn open_draw(step: &mut Step<'_>) -> Value {
+pub(super) fn open_draw(step: &mut Step<'_>) -> Value {
     let id = format!("draw-{}", step.sale.ids.promotions.len());
     step.sale.ids.promotions.push(id.clone());
     let body = json!({
