@@ -22,7 +22,9 @@ pub fn prepare_changes(step: &mut Step<'_>) {
     create(step, "purged", json!({}));
     let order = grab(step, "purged", 200);
     let node = &step.sale.node;
-    node.order(text(&order["order_id"])).confirm().expect(200);
+    // This makes the order final, so that no later exchange adds an open promotion to it.
+    let order = node.order(text(&order["order_id"]));
+    order.cancel("downstream").expect(200);
     node.promotion_by_id("purged").delete().expect(200);
 }
 
