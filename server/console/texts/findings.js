@@ -75,7 +75,7 @@ const CHINESE = {
     "不再需要回滚时运行 `qiang raft finalize-upgrade`",
   "none is left on": "没有遗留的开关",
   "Correct it with `qiang promo update`": "用 `qiang promo update` 更正",
-  "Check again when the cluster has a leader": "集群选出主节点后再检查",
+  "Find the cause with `qiang status`, and check again": "用 `qiang status` 查找原因，然后再检查",
   "they cannot be read": "无法读取活动",
   "the promotions cannot be read": "无法读取活动",
   "no likely mistake in the {} of the next 48 hours": "未来 48 小时的 {0} 个活动未发现疑似错误",

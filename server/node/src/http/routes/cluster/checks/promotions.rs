@@ -26,7 +26,7 @@ const CORRECT: &str = "Correct it with `qiang promo update`";
 pub(super) async fn check(service: &Service) -> CheckView {
     let mut found = Findings::default();
     let count = examine(service, &mut found).await.unwrap_or_else(|_| {
-        let remedy = "Check again when the cluster has a leader";
+        let remedy = "Find the cause with `qiang status`, and check again";
         found.fail("they cannot be read", remedy);
         0
     });

@@ -26,7 +26,7 @@ pub(super) async fn check(service: &Service) -> CheckView {
     let states = [PromotionState::SoldOut, PromotionState::Stopped];
     let read = read_all(service, states, is_forgotten).await;
     let mut views = read.unwrap_or_else(|_| {
-        let remedy = "Check again when the cluster has a leader";
+        let remedy = "Find the cause with `qiang status`, and check again";
         found.warn("the promotions cannot be read", remedy);
         Vec::new()
     });
