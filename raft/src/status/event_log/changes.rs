@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::throttle::{Line, Throttle, spell};
 use crate::clock::uptime::ExpiryHold;
-use crate::health::{Cause, NotSelling};
+use crate::health::{Cause, DiskHealth, NotSelling};
 use crate::peer::ConnectFailure;
 
 /// A shorter stop of sales is a failover, which only delays requests. The new leader gets a line.
@@ -25,6 +25,9 @@ const STOP_MIN: Duration = Duration::from_secs(1);
 /// start also gets this long before it warns.
 pub(super) const LONG_STOP: Duration = Duration::from_secs(5);
 
+/// A disk is fast again after this long without a sign of slowness. That is enough for three tests.
+const FAST_AFTER: Duration = Duration::from_secs(12);
+
 /// The most connect errors that are logged during one absence of a peer.
 const ERRORS_MAX: usize = 4;
 
@@ -32,6 +35,7 @@ const ERRORS_MAX: usize = 4;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Observation {
     pub now: UnixMs,
+    pub disk: DiskHealth,
     pub leader: Option<Leader>,
     pub not_selling: Option<NotSelling>,
     /// The other members, by id.
@@ -67,6 +71,7 @@ pub(super) type Membership = BTreeMap<u64, (String, &'static str)>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Pause,
+    Disk,
     Peer(u64),
     Membership,
     Leader,
@@ -99,6 +104,8 @@ pub(super) struct Changes {
     /// The time of the latest observation.
     now: Instant,
     throttles: BTreeMap<Subject, Throttle>,
+    /// When the disk was first and last seen to be slow.
+    slow_disk: Option<(Instant, Instant)>,
     leader: Option<u64>,
     has_sold: bool,
     stop: Option<Stop>,
@@ -115,6 +122,7 @@ impl Changes {
             lost_after,
             now,
             throttles: BTreeMap::new(),
+            slow_disk: None,
             leader: None,
             has_sold: false,
             stop: None,
@@ -131,6 +139,7 @@ impl Changes {
         if gap >= self.lost_after {
             self.on_pause(gap);
         }
+        self.compare_disk(seen.disk);
         self.compare_peers(&seen.peers);
         if let Some(membership) = &seen.membership {
             self.compare_membership(membership);
@@ -165,6 +174,28 @@ impl Changes {
             spell(gap)
         );
         self.push(Subject::Pause, Line::warning("paused", text));
+    }
+
+    /// A slow disk need not stop sales, but a shop may give up before a late grant reaches it.
+    fn compare_disk(&mut self, disk: DiskHealth) {
+        match (self.slow_disk, disk.is_slow || disk.is_blocked) {
+            (None, true) => {
+                self.slow_disk = Some((self.now, self.now));
+                let text = "syncs on this node's disk are slow: requests and elections that need it can time out";
+                self.push(Subject::Disk, Line::warning("disk_slow", text.to_owned()));
+            }
+            (Some((first, _)), true) => self.slow_disk = Some((first, self.now)),
+            (Some((first, last)), false) if self.now - last >= FAST_AFTER && !disk.is_stalled => {
+                self.slow_disk = None;
+                let text = format!(
+                    "this node's disk no longer counts as slow: it last did {} ago, {} after the warning",
+                    spell(self.now - last),
+                    spell(last - first)
+                );
+                self.push(Subject::Disk, Line::info("disk_fast", text));
+            }
+            (_, false) => {}
+        }
     }
 
     fn compare_leader(&mut self, leader: &Leader) {

@@ -1,5 +1,5 @@
 //! Logs what happens to the cluster, as this node sees it: changes of the leader, of sales, of its
-//! peers, of the membership, of the primary's mode and of the hold of expiry.
+//! disk's speed, of its peers, of the membership, of the primary's mode and of the hold of expiry.
 //!
 //! A task observes the node a few times a second. `changes` turns the differences between two
 //! observations into lines, and `throttle` limits their rate.
@@ -63,6 +63,7 @@ impl EventLog {
         let expiry = self.policy.get().expiry;
         Observation {
             now,
+            disk: self.status.disk_health(),
             leader: self.leader(&cluster),
             not_selling: self.status.why_not_selling(),
             peers: self.peers(&cluster),

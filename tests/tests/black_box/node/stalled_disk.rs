@@ -63,6 +63,10 @@ fn a_node_whose_syncs_take_seconds_keeps_selling_and_expiring_orders() {
         let state = node.order("unpaid").state();
         (state == "returned").then_some(()).ok_or(state)
     });
+    wait_until(NOTICED_WITHIN, "a warning", || {
+        let log = node.log();
+        log.contains("disk are slow").then_some(()).ok_or(log)
+    });
     fs::remove_file(&hangs).expect("a file");
 }
 
