@@ -12,6 +12,40 @@ from support import run, spawn, wait_until
 NAMESPACE = "shop"
 PORT = 6443
 CONTROLLERS = "statefulset,deployment,replicaset,job,disruption,garbagecollector,serviceaccount,pvc-protection"
+RBAC = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}"
+
+
+def rule(group, resources, verbs, names=""):
+    return {
+        "apiGroups": [group],
+        "resources": resources.split(),
+        "verbs": verbs.split(),
+        "resourceNames": names.split(),
+    }
+
+
+# The rights of Helm's account, which were enough for the chart 0.4.0. Add none: users' accounts would lack it.
+MANAGE = "get create patch delete"
+RIGHTS = [
+    rule("", "secrets", f"{MANAGE} list update"),
+    rule("", "services serviceaccounts", MANAGE),
+    rule("", "configmaps", "create"),
+    rule("", "configmaps", MANAGE, "qiang-founding qiang-founded"),
+    rule("", "pods", "list delete"),
+    rule("", "pods/eviction", "create"),
+    rule("apps", "statefulsets", f"{MANAGE} list"),
+    rule("apps", "deployments", MANAGE),
+    rule("batch", "jobs", f"{MANAGE} list watch"),
+    rule("policy", "poddisruptionbudgets", MANAGE),
+    rule("networking.k8s.io", "networkpolicies", MANAGE),
+    rule("rbac.authorization.k8s.io", "roles rolebindings", MANAGE),
+]
+# A release with archive.existingClaim and without a sink does not need these.
+CLAIM_RIGHTS = [
+    rule("", "persistentvolumeclaims", "get create"),
+    rule("", "persistentvolumeclaims", "patch", "qiang-archive qiang-sink"),
+]
+ACCOUNTS = {"installer": RIGHTS + CLAIM_RIGHTS, "without-claims": RIGHTS}
 
 
 def create_certificate(folder, names):
@@ -64,6 +98,10 @@ class ControlPlane:
         namespace = {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
         wait_until("the API server is ready", lambda: self.call("GET", "/readyz"))
         self.call("POST", "/api/v1/namespaces", namespace)
+        for name, rules in ACCOUNTS.items():
+            self.call("POST", f"{RBAC}/roles", {"metadata": {"name": name}, "rules": rules})
+            binding = {"roleRef": {"kind": "Role", "name": name}, "subjects": [{"kind": "User", "name": name}]}
+            self.call("POST", f"{RBAC}/rolebindings", {"metadata": {"name": name}, **binding})
         options = ["--kubeconfig=config", f"--controllers={CONTROLLERS}", "--leader-elect=false", "--secure-port=0"]
         spawn(work / "kube-controller-manager.log", "kube-controller-manager", *options, cwd=home)
 
@@ -76,5 +114,5 @@ class ControlPlane:
         with urllib.request.urlopen(request, context=self.tls, timeout=30) as response:
             return json.load(response) if "json" in response.headers["Content-Type"] else response.read()
 
-    def helm(self, *arguments):
-        return run("helm", *arguments, env=self.environment)
+    def helm(self, *arguments, account="installer"):
+        return run("helm", *arguments, f"--kube-as-user={account}", env=self.environment)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from control_plane import NAMESPACE
 from kubelet import ZONES, claim_folder
 from sale import Sale
-from support import Failure, check, say, wait_until
+from support import ROOT, Failure, check, say, wait_until
 
 if TYPE_CHECKING:
     from chart import Release
@@ -119,12 +119,18 @@ def reinstall_on_empty_disks(release: Release) -> None:
         # The archive alone would prevent a founding.
         delete_claims("archiver")
 
-    def are_annotated() -> bool:
-        items = api.call("GET", claims + "node")["items"]
-        return all("qiang/had-cluster" in claim["metadata"].get("annotations", {}) for claim in items)
+    def is_recorded() -> bool:
+        recorded = api.call("GET", "configmaps/qiang-founding")["metadata"]["annotations"].get("qiang/cluster-time", "")
+        return all(
+            claim["metadata"]["creationTimestamp"] <= recorded for claim in api.call("GET", claims + "node")["items"]
+        )
 
-    wait_until("the Job has annotated the claims", are_annotated)
+    wait_until("the Job's record covers the claims", is_recorded)
     uninstall()
+    own_archive = "--set=archive.enabled=true,archive.existingClaim=mine"
+    api.helm("install", "qiang", ROOT / "deploy/helm/qiang", own_archive, "--dry-run=server", account="without-claims")
+    say("ok: with archive.existingClaim, an installation reads no claim")
+
     for name in names:
         shutil.rmtree(release.machine.volume(claim_folder(api, f"data-{name}")))
     logged = {name: len(release.log(name)) for name in names}

@@ -35,8 +35,8 @@ primary:
   timeoutMs: 5000
 
 # Whether the nodes may found a cluster. A release founds only one: after the loss of all volumes,
-# its nodes wait for a restore. So does a new installation that finds that cluster's volume claims.
-# Set it to false if an installation without those claims must not found one either.
+# its nodes wait for a restore. So does a new installation that finds that cluster's volume claims,
+# unless archive.existingClaim is set. Set it to false if no new installation may found one.
 foundCluster: true
 
 # "required" never puts two nodes on one machine. "preferred" allows it, for test clusters.

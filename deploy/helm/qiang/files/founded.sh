@@ -2,25 +2,22 @@
 # Waits for the first ready node, and then records that the cluster exists. templates/founding.yaml explains why.
 # shellcheck disable=SC2154 # api.sh sets the variables.
 
-has_cluster() {
-    local answer
-    answer=$(api "$pods?$nodes" | jq "$conditions any(.items[]; ready)") && [[ $answer == true ]]
+# Prints when the newest pod was created, or fails if no pod is ready. A terminating pod may belong to an uninstalled release.
+cluster_time() {
+    api "$pods?$nodes" | jq --exit-status "$conditions"'.items | map(select(.metadata.deletionTimestamp | not))
+        | if any(ready) then map(.metadata.creationTimestamp) | max else null end'
 }
 
-# merge OBJECT JSON
+# merge CONFIG_MAP JSON
 merge() {
-    content_type=application/merge-patch+json api "api/v1/namespaces/$NAMESPACE/$1" \
+    content_type=application/merge-patch+json api "api/v1/namespaces/$NAMESPACE/configmaps/${NAME:?}-$1" \
         --output /dev/null --request PATCH --data "$2"
 }
 
 record() {
-    local claim status=0
-    merge "configmaps/${CONFIG_MAP:?}" '{"data": {"EXPECT": "0"}}' || status=1
-    for claim in ${CLAIMS:?}; do
-        merge "persistentvolumeclaims/$claim" '{"metadata": {"annotations": {"qiang/had-cluster": "true"}}}' || status=1
-    done
-    return $status
+    merge founded '{"data": {"EXPECT": "0"}}' &&
+        merge founding '{"metadata": {"annotations": {"qiang/cluster-time": '"$1"'}}}'
 }
 
-until has_cluster && record; do sleep 1; done
+until created=$(cluster_time) && record "$created"; do sleep 1; done
 echo 'the cluster exists; after the loss of all volumes, its nodes will wait for a restore'

@@ -135,13 +135,6 @@ resources:
 {{- toJson $pods -}}
 {{- end }}
 
-{{/* The names of all nodes' volume claims, as JSON. */}}
-{{- define "qiang.nodeClaims" -}}
-{{- $claims := list -}}
-{{- range include "qiang.podNames" . | fromJsonArray }}{{ $claims = append $claims (printf "data-%s" .) }}{{ end -}}
-{{- toJson $claims -}}
-{{- end }}
-
 {{/* Refuses the layouts with which the nodes would never form a cluster. */}}
 {{- define "qiang.checkLayout" -}}
 {{- $names := keys .Values.dataCentres | sortAlpha -}}

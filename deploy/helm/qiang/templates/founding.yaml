@@ -3,25 +3,36 @@ Empty nodes cannot tell a first installation from the loss of all volumes, so Ku
 reads EXPECT from the ConfigMap "founding", and then from "founded", which wins. A Job sets it to 0 there once a node
 is ready. Upgrades and rollbacks keep that key, because no manifest mentions it.
 
-`helm uninstall` deletes both ConfigMaps, so the Job also annotates the nodes' claims. A claim outlives the release and
-its own disk. Keeping a ConfigMap instead would break scripts that uninstall, delete the claims and install again.
+`helm uninstall` deletes "founded", and keeps "founding" and the nodes' claims. The Job annotates "founding" with the
+creation time of the cluster's newest pod. A claim is created before its pod, so a claim that is no newer belonged to
+that cluster. A newer one did not, so deleting the claims is enough to start afresh.
 
-Helm also looks for signs of a cluster, and keeps its finding in an annotation: a ready node, which covers a release
-without that Job, and the archive or an annotated claim that an uninstalled release has left behind.
+Helm also looks for signs of a cluster, and keeps its finding in an annotation of "founded": a ready node, which covers
+a release without that Job, and the archive or a node's claim that an uninstalled release has left behind.
+
+Accounts that were set up for the chart 0.4.0 must keep working. They may be unable to change a node's claim or to use
+a third ConfigMap. With archive.existingClaim, they may be unable to read any claim, and a refused lookup is fatal.
 */}}
 {{- define "qiang.hadCluster" -}}
 {{- $name := include "qiang.name" . }}
 {{- $namespace := .Release.Namespace }}
-{{- $sign := dig "metadata" "annotations" "qiang/had-cluster" "" (lookup "v1" "ConfigMap" $namespace (printf "%s-founding" $name)) }}
-{{- if and .Release.IsInstall (not .Values.archive.existingClaim) (lookup "v1" "PersistentVolumeClaim" $namespace (printf "%s-archive" $name)) }}
+{{- $founding := lookup "v1" "ConfigMap" $namespace (printf "%s-founding" $name) }}
+{{- $founded := lookup "v1" "ConfigMap" $namespace (printf "%s-founded" $name) }}
+{{- /* The chart 0.4.0 keeps its finding in "founding". */}}
+{{- $sign := dig "metadata" "annotations" "qiang/had-cluster" "" $founding }}
+{{- $sign = dig "metadata" "annotations" "qiang/had-cluster" "" $founded | default $sign }}
+{{- if and .Release.IsInstall (not .Values.archive.existingClaim) }}
+{{- $clusterTime := dig "metadata" "annotations" "qiang/cluster-time" "" $founding }}
+{{- if lookup "v1" "PersistentVolumeClaim" $namespace (printf "%s-archive" $name) }}
 {{- $sign = "an earlier release has left its archive" }}
-{{- end }}
-{{- if .Release.IsInstall }}
-{{- range include "qiang.nodeClaims" . | fromJsonArray }}
-{{- $claim := (lookup "v1" "PersistentVolumeClaim" $namespace .).metadata | default dict }}
-{{- /* A deleted claim remains until its pod has stopped. */}}
-{{- if and (dig "annotations" "qiang/had-cluster" "" $claim) (not $claim.deletionTimestamp) }}
+{{- else if and $clusterTime .Values.foundCluster }}
+{{- range include "qiang.podNames" . | fromJsonArray }}
+{{- with (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s" .)).metadata }}
+{{- /* The API server's times are in UTC, so they compare as strings. A deleted claim remains until its pod has stopped. */}}
+{{- if and (le .creationTimestamp $clusterTime) (not .deletionTimestamp) }}
 {{- $sign = "an earlier cluster has left its volume claims" }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -34,14 +45,13 @@ without that Job, and the archive or an annotated claim that an uninstalled rele
 {{- end }}
 
 {{- define "qiang.foundedJob" -}}
-{{- $claims := include "qiang.nodeClaims" . | fromJsonArray | join " " -}}
 backoffLimit: 1000
 template:
   metadata:
     labels: {{- include "qiang.selector" (list . "founded") | nindent 6 }}
   spec:
     restartPolicy: OnFailure
-    {{- include "qiang.apiPod" (list . "founded" (dict "CLAIMS" $claims "CONFIG_MAP" (printf "%s-founded" (include "qiang.name" .)))) | nindent 4 }}
+    {{- include "qiang.apiPod" (list . "founded" (dict "NAME" (include "qiang.name" .))) | nindent 4 }}
 {{- end }}
 
 {{- $name := include "qiang.name" . }}
@@ -52,8 +62,10 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-founding
   labels: {{- include "qiang.labels" (list . "node") | nindent 4 }}
+  {{- if .Values.rollout.enabled }}
   annotations:
-    qiang/had-cluster: {{ $hadCluster | quote }}
+    helm.sh/resource-policy: keep
+  {{- end }}
 data:
   EXPECT: {{ ternary "0" (include "qiang.nodeCount" .) (not $mayFound) | quote }}
 ---
@@ -62,6 +74,8 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-founded
   labels: {{- include "qiang.labels" (list . "node") | nindent 4 }}
+  annotations:
+    qiang/had-cluster: {{ $hadCluster | quote }}
 {{- if .Values.rollout.enabled }}
 {{- $spec := include "qiang.foundedJob" . }}
 ---

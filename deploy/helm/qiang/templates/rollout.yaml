@@ -17,8 +17,7 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ $pods }}}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ $pods }}}
-  - {apiGroups: [""], resources: [configmaps], verbs: [patch], resourceNames: [{{ include "qiang.name" . }}-founded]}
-  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [patch], resourceNames: {{ include "qiang.nodeClaims" . }}}
+  - {apiGroups: [""], resources: [configmaps], verbs: [patch], resourceNames: [{{ include "qiang.name" . }}-founded, {{ include "qiang.name" . }}-founding]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
