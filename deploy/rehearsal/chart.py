@@ -62,11 +62,15 @@ class Release:
         check(all(pod.starts == 1 for pod in self.pods()), "a node exited while it waited for DNS")
         return database, tls / "ca.crt"
 
-    def helm_install(self) -> str:
-        return self.api.helm("install", *RELEASE)
+    def helm_install(self, *flags: str) -> str:
+        return self.api.helm("install", *RELEASE, *flags)
 
     def helm_upgrade(self, *values: str) -> None:
         self.api.helm("upgrade", *RELEASE, *(f"--set={value}" for value in values), "--timeout=10m")
+
+    def preview_upgrade(self) -> str:
+        """The manifests and the notes of an upgrade to the initial values."""
+        return self.api.helm("upgrade", *RELEASE, "--dry-run=server")
 
     def log(self, prefix: str) -> str:
         """The log of the newest pod whose name starts with `prefix`."""

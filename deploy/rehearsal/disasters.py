@@ -140,7 +140,16 @@ def reinstall_on_empty_disks(release: Release) -> None:
     say("ok: a new installation on empty disks founded no cluster")
 
     uninstall()
+    release.helm_install("--set=foundCluster=false")
+    check('EXPECT: "0"' in release.preview_upgrade(), "an upgrade that turns foundCluster on ignores the old claims")
+    say("ok: an upgrade that turns foundCluster on founds no cluster on the old claims")
+
+    uninstall()
     delete_claims("node")
+    # A failed upgrade from the chart 0.4.0 leaves this annotation.
+    kept = api.call("GET", "configmaps/qiang-founding")
+    kept["metadata"]["annotations"]["qiang/had-cluster"] = "a node was ready"
+    api.call("PUT", "configmaps/qiang-founding?fieldManager=helm", kept)
     release.helm_install()
     release.wait_for_new_pods()
     say("ok: a new installation founded a cluster after the claims were deleted")

@@ -36,7 +36,7 @@ primary:
 
 # Whether the nodes may found a cluster. A release founds only one: after the loss of all volumes,
 # its nodes wait for a restore. So does a new installation that finds that cluster's volume claims,
-# unless archive.existingClaim is set. Set it to false if no new installation may found one.
+# with exceptions such as archive.existingClaim. Set it to false if no new installation may found one.
 foundCluster: true
 
 # "required" never puts two nodes on one machine. "preferred" allows it, for test clusters.

@@ -18,12 +18,13 @@ a third ConfigMap. With archive.existingClaim, they may be unable to read any cl
 {{- $namespace := .Release.Namespace }}
 {{- $founding := lookup "v1" "ConfigMap" $namespace (printf "%s-founding" $name) }}
 {{- $founded := lookup "v1" "ConfigMap" $namespace (printf "%s-founded" $name) }}
-{{- /* The chart 0.4.0 keeps its finding in "founding". */}}
-{{- $sign := dig "metadata" "annotations" "qiang/had-cluster" "" $founding }}
+{{- /* The chart 0.4.0 keeps its finding in "founding". It is moved to "founded", so that it ends with the release. */}}
+{{- $sign := ternary "" (dig "metadata" "annotations" "qiang/had-cluster" "" $founding) .Release.IsInstall }}
 {{- $sign = dig "metadata" "annotations" "qiang/had-cluster" "" $founded | default $sign }}
-{{- if and .Release.IsInstall (not .Values.archive.existingClaim) }}
+{{- /* An upgrade may retry a failed installation, or turn foundCluster on, so it also looks until the Job has run. */}}
+{{- if not (or .Values.archive.existingClaim (dig "data" "EXPECT" "" $founded)) }}
 {{- $clusterTime := dig "metadata" "annotations" "qiang/cluster-time" "" $founding }}
-{{- if lookup "v1" "PersistentVolumeClaim" $namespace (printf "%s-archive" $name) }}
+{{- if and .Release.IsInstall (lookup "v1" "PersistentVolumeClaim" $namespace (printf "%s-archive" $name)) }}
 {{- $sign = "an earlier release has left its archive" }}
 {{- else if and $clusterTime .Values.foundCluster }}
 {{- range include "qiang.podNames" . | fromJsonArray }}
@@ -62,10 +63,11 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-founding
   labels: {{- include "qiang.labels" (list . "node") | nindent 4 }}
-  {{- if .Values.rollout.enabled }}
   annotations:
+    qiang/had-cluster: ""
+    {{- if .Values.rollout.enabled }}
     helm.sh/resource-policy: keep
-  {{- end }}
+    {{- end }}
 data:
   EXPECT: {{ ternary "0" (include "qiang.nodeCount" .) (not $mayFound) | quote }}
 ---
