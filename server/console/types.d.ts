@@ -53,6 +53,12 @@ interface Field {
   hint?: string | ((value: string) => string);
   /** Makes it a choice: labels by value. */
   options?: Record<string, string>;
+  /** Makes it a number, which parts/numbers.js reads. */
+  number?: "whole" | "decimal" | "amount";
+  /** The lowest number. The default is 0. */
+  min?: number;
+  /** The highest number, or the latest date. */
+  max?: number | string;
   [attribute: string]: unknown;
 }
 

@@ -11,12 +11,6 @@ export const count = (number) => number?.toLocaleString("en") ?? "–";
 /** @param {number[]} numbers */
 export const sum = (numbers) => numbers.reduce((all, number) => all + number, 0);
 
-/**
- * What is typed into a field for numbers; null where it is empty.
- * @param {string} text
- */
-export const toNumber = (text) => (text === "" ? null : Number(text));
-
 /** @type {Record<string, Intl.NumberFormat>} They are dear to make. */
 const formats = {};
 
@@ -52,9 +46,6 @@ export const money = (cents, currency) => formatOf(currency).format(cents / 10 *
  * @type {(cents: number, currency: string) => string}
  */
 export const toAmount = (cents, currency) => (cents / 10 ** digits(currency)).toFixed(digits(currency));
-
-/** @type {(amount: string, currency: string) => number} */
-export const toCents = (amount, currency) => Math.round(Number(amount) * 10 ** digits(currency));
 
 /**
  * The entries of a list that somebody typed.

@@ -136,8 +136,8 @@ const release = (config) =>
 /** A node omits `outage_hold_ms_max` while it has this value. */
 const OUTAGE_HOLD_MS_DEFAULT = 120_000;
 
-const WHOLE = { type: "number", min: 1, required: true };
-const DECIMAL = { type: "number", min: 0, step: "any", required: true };
+const WHOLE = /** @type {const} */ ({ number: "whole", min: 1, required: true });
+const DECIMAL = /** @type {const} */ ({ number: "decimal", required: true });
 
 /** @param {Config} config */
 const change = (config) =>

@@ -65,7 +65,7 @@ const shrink = ({ order_id: id, items: [{ promotion_id, quantity }] }, among) =>
         name: "items",
         label: t("field.quantity"),
         value: quantity - 1,
-        type: "number",
+        number: "whole",
         min: 1,
         max: quantity - 1,
         required: true,
@@ -100,9 +100,10 @@ const confirm = ({ order_id: id }, among) =>
 /** @type {(order: Order, among: Query, titles: Map<string, string>) => void} */
 function change(order, among, titles) {
   const { order_id: id, state, items, pin, pay_by } = order;
+  /** @type {Field[]} */
   const kept = items.map(({ promotion_id, quantity: value }, at) => {
     const label = titleAndId(promotion_id, titles);
-    return { name: `kept.${at}`, label, value, type: "number", min: 0, max: UNITS_MAX, required: true };
+    return { name: `kept.${at}`, label, value, number: "whole", min: 0, max: UNITS_MAX, required: true };
   });
   const restock = { name: "restock", label: t("order.restock"), type: "checkbox", checked: true };
   const dialog = openDialog({
@@ -118,7 +119,7 @@ function change(order, among, titles) {
           {
             name: "take.quantity",
             label: t("order.new_units"),
-            type: "number",
+            number: "whole",
             min: 1,
             max: UNITS_MAX,
             value: 1,

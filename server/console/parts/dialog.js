@@ -8,6 +8,7 @@ import { Problem } from "../base/api.js";
 import { element, show, valuesOf } from "../base/dom.js";
 import { t } from "../texts/language.js";
 import { drawField } from "./fields.js";
+import { withPlainNumbers } from "./numbers.js";
 import { button, list, paragraph } from "./parts.js";
 import { explain } from "./refusal.js";
 
@@ -24,6 +25,7 @@ import { explain } from "./refusal.js";
  * @param {(answer: Answer) => string} asked.done
  */
 export function openDialog({ title, about = [], fields = [], action, danger, doubts, send, done }) {
+  const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
   const question = element("div", { role: "alert" });
   const outcome = element("div", { role: "alert" });
   const submit = element("button", { class: danger ? "danger" : "main" }, action);
@@ -36,12 +38,13 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     submit.disabled = close.disabled = true;
     let isSent = false;
     try {
-      const values = valuesOf(form);
+      const typed = valuesOf(form);
+      const values = withPlainNumbers(all, typed);
       const open = (await doubts?.(values)) ?? [];
       show(question, open.length > 0 && askWhetherMeant(open));
       // The fields may have been edited, or the dialog closed, while the node checked them.
       const current = valuesOf(form);
-      const isEdited = Object.keys(values).some((name) => name !== "meant" && current[name] !== values[name]);
+      const isEdited = Object.keys(typed).some((name) => name !== "meant" && current[name] !== typed[name]);
       if (!dialog.open || isEdited || (open.length > 0 && !(values.meant && current.meant))) {
         submit.disabled = close.disabled = false;
         return focus(form, "meant");
@@ -62,7 +65,6 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     submit.disabled = mayBeDone;
     // A second Esc closes it in some browsers all the same.
     if (!dialog.open) present(dialog);
-    const all = fields.flatMap((field) => ("name" in field ? field : field.fields));
     const path = problem.told.field?.split("[")[0];
     // One field may hold a whole object, such as `limits.per_key` for `limits.per_key.card`.
     const wrong = all.find(({ name }) => name === path) ?? all.find(({ name }) => path?.startsWith(`${name}.`));

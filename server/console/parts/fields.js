@@ -40,16 +40,27 @@ export function pairsIn(text, wrong) {
 /** @type {(field: Field | Fieldset) => Node} */
 export function drawField(field) {
   if (!("name" in field)) return drawFieldset(field);
-  const { label, hint, options, ...attributes } = field;
+  const { label, hint, options, number, ...attributes } = field;
   if (field.type === "checkbox") return element("label", { class: "choice" }, element("input", attributes), label);
   const input = options
     ? choice(field.name, label, options, field.value)
-    : element("input", { autocomplete: "off", ...attributes });
+    : element("input", { autocomplete: "off", ...attributes, ...(number && numberAttributes(field)) });
   const below = small();
   const oninput = () => show(below, typeof hint === "function" ? hint(input.value) : hint);
   oninput();
   return element("label", { oninput }, label, input, hint && below);
 }
+
+/**
+ * A number is typed as text. In an input of the type `number`, the mouse wheel changes the value, and
+ * the browser drops the comma of `9,90`. The keypads of phones may have no minus sign.
+ * @param {Field} field
+ */
+const numberAttributes = ({ number, min = 0 }) => ({
+  inputmode: min >= 0 && (number === "whole" ? "numeric" : "decimal"),
+  min: null,
+  max: null,
+});
 
 /** @param {Fieldset} fieldset */
 const drawFieldset = ({ legend, fields, folded, open }) =>

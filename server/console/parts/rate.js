@@ -18,8 +18,8 @@ export const rateText = (rate) =>
 
 /** @type {(rate: Maybe<Schemas["Rate"]>, hint: string) => Field[]} */
 export const rateFields = (rate, hint) => [
-  { name: "rate.attempts", label: t("field.rate_attempts"), type: "number", min: 0, value: rate?.attempts, hint },
-  { name: "rate.window_ms", label: t("rate.window"), type: "number", min: 1, max: DAY_MS, value: rate?.window_ms },
+  { name: "rate.attempts", label: t("field.rate_attempts"), number: "whole", min: 0, value: rate?.attempts, hint },
+  { name: "rate.window_ms", label: t("rate.window"), number: "whole", min: 1, max: DAY_MS, value: rate?.window_ms },
 ];
 
 const PER_CALLER = /** @type {const} */ (["per_pin", "per_ip"]);
@@ -32,7 +32,7 @@ export const callerRateFields = (rate) =>
   PER_CALLER.map((name) => ({
     name: `rate.${name}`,
     label: t(`field.rate_${name}`),
-    type: "number",
+    number: "whole",
     min: 1,
     max: 2 ** 31,
     value: rate?.[name],

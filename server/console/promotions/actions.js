@@ -75,7 +75,7 @@ const addQuantity = ({ promotion_id: id, remaining, version }) =>
   openDialog({
     title: t("add.title", { id }),
     about: [t("add.about", { remaining })],
-    fields: [{ name: "add_quantity", label: t("add.label"), type: "number", required: true, min: -remaining }],
+    fields: [{ name: "add_quantity", label: t("add.label"), number: "whole", required: true, min: 0 - remaining }],
     action: t("add.action"),
     send: (values) => api.changePromotion(id, { add_quantity: Number(values.add_quantity), expected_version: version }),
     done: (saved) => withWarnings(t("add.done", { id, remaining: saved.remaining }), saved),

@@ -21,11 +21,12 @@ const FAIR_LIMITS = OTHER_LIMITS.filter((name) => name !== "ipv6_prefix");
 export function fairFields({ waiting_list, draw, pools, limits }, existing) {
   const mayDraw = !existing || (existing.draw && !existing.draw.seed);
   const mayPool = !existing || isUnused(existing);
-  const fields = [
+  /** @type {Maybe<Field | false>[]} */
+  const offered = [
     {
       name: "waiting_list",
       label: t("field.waiting_list"),
-      type: "number",
+      number: "whole",
       min: 1,
       max: 10_000_000,
       value: waiting_list?.max,
@@ -42,7 +43,8 @@ export function fairFields({ waiting_list, draw, pools, limits }, existing) {
       hint: t("hint.pools"),
     },
     ...limitFields(FAIR_LIMITS, limits),
-  ].filter((field) => typeof field === "object");
+  ];
+  const fields = offered.flatMap((field) => field || []);
   const open = fields.some(({ value }) => value) || limitFacts(limits, FAIR_LIMITS).some(([, text]) => text);
   return { legend: t("form.fair"), folded: true, open, fields };
 }

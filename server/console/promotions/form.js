@@ -4,11 +4,12 @@
 
 import { api } from "../base/api.js";
 import { valuesOf } from "../base/dom.js";
-import { digits, money, namesIn, toAmount, toCents } from "../base/format.js";
+import { money, namesIn, toAmount } from "../base/format.js";
 import { linkTo } from "../base/place.js";
 import { DAY_MS, dateOf, fromField, MINUTE_MS, now, toField } from "../base/time.js";
 import { openDialog } from "../parts/dialog.js";
 import { timeField } from "../parts/fields.js";
+import { centsIn } from "../parts/numbers.js";
 import { callerRateFields, promotionRateOf, rateFields } from "../parts/rate.js";
 import { mistake } from "../parts/refusal.js";
 import { t } from "../texts/language.js";
@@ -25,9 +26,8 @@ const CHANNELS = /** @type {const} */ (["app", "wechat", "qq", "web"]);
 /** @type {Terms} */
 const SUGGESTED = { limits: { ipv6_prefix: 64 } };
 
-const UNITS = { type: "number", min: 0, max: 2 ** 31 };
-const AMOUNT = { type: "number", min: 0, step: "any" };
-const MINUTES = { ...AMOUNT, max: (30 * DAY_MS) / MINUTE_MS, required: true };
+const UNITS = /** @type {const} */ ({ number: "whole", max: 2 ** 31 });
+const MINUTES = /** @type {const} */ ({ number: "decimal", max: (30 * DAY_MS) / MINUTE_MS, required: true });
 
 /** @param {Promotion} [model] The promotion that it is a copy of. */
 export function createPromotion(model) {
@@ -56,8 +56,7 @@ export function createPromotion(model) {
       ...laterFields(terms, {
         name: "kind",
         label: t("field.kind"),
-        type: "number",
-        min: 0,
+        number: "whole",
         value: terms.kind,
         hint: t("hint.kind"),
       }),
@@ -149,7 +148,7 @@ export function changePromotion(promotion) {
     doubts: async (values) => {
       const { current, changes } = await rebase(promotion, changed(values));
       const questions = await questionsAboutChanges([current], () => changes);
-      return [...questions, ...raised(current, changes), ...unlisted(current, changes)];
+      return [...repriced(current, changes), ...questions, ...unlisted(current, changes)];
     },
     send: async (values) => {
       const { current, changes } = await rebase(promotion, changed(values));
@@ -188,11 +187,32 @@ function checkDraw(terms) {
 const unlisted = ({ waiting }, { waiting_list }) =>
   waiting_list === null ? [t("question.list_removed", { waiting })] : [];
 
-/** @type {(before: Terms, changes: Terms) => string[]} */
-function raised({ price: before }, { price: after }) {
-  if (!before || !after || after.promotion_cents <= before.promotion_cents) return [];
-  const [from, to] = [before, after].map((price) => money(price.promotion_cents, price.currency));
-  return [t("question.raised", { from, to })];
+/**
+ * Each change of a price, from what to what. Units that are reserved meanwhile keep a mistyped price.
+ * @type {(before: Terms, changes: Terms) => string[]}
+ */
+function repriced({ price: before }, { price: after }) {
+  if (after === undefined) return [];
+  /** @type {(textOf: (price: Schemas["NewPrice"]) => string | false) => { from: string, to: string }} */
+  const changeOf = (textOf) => {
+    const [from, to] = [before, after].map((price) => (price && textOf(price)) || t("question.no_price"));
+    return { from, to };
+  };
+  const sale = changeOf((price) => money(price.promotion_cents, price.currency));
+  // The node reports a single price as its own original price, which the form leaves blank.
+  const original = changeOf(
+    (price) =>
+      (price === before ? hasTwoPrices(price) : price.original_cents !== null) &&
+      money(price.original_cents ?? 0, price.currency),
+  );
+  const questions = [];
+  if (sale.from !== sale.to) {
+    if (!before || !after || before.currency !== after.currency) questions.push(t("question.repriced", sale));
+    else
+      questions.push(t(after.promotion_cents > before.promotion_cents ? "question.raised" : "question.lowered", sale));
+  }
+  if (original.from !== original.to) questions.push(t("question.original_repriced", original));
+  return questions;
 }
 
 /** @param {Terms} terms */
@@ -220,7 +240,7 @@ function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout
     label,
     value:
       price && (name === "promotion_cents" || hasTwoPrices(price)) ? toAmount(price[name] ?? 0, price.currency) : null,
-    ...AMOUNT,
+    number: "amount",
   });
   return [
     { legend: t("form.limits"), fields: limitFields(BASIC_LIMITS, limits) },
@@ -299,11 +319,6 @@ function priceOf(values) {
   if (!values[names[0]]) throw mistake(names[0], t("mistake.half_a_price"));
   // Without a usual price, the promotion has one price.
   const given = names.filter((name) => values[name]);
-  const [promotion_cents, original_cents = null] = given.map((name) => {
-    const cents = toCents(values[name], currency);
-    const isExact = Number(toAmount(cents, currency)) === Number(values[name]);
-    if (!isExact) throw mistake(name, t("mistake.digits", { currency, digits: digits(currency) }));
-    return cents;
-  });
+  const [promotion_cents, original_cents = null] = given.map((name) => centsIn(name, values[name], currency));
   return { promotion_cents, original_cents, currency };
 }

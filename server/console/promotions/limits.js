@@ -4,6 +4,7 @@
 import { count } from "../base/format.js";
 import { HOUR_MS, span } from "../base/time.js";
 import { pairsIn } from "../parts/fields.js";
+import { halfWidth } from "../parts/numbers.js";
 import { mistake } from "../parts/refusal.js";
 import { FIELDS } from "../texts/fields.js";
 import { t, textIfKnown } from "../texts/language.js";
@@ -50,9 +51,9 @@ const inputs = (fields, settings) =>
     const common = { name: path, label: t(`field.${name}`), hint: textIfKnown(`field_hint.${name}`) };
     if (input === "checkbox") return { ...common, type: "checkbox", checked: value ?? ON_BY_DEFAULT.includes(path) };
     if (input === "key_limits") return { ...common, value: keyLimitsText(value) };
-    if (input !== "duration") return { ...common, type: "number", min, max, value };
-    const hours = { min: 0, max: max / HOUR_MS, step: "any", value: value && Number(value) / HOUR_MS };
-    return { ...common, label: t("form.in_hours", common), type: "number", ...hours };
+    if (input !== "duration") return { ...common, number: "whole", min, max, value };
+    const hours = { max: max / HOUR_MS, value: value && Number(value) / HOUR_MS };
+    return { ...common, label: t("form.in_hours", common), number: "decimal", ...hours };
   });
 
 /**
@@ -75,7 +76,7 @@ function parse({ path, input }, text) {
   if (input === "duration") return Math.round(Number(text) * HOUR_MS);
   if (input !== "key_limits") return Number(text);
   const wrong = mistake(path, t("cell.not_key_limits"));
-  const pairs = pairsIn(text, wrong);
+  const pairs = pairsIn(text, wrong).map(([name, units]) => [name, halfWidth(units)]);
   if (pairs.some(([, units]) => !/^[1-9]\d*$/.test(units))) throw wrong;
   return pairs.length > 0 ? Object.fromEntries(pairs.map(([name, units]) => [name, Number(units)])) : null;
 }

@@ -155,6 +155,26 @@ impl Browser {
         self
     }
 
+    /// Focuses the field with this label, and turns the mouse wheel over it.
+    #[track_caller]
+    pub fn turn_wheel_over(&self, label: &str) -> &Self {
+        let label = json!(label);
+        let centre = self.until(&format!(
+            "const input = field({label}); input.focus();
+            input.scrollIntoView({{block: 'center', behavior: 'instant'}});
+            window.hasTurned = false;
+            input.addEventListener('wheel', () => setTimeout(() => window.hasTurned = true));
+            const {{x, y, width, height}} = input.getBoundingClientRect();
+            return JSON.stringify({{x: x + width / 4, y: y + height / 2}})"
+        ));
+        let mut event: Value = serde_json::from_str(&centre).expect("a position");
+        event["type"] = "mouseWheel".into();
+        (event["deltaX"], event["deltaY"]) = (0.into(), 100.into());
+        self.call("Input.dispatchMouseEvent", &event);
+        self.until("return window.hasTurned");
+        self
+    }
+
     /// Selects a file with this content in the file input.
     #[track_caller]
     pub fn upload(&self, name: &str, bytes: &[u8]) -> &Self {

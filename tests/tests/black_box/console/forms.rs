@@ -236,11 +236,18 @@ fn a_price_that_a_colleague_corrects_meanwhile_stays(page: &Browser, node: &Node
         .fill("Original price", "25");
     correct(990);
     page.press("Save")
+        .sees("original price will change from CN¥29.00 to CN¥25.00")
+        .does_not_see("sale price will")
+        .press(CONFIRMATION)
+        .press("Save")
         .sees("Sale price CN¥9.90 Original price CN¥25.00");
 
     page.press("Edit").fill("Original price", "");
     correct(890);
-    page.press("Save").sees("Sale price CN¥8.90 Current price");
+    page.press("Save")
+        .press(CONFIRMATION)
+        .press("Save")
+        .sees("Sale price CN¥8.90 Current price");
     assert_eq!(tea.view()["price"]["original_cents"], 890);
 
     page.press("Edit").fill("Sale price", "5");

@@ -7,6 +7,7 @@ mod figures;
 mod files;
 mod forms;
 mod mapping;
+mod numbers;
 mod outages;
 mod planning;
 mod roles;

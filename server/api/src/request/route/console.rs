@@ -17,7 +17,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "base/access.js"
     "base/api.js" "base/dom.js" "base/format.js" "base/place.js" "base/time.js"
     "parts/dialog.js" "parts/download.js" "parts/fields.js" "parts/parts.js" "parts/rate.js"
-    "parts/refusal.js" "parts/token.js"
+    "parts/numbers.js" "parts/refusal.js" "parts/token.js"
     "picture/chart.js" "picture/picture.js"
     "promotions/actions.js" "promotions/cells.js" "promotions/day.js" "promotions/doubts.js"
     "promotions/audit.js" "promotions/bulk.js" "promotions/fair.js" "promotions/limits.js"
