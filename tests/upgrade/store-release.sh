@@ -2,7 +2,8 @@
 # Usage: tests/upgrade/store-release.sh BINARY
 #
 # Runs a small sale on a released binary, and keeps what it wrote in tests/data/releases/VERSION: the data directory, a
-# backup, an archive, and its responses. `released_data.rs` opens them with the current code.
+# backup, an archive, and its responses. `released_data.rs` opens them with the current code. The script also keeps the
+# release's OpenAPI document, which `released_api.rs` compares with the next one.
 set -euo pipefail
 
 binary=$(realpath "${1:?name the binary of a release}")
@@ -19,6 +20,7 @@ trap 'jobs -p | xargs -r kill' EXIT
 qiang() { "$binary" --yes "$@" >/dev/null; }
 grab() { qiang grab --order "$1" --pin "buyer-$1" --ip 203.0.113.9 "${@:2}"; }
 get() { curl --fail --silent --noproxy '*' "http://$QIANG_SERVER$1"; }
+post() { curl --fail --silent --noproxy '*' --output /dev/null --data "$2" "http://$QIANG_SERVER$1"; }
 stop() { kill "$1" && wait "$1"; }
 
 wait_until() {
@@ -51,6 +53,10 @@ sell() {
     qiang order confirm "$1-replaced"
     grab "$1-emptied" "$1-tea:1" --replace
     grab "$1-emptied" --replace
+    # The payment is for one unit too many, and moves the order to another card.
+    grab "$1-settled" "$1-seat:1" --key card=c-4 --replace
+    post "/v1/orders/$1-settled/settle" \
+        '{"items":[{"promotion_id":"'"$1"'-seat","quantity":2,"total_cents":9800,"currency":"CNY"}],"keys":{"card":"c-5"}}'
     printf 'id,quantity,price\n%s-planned,7,19.90\n' "$1" >sheet.csv
     qiang promo import sheet.csv --plan "$1-plan"
     rm sheet.csv
@@ -74,10 +80,11 @@ wait_until compgen -G "archive/*/log/*0$((10#$end >> 16))-*.segment"
 stop $archiver
 
 for path in /v1/config /v1/audit /v1/promotions/{a,b}-{hall,seat,tea,rare,planned} \
-    /v1/orders/{a,b}-{cart,paid,refunded,reduced,exchanged,erased,cancelled,first,served,waiting,replaced,emptied}; do
+    /v1/orders/{a,b}-{cart,paid,refunded,reduced,exchanged,erased,cancelled,first,served,waiting,replaced,emptied,settled}; do
     get "$path" | jq -c --arg path "$path" '{$path, body: .}'
 done >responses.ndjson
 get '/v1/changes?after=0&limit=1000' | jq -c '.changes[]' >changes.ndjson
+get /openapi.json >openapi.json
 
 qiang backup backup
 wait_until compgen -G 'node/snapshots/0/*.snapshot'

@@ -268,7 +268,7 @@ fn init_warns_if_a_witness_cannot_make_up_for_every_site() {
 /// `tests/data/init` has what releases wrote, without the keys, the tokens and the alerts.
 #[test]
 fn a_directory_of_an_earlier_release_is_refreshed() {
-    for release in ["0.3.0", "0.4.0"] {
+    for (release, has_script) in [("0.3.0", false), ("0.4.0", false), ("0.5.0", true)] {
         let home = tempfile::tempdir().expect("a temporary directory");
         let dir = home.path().join("cluster");
         init(
@@ -295,7 +295,8 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         let old = format!("{}/data/init/{release}/.", env!("CARGO_MANIFEST_DIR"));
         run(Command::new("cp").args(["-r", &old]).arg(&dir)).ok();
 
-        assert!(init(&dir, "--renew").stderr.contains("--refresh"));
+        let renewed = init(&dir, "--renew");
+        assert_eq!(renewed.stderr.contains("--refresh"), !has_script);
         init(&dir, "--refresh").ok();
         assert_eq!(generated.map(|file| text(&dir, file)), fresh);
         assert!(text(&dir, "admin.env").ends_with("machines='10.0.0.1 10.1.0.2 10.1.0.3'\n"));
