@@ -14,8 +14,8 @@ SCHEMAS: Json = json.loads((HERE / "../../server/openapi.json").read_text("utf-8
 RELEASED: dict[str, dict[str, dict[str, str]]] = tomllib.loads((HERE / "released.toml").read_text("utf-8"))
 NOTICE = "@generated from server/openapi.json by clients/generate/main.py. DO NOT EDIT."
 
-CODES: list[str] = SCHEMAS["Problem"]["properties"]["code"]["enum"]
-CHANGE_TYPES: list[str] = SCHEMAS["Change"]["properties"]["type"]["enum"]
+CODES: list[str] = SCHEMAS["Problem"]["properties"]["code"]["x-extensible-enum"]
+CHANGE_TYPES: list[str] = SCHEMAS["Change"]["properties"]["type"]["x-extensible-enum"]
 
 # The fields that no client exposes: those of other routes, and those that a method sets or consumes.
 OMITTED = {

@@ -1,5 +1,6 @@
 // The types that JSDoc comments name. Those of the API are made from openapi.json by
-// `npm run check`, so the console cannot read a member that no answer has.
+// `npm run check`, so the console cannot read a member that no answer has. The console is served
+// by the node that it calls, so its open lists are typed as closed ones.
 
 type Schemas = import("./node_modules/.openapi.js").components["schemas"];
 

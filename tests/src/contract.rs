@@ -155,7 +155,10 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
                 Value::Array(kinds) => kinds.iter().any(|kind| is_a(kind, value)),
                 kind => is_a(kind, value),
             },
-            "enum" => rule.as_array().is_some_and(|values| values.contains(value)),
+            // An open list may grow in later versions, but it must name every value of this one.
+            "enum" | "x-extensible-enum" => {
+                rule.as_array().is_some_and(|values| values.contains(value))
+            }
             "const" => rule == value,
             "minimum" => within(rule, |number, least| number >= least),
             "maximum" => within(rule, |number, most| number <= most),

@@ -62,7 +62,7 @@ fn the_table_has_the_fields_types_and_ranges_of_the_openapi_document() {
 #[test]
 fn the_openapi_document_lists_every_spreadsheet_column() {
     let documented: BTreeSet<String> =
-        serde_json::from_value(schemas()["SheetField"]["enum"].take()).unwrap();
+        serde_json::from_value(schemas()["SheetField"]["x-extensible-enum"].take()).unwrap();
     let names = Field::ALL.iter().map(|field| field.name().to_owned());
     assert_eq!(documented, names.collect());
 }

@@ -13,6 +13,7 @@ mod fast_path;
 mod health;
 mod openapi;
 pub(crate) mod proxies;
+mod released_api;
 mod revocation;
 pub(crate) mod roles;
 mod streams;

@@ -236,7 +236,7 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
     }
     assert_eq!(documented, known);
     let problem = &document["components"]["schemas"]["Problem"];
-    let all: BTreeSet<String> = codes(&problem["properties"]["code"]["enum"])
+    let all: BTreeSet<String> = codes(&problem["properties"]["code"]["x-extensible-enum"])
         .into_iter()
         .collect();
     assert_eq!(all, known.into_iter().map(|(_, code)| code).collect());

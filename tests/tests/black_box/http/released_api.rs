@@ -1,0 +1,389 @@
+//! A client that was generated from a release's OpenAPI document keeps working with the next one.
+//!
+//! Invariant: from each document in `tests/data/releases` to the next, and from the last to
+//! `server/openapi.json`, nothing disappears, and no closed list in a response gains a value. Only
+//! neighbours are compared, so a list may grow once a release has made it open.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+/// The breaks that were released before this test existed. Never add one.
+const RELEASED_BREAKS: [(&str, &[&str]); 3] = [
+    (
+        "0.3.0",
+        &[
+            "AuditEntry.action gains cluster.continued_alone, cluster.primary_changed, \
+             cluster.rejoined, cluster.taken_over, cluster.upgrade_finalized",
+            "Problem.code gains disk_full, promotion_in_use",
+            "SheetProblem.code gains slots_needed",
+            "SheetRow.warnings[] gains overlaps, strict_without_per_order, unread_term",
+        ],
+    ),
+    (
+        "0.4.0",
+        &[
+            "Flow.type gains promotion_planned",
+            "ImportResult.outcome gains ended, past, removed",
+            "Problem.code gains not_held, price_changed, stale_revision",
+            "SheetProblem.code gains doubtful, no_price, pool_discarded, unclear_year",
+            "SheetRow.outcome gains ended, past, removed",
+            "SheetRow.warnings[] gains night_after_end_date, no_price, no_sku, space_in_sku",
+        ],
+    ),
+    // This release opened the list and added seven codes at once. A client that was generated for
+    // 0.4.0 fails on them after its write is stored.
+    ("0.5.0", &["Promotion.warnings[] gains any value"]),
+];
+
+const CLOSED: [&str; 2] = ["enum", "const"];
+const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    Request,
+    Response,
+}
+
+/// A schema, with the name under which a break in it is reported.
+type Named<'a> = (String, &'a Value);
+
+struct Comparison<'a> {
+    old: &'a Value,
+    new: &'a Value,
+    breaks: BTreeSet<String>,
+}
+
+/// What a client of the `old` document cannot rely on in the `new` one.
+fn breaks(old: &Value, new: &Value) -> Vec<String> {
+    let breaks = BTreeSet::new();
+    let mut comparison = Comparison { old, new, breaks };
+    for (path, operations) in members(&old["paths"]) {
+        for (method, operation) in members(operations) {
+            let route = format!("{} {path}", method.to_uppercase());
+            comparison.operation(&route, operation, &new["paths"][path][method]);
+        }
+    }
+    comparison.breaks.into_iter().collect()
+}
+
+impl<'a> Comparison<'a> {
+    /// Records a break if the new document has no `counterpart` for `place`.
+    fn is_gone(&mut self, place: &str, counterpart: &Value) -> bool {
+        if counterpart.is_null() {
+            self.breaks.insert(format!("{place} is gone"));
+        }
+        counterpart.is_null()
+    }
+
+    fn operation(&mut self, route: &str, old: &'a Value, new: &'a Value) {
+        if self.is_gone(route, new) {
+            return;
+        }
+        for parameter in elements(&old["parameters"]) {
+            let parameter = resolved(self.old, parameter);
+            let same = elements(&new["parameters"])
+                .map(|other| resolved(self.new, other))
+                .find(|other| other["name"] == parameter["name"] && other["in"] == parameter["in"])
+                .unwrap_or(&Value::Null);
+            let place = format!("{route}: parameter {}", text(&parameter["name"]));
+            self.content(&place, parameter, same, Direction::Request);
+        }
+        let (old_body, new_body) = (&old["requestBody"], &new["requestBody"]);
+        if !old_body.is_null() {
+            let place = format!("{route}: body");
+            self.message(&place, old_body, new_body, Direction::Request);
+        }
+        for (status, response) in members(&old["responses"]) {
+            let (place, same) = (format!("{route}: {status}"), &new["responses"][status]);
+            self.message(&place, response, same, Direction::Response);
+        }
+    }
+
+    /// Compares a request's body, or a response.
+    fn message(&mut self, place: &str, old: &'a Value, new: &'a Value, direction: Direction) {
+        if self.is_gone(place, new) {
+            return;
+        }
+        let (old, new) = (resolved(self.old, old), resolved(self.new, new));
+        for part in ["content", "headers"] {
+            for (name, content) in members(&old[part]) {
+                let place = format!("{place} {name}");
+                self.content(&place, content, &new[part][name], direction);
+            }
+        }
+    }
+
+    /// Compares a parameter, a header or a media type.
+    fn content(&mut self, place: &str, old: &'a Value, new: &'a Value, direction: Direction) {
+        if self.is_gone(place, new) {
+            return;
+        }
+        let schemas = |holder: &'a Value| {
+            let schemas = ["schema", "x-itemSchema"].map(|key| (place.to_owned(), &holder[key]));
+            Vec::from(schemas)
+        };
+        self.schemas(schemas(old), schemas(new), direction);
+    }
+
+    /// Compares what may stand at one place. The variants of a union count as one schema.
+    fn schemas(&mut self, old: Vec<Named<'a>>, new: Vec<Named<'a>>, direction: Direction) {
+        let (old, new) = (variants(self.old, old), variants(self.new, new));
+        self.lists(&old, &new, direction);
+        let properties = old
+            .iter()
+            .flat_map(|(_, schema)| members(&schema["properties"]));
+        for field in properties.map(|(field, _)| field).collect::<BTreeSet<_>>() {
+            let (suffix, child) = (format!(".{field}"), |of: &'a Value| {
+                &of["properties"][field]
+            });
+            self.children(&old, &new, &suffix, child, direction);
+        }
+        for key in ["items", "additionalProperties"] {
+            self.children(&old, &new, "[]", |of| &of[key], direction);
+        }
+        if direction == Direction::Response {
+            let still_required = values(&new, &["required"]);
+            for named in &old {
+                let required = values(std::slice::from_ref(named), &["required"]);
+                for field in required.difference(&still_required) {
+                    self.breaks
+                        .insert(format!("{}.{field} may be absent", named.0));
+                }
+            }
+        }
+    }
+
+    fn children(
+        &mut self,
+        old: &[Named<'a>],
+        new: &[Named<'a>],
+        suffix: &str,
+        child: impl Fn(&'a Value) -> &'a Value,
+        direction: Direction,
+    ) {
+        let [old, new] = [old, new].map(|parents| {
+            let found = parents
+                .iter()
+                .filter(|(_, parent)| child(parent).is_object());
+            let named = found.map(|(name, parent)| (format!("{name}{suffix}"), child(parent)));
+            named.collect::<Vec<_>>()
+        });
+        let Some((name, _)) = old.last() else { return };
+        if !self.is_gone(name, new.first().map_or(&Value::Null, |(_, schema)| schema)) {
+            self.schemas(old, new, direction);
+        }
+    }
+
+    fn lists(&mut self, old: &[Named], new: &[Named], direction: Direction) {
+        let is_list =
+            |(_, schema): &&Named| CLOSED_OR_OPEN.iter().any(|key| !schema[key].is_null());
+        let Some((name, _)) = old.iter().rfind(is_list) else {
+            return;
+        };
+        let (before, after) = (values(old, &CLOSED_OR_OPEN), values(new, &CLOSED_OR_OPEN));
+        let must_not_grow = direction == Direction::Response && !values(old, &CLOSED).is_empty();
+        let mut report = |verb: &str, values: BTreeSet<String>| {
+            if !values.is_empty() {
+                let values = values.into_iter().collect::<Vec<_>>().join(", ");
+                self.breaks.insert(format!("{name} {verb} {values}"));
+            }
+        };
+        if !after.is_empty() {
+            report("loses", &before - &after);
+        }
+        if must_not_grow && after.is_empty() {
+            report("gains", ["any value".to_owned()].into());
+        } else if must_not_grow {
+            report("gains", &after - &before);
+        }
+    }
+}
+
+/// The schemas with their references resolved, each followed by the variants of its union.
+fn variants<'a>(document: &'a Value, schemas: Vec<Named<'a>>) -> Vec<Named<'a>> {
+    let mut found = Vec::new();
+    for (name, schema) in schemas {
+        let target = schema["$ref"]
+            .as_str()
+            .and_then(|path| path.rsplit('/').next());
+        let (name, schema) = (
+            target.map_or(name, str::to_owned),
+            resolved(document, schema),
+        );
+        let unions = ["anyOf", "oneOf", "allOf", "x-anyOf"].map(|key| &schema[key]);
+        let inner = unions.into_iter().flat_map(elements);
+        let inner = variants(document, inner.map(|inner| (name.clone(), inner)).collect());
+        found.push((name, schema));
+        found.extend(inner);
+    }
+    found
+}
+
+/// The values that the schemas have under these keywords.
+fn values(schemas: &[Named], keywords: &[&str]) -> BTreeSet<String> {
+    let rules = schemas
+        .iter()
+        .flat_map(|(_, schema)| keywords.iter().filter_map(|key| schema.get(key)));
+    let values = rules.flat_map(|rule| {
+        rule.as_array()
+            .map_or(std::slice::from_ref(rule), Vec::as_slice)
+    });
+    values.map(text).collect()
+}
+
+fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    match value["$ref"].as_str() {
+        Some(path) => resolved(document, document.pointer(&path[1..]).expect("a target")),
+        None => value,
+    }
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn elements(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn read(path: &str) -> Value {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path));
+    serde_json::from_str(&text.unwrap_or_else(|error| panic!("{path}: {error}"))).expect("JSON")
+}
+
+fn released(version: &str) -> Value {
+    read(&format!("data/releases/{version}/openapi.json"))
+}
+
+/// The released versions, oldest first.
+fn versions() -> Vec<String> {
+    let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/data/releases"));
+    let folders = folders.expect("a readable folder").flatten();
+    let mut versions: Vec<String> = folders
+        .map(|folder| folder.file_name().display().to_string())
+        .collect();
+    versions.sort_by_key(|version| {
+        let numbers = version
+            .split('.')
+            .map(|number| number.parse().expect("a number"));
+        numbers.collect::<Vec<u32>>()
+    });
+    versions
+}
+
+#[test]
+fn the_document_breaks_no_client_of_the_last_release() {
+    let last = versions().pop().expect("a release");
+    let found = breaks(&released(&last), &read("../server/openapi.json"));
+    assert!(
+        found.is_empty(),
+        "clients of {last} would fail; see \"Change the API\" in CONTRIBUTING.md: {found:#?}"
+    );
+}
+
+#[test]
+fn the_releases_have_exactly_the_recorded_breaks() {
+    for pair in versions().windows(2) {
+        let recorded = RELEASED_BREAKS
+            .iter()
+            .find(|(version, _)| *version == pair[1]);
+        let recorded = recorded.map_or(&[][..], |(_, breaks)| breaks);
+        let found = breaks(&released(&pair[0]), &released(&pair[1]));
+        assert_eq!(found, recorded, "{pair:?}");
+    }
+}
+
+/// The document of 0.5.0 with other values at these JSON pointers. `null` removes a value.
+fn planted(changes: &[(&str, Value)]) -> Value {
+    let mut document = released("0.5.0");
+    for (pointer, value) in changes {
+        let pointer = pointer.replace('#', "/components/schemas/");
+        let (parent, key) = pointer.rsplit_once('/').expect("a pointer");
+        match document.pointer_mut(parent).expect("the parent exists") {
+            Value::Array(all) => drop(all.remove(key.parse().expect("an index"))),
+            Value::Object(all) if value.is_null() => drop(all.remove(key).expect("the member")),
+            parent => parent[key] = value.clone(),
+        }
+    }
+    document
+}
+
+#[test]
+fn each_planted_break_is_found() {
+    let (old, gone) = (released("0.5.0"), Value::Null);
+    for (pointer, value, expected) in [
+        (
+            "/paths/~1v1~1grabs/post",
+            gone.clone(),
+            "POST /v1/grabs is gone",
+        ),
+        (
+            "/paths/~1v1~1grabs/post/responses/409",
+            gone.clone(),
+            "POST /v1/grabs: 409 is gone",
+        ),
+        (
+            "/paths/~1v1~1audit/get/parameters/0",
+            gone.clone(),
+            "GET /v1/audit: parameter promotion_id is gone",
+        ),
+        ("#Grab/properties/pin", gone.clone(), "Grab.pin is gone"),
+        (
+            "#Refund/properties/currency",
+            gone.clone(),
+            "Refund.currency is gone",
+        ),
+        (
+            "#ImportResult/properties/outcome",
+            gone.clone(),
+            "ImportResult.outcome is gone",
+        ),
+        (
+            "#ExpiryHold/required",
+            json!(["until"]),
+            "ExpiryHold.reason may be absent",
+        ),
+        (
+            "#Cancel/properties/reason/enum",
+            json!(["user", "stock"]),
+            "Cancel.reason loses downstream",
+        ),
+        (
+            "#Check/properties/status/enum",
+            json!(["ok", "warning", "failed", "odd"]),
+            "Check.status gains odd",
+        ),
+        (
+            "#Check/properties/status/enum",
+            gone.clone(),
+            "Check.status gains any value",
+        ),
+    ] {
+        assert_eq!(breaks(&old, &planted(&[(pointer, value)])), [expected]);
+    }
+}
+
+#[test]
+fn a_list_may_grow_in_a_request_or_one_release_after_it_was_opened() {
+    let open = |values: Value| {
+        let schema = json!({"type": "string", "x-extensible-enum": values});
+        planted(&[("#ExpiryHold/properties/reason", schema)])
+    };
+    let (closed, opened) = (released("0.5.0"), open(json!(["operator", "outage"])));
+    let grown = open(json!(["operator", "outage", "odd"]));
+    assert_eq!(breaks(&closed, &grown), ["ExpiryHold.reason gains odd"]);
+    assert_eq!(breaks(&closed, &opened), [""; 0]);
+    assert_eq!(breaks(&opened, &grown), [""; 0]);
+    let reasons = json!(["user", "stock", "downstream", "odd"]);
+    let request = planted(&[("#Cancel/properties/reason/enum", reasons)]);
+    assert_eq!(breaks(&closed, &request), [""; 0]);
+}
