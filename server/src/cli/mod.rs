@@ -16,6 +16,7 @@ mod flag_names;
 mod flows;
 mod generate;
 mod grab;
+mod hints;
 mod init;
 mod machine;
 mod node;
@@ -210,7 +211,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let cli = match Cli::try_parse_from(&arguments) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(mut error) => {
+            hints::add_to(&mut error);
             // clap prints help and version to stdout with code 0, and usage errors to stderr with
             // code 2.
             let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);

@@ -152,6 +152,11 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         (&["raft", "transfer-leader", "16", "1"], "16"),
         (&["raft", "remove-node", "meta"], "meta"),
         (&["raft", "move-leaders"], "--dc"),
+        // The tutorial's words lead to their commands.
+        (&["reserve", "A:1"], "`qiang grab --replace`"),
+        (&["order", "settle", "o-1"], "`qiang order confirm`"),
+        (&["order", "rollback", "o-1"], "`qiang order cancel`"),
+        (&["flows", "replay"], "`qiang flows rebuild`"),
         (&["demo", "--nodes", "0"], "--nodes 0"),
     ] {
         let run = qiang(arguments);
