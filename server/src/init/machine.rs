@@ -28,6 +28,12 @@ impl Host {
         format!("{any}:{port}")
     }
 
+    /// Whether this is the host of `address`, which has a port.
+    pub(crate) fn is_in(&self, address: &str) -> bool {
+        let parts = address.rsplit_once(':');
+        parts.is_some_and(|(host, _)| host.parse::<Host>().as_ref() == Ok(self))
+    }
+
     fn is_ipv6(&self) -> bool {
         self.0.contains(':')
     }

@@ -7,6 +7,7 @@
 
 mod generations;
 mod leaders;
+mod node_choice;
 mod nodes;
 mod one_node;
 mod primary;
@@ -46,7 +47,7 @@ pub(crate) enum RaftCommand {
     Status(StatusArgs),
     /// Wait until every node is ready and has caught up, so that one of them can be restarted
     #[command(
-        after_help = "Example:\n  qiang raft wait\n  qiang raft wait --node 5 --timeout 30m\n\n\
+        after_help = "Example:\n  qiang raft wait\n  qiang raft wait --host 10.1.0.3 --timeout 30m\n\n\
         Exit code 6 after the timeout. The message names what is still missing."
     )]
     Wait(readiness::ReadinessArgs),
@@ -60,7 +61,7 @@ pub(crate) enum RaftCommand {
     AddNode(nodes::AddArgs),
     /// Remove a node permanently; it can rejoin only with an empty data directory
     #[command(
-        after_help = "Example:\n  qiang raft remove-node 5\n  qiang raft remove-node 5 --force --yes\n\n\
+        after_help = "Example:\n  qiang raft remove-node --host 10.1.0.1\n  qiang raft remove-node 5 --force --yes\n\n\
         Waits until other nodes have taken over its replicas."
     )]
     RemoveNode(nodes::RemoveArgs),

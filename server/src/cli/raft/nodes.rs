@@ -5,13 +5,16 @@ use qiang_api::reply::cluster_view::{ClusterView, GroupView};
 use qiang_programs::client::Client;
 use qiang_programs::client::url::{url_encode, with_query};
 use qiang_programs::program::Failure;
+use qiang_programs::program::terminal::printable;
 use serde_json::json;
 
+use super::node_choice::NodeChoice;
 use super::redundancy::majority_in_one_dc;
 use super::wait::wait;
 use super::{WaitArgs, done, revision};
 use crate::cli::Session;
 use crate::cli::progress::{Progress, Stage};
+use crate::init::Host;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
@@ -35,8 +38,12 @@ pub(crate) struct AddArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
     /// The node
-    #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
-    node: u64,
+    #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..),
+        required_unless_present = "host")]
+    node: Option<u64>,
+    /// Instead of an id: the IP address or name of the node's machine
+    #[arg(long, value_name = "HOST", conflicts_with = "node")]
+    host: Option<Host>,
     /// Remove it even if groups would lose their quorum
     #[arg(long)]
     force: bool,
@@ -121,7 +128,8 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
         prompt,
         out,
     } = session;
-    let node = args.node;
+    let choice = NodeChoice::of(args.node, args.host.as_ref());
+    let node = id_of(&choice.expect("clap requires an id or a host"), client).await?;
     let client = &observer_of_removal(node, client).await?;
     let before = client.cluster(false).await?;
     prompt.confirm(&removal_question(&before, node))?;
@@ -144,10 +152,29 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
     done(out, revision, &message)
 }
 
+/// An id is not looked up, because the cluster itself explains an unknown or removed one.
+async fn id_of(choice: &NodeChoice, client: &Client) -> Result<u64, Failure> {
+    let host = match choice {
+        NodeChoice::Id(id) => return Ok(*id),
+        NodeChoice::Host(host) => host,
+    };
+    let view = client.cluster(false).await?;
+    let node = choice.find(&view).map_err(Failure::Usage)?;
+    node.map(|node| node.id).ok_or_else(|| {
+        Failure::Refused(format!(
+            "the cluster has no node on {host}, so nothing was removed. `qiang status` lists the nodes"
+        ))
+    })
+}
+
 /// The confirmation prompt for removing a node, including the risks of the removal.
 pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
+    let facts = view.node(node).map_or_else(String::new, |it| {
+        let (address, dc, state) = (&it.http_address, &it.dc, &it.state);
+        printable(&format!(" ({address} in data centre {dc}, {state})"))
+    });
     let question = format!(
-        "Remove node {node} from the cluster? It can rejoin only with an empty data directory."
+        "Remove node {node}{facts} from the cluster? It can rejoin only with an empty data directory."
     );
     let diverged = is_diverged(view, node).then(|| {
         "It has acknowledged writes that the cluster lacks: keep a copy of its data.".to_owned()

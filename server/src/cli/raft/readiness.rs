@@ -1,7 +1,7 @@
 //! `qiang raft wait`: waits until it is safe to restart the next node.
 //!
-//! Invariant: without `--node`, it looks at all members of the cluster, whichever nodes `--server`
-//! names.
+//! Invariant: without `--node` or `--host`, it looks at all members of the cluster, whichever nodes
+//! `--server` names.
 
 use std::time::Duration;
 
@@ -13,7 +13,9 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 use tokio::time::{sleep, timeout};
 
+use super::node_choice::NodeChoice;
 use crate::cli::Session;
+use crate::init::Host;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -28,11 +30,14 @@ pub(crate) struct ReadinessArgs {
     /// Wait only until this node has joined and caught up, even if others are down
     #[arg(long, value_name = "ID", conflicts_with = "nodes")]
     node: Option<u64>,
+    /// The same as --node, for the node on this machine: its IP address or name
+    #[arg(long, value_name = "HOST", conflicts_with_all = ["nodes", "node"])]
+    host: Option<Host>,
 }
 
 pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(), Failure> {
-    if let Some(id) = args.node {
-        return super::one_node::wait(id, args.timeout, session).await;
+    if let Some(node) = NodeChoice::of(args.node, args.host.as_ref()) {
+        return super::one_node::wait(&node, args.timeout, session).await;
     }
     let Session { client, out, .. } = session;
     let seconds = args.timeout;

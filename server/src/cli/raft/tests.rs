@@ -4,6 +4,7 @@ use clap::Parser;
 use qiang_api::reply::cluster_view::ClusterView;
 use serde_json::{Value, json};
 
+use super::node_choice::NodeChoice;
 use super::{RaftCommand, leaders, listed, nodes, recovery, redundancy, status, upgrade};
 use crate::cli::progress::{Progress, Stage};
 use crate::cli::{Cli, TopLevelCommand};
@@ -152,6 +153,41 @@ fn one_data_centre_is_a_warning_only_after_a_recovery() {
     assert_eq!(warnings(&cluster), "");
     cluster["incarnation"] = json!(2);
     assert!(warnings(&cluster).contains("data centre a has a majority"));
+}
+
+#[test]
+fn a_removal_shows_the_address_and_the_state_of_its_node() {
+    let mut cluster = cluster();
+    cluster["nodes"][2]["state"] = json!("unreachable");
+    for (id, start) in [
+        (
+            3,
+            "Remove node 3 (127.0.0.1:7402 in data centre b, unreachable) from",
+        ),
+        (
+            4,
+            "Remove node 4 (127.0.0.1:7403 in data centre b, ready) from",
+        ),
+    ] {
+        let question = nodes::removal_question(&view(&cluster), id);
+        assert!(question.starts_with(start), "{question}");
+    }
+}
+
+#[test]
+fn a_host_names_only_a_node_that_is_alone_there() {
+    let mut cluster = cluster();
+    cluster["nodes"][0]["peer_address"] = json!("10.0.0.11:7500");
+    cluster["nodes"][1]["peer_address"] = json!("[fd00::1]:7500");
+    let view = view(&cluster);
+    let id_on = |host: &str| {
+        let choice = NodeChoice::Host(host.parse().expect("a host"));
+        choice.find(&view).map(|node| node.map(|node| node.id))
+    };
+    assert_eq!(id_on("10.0.0.11"), Ok(Some(1)));
+    assert_eq!(id_on("FD00:0::1"), Ok(Some(2)));
+    assert_eq!(id_on("10.0.0.1"), Ok(None));
+    assert!(id_on("127.0.0.1").is_err_and(|why| why.contains("by its id")));
 }
 
 #[test]
@@ -470,6 +506,8 @@ fn invalid_numbers_and_missing_flags_are_usage_errors() {
         "qiang raft add-node 5 --dc a",
         "qiang raft add-node 5 --address n:1",
         "qiang raft remove-node x",
+        "qiang raft remove-node",
+        "qiang raft remove-node 4 --host 10.1.0.1",
         "qiang raft transfer-leader meta 1",
         "qiang raft transfer-leader",
         "qiang raft move-leaders",
