@@ -3,7 +3,7 @@
 //! Invariant: they never make a command fail, and they never supply a token.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use qiang_api::tokens::TokenSource;
 use qiang_programs::client::address::ServerAddress;
@@ -33,6 +33,11 @@ fn load() -> Result<EffectiveConfig, NodeConfigError> {
 /// This machine's settings, or the defaults if it has no usable ones.
 pub(super) fn settings() -> NodeConfig {
     load().map(|loaded| loaded.config).unwrap_or_default()
+}
+
+/// The data directory of this machine's service, if it has settings.
+pub(super) fn data_dir() -> Option<PathBuf> {
+    load().ok().map(|loaded| loaded.config.node.data_dir)
 }
 
 /// Creates a client. The settings of the `local` node stand in for absent `servers` and `ca`.

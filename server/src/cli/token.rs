@@ -16,13 +16,14 @@ use serde_json::json;
 
 use super::Session;
 use crate::cli::output::Output;
+use crate::init::INSTALL;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Example:\n  qiang token new shop --role checkout")]
 pub(crate) enum TokenCommand {
     /// Generate a token, and print it and its line for the file of http.tokens
     #[command(after_help = "Example:\n  qiang token new shop --role checkout\n  \
-        qiang token new alice --role support,merchandiser --append-to /etc/qiang/tokens > alice.token\n\n\
+        qiang token new alice --role support,merchandiser --append-to cluster/tokens > alice.token\n\n\
         The token works once its line is in the file of every node, and the nodes are reloaded.")]
     New(NewTokenArgs),
     /// Show the name, the roles and the permissions of the token in --token
@@ -62,8 +63,8 @@ pub(crate) fn new(args: &NewTokenArgs, out: &mut Output) -> Result<(), Failure> 
         return out.json(&new.to_string());
     }
     out.text(&token)?;
-    if args.append_to.is_some() {
-        print_stderr("Copy the file to every node, and reload the nodes.");
+    if let Some(path) = &args.append_to {
+        print_stderr(how_to_install(path));
     } else {
         out.text(&line)?;
         print_stderr(
@@ -72,6 +73,16 @@ pub(crate) fn new(args: &NewTokenArgs, out: &mut Output) -> Result<(), Failure> 
         );
     }
     Ok(())
+}
+
+/// In the directory of `qiang init`, a script installs the token file.
+fn how_to_install(tokens: &Path) -> String {
+    let script = tokens.with_file_name(INSTALL);
+    if script.exists() {
+        format!("Run `{}`.", script.display())
+    } else {
+        "Copy the file to every node, and reload the nodes.".to_owned()
+    }
 }
 
 fn append(path: &Path, line: &str) -> io::Result<()> {

@@ -173,7 +173,7 @@ pub(super) async fn run(
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
          Promotions: {}. Held orders: {}, of which {} are overdue. Expiry is held for a while after the start\n\
-         {next_step}: {}",
+         {next_step}{}",
         options.data_dir.display(),
         options.node_id,
         point.cluster_id,
@@ -183,7 +183,7 @@ pub(super) async fn run(
         point.promotions,
         point.held_orders,
         point.overdue_orders,
-        node.serve_command(options.node_id),
+        node.how_to_start(options.node_id),
     ))
 }
 

@@ -22,12 +22,12 @@ pub(crate) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Re
         return out.json(&restored_json(&restored, &options).to_string());
     }
     out.text(&format!(
-        "{} is node {} of the new cluster {}, as it was in the {}\nStart it: {}",
+        "{} is node {} of the new cluster {}, as it was in the {}\nStart it{}",
         options.data_dir.display(),
         options.node_id,
         restored.cluster_id,
         describe_backup(restored.header()),
-        node.serve_command(options.node_id),
+        node.how_to_start(options.node_id),
     ))
 }
 

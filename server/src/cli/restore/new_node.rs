@@ -118,12 +118,32 @@ impl NewNodeArgs {
         })
     }
 
-    /// The command that starts the restored node. Without its settings file, the node would have no
+    /// How to start the restored node: the end of a sentence that begins with "Start it".
+    ///
+    /// A restore usually runs as root. A node that ran as root would create files that its service
+    /// cannot open, so this machine's own node is started by the service.
+    pub(crate) fn how_to_start(&self, node_id: u64) -> String {
+        const START: &str = "systemctl start qiang";
+        let is_this_machines = !self.is_copy() && self.node_id.is_none();
+        match machine::data_dir().filter(|_| is_this_machines) {
+            Some(dir) if is_same_directory(&dir, &self.data_dir) => format!(": {START}"),
+            Some(dir) => format!(
+                ", once its files have replaced those in {}: {START}",
+                dir.display()
+            ),
+            None => format!(
+                " as the owner of that directory: {}",
+                self.serve_command(node_id)
+            ),
+        }
+    }
+
+    /// The command that runs the restored node. Without its settings file, the node would have no
     /// tokens, and no peers at which to look for the old cluster. Flags override that file, so the
     /// command has none for the addresses and the data centre.
     ///
     /// A copy must not have production's addresses, peers and tokens, so it gets no settings file.
-    pub(crate) fn serve_command(&self, node_id: u64) -> String {
+    fn serve_command(&self, node_id: u64) -> String {
         let own = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
         if !self.is_copy() {
             return format!("qiang serve --config /etc/qiang/node.toml {own}");
@@ -136,4 +156,8 @@ impl NewNodeArgs {
         }
         words.join(" ")
     }
+}
+
+fn is_same_directory(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }
