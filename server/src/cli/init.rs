@@ -6,6 +6,7 @@ use clap::{ArgGroup, Args};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::print_stderr;
 use qiang_programs::sink::DatabaseUrl;
+use qiang_raft::WITNESS_DC;
 use serde_json::json;
 
 use super::output::Output;
@@ -19,9 +20,9 @@ const OTHER_CHANGES: [&str; 4] = ["add_node", "remove_node", "renew", "refresh"]
     group(ArgGroup::new("change").required(true).multiple(true)
         .args(["node", "archiver", "sink", "add_node", "remove_node", "renew", "refresh"])),
     after_help = "Example:\n  qiang init cluster --node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1 --node b=10.1.0.2\n  \
-    qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1 --archiver 10.1.0.1\n  \
+    qiang init cluster --node a=10.0.0.1 --node b=10.1.0.1 --node witness=10.2.0.1\n  \
     qiang init cluster --add-node b=10.1.0.3 --copy-settings\n  qiang init cluster --remove-node 10.1.0.1\n  \
-    qiang init cluster --archiver 10.0.0.2\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
+    qiang init cluster --archiver 10.0.0.1\n  qiang init cluster --renew\n  qiang init cluster --refresh\n\n\
     Offline. The directory gets one folder for each machine, and the script install.sh, which installs them. \
     A change keeps the old files in the folder `replaced`. Keep the directory secret: it holds the key of the \
     certificate authority, and the admin token."
@@ -35,8 +36,8 @@ pub(crate) struct InitArgs {
     /// centre of a third site is `witness`
     #[arg(long, value_name = "DC=HOST", group = "action")]
     node: Vec<Machine>,
-    /// The machine that runs the archiver and the sink; defaults to that of the last node. Without
-    /// --node, move them there
+    /// The machine that runs the archiver and the sink; defaults to that of the last node that is
+    /// not a witness. Without --node, move them there
     #[arg(long, value_name = "HOST", conflicts_with_all = OTHER_CHANGES)]
     archiver: Option<Host>,
     /// Also write the settings of a sink that copies the orders to this database, or of a sink for
@@ -81,7 +82,10 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
         None => "",
     };
     if let Some(last) = args.node.last() {
-        let readers = args.archiver.as_ref().unwrap_or(&last.host);
+        // A witness cannot restore an archive.
+        let default = args.node.iter().rfind(|node| node.dc != WITNESS_DC);
+        let default = &default.unwrap_or(last).host;
+        let readers = args.archiver.as_ref().unwrap_or(default);
         let written = init::create(dir, &args.node, readers, args.sink.as_deref())?;
         let next = format!("{complete_sink}Run `{with_package}` to start the cluster.");
         return Ok((written, next));
@@ -98,7 +102,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     }
     if let Some(host) = &args.remove_node {
         let next = format!(
-            "If `qiang status` still lists the node, run `qiang raft remove-node`. Then run `{install}`."
+            "If `qiang status` still lists the node, run `qiang raft remove-node --host {host}`. Then run `{install}`."
         );
         return Ok((init::remove_node(dir, host)?, next));
     }

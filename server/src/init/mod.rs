@@ -102,7 +102,7 @@ pub(crate) fn create(
     prometheus::add_readers(&mut files, readers, database.is_some());
     add_files_of_this_version(&mut files);
     let absolute = std::path::absolute(dir).map_err(|error| unwritable(dir, &error))?;
-    files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes));
+    files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes, readers));
     files.write(dir)
 }
 
@@ -133,10 +133,11 @@ fn changed_lists(
 ) -> Result<NewFiles, Failure> {
     let mut files = NewFiles::default();
     if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
-        files.add(
-            ADMIN_SETTINGS,
-            settings::with_machines(&change(&text), nodes),
-        );
+        let mut text = settings::with_machines(&change(&text), nodes);
+        if let [home] = &readers::homes(dir)?[..] {
+            text = settings::with_archiver(&text, home);
+        }
+        files.add(ADMIN_SETTINGS, text);
     }
     for folder in subfolders(dir)? {
         for file in ["node.toml", ARCHIVER_SETTINGS, SINK_SETTINGS] {

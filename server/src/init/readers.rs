@@ -14,7 +14,9 @@ use super::files::{NewFiles, read};
 use super::folders::{read_machines, subfolders};
 use super::machine::Host;
 use super::settings::{self, ARCHIVER_METRICS_PORT, SINK_METRICS_PORT};
-use super::{AUTHORITY_CERTIFICATE, TOKENS, add_token, check_folder_name, prometheus};
+use super::{
+    ADMIN_SETTINGS, AUTHORITY_CERTIFICATE, TOKENS, add_token, check_folder_name, prometheus,
+};
 
 pub(super) const ARCHIVER_SETTINGS: &str = "archive.env";
 pub(super) const SINK_SETTINGS: &str = "sink.env";
@@ -89,6 +91,9 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     let mut targets = NewFiles::default();
     prometheus::convert(&mut targets, dir, &from)?;
     prometheus::add_readers(&mut targets, to, has_sink(dir, to));
+    if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
+        targets.add(ADMIN_SETTINGS, settings::with_archiver(&text, to));
+    }
     used.insert(AUTHORITY_CERTIFICATE.to_owned());
     if let Ok(node) = read(&dir.join(old("node.toml"))) {
         used.retain(|name| !files_named_in(&node).any(|needed| needed == name));

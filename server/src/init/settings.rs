@@ -161,6 +161,19 @@ pub(super) fn with_machines(text: &str, nodes: &[Machine]) -> String {
     lines.join("\n") + "\n"
 }
 
+/// Sets the variable `archiver` in `admin.env`, to the host of the archiver and the sink. The
+/// manual's commands use it.
+pub(super) fn with_archiver(text: &str, host: &Host) -> String {
+    let archiver = format!("archiver={}", quoted(&host.to_string()));
+    let others = text.lines().filter(|line| !line.starts_with("archiver="));
+    let (machines, mut lines): (Vec<&str>, Vec<&str>) =
+        others.partition(|line| line.starts_with("machines="));
+    // `with_machines` puts its line last, so this order leaves the file unchanged by either.
+    lines.push(&archiver);
+    lines.extend(machines);
+    lines.join("\n") + "\n"
+}
+
 /// `archive.env`, for an archiver on `host`.
 pub(super) fn archiver(host: &Host, nodes: &[Machine]) -> String {
     format!(
@@ -201,7 +214,7 @@ fn connection(nodes: &[Machine], token_file: &str) -> String {
 }
 
 /// `admin.env`, which connects the command line in a shell. `dir` is an absolute path.
-pub(super) fn admin(dir: &Path, nodes: &[Machine]) -> String {
+pub(super) fn admin(dir: &Path, nodes: &[Machine], archiver: &Host) -> String {
     let file = |name| quoted(&dir.join(name).to_string_lossy());
     let connection = format!(
         "export QIANG_SERVER={}\nexport QIANG_TOKEN=@{}\nexport QIANG_CA={}\n",
@@ -209,7 +222,7 @@ pub(super) fn admin(dir: &Path, nodes: &[Machine]) -> String {
         file("admin.token"),
         file("authority.pem"),
     );
-    with_machines(&connection, nodes)
+    with_machines(&with_archiver(&connection, archiver), nodes)
 }
 
 fn servers(nodes: &[Machine]) -> String {

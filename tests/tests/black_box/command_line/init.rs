@@ -77,7 +77,10 @@ fn every_machine_s_folder_follows_the_list_of_tokens() {
     let list = dir.join("tokens");
     run(Command::new("sed").args(["-i", "/^shop /d"]).arg(&list)).ok();
     let new = "token new li.lei --role support --append-to".split(' ');
-    run(Command::new(binary()).args(new).arg(&list)).ok();
+    let issued = run(Command::new(binary()).args(new).arg(&list));
+    issued.ok();
+    let advice = format!("Run `{}`.\n", dir.join("install.sh").display());
+    assert_eq!(issued.stderr, advice);
     for host in ["one", "two", "three"] {
         let tokens = fs::read_to_string(dir.join(host).join("tokens")).expect("its tokens");
         let names = tokens.lines().filter_map(|line| line.split(' ').next());
@@ -173,6 +176,7 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
     let names = ["archive.token", "sink.token", "db.password", "sink.env"];
     let files = |host: &str| names.map(|name| text(&dir, &format!("{host}/{name}")));
     let before = files("10.1.0.1");
+    assert!(text(&dir, "admin.env").contains("\narchiver='10.1.0.1'\n"));
 
     init(&dir, "--archiver 10.0.0.2").ok();
     assert_eq!(files("10.0.0.2"), before);
@@ -189,6 +193,7 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
     init(&dir, "--archiver fd00::9").ok();
     assert_eq!(naming(&dir, "10.0.0.2"), "");
     assert!(!dir.join("10.0.0.2").exists());
+    assert!(text(&dir, "admin.env").contains("\narchiver='fd00::9'\n"));
     assert_eq!(files("fd00::9")[..3], before[..3]);
     assert_eq!(
         text(&dir, "fd00::9/authority.pem"),
@@ -260,9 +265,19 @@ fn init_warns_if_a_witness_cannot_make_up_for_every_site() {
         let warning = done.stderr.split_once("the loss of data centre ");
         assert_eq!(warning.map(|(_, rest)| &rest[..1]), weak_site, "{done}");
     }
+}
+
+#[test]
+fn the_archiver_is_on_a_witness_only_on_request() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let dir = home.path().join("cluster");
+    let created = init(&dir, "--node a=one --node b=two --node witness=three");
+    assert!(!created.stderr.contains("warning"), "{created}");
+    assert!(dir.join("two/archive.env").exists());
     let advice = "a witness cannot restore";
+    assert!(init(&dir, "--archiver three").stderr.contains(advice));
     assert!(init(&dir, "--refresh").stderr.contains(advice));
-    assert!(!init(&dir, "--archiver four").stderr.contains(advice));
+    assert!(!init(&dir, "--archiver one").stderr.contains(advice));
 }
 
 /// `tests/data/init` has what releases wrote, without the keys, the tokens and the alerts.
@@ -299,7 +314,8 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         assert_eq!(renewed.stderr.contains("--refresh"), !has_script);
         init(&dir, "--refresh").ok();
         assert_eq!(generated.map(|file| text(&dir, file)), fresh);
-        assert!(text(&dir, "admin.env").ends_with("machines='10.0.0.1 10.1.0.2 10.1.0.3'\n"));
+        let variables = "archiver='10.1.0.2'\nmachines='10.0.0.1 10.1.0.2 10.1.0.3'\n";
+        assert!(text(&dir, "admin.env").ends_with(variables));
         run(Command::new(dir.join("install.sh")).arg("--help")).ok();
         run(Command::new("grep")
             .args(["-r", "old alerts"])
