@@ -271,8 +271,15 @@ run_nightly() {
                 ;;
             site) check site test_site ;;
             containers) check containers test_containers ;;
-            systemd) check systemd test_systemd ;;
-            incidents) check incidents test_incidents ;;
+            systemd)
+                check systemd test_systemd production
+                check systemd-three-zones test_systemd three_zones
+                ;;
+            incidents)
+                check incidents test_incidents production primary lost_uplink
+                check incidents-three-zones test_incidents three_zones no_primary two_dead_zones \
+                    'tokens; cdn; recovery; recover_orders; reinstallation'
+                ;;
             time-lapse) check time-lapse test_time_lapse ;;
         esac
     done
@@ -318,24 +325,26 @@ test_containers() {
     deploy/check containers "$CARGO_TARGET_DIR/debug/qiang"
 }
 
-# Runs the manual's runbooks on machines with a real systemd, starting from the previous release.
+# Usage: test_systemd LAYOUT. Runs the manual's runbooks on machines with a real systemd, starting from the previous release.
 test_systemd() {
     local commit old
     build_binary
     commit=$(git rev-parse --verify "$(previous_release)^{commit}")
     old=$CARGO_TARGET_DIR/commits/$commit/qiang
     [[ -f $old ]] || build_commit "$commit" "$old"
-    tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit"
+    tests/machines/systemd.sh "$CARGO_TARGET_DIR/machines" "$CARGO_TARGET_DIR/debug/qiang" "$old" "$commit" "all_runbooks $1"
 }
 
-# Runs the manual's pages for incidents, each on a new cluster.
+# Usage: test_incidents LAYOUT RUNBOOK... Runs the manual's pages for incidents, each on a new cluster. The arguments name
+# those that only this layout needs.
 test_incidents() {
     local runbook
+    command -v rclone >/dev/null || die "the test of the archive's copy needs rclone"
     run_cargo build --workspace --bin qiang --bin qiang-load
-    for runbook in hold_expiry rehearsal salvage restore_until split_brain primary lost_uplink living_machine dead_archiver dead_site; do
-        on_stand_ins "production; $runbook"
+    for runbook in hold_expiry rehearsal salvage restore_until undo_call_off split_brain same_address same_address_of_the_archiver \
+        living_machine dead_archiver 'dead_site at_same_addresses' 'dead_site at_new_addresses' "${@:2}"; do
+        on_stand_ins "$1; $runbook"
     done
-    on_stand_ins three_zones
     echo "the runbooks work"
 }
 
@@ -354,7 +363,7 @@ on_stand_ins() {
     mkdir -p "$home"
     timeout --foreground --signal KILL 30m env -i unshare --mount-proc --net --pid --kill-child \
         bash -e tests/machines/stand-ins.sh "$1" "$CARGO_TARGET_DIR/debug/qiang" "$PWD" "$home" \
-        '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4 10.2.0.1' || die "the runbook '$1' has failed"
+        '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4 10.2.0.1 10.8.0.1 10.8.0.2' || die "the runbook '$1' has failed"
 }
 
 # Runs the directed schedules and the test of determinism with more seeds than the gate.

@@ -32,8 +32,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install --yes --no-install-recommends chromium-headless-shell iproute2 mariadb-server postgresql \
-            prometheus python3-venv
+          apt-get install --yes --no-install-recommends chromium-headless-shell iproute2 mariadb-server nginx-light \
+            postgresql prometheus python3-venv rclone
       - if: matrix.parts == 'containers'
         uses: azure/setup-helm@v4
       - if: matrix.parts == 'site'

@@ -1,11 +1,12 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2029,SC2329 # Remote commands are expanded here, and `eventually` calls functions.
 # Each function runs pages of the manual on the operator's machine, and checks their result. They continue with the
-# cluster that `production` makes. stand-ins.sh and systemd.sh provide the machines.
+# cluster that `production` or `three_zones` makes, and work in both layouts. stand-ins.sh and systemd.sh provide the machines.
 
 : "${repository:?}"
-machines= # admin.env sets it.
-archiver=10.1.0.2
+machines='' archiver='' # admin.env sets them.
+# What differs between the layouts. `second` is a node that neither leads at first nor runs the archiver.
+second=10.0.0.2 second_id=2 other_ids='2, 3, 4' voters='2 in a, 2 in b'
 orders=()
 
 die() { echo "FAILED: $*" >&2 && exit 1; }
@@ -79,6 +80,38 @@ production() {
     sell
 }
 
+three_zones() {
+    local init older=
+    second=10.2.0.1 second_id=3 other_ids='2, 3' voters='1 in a, 1 in b, 1 in witness'
+    init=$(sed -n 's/^    qiang init/qiang init/p' "${repository%/old}/docs/operations/production.md")
+    if [[ $repository == */old ]]; then
+        # Up to 0.5.0, the archiver's default machine is the witness. The page of 0.4.0 also lists the machines.
+        init+=' --archiver 10.1.0.1' older='s/10.0.0.2 10.1.0.1 10.1.0.2/10.1.0.1 10.2.0.1/; s/@10.1.0.2/@10.1.0.1/'
+    fi
+    production "s/^qiang init .*/$init/; $older"
+}
+
+has_witness() { grep -q '^dc = "witness"' cluster/*/node.toml; }
+
+# Usage: hosts_in DC
+hosts_in() { grep -l "^dc = \"$1\"" cluster/*/node.toml | cut -d/ -f2; }
+
+# Usage: all_but MACHINE
+all_but() { xargs -n 1 <<<"$machines" | grep -vxF "$1" | xargs; }
+
+# The cluster has exactly the nodes of the directory, and can lose a site as before.
+is_whole() {
+    local count
+    count=$(wc -w <<<"$machines")
+    prints "ok +nodes +$count of $count ready" qiang check && prints "ok +redundancy +voters: $voters$" qiang check
+}
+
+# Usage: is_refused PATTERN PAGE [NUMBER]. The page is not for this layout, so it fails even if its prompt is confirmed.
+is_refused() {
+    fails page "$2" 's/$/ --yes/' "${3:-}" 2>refusal
+    prints "$1" cat refusal
+}
+
 cannot_found() {
     local m
     fails grep -r ^expect cluster
@@ -102,10 +135,36 @@ destroy() {
 
 is_dead() { ! ssh -o ConnectTimeout=2 "root@$1" true; }
 
-# Usage: scrapes UP ALL. Prometheus has this many targets.
-scrapes() {
-    eventually prints "\"$1\"]" curl -s 'localhost:9090/api/v1/query?query=sum(up)'
-    eventually prints "\"$2\"]" curl -s 'localhost:9090/api/v1/query?query=count(up)'
+# Prometheus scrapes the nodes, the archiver and the sink, and has no other target.
+scrapes_all() {
+    local count=$(($(wc -w <<<"$machines") + 2))
+    eventually prints "\"$count\"]" curl -s 'localhost:9090/api/v1/query?query=sum(up)'
+    eventually prints "\"$count\"]" curl -s 'localhost:9090/api/v1/query?query=count(up)'
+}
+
+# Usage: file_id MACHINE FILE. A file that was copied to another volume has another id.
+file_id() { ssh "root@$1" "stat -c %d:%i /var/lib/qiang/$2"; }
+
+# Usage: sets_aside MACHINE COMMAND... The command keeps that machine's old data, without copying it.
+sets_aside() {
+    local machine=$1 id
+    id=$(file_id "$machine" identity.json)
+    "${@:2}"
+    prints "^$id$" file_id "$machine" 'lost+found/old-*/identity.json'
+}
+
+# Usage: empty_node MACHINE
+empty_node() {
+    sets_aside "$1" page 'membership#Empty a node' "s/10.0.0.1/$1/"
+    qiang health --server "https://$1:7400"
+}
+
+# Usage: replace_machine MACHINE [new_machine | new_machine_with_volume | new_volume]. Only stand-ins.sh has those.
+replace_machine() {
+    destroy "$1"
+    "${2:-new_machine}" "$1"
+    page 'membership#Replace a machine' "s/10.0.0.1/$1/"
+    qiang health --server "https://$1:7400"
 }
 
 # Usage: rotate NAME FILE. Gives a reader a new token, and revokes its old one.
@@ -128,10 +187,10 @@ tokens() {
     eventually prints 'FAILED +reloads +node 1 could not reload the tokens' qiang check
     page 'tokens#Issue a token' >li.token
     prints 'not installed on: 10.0.0.1$' page 'tokens#Install the token file'
-    eventually prints 'FAILED +tokens +the nodes .1. and .2, 3, 4.' qiang check
+    eventually prints "FAILED +tokens +the nodes .1. and .$other_ids." qiang check
     cluster/install.sh --overwrite 10.0.0.1
     rotate archiver archive.token
-    qiang token show --token @li.token --server https://10.1.0.2:7400
+    qiang token show --token @li.token --server "https://$archiver:7400"
     await_archive
     eventually is_healthy
 }
@@ -148,7 +207,7 @@ certificates() {
     # Another node's certificate has the shared name too.
     mkdir own
     cp cluster/10.0.0.1/node.{pem,key} own
-    cp cluster/10.0.0.2/node.{pem,key} cluster/10.0.0.1
+    cp "cluster/$second"/node.{pem,key} cluster/10.0.0.1
     fails cluster/install.sh 10.0.0.1
     cp own/* cluster/10.0.0.1
     is_served 10.0.0.1
@@ -166,7 +225,7 @@ cdn() {
     blocks toml guides/cdn | sed 1d >public.toml
     sed -i '/^\[http]/r public.toml' cluster/*/node.toml
     cluster/install.sh --restart 10.0.0.1
-    eventually prints 'FAILED +settings +.*availability_public: .1. true, .2, 3, 4. false' qiang check
+    eventually prints "FAILED +settings +.*availability_public: .1. true, .$other_ids. false" qiang check
     page 'restart#Restart a cluster without downtime'
     apt install --yes nginx
     blocks nginx guides/cdn >/etc/nginx/conf.d/qiang.conf
@@ -176,7 +235,7 @@ cdn() {
     eventually prints 'X-Cache: HIT' visit_twice "/list?$(printf 'sku_id=%0128d&' {1..99})sku_id=phone"
     eventually prints 'X-Cache: HIT' visit_twice '?promotion_id=unknown'
 
-    direct() { curl -si --cacert authority.pem "https://10.0.0.2:7400/v1/availability$1" "${@:2}"; }
+    direct() { curl -si --cacert authority.pem "https://$second:7400/v1/availability$1" "${@:2}"; }
     guess() { { direct '?promotion_id=secret' && direct '/list?promotion_id=secret'; } | sed -E '/^(date|.*request-id):/d; s/[-0-9]+T[0-9:.]+Z//'; }
     # The node refuses these requests whenever it has lost contact with the leader.
     fresh_guess() { guess >guessed && cat guessed && ! grep -q 'HTTP/1.1 503' guessed; }
@@ -186,27 +245,33 @@ cdn() {
     eventually prints scheduled direct '/list?promotion_id=secret' -H "Authorization: Bearer $(<cluster/shop.token)"
     eventually fresh_guess | diff unknown -
 
-    route() { ssh root@10.0.0.2 "for m in 10.0.0.1 10.1.0.1 10.1.0.2; do ip route $1 blackhole \$m; done"; }
+    route() { ssh "root@$second" "for m in $(all_but "$second"); do ip route $1 blackhole \$m; done"; }
     route add
     eventually prints '"stale":true' direct '/list?sku_id=phone' -H "Authorization: Bearer $(<cluster/shop.token)"
     prints '^HTTP/1.1 503' direct '/list?sku_id=phone'
     sell
     for n in {1..6}; do prints '"buyable":true' visit "/list?sku_id=phone&sku_id=$n"; done
-    prints 'not safe to restart a node: node 2' qiang raft wait --timeout 3
+    prints "not safe to restart a node: node $second_id" qiang raft wait --timeout 3
     route del
     qiang raft wait
 }
 
+# Usage: recovery [COMMAND]. Site a is lost, and returns. The command brings back a second node of that site.
 recovery() {
-    ssh root@10.0.0.1 systemctl stop qiang
-    ssh root@10.0.0.2 systemctl stop qiang
-    eventually prints 'X-Cache: STALE' visit '/list?sku_id=phone'
-    eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
-    sell
-    page 'damaged-disk#Verify the counters'
-    page 'membership#Replace a disk'
-    page 'membership#Replace a disk' s/10.0.0.1/10.0.0.2/
-    qiang raft wait --nodes 4
+    # shellcheck disable=SC2046 # A host is one word.
+    units stop $(hosts_in a)
+    if has_witness; then
+        sell
+        is_refused recovery_refused 'disaster-recovery#Loss of a data centre'
+    else
+        eventually prints 'X-Cache: STALE' visit '/list?sku_id=phone'
+        eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
+        sell
+        page 'damaged-disk#Verify the counters'
+    fi
+    empty_node 10.0.0.1
+    if has_witness; then page 'damaged-disk#Verify the counters'; else "${1:-empty_node}" 10.0.0.2; fi
+    eventually is_whole
 }
 
 # The script runs in the shell of admin.env, with nothing but the package and Python.
@@ -239,63 +304,153 @@ start_restored() {
     page 'restore#Start the nodes'
     eventually prints 'can still win' qiang status
     page 'restore#Take over, and let buyers in' 's/$/ --yes/'
-    fails prints 'can still win' qiang status --server https://10.1.0.2:7400 2>/dev/null
-    eventually prints 'ok +redundancy +voters: 2 in a, 2 in b' qiang check
-    cluster/install.sh --restart 10.1.0.2
+    fails prints 'can still win' qiang status --server "https://$archiver:7400" 2>/dev/null
+    eventually is_whole
+    cluster/install.sh --restart "$archiver"
     sell
 }
 
 # A copy ignores the machine's settings, and a flag overrides them.
 check_identities() {
     local restore='qiang restore /var/lib/qiang-archive --data-dir'
-    prints 'is node 1 of' ssh root@10.1.0.2 "$restore copy --copy"
-    prints 'is node 7 of' ssh root@10.1.0.2 "$restore seven --replace --node-id 7"
+    prints 'is node 1 of' ssh "root@$archiver" "$restore copy --copy"
+    prints 'is node 7 of' ssh "root@$archiver" "$restore seven --replace --node-id 7"
 }
 
 undo_call_off() {
+    local restored
     qiang promo call-off phone --refund --yes
     await_archive
     check_identities
-    page 'restore#Undo a call-off' '' 1 2>undone || die "$(<undone)"
+    page 'restore#Undo a call-off' '' 1 &>undone || die "$(<undone)"
+    prints 'once its files have replaced those in /var/lib/qiang: systemctl start qiang' cat undone
+    restored=$(file_id "$archiver" lost+found/new/identity.json)
     page 'restore#Undo a call-off' "s/[0-9]\{20\}/$(grep -om1 '[0-9]\{20\}' undone)/" 2
     test -e later.ndjson
-    page 'restore#Stop the old cluster'
+    sets_aside "$archiver" page 'restore#Stop the old cluster'
     page 'restore#Undo a call-off' '' 3
+    prints "^$restored$" file_id "$archiver" identity.json
     start_restored
 }
 
-# The machine of node 4, the archiver and the sink dies. Its successor must have the CDN guide's settings too.
-dead_machine() {
-    destroy 10.1.0.2
-    sell
-    page 'membership#Add a node'
-    prints 'not safe to restart a node: node 4' qiang raft wait --nodes 5 --timeout 3
-    prints 'not installed on: 10.1.0.2$' cluster/install.sh
-    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/' 1
-    archiver=10.1.0.3
+# Usage: retire MACHINE STATE. The page removes this node, and no other. 10.1.0.3 has been added.
+retire() {
+    local section='membership#Replace a node at a new address' own="s/10.1.0.1/$1/g"
+    prints "Remove node [0-9] \($1:7400 in data centre b, $2\)" page "$section" "$own" 1 </dev/null
+    page "$section" "$own; s/$/ --yes/" 1
+    prints "has no node on $1" page "$section" "$own; s/$/ --yes/" 1
+    [[ $2 == unreachable ]] || page "$section" "$own" 2
+    page "$section" "$own" 3
+    fails grep -rwF --exclude-dir=replaced "$1" cluster
+}
+
+# The cluster is whole, and the archiver and the SQL sink have a new order.
+all_works() {
     sell
     await_archive
     eventually has_order "${orders[-1]}"
-    scrapes 6 6
+    scrapes_all
+    eventually is_whole
     eventually is_healthy
-    fails grep -rwF --exclude-dir=replaced 10.1.0.2 cluster
+}
+
+# The machine of the archiver and the sink dies. Its successor has a new address, and must have the CDN guide's settings too.
+dead_machine() {
+    local dead=$archiver
+    destroy "$dead"
+    sell
+    page 'membership#Add a node'
+    prints 'not safe to restart a node: node' qiang raft wait --nodes "$(wc -w <<<"$machines")" --timeout 3
+    prints "not installed on: $dead$" cluster/install.sh
+    retire "$dead" unreachable
+    [[ $archiver == 10.1.0.3 ]]
+    all_works
 }
 
 # ---- Incidents: each starts on a new cluster ------------------------------------------------------------------
 
-living_machine() {
-    sink
-    page 'membership#Move the archiver and the sink'
-    ssh root@10.1.0.2 '! systemctl is-active qiang-archive && ! systemctl is-active qiang-sink && ! ls /etc/qiang/{archive,sink}.*'
-    archiver=10.0.0.2
-    page 'membership#Add a node'
-    scrapes 7 7
-    page 'membership#Replace a node' 's/raft remove-node.*/& --yes/; /--archiver/d'
+# The leader's machine dies. Then a node hangs, as on a sick disk, and its machine gets an empty volume.
+same_address() {
+    replace_machine 10.0.0.1 new_machine_with_volume
     sell
-    await_archive
-    eventually has_order "${orders[-1]}"
-    scrapes 6 6
+    ssh "root@$second" 'kill -STOP $(</run/qiang.pid)'
+    sell
+    replace_machine "$second" new_volume
+    eventually is_whole
     eventually is_healthy
+    # Now no commit is possible without the replaced nodes.
+    units stop 10.1.0.1
+    sell
+}
+
+# Runs the manual's copy of the archive, with the folder `remote` as the other site.
+copy_archive() {
+    mkdir -p remote
+    ssh "root@$archiver" "export RCLONE_CONFIG=/dev/null RCLONE_CONFIG_REMOTE_TYPE=alias RCLONE_CONFIG_REMOTE_REMOTE=$PWD/remote
+        $(blocks sh 'operations/backup#Copy an archive to another site')"
+}
+
+# Starts a webhook sink, and a service that appends each id and body to the file `received`.
+webhook() {
+    local secret
+    secret=whsec_$(openssl rand -base64 32)
+    python3 - >received <<'EOF' &
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Service(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["content-length"]))
+        print(self.headers["webhook-id"], body.decode().strip(), flush=True)
+        self.send_response(204)
+        self.end_headers()
+
+HTTPServer(("", 8080), Service).serve_forever()
+EOF
+    page '../guides/sinks#Run as a systemd service' "s|--sink .*|--sink webhook|
+        s|^editor|sed -i 's,^#.*SECRET=,QIANG_WEBHOOK_SECRET=$secret,; /^SINK_FLAGS=/s,=,=http://$(own_address):8080 ,'|"
+}
+
+has_received() { grep -q "order.confirmed.*\"$1\"" received; }
+
+# The archiver's machine is replaced at its address. The archive's copy and the webhook's position must survive.
+same_address_of_the_archiver() {
+    local cursor first copy
+    webhook
+    sell
+    eventually has_received "${orders[-1]}"
+    await_archive
+    copy_archive
+    find remote -type f -exec sha256sum {} + >copied
+    destroy "$archiver"
+    sell
+    cursor=$(tail -n 1 received | grep -oE '[0-9]{20}' | head -n 1)
+    first=$(grep -c '"o-0"' received)
+    page "membership#Keep a webhook's position" "s|^editor|sed -i '/^SINK_FLAGS=/s/\$/ --from $cursor/'|"
+    replace_machine "$archiver"
+    eventually has_received "${orders[-1]}"
+    (($(grep -c '"o-0"' received) == first)) || die "the sink has sent every change again"
+    await_archive
+    copy_archive
+    sha256sum --check --quiet copied
+    for copy in remote/qiang-archive/*; do qiang archive verify "$copy"; done
+    prints 'Promotions: 1' qiang restore "$copy" --data-dir from-copy --copy
+    scrapes_all
+    eventually is_healthy
+}
+
+# The pages run as printed. In three zones, the old machine also has the archiver and the sink.
+living_machine() {
+    local former
+    sink
+    page 'membership#Add a node'
+    scrapes_all
+    retire 10.1.0.1 ready
+    all_works
+    former=$archiver
+    page 'membership#Move the archiver and the sink'
+    ssh "root@$former" '! systemctl is-active qiang-archive && ! systemctl is-active qiang-sink && ! ls /etc/qiang/{archive,sink}.*'
+    [[ $archiver == 10.0.0.1 ]]
+    all_works
 }
 
 dead_archiver() {
@@ -305,42 +460,60 @@ dead_archiver() {
     dead_machine
 }
 
-dead_site() {
-    sink
-    destroy 10.1.0.1 10.1.0.2
-    eventually page 'disaster-recovery#Loss of a data centre' 's/--dc b/--dc a --yes/'
-    sell
-    page 'membership#Replace a data centre' '' 1
-    archiver=10.0.0.2
-    await_archive
-    eventually has_order "${orders[-1]}"
-    page 'membership#Replace a data centre' '' 2
-    scrapes 6 6
-    eventually is_healthy
-
-    # The new site alone must have every order, and admin.env must lead to it.
-    sell
-    destroy 10.0.0.1 10.0.0.2
-    eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
+# Usage: lose_site DC. Sales continue in the other site, after a recovery unless there is a witness.
+lose_site() {
+    # shellcheck disable=SC2046 # A host is one word.
+    destroy $(hosts_in "$1")
+    has_witness || eventually page 'disaster-recovery#Loss of a data centre' "s/--dc b/--dc $(tr ab ba <<<"$1") --yes/"
     sell
 }
 
-# This one makes its own cluster. The leader's zone dies, and sales continue without an operator.
-three_zones() {
-    production "s/^qiang init .*/$(sed -n 's/^    qiang init/qiang init/p' "$repository/docs/operations/production.md")/"
-    archiver=10.1.0.1
-    destroy 10.0.0.1
-    sell
-    await_archive
-    qiang raft remove-node 1 --yes
-    qiang init cluster --remove-node 10.0.0.1
-    page 'membership#Add a node' 's/b=10.1.0.3/a=10.0.0.2/; s/10.1.0.3/10.0.0.2/; s/--node 5/--node 4/'
-    cluster/install.sh
+# Usage: dead_site at_same_addresses | at_new_addresses
+dead_site() {
+    sink
+    lose_site b
+    prints "not installed on: $(hosts_in b | xargs)$" page 'membership#Move the archiver and the sink'
     # shellcheck disable=SC1091
     . cluster/admin.env
-    qiang raft wait --nodes 3
-    destroy 10.1.0.1
-    sell
+    await_archive
+    eventually has_order "${orders[-1]}"
+    "$1"
+    all_works
+    # The new site must have every order, and admin.env must lead to it.
+    lose_site a
+}
+
+at_same_addresses() {
+    local dead
+    for dead in $(hosts_in b); do new_machine "$dead"; done
+    page 'membership#Replace a data centre'
+}
+
+at_new_addresses() {
+    local section='membership#Replace a node at a new address'
+    page 'membership#Add a node'
+    if has_witness; then
+        retire 10.1.0.1 unreachable
+    else
+        prints 'not installed on: 10.1.0.2$' page "$section" '' 3
+        page 'membership#Add a node' s/10.1.0.3/10.1.0.4/
+        page "$section" 's/10.1.0.1/10.1.0.2/g' 3
+    fi
+}
+
+# Only in three zones: the leader's zone and the witness are lost, so the recovery needs force.
+two_dead_zones() {
+    # A forced recovery discards what the survivor lacks.
+    qiang raft wait
+    destroy 10.0.0.1 10.2.0.1
+    eventually prints majority page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
+    eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --force --yes/'
+    page 'disaster-recovery#Forced recovery' 's/$/ --yes/'
+    new_machine 10.0.0.1
+    new_machine 10.2.0.1
+    page 'membership#Replace a data centre'
+    eventually is_whole
+    lose_site b
 }
 
 # Usage: cart ORDER [ITEM]
@@ -374,19 +547,19 @@ has_load() { prints '"state":"held"' qiang order list --state held -o json; }
 salvage() {
     local command status
     cart damaged-order phone:1
-    eventually ssh root@10.0.0.2 'grep -q damaged-order /var/lib/qiang/db/*.log'
+    eventually ssh "root@$second" 'grep -q damaged-order /var/lib/qiang/db/*.log'
     sleep 1 # A node does not detect the loss of its newest writes.
-    units 'kill --signal KILL' 10.0.0.2
-    ssh root@10.0.0.2 'sed -i s/damaged-order/DAMAGED-ORDER/ /var/lib/qiang/db/*.log'
-    fails units start 10.0.0.2
+    units 'kill --signal KILL' "$second"
+    ssh "root@$second" 'sed -i s/damaged-order/DAMAGED-ORDER/ /var/lib/qiang/db/*.log'
+    fails units start "$second"
     for command in export rebuild; do
         status=0
-        ssh root@10.0.0.2 "$(blocks sh 'operations/damaged-disk#Salvage data' | grep "flows $command")" || status=$?
+        ssh "root@$second" "$(blocks sh 'operations/damaged-disk#Salvage data' | grep "flows $command")" || status=$?
         ((status == 5))
     done
-    ssh root@10.0.0.2 grep -c "${orders[-1]}" flows.ndjson
-    ssh root@10.0.0.2 grep -c "${orders[-1]}" states.ndjson
-    page 'membership#Replace a disk' s/10.0.0.1/10.0.0.2/
+    ssh "root@$second" grep -c "${orders[-1]}" flows.ndjson
+    ssh "root@$second" grep -c "${orders[-1]}" states.ndjson
+    replace_machine "$second" new_volume
     sell
 }
 
@@ -401,8 +574,8 @@ restore_until() {
     page 'restore#Choose the point in time' "s/2027[^\"]*/$until/"
     start_restored
     fails qiang promo get mistake
-    units stop 10.1.0.2
-    prints 'started from the snapshot' ssh root@10.1.0.2 "$(blocks sh 'operations/damaged-disk#Replay flows to rebuild the counters')"
+    units stop "$archiver"
+    prints 'started from the snapshot' ssh "root@$archiver" "$(blocks sh 'operations/damaged-disk#Replay flows to rebuild the counters')"
 }
 
 # The old cluster keeps running during a restore, so it wins until the operator reverses the verdict.
@@ -410,17 +583,41 @@ split_brain() {
     page 'backup#Single backup'
     page 'restore#Make a staging copy'
     cart discarded phone:1
-    machines=10.1.0.2 page 'restore#Stop the old cluster'
+    machines=$archiver page 'restore#Stop the old cluster'
     page 'restore#From a single backup'
-    units start 10.1.0.2
-    eventually prints 'has lost to it' qiang health --server https://10.1.0.2:7400
+    units start "$archiver"
+    eventually prints 'has lost to it' qiang health --server "https://$archiver:7400"
     eventually page 'split-brain#Take over' 's/$/ --yes/'
     eventually prints 'has lost to it' qiang health --server https://10.0.0.1:7400
     sell
-    page 'split-brain#What the loser does'
+    empty_losers "$(all_but "$archiver")"
     grep -q discarded lost.ndjson
     sell
     eventually is_healthy
+}
+
+# Usage: empty_losers MACHINES. The page must find exactly these.
+empty_losers() {
+    local section='split-brain#Export and empty the losing nodes'
+    eventually prints "^$1$" page "$section" '' 1
+    sets_aside "${1%% *}" page "$section"
+}
+
+# A witness excludes a primary, so in three zones this page must change nothing.
+no_primary() {
+    is_refused witness primary 1
+    is_refused witness 'primary#The timeout'
+    is_refused primary 'primary#The primary starts without the other data centre'
+    units stop 10.1.0.1
+    sell
+    is_refused recovery_refused 'primary#A lone primary loses a node'
+    units start 10.1.0.1
+    eventually is_whole
+    units stop 10.0.0.1
+    sell
+    is_refused recovery_refused 'primary#The primary fails'
+    units start 10.0.0.1
+    eventually is_whole
 }
 
 primary() {
@@ -472,7 +669,7 @@ lost_uplink() {
     uplink del
     eventually prints 'out of the cluster' qiang health --server https://10.0.0.1:7400
     prints sold.out cart surplus last:1
-    page 'split-brain#What the loser does' 's/ 10.1.0.1"/"/'
+    empty_losers '10.0.0.1 10.0.0.2'
     page primary 's/$/ --yes/' 1
     prints '"confirmed":3,' qiang promo get last -o json
     page 'damaged-disk#Verify the counters'
@@ -512,7 +709,7 @@ upgrade() {
     cp new/* .
     process=$(ssh root@10.0.0.1 systemctl show --property MainPID qiang)
     page 'upgrade#Rolling upgrade' '' 1
-    prints 'not installed on: 10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2' page 'upgrade#Rolling upgrade' '' 2
+    prints "not installed on: $machines" page 'upgrade#Rolling upgrade' '' 2
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
     page 'upgrade#Rolling upgrade' 's/$/ --overwrite/' 2
     page 'production#Start monitoring'
@@ -551,16 +748,18 @@ restore() {
     await_archive
     page 'backup#Verify an archive'
     page 'restore#Stop the old cluster'
-    page 'restore#From an archive'
+    prints 'then start it: systemctl start qiang$' page 'restore#From an archive'
     start_restored
 }
 
 has_order() { prints "^$1$" mariadb -Ne 'SELECT order_id FROM qiang.orders'; }
 
+own_address() { ip -brief -4 address show scope global | awk -F '[ /]+' '{ print $3 }'; }
+
 # The database is on the operator's machine.
 sink() {
     local own
-    own=$(ip -brief -4 address show scope global | awk -F '[ /]+' '{ print $3 }')
+    own=$(own_address)
     apt install --yes mariadb-server
     sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf
     systemctl restart mariadb
@@ -581,7 +780,7 @@ sql() {
     page 'restore#From a single backup'
     start_restored
     page 'restore#Reconcile SQL tables' '' 1
-    eventually prints 'flows were put into lost.ndjson' ssh root@10.1.0.2 journalctl -u qiang-sink
+    eventually prints 'flows were put into lost.ndjson' ssh "root@$archiver" journalctl -u qiang-sink
     page 'restore#Reconcile SQL tables' '' 2
     grep -q '"lost"' lost.ndjson
     eventually has_order "${orders[-1]}"
@@ -598,8 +797,9 @@ reconcile() {
     page 'restore#Reconcile SQL tables' '' 2
 }
 
+# Usage: all_runbooks production | three_zones
 all_runbooks() {
-    repository=$repository/old production
+    repository=$repository/old "$1"
     local step
     for step in upgrade failed_starts tokens certificates cdn sql recovery recover_orders restore undo_call_off reconcile \
         dead_machine reinstallation; do "$step"; done

@@ -4,6 +4,7 @@
 # first process of new mount, network and process namespaces, so that nothing is kept or reached
 # outside. Each machine has its own network, /etc, /usr/bin, /usr/share and /var/lib. ssh, scp, apt and
 # systemd's commands are small stand-ins; the package's scripts, units and binary are the real ones.
+# Machines in 10.8.0.0/24 are spares, which replace dead ones. The others have a volume of their own at /var/lib/qiang.
 commands=$1 binary=$2 repository=$3 home=$4 addresses=$5
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin home repository package_files=$repository/server/package
 mount -t tmpfs -o mode=755 none "$home"
@@ -51,7 +52,7 @@ scp() {
     local target=${*: -1} source=${1#root@}
     if [ "$target" = . ]; then ssh "${source%:*}" "cat ${source#*:}" >"${source##*/}" && return; fi
     target=${target#root@}
-    cp --dereference "${@:1:$#-1}" "$home/${target%:}/root"
+    cp --dereference "${@:1:$#-1}" "$home/${target%:*}/root/${target#*:}"
 }
 
 apt() {
@@ -163,13 +164,51 @@ systemd-run() { (with_variables "${4#*=}" "${@:5}"); }
 export -f make_empty ssh scp apt apt-get install_qiang unit is_running with_variables start_unit stop_unit control systemctl \
     journalctl systemd-run
 
+# Usage: connect MACHINE. An address keeps its MAC address, so that no ARP cache delays a new machine.
+connect() {
+    local mac
+    # shellcheck disable=SC2086 # Each number is an argument.
+    mac=$(printf '02:00:%02x:%02x:%02x:%02x' ${1//./ })
+    ssh "$1" "ip addr flush dev cable; ip addr add $1/8 dev cable; ip link set cable address $mac up; ip link set lo up"
+}
+
+# Usage: attach_volume MACHINE. Like a new ext4 file system, it belongs to root and has the folder lost+found.
+attach_volume() {
+    ssh "$1" 'mkdir -p /var/lib/qiang; mount -t tmpfs -o mode=755,size=20g none /var/lib/qiang; mkdir -m 700 /var/lib/qiang/lost+found'
+}
+
+# Usage: new_machine MACHINE. A spare takes the address of this dead machine.
+new_machine() {
+    local spares=("$home"/10.8.0.*)
+    test -e "$home/$1/dead"
+    mv "$home/$1" "$(mktemp -d "$home/old-XXXX")"
+    mv "${spares[0]}" "$home/$1"
+    connect "$1"
+}
+
+new_machine_with_volume() {
+    new_machine "$1"
+    attach_volume "$1"
+}
+
+# Usage: new_volume MACHINE. This machine is off, and boots with an empty volume.
+new_volume() {
+    rm "$home/$1/dead"
+    ssh "$1" 'umount --lazy /var/lib/qiang'
+    attach_volume "$1"
+    connect "$1"
+    # shellcheck disable=SC2016 # The machine expands it.
+    ssh "$1" 'for unit in $(ls /etc/enabled-units); do systemctl start $unit; done'
+}
+
 for machine in $addresses; do
     mkdir "$home/$machine"
     unshare --mount --net bash -ec "make_empty $machine; echo \$\$ >$home/$machine/pid; exec sleep infinity" &
     until [ -s "$home/$machine/pid" ]; do kill -0 $!; sleep 0.02; done
     ip link add "plug$!" type veth peer name cable netns $!
     ip link set "plug$!" master bridge up
-    ssh "$machine" "ip addr add $machine/8 dev cable; ip link set cable up; ip link set lo up"
+    connect "$machine"
+    [[ $machine == 10.8.0.* ]] || attach_volume "$machine"
 done
 make_empty operator
 cd "$home/operator/root" || exit

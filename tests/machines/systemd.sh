@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `systemd.sh FOLDER QIANG OLD_QIANG OLD_COMMIT [COMMANDS]` runs runbooks.sh on six machines that boot a real systemd, with
+# `systemd.sh FOLDER QIANG OLD_QIANG OLD_COMMIT [COMMANDS]` runs runbooks.sh on seven machines that boot a real systemd, with
 # real ssh and apt. They start with the previous release. FOLDER keeps their Debian system from one run to the next.
 #
 # The machines have no route to any other one, and cannot set the clock or a kernel setting. They end with this script.
@@ -8,7 +8,7 @@ set -euo pipefail
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
 repository=$(realpath "$here/../..")
 operator=10.0.0.9
-addresses=(10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 "$operator")
+addresses=(10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.2.0.1 "$operator")
 
 prepare_once() {
     local stamp
@@ -78,7 +78,7 @@ run_inside() {
     for address in "${addresses[@]}"; do
         ip netns add "$address"
         ip link add "v$address" up master lan type veth peer eth0 netns "$address"
-        ip -n "$address" -batch - <<<"address add $address/15 dev eth0"$'\nlink set eth0 up\nlink set lo up'
+        ip -n "$address" -batch - <<<"address add $address/14 dev eth0"$'\nlink set eth0 up\nlink set lo up'
         boot "$address" &>"/machines/$address.log" &
     done
     for address in "${addresses[@]}"; do
@@ -119,5 +119,5 @@ trap 'find "$cgroup" -depth -type d -exec rmdir {} +' EXIT
 (
     echo $BASHPID >"$cgroup/cgroup.procs"
     exec timeout --foreground --signal KILL 40m unshare --net --mount --pid --ipc --uts --cgroup --kill-child \
-        env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "$here/systemd.sh" "${5:-all_runbooks}"
+        env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin "$here/systemd.sh" "${5:-all_runbooks production}"
 )

@@ -251,7 +251,7 @@ async def main() -> None:
             ("a quiet period", shop.quiet_period),
             ("a week", shop.week),
             ("a holiday without power", shop.holiday),
-            ("a week with a new disk", lambda: shop.week("page 'membership#Replace a disk'")),
+            ("a week with a new disk", lambda: shop.week("page 'membership#Empty a node'")),
             ("a restore", shop.restore),
             ("a week", shop.week),
             ("a quiet period", shop.quiet_period),

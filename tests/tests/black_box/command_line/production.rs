@@ -12,8 +12,9 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 
-/// Functions of `tests/machines/runbooks.sh`. `./dev nightly` runs the others.
-const RUNBOOKS: &str = "production; tokens; cdn; recovery; recover_orders; reinstallation";
+/// Functions of `tests/machines/runbooks.sh`. `./dev nightly` runs the others, and three zones.
+const RUNBOOKS: &str =
+    "production; tokens; cdn; recovery replace_machine; recover_orders; reinstallation";
 
 #[test]
 fn seven_commands_make_a_cluster_on_which_the_runbooks_work() {
@@ -41,7 +42,7 @@ fn seven_commands_make_a_cluster_on_which_the_runbooks_work() {
         .arg(Path::new(ROOT).join("tests/machines/stand-ins.sh"))
         .arg(RUNBOOKS)
         .args([&binary(), Path::new(ROOT), home.path()])
-        .arg("10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3");
+        .arg("10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.8.0.1");
     let set_up = run_within(&mut unshare, Duration::from_mins(10));
     if !set_up.stdout.contains("machines can be made") {
         let why = &set_up.stderr;
