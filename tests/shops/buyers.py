@@ -2,6 +2,7 @@
 
 import re
 from abc import ABC, abstractmethod
+from datetime import datetime
 from decimal import Decimal
 from typing import Any, ClassVar
 
@@ -30,6 +31,8 @@ class Buyer(ABC):
 
     def __init__(self, name: str, url: str) -> None:
         self.name, self.url = name, url
+        # The time by which her last checkout has asked her to pay for sale goods.
+        self.deadline: datetime | None = None
         jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
         self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
 
@@ -38,6 +41,13 @@ class Buyer(ABC):
 
     @abstractmethod
     async def price(self, sku: str) -> int: ...
+
+    @abstractmethod
+    async def has_buy_button(self, sku: str) -> bool: ...
+
+    @abstractmethod
+    def take_new_cart(self) -> None:
+        """She has paid, and shops again with the same account."""
 
     @abstractmethod
     async def choose(self, **units: int) -> None:
@@ -101,6 +111,12 @@ class ShopBuyer(Buyer):
     async def price(self, sku: str) -> int:
         return int((await self._product(sku))["price_cents"])
 
+    async def has_buy_button(self, sku: str) -> bool:
+        return bool((await self._product(sku))["buyable"])
+
+    def take_new_cart(self) -> None:
+        self._key, self._cart = self._key + 1, {}
+
     async def choose(self, **units: int) -> None:
         for sku, quantity in units.items():
             self._cart[sku] = (self._cart.get(sku) or await self._product(sku)) | {"quantity": quantity}
@@ -110,6 +126,7 @@ class ShopBuyer(Buyer):
         async with self.http.put(f"/api/orders/{self._key}", json=lines) as response:
             reply = await response.json()
         refusal = None if response.ok else str(reply["code"])
+        self.deadline = None if refusal else datetime.fromisoformat(reply["pay_by"])
         self._key += refusal == "order_returned"
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
@@ -180,6 +197,12 @@ class OscarBuyer(Buyer):
         page = await self._get(f"/catalogue/{sku}_{product_id(sku)}/")
         return int(Decimal(find(r'<p class="price_color">\D*([\d,.]+)', page).replace(",", "")) * 100)
 
+    async def has_buy_button(self, sku: str) -> bool:
+        return 'id="add_to_basket_form"' in await self._get(f"/catalogue/{sku}_{product_id(sku)}/")
+
+    def take_new_cart(self) -> None:
+        self._cart = {}
+
     async def choose(self, **units: int) -> None:
         is_new, is_edit = not self._cart, units.keys() & self._cart.keys()
         for sku, quantity in units.items():
@@ -196,6 +219,11 @@ class OscarBuyer(Buyer):
 
     async def check_out(self) -> str | None:
         page = await self._get("/checkout/preview/")
+        shown = re.search(r"place your order by ([\d :-]+) UTC", page)
+        self.deadline = datetime.fromisoformat(f"{shown[1]}Z") if shown else None
+        # Oscar has taken nothing into the basket, or finds a line of it unavailable.
+        if "You need to add some items" in page or "no longer available to buy" in page:
+            return "not_on_sale"
         return None if 'value="place_order"' in page else find(r"your sale goods \((\w+)\)", page)
 
     async def pay(self, card: str = "") -> str | None:

@@ -10,6 +10,7 @@ class Network:
     def __init__(self) -> None:
         self.is_down = False
         self.loses_responses = False
+        self.loses_settles = False
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def route_to(self, node: str) -> str:
@@ -33,5 +34,7 @@ class Network:
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             while data := await reader.read(65536):
+                if self.loses_settles and b"settle" in data:
+                    return
                 if not (self.loses_responses and writer in self._writers):
                     writer.write(data)

@@ -68,6 +68,8 @@ async def staged(shop: str, port: int, size: int, config: str | None = None) -> 
         urls, network = [f"http://{node['http']}" for node in nodes], Network()
         qiang = await stack.enter_async_context(AsyncClient(urls, timeout=WITHIN_S))
         command = [f"{EXAMPLES}/{shop}/run", *[f"--qiang={await network.route_to(url)}" for url in urls]]
+        # The shop's own sales must not start during a scenario.
+        command.append("--starts-in=43200")
         stage = Stage(command, BUYERS[shop], port + size, folder, qiang, network)
         stack.push_async_callback(stage.close)
         # Node 1 leads a demo cluster.

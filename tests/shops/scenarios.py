@@ -4,12 +4,15 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 
-from qiang import ApiError, FeedPosition, Limits
+from qiang import ApiError, FeedPosition, Limits, Price
 
-from shop.catalogue import PRODUCTS
+from buyers import Buyer
+from shop.catalogue import CURRENCY, PRODUCTS
+from shop.checkout import SETTLE_MARGIN
 from stage import SALE, Stage, eventually
 
-MUG, CABLE = PRODUCTS["mug"].usual_cents, PRODUCTS["cable"].usual_cents
+MUG, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "cable", "sneakers"))
+MARGIN_MS = SETTLE_MARGIN.seconds * 1000
 # The default timeout of a call of the client library.
 CLIENT_TIMEOUT_S = 10
 # The shortest retention of orders and flows, and how long qiang may take to delete them.
@@ -436,6 +439,122 @@ async def a_refused_checkout_does_not_hide_the_last_unit_from_its_buyer(s: Stage
     await s.pays(await s.reserves(ann), SALE + 3_000, mug=1, cable=2)
 
 
+async def gets_no_sneakers(s: Stage, buyer: Buyer) -> None:
+    """She insists, because a shop could fall back to the usual price after a refusal."""
+    await buyer.choose(sneakers=1)
+    for _ in range(3):
+        assert await buyer.check_out() is not None
+    await s.gets(buyer, 0)
+
+
+async def sell_a_release(s: Stage, price: Price | None) -> None:
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    sale = await s.sale("sneakers", 2, is_shown=False, price=price, limits=Limits(per_pin=1), starts_at=tomorrow)
+    await gets_no_sneakers(s, s.buyer())
+    await s.qiang.merge_promotion(sale, starts_at=None)
+    await s.shows_buy_button("sneakers")
+    await (ann := s.buyer()).choose(sneakers=2)
+    assert [await s.checks_out(ann), await s.checks_out(ann)] == ["pin_limit"] * 2
+    await s.pays(await s.reserves(ann, sneakers=1), SNEAKERS, sneakers=1)
+    ann.take_new_cart()
+    await ann.choose(sneakers=1)
+    assert [await s.checks_out(ann), await s.checks_out(ann)] == ["pin_limit"] * 2
+    await (cai := s.buyer()).choose(sneakers=1)
+    await s.pays(await s.reserves(sneakers=1), SNEAKERS, sneakers=1)
+    await s.shows_buy_button("sneakers", False)
+    for buyer in (cai, s.buyer()):
+        await gets_no_sneakers(s, buyer)
+
+
+@scenario
+async def a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock(s: Stage) -> None:
+    await sell_a_release(s, Price(original_cents=SNEAKERS, promotion_cents=SNEAKERS, currency=CURRENCY))
+
+
+@scenario
+async def a_release_without_a_price_keeps_its_start_its_limit_and_its_stock(s: Stage) -> None:
+    await sell_a_release(s, None)
+
+
+@scenario
+async def a_release_is_not_sold_while_qiang_is_down(s: Stage) -> None:
+    await s.sale("sneakers", 5)
+    await (ann := s.buyer()).choose(sneakers=1)
+    s.network.cut()
+    assert await ann.check_out() == "unavailable"
+    # The new process knows of no sale at all.
+    await s.kill_shop()
+    await s.start_shop()
+    assert not await s.visitor.has_buy_button("sneakers")
+    await gets_no_sneakers(s, s.buyer())
+    s.network.is_down = False
+    await s.shows("sneakers", SALE)
+    await s.pays(await s.reserves(ann), SALE, sneakers=1)
+
+
+@scenario
+async def the_catalogue_has_fallen_below_the_price_of_the_sale(s: Stage) -> None:
+    price = Price(original_cents=MUG + 1_500, promotion_cents=MUG + 500, currency=CURRENCY)
+    sale = await s.sale("mug", 5, is_shown=False, price=price, limits=Limits(per_pin=1))
+    # Once the shop shows this sale, it has also read the earlier one.
+    cables = await s.sale("cable", 5)
+    await s.pays(await s.reserves(mug=2), 2 * MUG, mug=2)
+    # At equal prices, the sale and its limit apply.
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": MUG})
+    await s.qiang.merge_promotion(cables, price={"promotion_cents": 1_500})
+    await s.shows("cable", 1_500)
+    await (bob := s.buyer()).choose(mug=2)
+    assert await s.checks_out(bob) == "pin_limit"
+
+
+async def sleep_until(time: datetime) -> None:
+    await asyncio.sleep((time - datetime.now(UTC)).total_seconds())
+
+
+@scenario
+async def a_buyer_pays_just_before_her_deadline_and_the_job_runs_after_it(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, payment_timeout_ms=MARGIN_MS + 3_000), await s.reserves(mug=1)
+    assert ann.deadline
+    await sleep_until(ann.deadline - timedelta(seconds=2))
+    s.network.loses_settles = True
+    assert await ann.pay() is None
+    # qiang releases an order's units within a second of its `pay_by`.
+    await sleep_until(ann.deadline + timedelta(seconds=1.5))
+    rival = await s.qiang.reserve(order_id=f"{sale}-rival", pin="rival", ip="192.0.2.1", channel="web", items={sale: 1})
+    assert rival.code == "sold_out", rival
+    s.network.loses_settles = False
+    await s.gets(ann, SALE, mug=1)
+
+
+@scenario
+async def a_buyer_whose_payment_page_has_ended_gets_more_time_once(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, payment_timeout_ms=MARGIN_MS), await s.reserves(mug=1)
+    order_id = await s.order_id(sale)
+    await s.reserves(ann)
+    pay_by = (await s.qiang.get_order(order_id)).pay_by
+    assert ann.deadline and pay_by
+    # qiang stores milliseconds.
+    assert datetime.now(UTC) < ann.deadline <= pay_by - SETTLE_MARGIN + timedelta(milliseconds=1)
+    await s.reserves(ann)
+    assert (await s.qiang.get_order(order_id)).pay_by == pay_by
+    await s.pays(ann, SALE, mug=1)
+
+
+@scenario
+async def a_cart_has_more_sale_lines_than_an_order_can_hold(s: Stage) -> None:
+    # Each line counts five times: for its sale, and for four pools. Seven lines exceed the limit of 32.
+    ann = s.buyer()
+    for sku in PRODUCTS:
+        pools = [f"{ann.name}-{sku}-{number}" for number in range(4)]
+        await asyncio.gather(*(s.qiang.create_promotion(pool, quantity=9) for pool in pools))
+        await s.sale(sku, 9, pools=pools)
+    await ann.choose(**dict.fromkeys(PRODUCTS, 1))
+    assert await s.checks_out(ann) == "cart_too_large"
+    await s.reserves(ann, mug=0)
+    await ann.cancel()
+    await s.gets(ann, 0)
+
+
 async def purges(s: Stage, order_id: str) -> None:
     async def check() -> None:
         try:
@@ -508,4 +627,7 @@ QUICK_SCENARIOS = [
     a_late_payment_finds_its_units,
     one_of_two_sales_is_called_off,
     sales_for_the_app_and_in_other_currencies_are_skipped,
+    a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
+    the_catalogue_has_fallen_below_the_price_of_the_sale,
+    a_buyer_pays_just_before_her_deadline_and_the_job_runs_after_it,
 ]

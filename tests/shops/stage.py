@@ -80,12 +80,12 @@ class Stage:
         return self._buyers[-1]
 
     async def sale(self, sku: str, units: int, *, is_shown: bool = True, currency: str = CURRENCY, **terms: Any) -> str:
-        terms = {"sku_ids": [sku], **terms}
+        price = Price(original_cents=PRODUCTS[sku].usual_cents, promotion_cents=SALE, currency=currency)
+        terms = {"sku_ids": [sku], "price": price, **terms}
         sale = f"sale-{len(self._sales)}"
         self._sales.append(sale)
         self._open_sales.append(sale)
-        price = Price(original_cents=PRODUCTS[sku].usual_cents, promotion_cents=SALE, currency=currency)
-        await self.qiang.create_promotion(sale, quantity=units, price=price, **terms)
+        await self.qiang.create_promotion(sale, quantity=units, **terms)
         if is_shown:
             await self.shows(sku, SALE)
         return sale
@@ -93,6 +93,12 @@ class Stage:
     async def shows(self, sku: str, cents: int) -> None:
         async def check() -> None:
             assert (shown := await self.visitor.price(sku)) == cents, f"{sku} costs {shown}, not {cents}"
+
+        await eventually(check)
+
+    async def shows_buy_button(self, sku: str, is_shown: bool = True) -> None:
+        async def check() -> None:
+            assert await self.visitor.has_buy_button(sku) == is_shown, f"the buy button of {sku} is wrong"
 
         await eventually(check)
 
@@ -213,8 +219,10 @@ class Stage:
             assert found == self._expected.get(name, (0, Counter())), f"{name} has {found}"
         for sale in sales:
             own = [(units, cents) for _, _, promotion_id, units, cents in lines if promotion_id == sale]
-            in_shop = (sum(units for units, _ in own), sum(units * cents for units, cents in own))
             promotion = await self.qiang.get_promotion(sale)
+            # qiang counts no money for a sale without a price.
+            money = sum(units * cents for units, cents in own) if promotion.price else 0
+            in_shop = (sum(units for units, _ in own), money)
             revenue = sum(it.paid_cents - it.refunded_cents for it in promotion.revenue or ())
             assert in_shop == (promotion.confirmed, revenue), f"the shop has {in_shop} of {promotion}"
 

@@ -39,8 +39,11 @@ def create_database(stock: int) -> None:
     partner, is_new = apps.get_model("partner.Partner").objects.get_or_create(name="Warehouse")
     if is_new:
         apps.get_model("auth.User").objects.create_superuser("staff", STAFF_EMAIL, STAFF_PASSWORD)
-        goods = apps.get_model("catalogue.ProductClass").objects.create(name="Goods", requires_shipping=False)
         for sku, product in PRODUCTS.items():
+            name = settings.SALE_ONLY_CLASS if product.is_sale_only else "Goods"
+            goods, _ = apps.get_model("catalogue.ProductClass").objects.get_or_create(
+                name=name, requires_shipping=False
+            )
             records = goods.products.create(upc=sku, slug=sku, title=product.title).stockrecords
             records.create(
                 partner=partner, partner_sku=sku, price=Decimal(product.usual_cents) / 100, num_in_stock=stock

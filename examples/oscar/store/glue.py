@@ -1,7 +1,10 @@
 """Connects Oscar to qiang, as docs/guides/checkout.md describes."""
 
 import logging
+import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -14,15 +17,21 @@ from django.shortcuts import redirect
 from django.utils import crypto, timezone
 from oscar.apps.basket.middleware import BasketMiddleware
 from oscar.apps.order.models import Order
-from oscar.apps.partner import prices, strategy
-from qiang import ApiError, Client, Line, QiangError
+from oscar.apps.partner import availability, prices, strategy
+from qiang import ApiError, Client, Granted, Line, QiangError
 
 from .models import SaleOrder
 from .payment import CardPaymentView, keep_only
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
+# The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
+SETTLE_MARGIN = timedelta(seconds=20)
+# The time to pay that a buyer gets at least when she checks out again.
+TIME_TO_PAY_MIN = timedelta(seconds=10)
+
 qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN)
 sales = qiang.sales_view("web")
+background = ThreadPoolExecutor()
 
 
 def cart_of(basket: Any) -> Any:
@@ -33,27 +42,54 @@ def cart_of(basket: Any) -> Any:
 
 def sale_lines(quotes: dict[str, Any], lines: Any) -> list[Line]:
     found = [(line.quantity, *quotes[line.product.upc]) for line in lines if line.product.upc in quotes]
-    return [Line(sale, units, units * cents, CURRENCY) for units, sale, cents in found]
+    return [
+        Line(sale, units, units * cents, CURRENCY) if has_price else Line(sale, units)
+        for units, sale, cents, has_price in found
+    ]
 
 
 def price_of(cents: Any) -> Any:
     return prices.FixedPrice(CURRENCY, Decimal(cents) / 100, tax=Decimal(0))
 
 
-class SalePrices(strategy.Default):
-    def pricing_policy(self, product: Any, stockrecord: Any) -> Any:
+def is_sale_only(product: Any) -> bool:
+    return bool(product.get_product_class().name == settings.SALE_ONLY_CLASS)
+
+
+def quote_of(product: Any, stockrecord: Any) -> list[Any] | None:
+    """The sale through which a product goes into a basket now, in the form of `Cart.quotes`."""
+    usual_cents = int(stockrecord.price * 100)
+    if is_sale_only(product):
+        offer = next((it for it in sales.sales(product.upc) if it.buyable and it.currency in (CURRENCY, None)), None)
+    else:
         offer = sales.best_offer(product.upc, CURRENCY)
-        return price_of(offer.current_price_cents) if offer else super().pricing_policy(product, stockrecord)
+    if not offer:
+        return None
+    cents = offer.price.promotion_cents if offer.price else usual_cents
+    return [offer.promotion_id, cents, bool(offer.price)] if is_sale_only(product) or cents <= usual_cents else None
+
+
+class SalePrices(strategy.Default):
+    def fetch_for_product(self, product: Any, stockrecord: Any = None) -> Any:
+        usual = super().fetch_for_product(product, stockrecord)
+        return self.apply(quote_of(product, usual.stockrecord) if usual.price.exists else None, product, usual)
 
     def fetch_for_line(self, line: Any, stockrecord: Any = None) -> Any:
-        """A line of a basket keeps its sale and its price until qiang refuses them."""
-        cart, sku, usual = cart_of(line.basket), line.product.upc, strategy.Default().fetch_for_line(line)
+        """A line of a basket keeps its sale and its price until qiang refuses them, or the catalogue is cheaper."""
+        cart, product, usual = cart_of(line.basket), line.product, strategy.Default().fetch_for_line(line)
+        quote = cart.quotes.get(product.upc)
+        is_undercut = quote and not is_sale_only(product) and quote[1] > usual.stockrecord.price * 100
         # "Place order" is a POST, and must charge the prices of the preview.
         is_shown = self.request and self.request.method == "GET"
-        if is_shown and sku not in cart.quotes and (offer := sales.best_offer(sku, CURRENCY)):
-            cart.quotes[sku] = [offer.promotion_id, offer.current_price_cents]
+        if is_shown and (not quote or is_undercut) and (new := quote_of(product, usual.stockrecord)) != quote:
+            cart.quotes = {sku: it for sku, it in (cart.quotes | {product.upc: new}).items() if it}
             cart.save(update_fields=["quotes"])
-        return usual._replace(price=price_of(cart.quotes[sku][1])) if sku in cart.quotes else usual
+        return self.apply(cart.quotes.get(product.upc), product, usual)
+
+    def apply(self, quote: list[Any] | None, product: Any, usual: Any) -> Any:
+        if quote:
+            return usual._replace(price=price_of(quote[1]))
+        return usual._replace(availability=availability.Unavailable()) if is_sale_only(product) else usual
 
 
 class Baskets(BasketMiddleware):
@@ -61,6 +97,16 @@ class Baskets(BasketMiddleware):
         """A guest who signs in keeps her order number, her pin and her prices."""
         slave.carts.update(basket=master)
         super().merge_baskets(master, slave)
+
+
+def set_deadline(cart: Any, grant: Granted) -> None:
+    """Leaves the job time to settle. A repeated checkout moves `pay_by` once, if too little time remains."""
+    cart.deadline, earliest = grant.pay_by - SETTLE_MARGIN, timezone.now() + TIME_TO_PAY_MIN
+    if grant.order and cart.deadline < earliest:
+        if not cart.is_extended:
+            qiang.change_order(grant.order_id, pay_by=earliest + SETTLE_MARGIN, timeout=2)
+        cart.deadline, cart.is_extended = earliest, True
+    cart.save(update_fields=["deadline", "is_extended"])
 
 
 class PreviewView(CardPaymentView):
@@ -71,23 +117,29 @@ class PreviewView(CardPaymentView):
         return sale_lines(cart_of(self.request.basket).quotes, self.request.basket.all_lines())
 
     def get(self, request: Any, *args: Any, **kwargs: Any) -> Any:
-        return self.reserve_or_redirect() or super().get(request, *args, **kwargs)
+        if refusal := self.reserve_or_redirect():
+            return refusal
+        if self.items():
+            deadline = cart_of(request.basket).deadline
+            messages.info(request, f"Please place your order by {deadline:%Y-%m-%d %H:%M:%S} UTC.")
+        return super().get(request, *args, **kwargs)
 
     def handle_place_order_submission(self, request: Any) -> Any:
         cart, items = cart_of(request.basket), self.items()
         if cart.reserved != repr(items):
             # A refusal or another tab has changed the prices that this page shows.
             return redirect("checkout:preview")
-        is_late = items and cart.pay_by <= timezone.now()
+        is_late = items and cart.deadline <= timezone.now()
         return (is_late and self.reserve_or_redirect()) or super().handle_place_order_submission(request)
 
     def reserve_or_redirect(self) -> Any:
         basket, items = self.request.basket, self.items()
         try:
             refusal = self.reserve(items)
-        except QiangError:
-            refusal = "unavailable"
-        if not (refusal and items):
+        except QiangError as error:
+            is_too_large = isinstance(error, ApiError) and error.problem.field == "items"
+            refusal = "cart_too_large" if is_too_large else "unavailable"
+        if not refusal:
             basket.carts.filter(pk=cart_of(basket).pk).update(reserved=repr(items))
             return None
         messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
@@ -100,10 +152,15 @@ class PreviewView(CardPaymentView):
         cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
         cart.save(update_fields=["pin", "reserved"])
         connection.close()
-        keys = {"card": number}
-        result = qiang.reserve(order_id=number, pin=cart.pin, ip=ip, channel="web", items=items, keys=keys, timeout=2)
+        order = {"order_id": number, "pin": cart.pin, "ip": ip, "channel": "web", "keys": {"card": number}}
+        if not self.items():
+            # Ordinary goods do not wait for qiang. With this revision, a delay cannot undo a later checkout.
+            background.submit(qiang.reserve, **order, items=[], revision=time.time_ns() // 1000, timeout=2)
+            return None
+        result = qiang.reserve(**order, items=items, timeout=2)
         if result.granted:
-            basket.carts.filter(pk=cart.pk).update(pay_by=result.pay_by)
+            if items:
+                set_deadline(cart, result)
             return None
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:

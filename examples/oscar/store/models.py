@@ -8,11 +8,13 @@ class Cart(models.Model):
 
     basket = models.ForeignKey("basket.Basket", models.CASCADE, related_name="carts")
     pin = models.CharField(max_length=64)
-    # The promotion and the price in cents of each SKU, as they were shown.
+    # For each SKU, as it was shown: the promotion, the price in cents, and whether that price is the promotion's.
     quotes = models.JSONField(default=dict)
-    # The sale lines of the last preview, which qiang has granted, and their deadline.
+    # The sale lines of the last preview, which qiang has granted.
     reserved = models.TextField()
-    pay_by = models.DateTimeField(null=True)
+    # The end of the preview page, which is before qiang's `pay_by`, and whether the shop has moved `pay_by`.
+    deadline = models.DateTimeField(null=True)
+    is_extended = models.BooleanField(default=False)
 
 
 class SaleOrder(models.Model):

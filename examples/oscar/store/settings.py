@@ -49,6 +49,8 @@ def configure(nodes: list[str], database: str) -> None:
         **OSCAR,
         QIANG_NODES=nodes,
         QIANG_TOKEN=os.environ.get("QIANG_TOKEN"),
+        # The product class of the goods that are sold only through a sale.
+        SALE_ONLY_CLASS="Limited release",
         PAYMENTS_FILE=f"{database}.payments",
         DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": database, "OPTIONS": SQLITE}},
         INSTALLED_APPS=["store", *APPS, "sorl.thumbnail"],

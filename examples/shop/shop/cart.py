@@ -4,7 +4,7 @@ Invariant: the browser is not trusted. A usual price is checked here, and a sale
 """
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import qiang
 
@@ -22,6 +22,8 @@ class Line:
     price_cents: int
     # None for goods at the usual price, which qiang never sees.
     promotion_id: str | None
+    # False if the promotion has no price. The catalogue's price then applies, and qiang gets no total.
+    has_sale_price: bool = True
 
 
 def parse_cart(body: object) -> list[Line]:
@@ -45,18 +47,31 @@ def parse_line(line: object) -> Line:
     raise ValueError(f"not a line of a cart: {line}")
 
 
-def is_offered(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> bool:
-    """Whether the line has its product's usual price, or names one of that product's sales."""
+def lacks_sale(line: Line) -> bool:
+    return PRODUCTS[line.sku].is_sale_only and line.promotion_id is None
+
+
+def checked(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> Line | None:
+    """The line as the shop stores it, or None if the shop does not offer it."""
+    product = PRODUCTS[line.sku]
+    has_usual_price = line.price_cents == product.usual_cents
     if line.promotion_id is None:
-        return line.price_cents == PRODUCTS[line.sku].usual_cents
+        return line if has_usual_price and not lacks_sale(line) else None
     # A buyer keeps reserved units after their sale has ended.
-    own = [other.promotion_id for other in reserved if other.sku == line.sku]
-    return line.promotion_id in own + [offer.promotion_id for offer in offers_of(line.sku, view)]
+    has_price = {it.promotion_id: it.has_sale_price for it in reserved if it.sku == line.sku}
+    has_price |= {it.promotion_id: it.price is not None for it in offers_of(product, view)}
+    if line.promotion_id not in has_price:
+        return None
+    if not has_price[line.promotion_id]:
+        return replace(line, has_sale_price=False) if has_usual_price else None
+    return line if product.is_sale_only or line.price_cents <= product.usual_cents else None
 
 
 def sale_lines(cart: list[Line]) -> list[qiang.Line]:
     return [
         qiang.Line(line.promotion_id, line.quantity, line.quantity * line.price_cents, CURRENCY)
+        if line.has_sale_price
+        else qiang.Line(line.promotion_id, line.quantity)
         for line in cart
         if line.promotion_id
     ]

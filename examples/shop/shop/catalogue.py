@@ -10,6 +10,8 @@ class Product:
     sku: str
     title: str
     usual_cents: int
+    # A limited release, which is never sold without a grant. qiang cannot tell the shop this while it is down.
+    is_sale_only: bool = False
 
 
 PRODUCTS = {
@@ -21,5 +23,6 @@ PRODUCTS = {
         Product("lamp", "Desk lamp", 24_900),
         Product("cable", "Charging cable", 2_900),
         Product("mug", "Mug", 4_500),
+        Product("sneakers", "Limited sneakers", 89_900, is_sale_only=True),
     )
 }

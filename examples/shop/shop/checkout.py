@@ -1,4 +1,6 @@
-"""Everything that the shop asks qiang about an order. docs/guides/checkout.md explains it.
+"""Everything that the shop asks qiang about an order.
+
+docs/guides/checkout.md explains the purchase, and docs/guides/checkout-refunds.md what can follow it.
 
 Invariant: a paid unit is shipped only if qiang has sold it, and is refunded otherwise, even if the shop crashes.
 """
@@ -8,18 +10,24 @@ import contextlib
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from weakref import WeakValueDictionary
 
 import qiang
 from qiang import ApiError, AsyncClient, Granted, QiangError, Refusal
 
-from .cart import Line, sale_lines, sale_units
+from .cart import Line, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
 
 # How long a buyer waits for qiang. After a timeout she tries again, with the same order number.
 RESERVE_TIMEOUT_S = 2.0
+# The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
+SETTLE_MARGIN = timedelta(seconds=20)
+# The time to pay that a buyer gets at least when she checks out again.
+TIME_TO_PAY_MIN = timedelta(seconds=10)
+# The time to pay for a cart without sale lines.
+TIME_TO_PAY_ORDINARY = timedelta(minutes=15)
 
 
 @dataclass(frozen=True)
@@ -33,6 +41,7 @@ class Checkout:
     def __init__(self, qiang: AsyncClient, db: Database, provider: Provider) -> None:
         self.qiang, self.db, self.provider = qiang, db, provider
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._releases: set[asyncio.Task[None]] = set()
 
     def lock(self, order_id: str) -> asyncio.Lock:
         """Lets one task at a time call qiang about an order. Refunds do not take this lock."""
@@ -43,17 +52,21 @@ class Checkout:
         async with self.lock(order_id):
             if code := self.db.why_final(order_id):
                 return CartRefusal(code)
-            pay_by = None
             if items := sale_lines(cart):
-                result, held = await self.reserve(order_id, ip, items)
+                try:
+                    result, held = await self.reserve(order_id, ip, items)
+                except ApiError as error:
+                    if error.problem.field != "items":
+                        raise
+                    return CartRefusal("cart_too_large", sale_units(cart))
                 if not result.granted:
                     return CartRefusal(result.code, held)
-                pay_by = result.pay_by
+                deadline = await self.payment_deadline(result)
             else:
-                # Ordinary goods sell without qiang. If this fails, any units that the cart had will expire.
-                with contextlib.suppress(QiangError):
-                    await self.reserve(order_id, ip, [])
-            if lacking := self.db.save_cart(order_id, buyer, cart, pay_by):
+                self._releases.add(task := asyncio.create_task(self.release(order_id, ip)))
+                task.add_done_callback(self._releases.discard)
+                deadline = datetime.now(UTC) + TIME_TO_PAY_ORDINARY
+            if lacking := self.db.save_cart(order_id, buyer, cart, deadline):
                 self.db.cancel(order_id)
                 # Sale units that do not exist must not go to the next buyer.
                 await self.cancel(order_id, "stock", missing=list(sale_units(lacking)))
@@ -73,6 +86,21 @@ class Checkout:
             # A line of this shop has one price, so it gives up the units that it holds at the old one.
             _, held = await self.reserve(order_id, ip, [it for it in items if it.promotion_id != result.promotion_id])
         return result, held
+
+    async def payment_deadline(self, grant: Granted) -> datetime:
+        deadline, earliest = grant.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN
+        # A grant has `order` only if this is not the order's first checkout.
+        if deadline >= earliest or not grant.order:
+            return deadline
+        if not self.db.is_extended(grant.order_id):
+            await self.qiang.change_order(grant.order_id, pay_by=earliest + SETTLE_MARGIN, timeout=RESERVE_TIMEOUT_S)
+            self.db.record_extension(grant.order_id)
+        return earliest
+
+    async def release(self, order_id: str, ip: str) -> None:
+        """Gives up the units of an earlier checkout, in the background. If that fails, they expire."""
+        with contextlib.suppress(QiangError):
+            await self.reserve(order_id, ip, [])
 
     async def cancel(self, order_id: str, reason: str, missing: list[str] | None = None) -> None:
         """Ends an unpaid order early. If that fails, its units expire."""
@@ -127,7 +155,7 @@ class Checkout:
     async def give(self, order_id: str, line: Line, instead_of: str | None) -> str | None:
         """Adds a line to a settled order, or exchanges units of the SKU `instead_of` for it."""
         async with self.lock(order_id):
-            if refusal := self.db.why_not_given(order_id, line, instead_of):
+            if refusal := "not_on_sale" if lacks_sale(line) else self.db.why_not_given(order_id, line, instead_of):
                 return refusal
             if line.promotion_id:
                 await self.resell(order_id)

@@ -7,7 +7,7 @@ import logging
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Literal, TypedDict, cast
 
 import qiang
@@ -15,15 +15,10 @@ import qiang
 from .cart import Line, sale_lines, sale_units
 from .catalogue import PRODUCTS
 
-# The time to pay if qiang gives no deadline, or holds expiry.
-PAY_WITHIN = timedelta(minutes=15)
-# If qiang still grants an order this long after its deadline, it holds expiry.
-EXPIRES_WITHIN = timedelta(seconds=5)
-
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 CREATE TABLE IF NOT EXISTS stock (sku TEXT PRIMARY KEY, units INTEGER NOT NULL CHECK (units >= 0));
-CREATE TABLE IF NOT EXISTS carts (order_id TEXT PRIMARY KEY, pin TEXT NOT NULL);
+CREATE TABLE IF NOT EXISTS carts (order_id TEXT PRIMARY KEY, pin TEXT NOT NULL, is_extended INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS orders (
     order_id TEXT PRIMARY KEY,
     buyer TEXT NOT NULL,
@@ -32,6 +27,7 @@ CREATE TABLE IF NOT EXISTS orders (
     card TEXT,
     total_cents INTEGER NOT NULL,
     refunded_cents INTEGER NOT NULL DEFAULT 0,
+    -- The end of the payment page, which is before qiang's `pay_by`.
     pay_by TEXT NOT NULL,
     reason TEXT
 );
@@ -43,6 +39,7 @@ CREATE TABLE IF NOT EXISTS lines (
     quantity INTEGER NOT NULL,
     price_cents INTEGER NOT NULL,
     promotion_id TEXT,
+    has_sale_price INTEGER NOT NULL,
     -- The provider's reference of the payment.
     charge TEXT NOT NULL,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
@@ -96,17 +93,28 @@ class Database:
 
     def cart(self, order_id: str) -> list[Line]:
         """The lines that the buyer pays for."""
-        return [Line(it["sku"], it["quantity"], it["price_cents"], it["promotion_id"]) for it in self._lines(order_id)]
+        return [
+            Line(it["sku"], it["quantity"], it["price_cents"], it["promotion_id"], bool(it["has_sale_price"]))
+            for it in self._lines(order_id)
+        ]
 
     # Until the payment
 
     def open_cart(self, order_id: str, pin: str) -> None:
         """A cart keeps its first pin."""
         with self._sql:
-            self._sql.execute("INSERT OR IGNORE INTO carts VALUES (?, ?)", (order_id, pin))
+            self._sql.execute("INSERT OR IGNORE INTO carts VALUES (?, ?, FALSE)", (order_id, pin))
 
     def pin(self, order_id: str) -> str:
         return str(self._sql.execute("SELECT pin FROM carts WHERE order_id = ?", (order_id,)).fetchone()[0])
+
+    def is_extended(self, order_id: str) -> bool:
+        """Whether the shop has moved the order's `pay_by`."""
+        return bool(self._sql.execute("SELECT is_extended FROM carts WHERE order_id = ?", (order_id,)).fetchone()[0])
+
+    def record_extension(self, order_id: str) -> None:
+        with self._sql:
+            self._sql.execute("UPDATE carts SET is_extended = TRUE WHERE order_id = ?", (order_id,))
 
     def why_final(self, order_id: str) -> str | None:
         """The reason why the order's cart can no longer change, or None."""
@@ -115,8 +123,8 @@ class Database:
             return "order_confirmed"
         return "order_returned" if order and order["reason"] == "user" else None
 
-    def save_cart(self, order_id: str, buyer: str, cart: list[Line], pay_by: datetime | None) -> list[Line]:
-        """Returns the lines that the warehouse lacks, and then changes nothing. `pay_by` comes from qiang."""
+    def save_cart(self, order_id: str, buyer: str, cart: list[Line], deadline: datetime) -> list[Line]:
+        """Returns the lines that the warehouse lacks, and then changes nothing."""
         with self._sql:
             if self.why_final(order_id):
                 return []
@@ -124,8 +132,7 @@ class Database:
             if lacking := [line for line in cart if self._stock(line.sku) < line.quantity]:
                 self._sql.rollback()
                 return lacking
-            total_cents, now = sum(line.quantity * line.price_cents for line in cart), datetime.now(UTC)
-            deadline = pay_by if pay_by and pay_by > now - EXPIRES_WITHIN else now + PAY_WITHIN
+            total_cents = sum(line.quantity * line.price_cents for line in cart)
             self._sql.execute(
                 "REPLACE INTO orders (order_id, buyer, state, total_cents, pay_by) VALUES (?, ?, 'held', ?, ?)",
                 (order_id, buyer, total_cents, deadline.isoformat()),
@@ -325,8 +332,8 @@ class Database:
         return next((line for line in self._lines(order_id) if line["sku"] == sku and line["kept"] >= units), None)
 
     def _add_line(self, order_id: str, line: Line, charge: str) -> None:
-        row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, charge)
-        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, 0)", row)
+        row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price, charge)
+        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0)", row)
         self._allocate(self._lines(order_id)[-1], line.quantity)
 
     def _stock(self, sku: str) -> int:

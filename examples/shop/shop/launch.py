@@ -16,10 +16,11 @@ from datetime import UTC, datetime, timedelta
 from qiang import ApiError, AsyncClient, Limits, Price, QiangError, UnavailableError
 
 from .catalogue import CURRENCY, PRODUCTS
+from .checkout import SETTLE_MARGIN
 
 SLOT_LENGTH = timedelta(hours=2)
 # The sale price of each product, for each time slot.
-SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900}]
+SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900, "sneakers": 89_900}]
 # How long a starting shop waits for the sales. Without them, it opens with its usual prices.
 FIRST_PRICES_S = 5.0
 
@@ -44,7 +45,7 @@ def parse_arguments(program: str) -> argparse.Namespace:
     add = parser.add_argument_group("terms of the promotions, if they do not exist yet").add_argument
     add("--units", type=int, default=5, help="default: %(default)s")
     add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
-    add("--pay-within", metavar="SECONDS", type=seconds, default=30, help="default: %(default)s")
+    add("--pay-within", metavar="SECONDS", type=seconds, default=30, help="the time to pay (default: %(default)s)")
     arguments = parser.parse_args()
     if arguments.database and not arguments.qiang:
         parser.error("--database needs --qiang, because the demo cluster forgets its orders when it stops")
@@ -105,7 +106,7 @@ async def plan_sales(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
                     starts_at=starts_at,
                     ends_at=starts_at + SLOT_LENGTH,
                     limits=Limits(per_pin=1),
-                    payment_timeout_ms=arguments.pay_within * 1000,
+                    payment_timeout_ms=(arguments.pay_within + SETTLE_MARGIN.seconds) * 1000,
                     price=Price(original_cents=product.usual_cents, promotion_cents=sale_cents, currency=CURRENCY),
                 )
 

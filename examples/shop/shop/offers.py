@@ -1,4 +1,4 @@
-"""Chooses the sale that the page shows for a product, from the client's view of the current sales.
+"""Chooses a product's sale, from the client's view of the current sales. docs/guides/product-pages.md explains it.
 
 Invariant: the view is in memory, so no page waits for qiang.
 """
@@ -7,21 +7,36 @@ from datetime import timedelta
 
 from qiang import AsyncSalesView, Availability
 
-from .catalogue import CURRENCY
+from .catalogue import CURRENCY, Product
 
 # The shop's token sees a product's next sale however far away it is. Buyers see it only this long before its start.
 PREVIEW = timedelta(hours=24)
 
 
-def offers_of(sku: str, view: AsyncSalesView) -> list[Availability]:
+def suits(offer: Availability, product: Product) -> bool:
+    """An ordinary product ignores a sale that has no price, or that costs more than the catalogue."""
+    if not offer.price:
+        return product.is_sale_only
+    return offer.currency == CURRENCY and (product.is_sale_only or offer.price.promotion_cents <= product.usual_cents)
+
+
+def offers_of(product: Product, view: AsyncSalesView) -> list[Availability]:
     """The sales of a product that buyers may see, by start time."""
     horizon = view.server_time + PREVIEW
-    own = [offer for offer in view.sales(sku) if offer.currency == CURRENCY]
+    own = [offer for offer in view.sales(product.sku) if suits(offer, product)]
     return [offer for offer in own if not offer.starts_at or offer.starts_at <= horizon]
 
 
-def shown_offer(sku: str, view: AsyncSalesView) -> Availability | None:
-    """The lowest price on sale, or else the next sale, or else the last one, which may be sold out."""
-    own = offers_of(sku, view)
+def current_offer(product: Product, view: AsyncSalesView) -> Availability | None:
+    """The sale through which the product goes into a cart."""
+    if product.is_sale_only:
+        return next((offer for offer in offers_of(product, view) if offer.buyable), None)
+    offer = view.best_offer(product.sku, CURRENCY)
+    return offer if offer and suits(offer, product) else None
+
+
+def shown_offer(product: Product, view: AsyncSalesView) -> Availability | None:
+    """The current sale, or else the next sale, or else the last one, which may be sold out."""
+    own = offers_of(product, view)
     coming = (offer for offer in own if offer.reason == "not_started")
-    return view.best_offer(sku, CURRENCY) or next(coming, own[-1] if own else None)
+    return current_offer(product, view) or next(coming, own[-1] if own else None)

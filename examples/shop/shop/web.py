@@ -11,13 +11,13 @@ from pathlib import Path
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from qiang import AsyncSalesView, Availability, QiangError
+from qiang import AsyncSalesView, QiangError
 
-from .cart import is_offered, parse_cart, parse_line, sale_units
+from .cart import checked, lacks_sale, parse_cart, parse_line, sale_units
 from .catalogue import CURRENCY, PRODUCTS, Product
 from .checkout import CartRefusal, Checkout
 from .database import Order
-from .offers import shown_offer
+from .offers import current_offer, shown_offer
 from .provider import DeclinedError
 
 STATIC = Path(__file__).parent.parent / "static"
@@ -70,7 +70,7 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
             "now": view.server_time.isoformat(),
             "currency": CURRENCY,
             "stale": view.stale,
-            "products": [shown(product, shown_offer(sku, view)) for sku, product in PRODUCTS.items()],
+            "products": [shown(product, view) for product in PRODUCTS.values()],
             "order": with_lines(db.latest_order(buyer)),
         }
         return web.json_response(body)
@@ -79,13 +79,16 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
     async def check_out(request: web.Request) -> web.Response:
         order_id, buyer = order_id_of(request), buyer_of(request)
         try:
-            cart = parse_cart(await request.json())
+            submitted = parse_cart(await request.json())
         except ValueError as error:
             return web.json_response({"code": "invalid_cart", "detail": str(error)}, status=400)
         reserved = db.cart(order_id)
-        if outdated := [line for line in cart if not is_offered(line, view, reserved)]:
-            kept = sale_units(cart + reserved).keys() - sale_units(outdated)
-            return refusal_response(CartRefusal("unavailable" if view.stale else "price_changed", kept))
+        lines = {line: checked(line, view, reserved) for line in submitted}
+        if outdated := [line for line, offered in lines.items() if not offered]:
+            kept = sale_units(submitted + reserved).keys() - sale_units(outdated)
+            code = "not_on_sale" if any(map(lacks_sale, outdated)) else "price_changed"
+            return refusal_response(CartRefusal("unavailable" if view.stale else code, kept))
+        cart = [line for line in lines.values() if line]
         account = request.cookies.get("account", "")
         db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
         # Behind a proxy, take the address from the header that your proxy sets.
@@ -138,20 +141,20 @@ def refusal_response(refusal: CartRefusal) -> web.Response:
     return web.json_response({"code": refusal.code, "kept": sorted(refusal.kept)}, status=409)
 
 
-def shown(product: Product, offer: Availability | None) -> dict[str, object]:
+def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:
     """A product with its sale, and with the price and the promotion at which it goes into the cart."""
-    sale_offer = offer if offer and offer.price_state == "promotion" else None
+    offer, current = shown_offer(product, view), current_offer(product, view)
     return {
         "sku": product.sku,
         "title": product.title,
         "usual_cents": product.usual_cents,
-        "price_cents": sale_offer.current_price_cents if sale_offer else product.usual_cents,
-        "promotion_id": sale_offer and sale_offer.promotion_id,
-        "buyable": sale_offer.buyable if sale_offer else True,
+        "price_cents": current.current_price_cents if current and current.price else product.usual_cents,
+        "promotion_id": current and current.promotion_id,
+        "buyable": current.buyable if current else not product.is_sale_only,
         "sale": offer
         and {
             "reason": offer.reason,
-            "sale_cents": offer.price and offer.price.promotion_cents,
+            "sale_cents": offer.price.promotion_cents if offer.price else product.usual_cents,
             "available": offer.available,
             "total": offer.total_quantity,
             "limit": offer.limit_per_pin,

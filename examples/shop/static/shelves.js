@@ -47,7 +47,7 @@ function drawProduct(card, { sku, title, usual_cents, price_cents, buyable }, sa
   setText(find("strong", card), money(cents, currency));
   setText(find("s", card), cents < usual_cents ? money(usual_cents, currency) : "");
   setText(find(".discount", card), percentOff > 0 ? `${percentOff}% off` : "");
-  setText(find(".note", card), sale ? noteOf(sale) : "");
+  setText(find(".note", card), sale ? noteOf(sale) : buyable ? "" : "Sold only in a sale");
   find(".stock", card).hidden = !sale;
   if (sale) {
     Object.assign(find("progress", card), { max: Math.max(sale.total, 1), value: sale.available });

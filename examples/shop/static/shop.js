@@ -41,6 +41,8 @@ const REFUSALS = {
   sold_out: "Sold out. Units come back when other buyers do not pay.",
   out_of_stock: "Some of these goods are out of stock.",
   price_changed: "A price has changed. Please check your cart.",
+  not_on_sale: "Some of these goods are sold only in their sale, which is not open.",
+  cart_too_large: "Your cart has too many different sale goods. Please remove some.",
   not_started: "The sale has not started yet.",
   pin_limit: "You have reached the limit per buyer for a sale in your cart.",
   order_confirmed: "This order is already paid.",
@@ -88,6 +90,12 @@ function fillCart() {
 
 /** @type {(order: Order | null | undefined) => string} */
 const keyOf = (order) => order?.order_id.split("-")[1] ?? "";
+
+/** @type {(order: Order | null | undefined) => void} */
+function backToCart(order) {
+  setDraft(keyOf(order), order?.lines ?? []);
+  fillCart();
+}
 
 /** @type {(order: Order | null) => boolean} */
 const awaitsPayment = (order) => order?.state === "held" && order.payment === "none" && keyOf(order) !== draft.key;
@@ -175,6 +183,8 @@ async function refresh() {
     const latest = await response.json();
     if (number !== refreshes) return;
     if (page && hasHigherPrice(page.products, latest.products)) refusal = REFUSALS.price_changed ?? "";
+    // qiang holds the units for a little longer. Under a new order id, the buyer would compete with herself.
+    if (page && awaitsPayment(page.order) && latest.order?.reason === "expired") backToCart(latest.order);
     page = latest;
     clockOffsetMs = Date.parse(page.now) - Date.now();
     find("#outage").hidden = true;
@@ -242,8 +252,7 @@ find("#buy").addEventListener("click", () => {
   });
 });
 find("#back").addEventListener("click", () => {
-  setDraft(keyOf(page?.order), page?.order?.lines ?? []);
-  fillCart();
+  backToCart(page?.order);
   draw();
 });
 find("#pay").addEventListener("click", () => actOnOrder("pay"));
