@@ -1,6 +1,6 @@
 //! `examples/shop`: a buyer's purchases in a browser, a crash, and the scenarios of `tests/shops`.
 
-use super::{ROOT, STARTS_WITHIN, WITHIN, blocks, python, read};
+use super::{ROOT, STARTS_WITHIN, WITHIN, python};
 use qiang_tests::{
     Browser, Client, ClusterPermit, Node, assert_no_panic_in_logs, binary, comes_true,
     free_port_range, has_python_venv, run, run_within, skip_missing, wait_until,
@@ -344,29 +344,4 @@ fn the_books_agree_after_scenarios_with_kills_of_the_shop_and_the_leader() {
         .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576");
     let run = run_within(&mut command, STARTS_WITHIN);
     assert_eq!(run.code, Some(0), "{}\n{}", run.stdout, run.stderr);
-}
-
-#[test]
-fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
-    let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
-    let code = code.concat();
-    for (page, blocks_min) in [
-        ("docs/guides/checkout.md", 3),
-        ("docs/zh-CN/checkout.md", 3),
-        ("docs/guides/checkout-feed.md", 2),
-    ] {
-        let (text, blocks) = (read(page), blocks(page, "python"));
-        assert!(blocks.len() >= blocks_min, "{page}");
-        for block in blocks {
-            assert!(
-                code.contains(&block),
-                "the shop lacks this of {page}:\n{block}"
-            );
-            for call in block.split("self.db.").skip(1) {
-                let (method, _) = call.split_once('(').expect("a call");
-                let name = format!("`db.{method}`");
-                assert!(text.contains(&name), "{page} does not explain {name}");
-            }
-        }
-    }
 }

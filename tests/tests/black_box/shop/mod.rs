@@ -1,9 +1,11 @@
-//! The code that shops copy: the example shop, the PHP page and the recovery script.
+//! The code that shops copy: the example shop, the code in the guides and the recovery script.
 
 mod example;
+mod guides;
 mod php;
 mod recovery;
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -25,9 +27,9 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
     blocks.map(str::to_owned).collect()
 }
 
-/// Runs a script with the Python client.
-fn python(script: &str) -> Command {
+/// Runs a script with the Python client. A relative path starts at the repository's root.
+fn python(script: impl AsRef<Path>) -> Command {
     let mut command = Command::new(format!("{ROOT}/examples/python"));
-    command.args(["shop", &format!("{ROOT}/{script}")]);
+    command.arg("shop").arg(Path::new(ROOT).join(script));
     command
 }

@@ -1,0 +1,173 @@
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Collectors;
+import qiang.client.ApiException;
+import qiang.client.Cancel;
+import qiang.client.Codes;
+import qiang.client.Detailed;
+import qiang.client.Details;
+import qiang.client.Grab;
+import qiang.client.GrabResult;
+import qiang.client.Grant;
+import qiang.client.Line;
+import qiang.client.Order;
+import qiang.client.OrderChange;
+import qiang.client.QiangClient;
+import qiang.client.SalesView;
+import qiang.client.Settlement;
+
+/** Everything that a Java shop asks qiang. docs/zh-CN/checkout.md explains it. */
+public final class FlashSale {
+    private static final String CURRENCY = "CNY";
+
+    /** The longest time from a payment to its settle. */
+    private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
+
+    /** The time to pay that a buyer gets at least when she checks out again. */
+    private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(1);
+
+    /** The time to pay for a cart without sale lines. */
+    private static final Duration TIME_TO_PAY_ORDINARY = Duration.ofMinutes(15);
+
+    /** The shop's own database. Each method is one transaction. */
+    public interface Orders {
+        /** Whether the shop has moved the order's {@code pay_by}. */
+        boolean isExtended(String orderId);
+
+        void recordExtension(String orderId);
+
+        /** Allocates the real stock of the sale lines. Returns the promotions whose units the warehouse lacks. */
+        Set<String> allocateStock(String orderId, List<Line> saleLines);
+
+        /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
+        void recordResult(String orderId, Settlement settlement);
+    }
+
+    /** How a product goes into a cart. The promotion is null for goods at the usual price. */
+    public record Offer(String promotionId, long priceCents, boolean hasSalePrice, boolean buyable) {
+        public Line saleLine(long quantity) {
+            return hasSalePrice
+                    ? new Line(promotionId, quantity, quantity * priceCents, CURRENCY)
+                    : new Line(promotionId, quantity);
+        }
+    }
+
+    /** The end of the payment page, or else a refusal with the promotions whose lines keep their prices. */
+    public record Checkout(Instant deadline, String refusal, Set<String> held) {}
+
+    private final QiangClient qiang;
+    private final QiangClient quick;
+    private final SalesView view;
+    private final Orders orders;
+
+    public FlashSale(QiangClient qiang, Orders orders) {
+        this.qiang = qiang;
+        this.quick = qiang.withTimeout(Duration.ofSeconds(2));
+        this.view = qiang.salesView("web");
+        this.orders = orders;
+    }
+
+    public Offer offer(String sku, long usualCents, boolean saleOnly) {
+        Optional<Details.Availability> sale = saleOnly
+                ? view.sales(sku).stream()
+                        .filter(it -> it.buyable() && (it.price() == null || CURRENCY.equals(it.currency())))
+                        .findFirst()
+                : view.bestOffer(sku, CURRENCY).filter(it -> it.currentPriceCents() <= usualCents);
+        return sale.map(it -> new Offer(
+                        it.promotionId(),
+                        Objects.requireNonNullElse(it.currentPriceCents(), usualCents),
+                        it.price() != null,
+                        it.buyable()))
+                .orElse(new Offer(null, usualCents, false, !saleOnly));
+    }
+
+    /** Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id. */
+    public Checkout checkOut(String orderId, String pin, String ip, List<Line> saleLines) {
+        Instant deadline = Instant.now().plus(TIME_TO_PAY_ORDINARY);
+        if (saleLines.isEmpty()) {
+            // This releases the units of an earlier checkout. Ordinary goods do not wait for it.
+            quick.async().reserve(cart(orderId, pin, ip, saleLines));
+        } else {
+            Detailed<GrabResult> reply;
+            try {
+                reply = quick.reserveWithDetails(cart(orderId, pin, ip, saleLines));
+            } catch (ApiException error) {
+                if ("items".equals(error.problem().field())) {
+                    return new Checkout(null, "cart_too_large", Set.of());
+                }
+                throw error;
+            }
+            if (!(reply.result() instanceof Grant grant)) {
+                return refused(orderId, pin, ip, saleLines, reply.problem());
+            }
+            deadline = paymentDeadline(grant, reply.order() != null);
+        }
+        Set<String> missing = orders.allocateStock(orderId, saleLines);
+        if (!missing.isEmpty()) {
+            quick.async().cancel(orderId, Cancel.because(Cancel.Reason.STOCK).restock(false).missing(missing));
+            return new Checkout(null, "out_of_stock", Set.of());
+        }
+        return new Checkout(deadline, null, Set.of());
+    }
+
+    private static Grab cart(String orderId, String pin, String ip, List<Line> saleLines) {
+        return Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId).lines(saleLines);
+    }
+
+    private Checkout refused(String orderId, String pin, String ip, List<Line> saleLines, Details.Problem refusal) {
+        Details.Order order = refusal.order();
+        Set<String> held = order != null && order.state().equals("held")
+                ? order.items().stream().map(Details.Item::promotionId).collect(Collectors.toSet())
+                : Set.of();
+        if (refusal.code().equals(Codes.PRICE_CHANGED) && held.contains(refusal.promotionId())) {
+            List<Line> rest = saleLines.stream().filter(it -> !it.promotionId().equals(refusal.promotionId())).toList();
+            Details.Problem next = quick.reserveWithDetails(cart(orderId, pin, ip, rest)).problem();
+            held = next == null
+                    ? rest.stream().map(Line::promotionId).collect(Collectors.toSet())
+                    : refused(orderId, pin, ip, rest, next).held();
+        }
+        return new Checkout(null, refusal.code(), held);
+    }
+
+    private Instant paymentDeadline(Grant grant, boolean isRepeated) {
+        Instant deadline = grant.payBy().minus(SETTLE_MARGIN);
+        Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
+        if (deadline.isAfter(earliest) || !isRepeated) {
+            return deadline;
+        }
+        if (!orders.isExtended(grant.orderId())) {
+            quick.changeOrder(grant.orderId(), new OrderChange().payBy(earliest.plus(SETTLE_MARGIN)));
+            orders.recordExtension(grant.orderId());
+        }
+        return earliest;
+    }
+
+    /** The job of a payment. Run it again until it no longer throws. */
+    public void settle(String orderId, List<Line> paid, String card) {
+        Settlement settlement = qiang.settle(orderId, paid, Map.of("card", card));
+        orders.recordResult(orderId, settlement);
+    }
+
+    /** The job of a refund. Run it again until it no longer throws. */
+    public void resell(String orderId, String promotionId, long kept) {
+        Order order;
+        try {
+            order = qiang.getOrder(orderId);
+        } catch (ApiException error) {
+            if (error.code().equals(Codes.ORDER_NOT_FOUND)) {
+                return;
+            }
+            throw error;
+        }
+        boolean hasMore =
+                order.items().stream().anyMatch(it -> it.promotionId().equals(promotionId) && it.quantity() > kept);
+        if (hasMore && order.state().equals("confirmed")) {
+            qiang.changeOrder(orderId, new OrderChange().keep(promotionId, kept).refund(true));
+        }
+    }
+}

@@ -1,0 +1,154 @@
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.function.Supplier;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import qiang.client.Line;
+import qiang.client.OutcomeUnknownException;
+import qiang.client.PromotionPatch;
+import qiang.client.QiangClient;
+import qiang.client.Settlement;
+import qiang.client.UnavailableException;
+
+/** Runs examples/java/FlashSale.java against the promotions that guides.rs has created. */
+public final class Purchases implements FlashSale.Orders {
+    private static final Duration WITHIN = Duration.ofMinutes(1);
+    private static final Duration MARGIN = Duration.ofMinutes(2);
+
+    private final Set<String> extended = new HashSet<>();
+    private final Set<String> seenByWarehouse = new HashSet<>();
+    private final Map<String, Settlement> results = new HashMap<>();
+    private final QiangClient qiang;
+    private final FlashSale shop;
+
+    private Purchases(QiangClient qiang) {
+        this.qiang = qiang;
+        shop = new FlashSale(qiang, this);
+    }
+
+    public static void main(String[] nodes) throws InterruptedException {
+        try (QiangClient qiang = QiangClient.builder(List.of(nodes)).timeout(WITHIN).build()) {
+            Purchases purchases = new Purchases(qiang);
+            purchases.showsPrices();
+            purchases.buysAndReturns();
+            purchases.refuses();
+            purchases.movesTheDeadlineOnce();
+            purchases.releasesARepricedLine();
+        }
+    }
+
+    private void showsPrices() throws InterruptedException {
+        becomes(new FlashSale.Offer("kettle", 399, true, true), () -> shop.offer("kettle", 499, false));
+        becomes(new FlashSale.Offer("kettle", 399, true, true), () -> shop.offer("kettle", 399, false));
+        is(new FlashSale.Offer(null, 349, false, true), shop.offer("kettle", 349, false));
+        becomes(new FlashSale.Offer("sneakers", 899, false, true), () -> shop.offer("sneakers", 899, true));
+        is(new FlashSale.Offer(null, 899, false, false), shop.offer("boots", 899, true));
+    }
+
+    private void buysAndReturns() {
+        List<Line> lines = List.of(kettles(2, 399), new FlashSale.Offer("sneakers", 899, false, true).saleLine(1));
+        Instant deadline = checkOut("ann", lines).deadline();
+        is(qiang.getOrder("ann").payBy().minus(MARGIN), deadline);
+        shop.settle("ann", lines, "shared");
+        is(Set.copyOf(lines), Set.copyOf(results.get("ann").sold()));
+
+        is(null, checkOut("bob", List.of(kettles(1, 399))).refusal());
+        shop.settle("bob", List.of(kettles(1, 399)), "shared");
+        is(List.of(kettles(1, 399)), results.get("bob").unsold());
+
+        for (long kept : List.of(1L, 2L)) {
+            shop.resell("ann", "kettle", kept);
+            is(1L, qiang.getPromotion("kettle").confirmed());
+        }
+        shop.resell("purged", "kettle", 0);
+    }
+
+    private void refuses() throws InterruptedException {
+        is("sold_out", checkOut("cai", List.of(new Line("sneakers", 99))).refusal());
+        is(false, seenByWarehouse.contains("cai"));
+        List<Line> large = IntStream.range(0, 33).mapToObj(number -> new Line("p" + number, 1)).toList();
+        is("cart_too_large", checkOut("cai", large).refusal());
+        is("out_of_stock", checkOut("cai", List.of(new Line("lost", 1))).refusal());
+        becomes(List.of("lost"), () -> qiang.getOrderDetails("cai").missing());
+    }
+
+    private void movesTheDeadlineOnce() throws InterruptedException {
+        List<Line> lines = List.of(new Line("brief", 1));
+        checkOut("dan", lines);
+        checkOut("dan", lines);
+        Instant payBy = qiang.getOrder("dan").payBy();
+        is(true, payBy.isAfter(qiang.getOrder("dan").grantedAt().plus(MARGIN).plusSeconds(30)));
+        checkOut("dan", lines);
+        is(payBy, qiang.getOrder("dan").payBy());
+        is(null, checkOut("dan", List.of()).refusal());
+        becomes("returned", () -> qiang.getOrder("dan").state());
+    }
+
+    private void releasesARepricedLine() {
+        Line sneakers = new Line("sneakers", 1);
+        is(null, checkOut("eve", List.of(kettles(1, 399), sneakers)).refusal());
+        qiang.mergePromotion("kettle", new PromotionPatch().set("price.promotion_cents", 450));
+        is(Set.of("sneakers"), checkOut("eve", List.of(kettles(2, 399), sneakers)).held());
+        is(null, checkOut("eve", List.of(kettles(2, 450), sneakers)).refusal());
+    }
+
+    private static Line kettles(long quantity, long cents) {
+        return new FlashSale.Offer("kettle", cents, true, true).saleLine(quantity);
+    }
+
+    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
+    private FlashSale.Checkout checkOut(String buyer, List<Line> lines) {
+        Instant end = Instant.now().plus(WITHIN);
+        while (true) {
+            try {
+                return shop.checkOut(buyer, buyer, "203.0.113.9", lines);
+            } catch (OutcomeUnknownException | UnavailableException error) {
+                if (Instant.now().isAfter(end)) {
+                    throw error;
+                }
+            }
+        }
+    }
+
+    private static void is(Object expected, Object found) {
+        if (!Objects.equals(expected, found)) {
+            throw new AssertionError("expected " + expected + ", but found " + found);
+        }
+    }
+
+    private static void becomes(Object expected, Supplier<Object> found) throws InterruptedException {
+        Instant end = Instant.now().plus(WITHIN);
+        Object last;
+        while (!expected.equals(last = found.get()) && Instant.now().isBefore(end)) {
+            Thread.sleep(50);
+        }
+        is(expected, last);
+    }
+
+    @Override
+    public boolean isExtended(String orderId) {
+        return extended.contains(orderId);
+    }
+
+    @Override
+    public void recordExtension(String orderId) {
+        extended.add(orderId);
+    }
+
+    @Override
+    public Set<String> allocateStock(String orderId, List<Line> saleLines) {
+        seenByWarehouse.add(orderId);
+        return saleLines.stream().map(Line::promotionId).filter("lost"::equals).collect(Collectors.toSet());
+    }
+
+    @Override
+    public void recordResult(String orderId, Settlement settlement) {
+        results.putIfAbsent(orderId, settlement);
+    }
+}
