@@ -93,6 +93,7 @@ const keyOf = (order) => order?.order_id.split("-")[1] ?? "";
 
 /** @type {(order: Order | null | undefined) => void} */
 function backToCart(order) {
+  sessionStorage.removeItem("ordered");
   setDraft(keyOf(order), order?.lines ?? []);
   fillCart();
 }
@@ -184,7 +185,9 @@ async function refresh() {
     if (number !== refreshes) return;
     if (page && hasHigherPrice(page.products, latest.products)) refusal = REFUSALS.price_changed ?? "";
     // qiang holds the units for a little longer. Under a new order id, the buyer would compete with herself.
-    if (page && awaitsPayment(page.order) && latest.order?.reason === "expired") backToCart(latest.order);
+    if (latest.order?.reason === "expired" && keyOf(latest.order) === sessionStorage.getItem("ordered")) {
+      backToCart(latest.order);
+    }
     page = latest;
     clockOffsetMs = Date.parse(page.now) - Date.now();
     find("#outage").hidden = true;
@@ -243,7 +246,10 @@ find("#buy").addEventListener("click", () => {
   const { key, lines: before } = draft;
   setDraft(key, body);
   return act("PUT", `orders/${key}`, body, ({ code, kept = [] }) => {
-    if (!code) cart.clear();
+    if (!code) {
+      cart.clear();
+      sessionStorage.setItem("ordered", key);
+    }
     if (!code || FINAL.includes(code)) return setDraft(newKey(), []);
     // The order may still hold a line that the buyer has removed.
     const removed = before.filter(({ sku, promotion_id }) => promotion_id && !body.some((line) => line.sku === sku));

@@ -169,7 +169,9 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let pay_within = |ms: u32| earbuds.patch(&json!({"payment_timeout_ms": ms}));
     pay_within(1000).expect(200);
     check_out(page.press(on_sale), "Your reservation has expired");
-    page.sees(&left(2));
+    // The payment page ends before the hold. The goods are back in the cart, with the same order.
+    assert!(comes_true(WITHIN, || earbuds.number("returned") == 1));
+    page.sees(&left(2)).sees("Your cart ¥199.00");
     pay_within(600_000).expect(200);
 
     check_out(page.press(on_sale), "Reserved for you");

@@ -99,8 +99,8 @@ impl Php {
         run(php.arg(input.to_string()).envs(self.environment.clone())).json()
     }
 
-    /// Repeats a web request until its output is as wanted. The page's timeouts are short, so a busy
-    /// machine may need that.
+    /// Repeats a web request until its output is as wanted. The page's timeouts are short, so a
+    /// busy machine may need that.
     #[track_caller]
     fn until(&self, input: &Value, is_wanted: impl Fn(&Value) -> bool) -> Value {
         wait_until(WITHIN, &input.to_string(), || {
