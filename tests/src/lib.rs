@@ -39,7 +39,7 @@ mod workloads;
 
 pub use checks::audit::{Audit, audit};
 pub use checks::doc_examples::{Block, DocExamples, Step, matches_printed};
-pub use checks::history::{Call, Event, GrabOutcome, Recorder, ReturnOutcome};
+pub use checks::history::{Call, Event, GrabOutcome, Recorder, ReturnOutcome, SettleOutcome};
 pub use checks::linearizable::{STEPS_MAX, Verdict, check};
 pub use checks::state::SalesState;
 pub use clients::api::{GrabBuilder, OrderHandle, PromotionBuilder, PromotionHandle, url_encode};
@@ -68,6 +68,7 @@ pub use sharding::{SHARDS, id_on_another_shard, id_on_shard, shard_of};
 pub use time::{instant_at, millis_since_epoch, parse_rfc3339_ms, rfc3339};
 pub use wait::{StopOnDrop, comes_true, total_stall_time, wait_until, wait_until_by};
 pub use workloads::buyers::{Buyers, Gap, Sale};
+pub use workloads::checkout::{Deviation, Payment, Settlement};
 pub use workloads::load::{Acknowledged, Load};
 pub use workloads::recording_clients::RecordingClients;
 pub use workloads::shop::{GrantedGrab, Shop};

@@ -4,7 +4,7 @@
 //! Invariant: after every flow, no promotion is oversold, no limit is exceeded, and no order has
 //! taken units twice. At the end, every promotion's counters equal the replayed ones.
 
-use crate::{Client, Flow, FlowKind, comes_true, shard_of};
+use crate::{Client, Flow, FlowKind, Settlement, comes_true, shard_of};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -129,6 +129,7 @@ impl Audit {
             FlowKind::Returned => self.return_order(shard, flow, "returned"),
             FlowKind::Undone => self.undo(shard, flow),
             FlowKind::OrderChanged => self.change_order(shard, flow),
+            FlowKind::OrderExchanged => self.exchange(shard, flow),
             FlowKind::Closed => self.close(flow),
             FlowKind::Sealed | FlowKind::Other => {}
         }
@@ -313,6 +314,20 @@ impl Audit {
         self.orders.insert((shard, order_of(flow)), held);
     }
 
+    /// Applies an exchange that releases units. No audited workload takes units in an exchange.
+    #[track_caller]
+    fn exchange(&mut self, shard: u64, flow: &Flow) {
+        let taken = flow.json["taken"].as_array();
+        assert!(
+            taken.is_none_or(Vec::is_empty),
+            "the audit cannot replay taken units: {}",
+            flow.json
+        );
+        if !flow.items().is_empty() {
+            self.change_order(shard, flow);
+        }
+    }
+
     fn release(&mut self, held: &SubOrderRef) {
         for (promotion, units) in &held.items {
             let totals = self.promotion(promotion);
@@ -347,6 +362,27 @@ impl Audit {
     /// The part of `order` that is on the shard of the promotion `first`.
     pub fn order(&self, first: &str, order: &str) -> Option<&SubOrderRef> {
         self.orders.get(&(shard_of(first), order.to_owned()))
+    }
+
+    /// Checks that the flows leave a settled order paid with exactly the units that it sold, on
+    /// every shard. An order that sold nothing must be released.
+    pub fn check_settled(&self, Settlement { payment, .. }: &Settlement) -> Result<(), String> {
+        for (promotion, sold) in &payment.sold_units {
+            let part = self.order(promotion, &payment.order_id);
+            let is_right = part.is_some_and(|part| {
+                let own = part.items.iter().filter(|(id, _)| id == promotion);
+                let units: i64 = own.map(|(_, units)| units).sum();
+                part.state == payment.final_state()
+                    && (part.state == "returned" || units == sold.cast_signed())
+            });
+            if !is_right {
+                return Err(format!(
+                    "a settle of {} sold {sold} of {promotion}, but the flows give {part:?}",
+                    payment.order_id
+                ));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -31,7 +31,7 @@ pub struct Call {
 /// An operation on a promotion, and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A grab. All grabs of one order are for the same promotion and quantity.
+    /// A grab or a reserve. All grabs of one order are the same request.
     Grab {
         /// The order's id.
         order: String,
@@ -47,6 +47,13 @@ pub enum Event {
         /// The result.
         outcome: ReturnOutcome,
     },
+    /// A settle that pays for all units of a reserved order.
+    Settle {
+        /// The order's id.
+        order: String,
+        /// The result.
+        outcome: SettleOutcome,
+    },
     /// A read of the promotion.
     Read {
         /// The remaining units in the response, or `None` if there was no response.
@@ -58,7 +65,9 @@ impl Event {
     /// The order id, unless this is a read.
     pub fn order(&self) -> Option<&str> {
         match self {
-            Self::Grab { order, .. } | Self::Return { order, .. } => Some(order),
+            Self::Grab { order, .. } | Self::Return { order, .. } | Self::Settle { order, .. } => {
+                Some(order)
+            }
             Self::Read { .. } => None,
         }
     }
@@ -77,6 +86,11 @@ pub enum GrabOutcome {
         /// The remaining units right after the original grant.
         remaining: u64,
     },
+    /// A reserve was replayed: the order is held and unpaid, by this call or an earlier one. The
+    /// response has the stock of now, so it says nothing about the grant.
+    Held,
+    /// A reserve was refused, because the order is paid.
+    OrderPaid,
     /// Fewer units remained than were requested.
     SoldOut {
         /// Units that remained.
@@ -94,7 +108,11 @@ impl GrabOutcome {
     /// Whether the order was granted, or may still be.
     fn may_be_granted(self) -> bool {
         match self {
-            Self::Granted { .. } | Self::Replayed { .. } | Self::Unknown => true,
+            Self::Granted { .. }
+            | Self::Replayed { .. }
+            | Self::Held
+            | Self::OrderPaid
+            | Self::Unknown => true,
             Self::SoldOut { .. } | Self::OrderReturned | Self::NotDone => false,
         }
     }
@@ -107,9 +125,26 @@ pub enum ReturnOutcome {
     Returned,
     /// The order was never granted.
     NotHeld,
+    /// The order is paid, so the cancel was refused.
+    OrderPaid,
     /// The cancel may take effect at any time after it was sent, or never.
     Unknown,
     /// The cancel definitely had no effect.
+    NotDone,
+}
+
+/// The result of a settle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SettleOutcome {
+    /// All units are sold, by this call or an earlier one.
+    Sold,
+    /// The order had been released, so nothing is sold.
+    Unsold,
+    /// The order was never granted.
+    NotHeld,
+    /// The settle may take effect at any time after it was sent, or never.
+    Unknown,
+    /// The settle definitely had no effect.
     NotDone,
 }
 
@@ -130,6 +165,7 @@ impl fmt::Display for Event {
                 outcome,
             } => write!(f, "grab {order} of {quantity} -> {outcome:?}"),
             Self::Return { order, outcome } => write!(f, "return {order} -> {outcome:?}"),
+            Self::Settle { order, outcome } => write!(f, "settle {order} -> {outcome:?}"),
             Self::Read {
                 remaining: Some(remaining),
             } => write!(f, "read -> {remaining}"),
@@ -199,10 +235,7 @@ impl Recorder {
     ) -> GrabOutcome {
         let mut seen = GrabOutcome::Unknown;
         self.record(client, promotion, || {
-            let body = json!({
-                "order_id": order, "pin": format!("pin-of-{order}"), "ip": "203.0.113.9", "channel": "app",
-                "items": [{"promotion_id": promotion, "quantity": quantity}]
-            });
+            let body = grab_body(promotion, order, quantity);
             seen = match grab_outcome(node.try_post("/v1/grabs", &body)) {
                 GrabOutcome::Replayed { remaining } if !self.may_be_granted(order) => {
                     GrabOutcome::Granted { remaining }
@@ -212,6 +245,48 @@ impl Recorder {
             Event::Grab {
                 order: order.to_owned(),
                 quantity,
+                outcome: seen,
+            }
+        });
+        seen
+    }
+
+    /// Sends a single-item reserve to `node` and records it.
+    pub fn reserve(
+        &self,
+        client: u64,
+        node: &Client,
+        (promotion, order, quantity): (&str, &str, u64),
+    ) {
+        self.record(client, promotion, || {
+            let mut body = grab_body(promotion, order, quantity);
+            (body["replace"], body["revision"]) = (true.into(), 1.into());
+            let outcome = match grab_outcome(node.try_post("/v1/grabs", &body)) {
+                GrabOutcome::Replayed { .. } => GrabOutcome::Held,
+                outcome => outcome,
+            };
+            Event::Grab {
+                order: order.to_owned(),
+                quantity,
+                outcome,
+            }
+        });
+    }
+
+    /// Sends a settle of all units of a reserved order to `node` and records it.
+    pub fn settle(
+        &self,
+        client: u64,
+        node: &Client,
+        (promotion, order, quantity): (&str, &str, u64),
+    ) -> SettleOutcome {
+        let mut seen = SettleOutcome::Unknown;
+        self.record(client, promotion, || {
+            let paid = json!([{"promotion_id": promotion, "quantity": quantity}]);
+            let path = format!("/v1/orders/{order}/settle");
+            seen = settle_outcome(node.try_post(&path, &json!({"items": paid})), &paid);
+            Event::Settle {
+                order: order.to_owned(),
                 outcome: seen,
             }
         });
@@ -277,6 +352,13 @@ impl Recorder {
     }
 }
 
+fn grab_body(promotion: &str, order: &str, quantity: u64) -> Value {
+    json!({
+        "order_id": order, "pin": format!("pin-of-{order}"), "ip": "203.0.113.9", "channel": "app",
+        "items": [{"promotion_id": promotion, "quantity": quantity}]
+    })
+}
+
 /// Classifies the response to a single-item grab.
 fn grab_outcome(response: Result<Response, ureq::Error>) -> GrabOutcome {
     let response = match response {
@@ -303,6 +385,7 @@ fn grab_outcome(response: Result<Response, ureq::Error>) -> GrabOutcome {
             remaining: units(&body["remaining"], &response),
         },
         (409, Some("order_returned")) => GrabOutcome::OrderReturned,
+        (409, Some("order_confirmed")) => GrabOutcome::OrderPaid,
         _ => panic!("unexpected response: {response}"),
     }
 }
@@ -317,8 +400,30 @@ fn return_outcome(response: Result<Response, ureq::Error>) -> ReturnOutcome {
     match response.status {
         200 => ReturnOutcome::Returned,
         404 => ReturnOutcome::NotHeld,
+        409 if response.json()["code"] == "order_confirmed" => ReturnOutcome::OrderPaid,
         429 | 503 => ReturnOutcome::NotDone,
         500.. => ReturnOutcome::Unknown,
+        _ => panic!("unexpected response: {response}"),
+    }
+}
+
+/// Classifies the response to a settle, which must sell all of the `paid` lines or none.
+fn settle_outcome(response: Result<Response, ureq::Error>, paid: &Value) -> SettleOutcome {
+    let response = match response {
+        Ok(response) => response,
+        Err(error) if never_sent(&error) => return SettleOutcome::NotDone,
+        Err(_) => return SettleOutcome::Unknown,
+    };
+    let has_only = |all: &str, none: &str| {
+        let body = response.json();
+        body[all] == *paid && body[none] == json!([])
+    };
+    match response.status {
+        200 if has_only("sold", "unsold") => SettleOutcome::Sold,
+        200 if has_only("unsold", "sold") => SettleOutcome::Unsold,
+        404 => SettleOutcome::NotHeld,
+        429 | 503 => SettleOutcome::NotDone,
+        500.. => SettleOutcome::Unknown,
         _ => panic!("unexpected response: {response}"),
     }
 }

@@ -1,5 +1,5 @@
-//! Sends a grab, confirm or cancel as the client libraries do: as an element of `POST /v1/batch`.
-//! The test sees the element's result in the form of a single response.
+//! Sends a grab, settle, confirm or cancel as the client libraries do: as an element of
+//! `POST /v1/batch`. The test sees the element's result in the form of a single response.
 
 use crate::Response;
 use serde_json::{Map, Value, json};
@@ -19,7 +19,7 @@ pub(super) fn batch_of(target: &str, body: &[u8]) -> Option<Value> {
         fields.insert("promotion_id".into(), url_decode(promotion)?.into());
         verb = before;
     }
-    matches!(verb, "confirm" | "cancel").then(|| json!({"requests": [{verb: fields}]}))
+    matches!(verb, "settle" | "confirm" | "cancel").then(|| json!({"requests": [{verb: fields}]}))
 }
 
 /// The only result of a batch. An error of the batch itself is returned unchanged.

@@ -22,8 +22,9 @@ const NEW_TERM_WITHIN: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last path segments of the `POST` routes that are idempotent.
-const IDEMPOTENT: [&str; 7] = [
+const IDEMPOTENT: [&str; 8] = [
     "grabs",
+    "settle",
     "confirm",
     "cancel",
     "promotions",

@@ -29,6 +29,8 @@ pub enum FlowKind {
     Undone,
     /// A live order released some units, or moved to another buyer.
     OrderChanged,
+    /// An order's items were replaced, for example by a settle of fewer units than it held.
+    OrderExchanged,
     /// Bookkeeping that moves no units.
     Other,
 }
@@ -64,6 +66,7 @@ impl Flow {
             Some("returned") => FlowKind::Returned,
             Some("undone") => FlowKind::Undone,
             Some("order_changed") => FlowKind::OrderChanged,
+            Some("order_exchanged") => FlowKind::OrderExchanged,
             Some(_) => FlowKind::Other,
             None => panic!("a flow without a type: {line}"),
         };

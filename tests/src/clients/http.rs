@@ -58,8 +58,8 @@ impl Client {
         }
     }
 
-    /// A copy of this client that sends grabs, confirms and cancels through `POST /v1/batch`, as
-    /// the client libraries do.
+    /// A copy of this client that sends grabs, settles, confirms and cancels through
+    /// `POST /v1/batch`, as the client libraries do.
     #[must_use]
     pub fn batched(&self) -> Self {
         Self {

@@ -173,15 +173,16 @@ impl Cluster {
         running.next().expect("a node that runs")
     }
 
-    /// Creates eight promotions on different shards, each with more stock than any test sells.
-    /// Returns their ids.
+    /// Creates eight promotions on different shards, each with a price and more stock than any
+    /// test sells. Returns their ids.
     #[track_caller]
     pub fn promotions(&self) -> Vec<String> {
         let ids: Vec<String> = (0..8)
             .map(|number| id_on_shard("P", number * 2 + number % 2))
             .collect();
         for id in &ids {
-            self.any().promotion(id).quantity(1_000_000).create();
+            let promotion = self.any().promotion(id).quantity(1_000_000);
+            promotion.price(1990, 990).create();
         }
         ids
     }
@@ -255,52 +256,69 @@ impl Cluster {
         );
     }
 
-    /// Asserts that every sale exists exactly once, that nothing is oversold, and that the counters
-    /// match the flows.
+    /// Asserts that every sale exists exactly once, that every settled order is as its settle left
+    /// it, that nothing is oversold, and that the counters match the flows.
     ///
     /// Call it when no requests are in flight.
     #[track_caller]
     pub fn assert_has_sales(&self, sales: &[Sale]) {
         let audited = audit(self.any());
-        for Sale { body, .. } in sales {
+        for Sale {
+            body, settlement, ..
+        } in sales
+        {
             let text = |value: &Value| value.as_str().expect("a string").to_owned();
             let promotion = text(&body["items"][0]["promotion_id"]);
             let order = text(&body["order_id"]);
             let held = audited.order(&promotion, &order);
             assert!(held.is_some(), "{order} was acknowledged and is gone");
+            if let Some(settlement) = settlement {
+                audited.check_settled(settlement).expect("a settle stays");
+            }
         }
         // Also resend a sample through all nodes, to check that the shards' state has them too.
         let step = sales.len().div_ceil(RESENT_MAX).max(1);
-        let sample: Vec<&Value> = sales.iter().step_by(step).map(|sale| &sale.body).collect();
+        let sample: Vec<&Sale> = sales.iter().step_by(step).collect();
         let share = sample.len().div_ceil(self.running().count()).max(1);
-        for (grabs, node) in sample.chunks(share).zip(self.running()) {
-            assert_replayed(node, grabs);
+        for (sales, node) in sample.chunks(share).zip(self.running()) {
+            assert_replayed(node, sales);
         }
     }
 }
 
-/// Sends the grabs in one batch until each has a definite result, which must be a replay.
+/// Repeats the last request of each sale in one batch, until each has a definite result. It must
+/// be a replay.
 #[track_caller]
-fn assert_replayed(node: &Node, grabs: &[&Value]) {
-    let batch = json!({"grabs": grabs});
-    wait_until(SETTLES_WITHIN, "every grab has a definite result", || {
-        let response = node.post("/v1/grabs/batch", &batch).expect(200);
-        let results = response["results"].as_array().expect("results");
-        assert_eq!(results.len(), grabs.len());
-        let mut state = Ok(());
-        for result in results {
-            if matches!(result["status"].as_u64(), Some(503 | 504)) {
-                if state.is_ok() {
-                    node.assert_disturbed(result);
+fn assert_replayed(node: &Node, sales: &[&Sale]) {
+    let request = |sale: &&Sale| match &sale.settlement {
+        Some(settlement) => settlement.payment.in_batch(),
+        None => json!({"grab": sale.body}),
+    };
+    let batch = json!({"requests": sales.iter().map(request).collect::<Vec<_>>()});
+    wait_until(
+        SETTLES_WITHIN,
+        "every request has a definite result",
+        || {
+            let response = node.post("/v1/batch", &batch).expect(200);
+            let results = response["results"].as_array().expect("results");
+            assert_eq!(results.len(), sales.len());
+            let mut state = Ok(());
+            for (sale, result) in sales.iter().zip(results) {
+                if matches!(result["status"].as_u64(), Some(503 | 504)) {
+                    if state.is_ok() {
+                        node.assert_disturbed(result);
+                    }
+                    state = Err(result.to_string());
+                } else if let Some(settlement) = &sale.settlement {
+                    settlement.check_repeat(result).expect("a settle stays");
+                } else {
+                    let is_replay = result["status"] == 200 && result["replayed"] == true;
+                    assert!(is_replay, "an acknowledged grab is lost: {result}");
                 }
-                state = Err(result.to_string());
-            } else {
-                let is_replay = result["status"] == 200 && result["replayed"] == true;
-                assert!(is_replay, "an acknowledged grab is lost: {result}");
             }
-        }
-        state
-    });
+            state
+        },
+    );
 }
 
 fn with_environment(node: NodeBuilder, environment: &[(&str, &str)]) -> NodeBuilder {

@@ -1,17 +1,19 @@
 //! Background load for a cluster. Like a well-written order service, each buyer fails over to the
-//! next node and retries an order until it gets a definite result.
+//! next node and retries a request until it gets a definite result. Most orders are reserved and
+//! then settled, and the others are plain grabs.
 //!
-//! Invariant: an order counts as acknowledged, and is timestamped, only after its `200` response
+//! Invariant: a request counts as acknowledged, and is timestamped, only after its `200` response
 //! has been read completely.
 
-use crate::{Client, Random, wait_until};
+use super::checkout::maybe_reserve;
+use crate::{Client, Payment, Random, Response, Settlement, wait_until};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long a buyer retries one order before reporting it as failed.
+/// How long a buyer retries one request before reporting it as failed.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the buyers keep their full rate after a test has waited for sales. A test injects its
@@ -24,13 +26,15 @@ const SLOWDOWN: u32 = 8;
 /// One acknowledged order.
 #[derive(Debug, Clone)]
 pub struct Sale {
-    /// The request body.
+    /// The body of its grab or reserve.
     pub body: Value,
     /// When the response was read.
     pub at: Instant,
+    /// Its settle, if the buyer paid.
+    pub settlement: Option<Settlement>,
 }
 
-/// A period without any acknowledged order.
+/// A period without any acknowledged request.
 #[derive(Debug, Clone, Copy)]
 pub struct Gap {
     /// Its duration.
@@ -44,23 +48,23 @@ struct Shared {
     stop: AtomicBool,
     /// When the test last waited for sales.
     awaited_at: Mutex<Option<Instant>>,
-    sales: Mutex<Vec<Sale>>,
-    failed: Mutex<Vec<String>>,
+    /// The acknowledged grabs, reserves and settles.
+    count: AtomicUsize,
 }
 
 /// A running set of buyers.
 #[derive(Debug)]
 pub struct Buyers {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Vec<JoinHandle<Buyer>>,
 }
 
 const LOCK: &str = "the lock is not poisoned";
 
 impl Buyers {
     /// Starts `count` buyers that send orders to the nodes at `addresses`. Each order is for one
-    /// unit of one of `promotions`. Order ids start with `name`, which must be unused. Each buyer
-    /// sleeps for `pause` between orders during and shortly after [`Self::wait_for_sales`], and
+    /// or two of `promotions`. Order ids start with `name`, which must be unused. Each buyer
+    /// sleeps for `pause` between requests during and shortly after [`Self::wait_for_sales`], and
     /// longer at other times.
     pub fn start(
         addresses: &[String],
@@ -73,7 +77,7 @@ impl Buyers {
         let shared = Arc::new(Shared::default());
         let threads = (0..count)
             .map(|number| {
-                let mut buyer = Buyer {
+                let buyer = Buyer {
                     addresses: addresses.to_vec(),
                     // Spread the buyers over the nodes.
                     next: usize::try_from(number).expect("few buyers"),
@@ -82,6 +86,10 @@ impl Buyers {
                     promotions: promotions.to_vec(),
                     random: random.fork(number),
                     shared: Arc::clone(&shared),
+                    orders: 0,
+                    sales: Vec::new(),
+                    unsettled: Vec::new(),
+                    failed: Vec::new(),
                 };
                 std::thread::spawn(move || buyer.buy(pause))
             })
@@ -89,12 +97,12 @@ impl Buyers {
         Self { shared, threads }
     }
 
-    /// The number of orders acknowledged so far.
+    /// The number of grabs, reserves and settles acknowledged so far.
     pub fn count(&self) -> usize {
-        self.shared.sales.lock().expect(LOCK).len()
+        self.shared.count.load(Ordering::Relaxed)
     }
 
-    /// Waits until `more` additional orders have been acknowledged.
+    /// Waits until `more` additional grabs, reserves or settles have been acknowledged.
     #[track_caller]
     pub fn wait_for_sales(&self, more: usize) {
         let wanted = self.count() + more;
@@ -107,33 +115,40 @@ impl Buyers {
         });
     }
 
-    /// Stops the load. Returns the acknowledged orders, and an error message for each order that
-    /// timed out.
+    /// Stops the load. Returns the acknowledged orders, and an error message for each request
+    /// that timed out or had a wrong result.
     pub fn stop(self) -> (Vec<Sale>, Vec<String>) {
         self.shared.stop.store(true, Ordering::Relaxed);
+        let (mut sales, mut failed) = (Vec::new(), Vec::new());
         for thread in self.threads {
-            thread.join().expect("a buyer's thread does not panic");
+            let buyer = thread.join().expect("a buyer's thread does not panic");
+            sales.extend(buyer.sales);
+            failed.extend(buyer.failed);
         }
-        let mut sales = std::mem::take(&mut *self.shared.sales.lock().expect(LOCK));
         sales.sort_by_key(|sale| sale.at);
-        let failed = std::mem::take(&mut *self.shared.failed.lock().expect(LOCK));
         (sales, failed)
     }
 }
 
 impl Gap {
-    /// Groups `sales` by the key that `of` returns, and finds the longest pause between two sales
-    /// of one group. `sales` must be sorted by time.
+    /// Groups `sales` by the key that `of` returns, and finds the longest pause between two
+    /// acknowledged requests of one group.
     pub fn longest(sales: &[Sale], of: impl Fn(&Sale) -> String) -> Self {
         let mut last: std::collections::BTreeMap<String, Instant> =
             std::collections::BTreeMap::new();
+        let mut responses = Vec::new();
+        for sale in sales {
+            responses.push((sale.at, sale));
+            responses.extend(sale.settlement.as_ref().map(|settled| (settled.at, sale)));
+        }
+        responses.sort_by_key(|(at, _)| *at);
         let mut longest = Gap {
             length: Duration::ZERO,
-            from: sales.first().map_or_else(Instant::now, |sale| sale.at),
+            from: responses.first().map_or_else(Instant::now, |(at, _)| *at),
         };
-        for sale in sales {
-            if let Some(before) = last.insert(of(sale), sale.at) {
-                let length = sale.at.saturating_duration_since(before);
+        for (at, sale) in responses {
+            if let Some(before) = last.insert(of(sale), at) {
+                let length = at.saturating_duration_since(before);
                 if length > longest.length {
                     longest = Gap {
                         length,
@@ -146,6 +161,7 @@ impl Gap {
     }
 }
 
+#[derive(Debug)]
 struct Buyer {
     addresses: Vec<String>,
     next: usize,
@@ -154,30 +170,27 @@ struct Buyer {
     promotions: Vec<String>,
     random: Random,
     shared: Arc<Shared>,
+    /// The number of order ids used.
+    orders: u64,
+    sales: Vec<Sale>,
+    /// The shop's job queue: payments, each with its index in `sales`. It grows only while the
+    /// cluster is too old to settle.
+    unsettled: Vec<(usize, Payment)>,
+    failed: Vec<String>,
 }
 
+/// The cluster runs a release that lacks the request.
+struct TooOld;
+
 impl Buyer {
-    fn buy(&mut self, pause: Duration) {
-        for number in 0.. {
-            if self.shared.stop.load(Ordering::Relaxed) {
-                return;
-            }
-            let promotion = self.random.pick(&self.promotions).clone();
-            let body = json!({
-                "order_id": format!("{}-{number}", self.name), "pin": format!("pin-{}", self.random.below(500)),
-                "ip": "203.0.113.9", "channel": "app",
-                "items": [{"promotion_id": promotion, "quantity": 1}],
-            });
-            match self.order(&body) {
-                Ok(true) => {
-                    let sale = Sale {
-                        body,
-                        at: Instant::now(),
-                    };
-                    self.shared.sales.lock().expect(LOCK).push(sale);
-                }
-                Ok(false) => {}
-                Err(why) => self.shared.failed.lock().expect(LOCK).push(why),
+    /// Sends one request after each pause, so a fault also falls between a reserve and its settle.
+    fn buy(mut self, pause: Duration) -> Self {
+        let mut has_ordered = false;
+        while !self.shared.stop.load(Ordering::Relaxed) {
+            let has_settled = has_ordered && self.settle_next();
+            has_ordered = !has_settled;
+            if has_ordered {
+                self.order();
             }
             // These sleeps only limit the request rate.
             for _ in 0..SLOWDOWN {
@@ -188,27 +201,97 @@ impl Buyer {
                 }
             }
         }
+        while self.failed.is_empty() && self.settle_next() {}
+        self
     }
 
-    /// Retries an order until the result is definite. Returns whether it was granted.
-    fn order(&mut self, body: &Value) -> Result<bool, String> {
+    fn order(&mut self) {
+        let mut body = self.new_grab();
+        maybe_reserve(&mut body, &mut self.random);
+        if body.get("replace").is_some() {
+            let second = self.random.pick(&self.promotions).clone();
+            if self.random.below(3) == 0 && body["items"][0]["promotion_id"] != second {
+                let items = body["items"].as_array_mut().expect("items");
+                items.push(json!({"promotion_id": second, "quantity": 1}));
+            }
+        }
+        if let Err(TooOld) = self.grab(body) {
+            let plain = self.new_grab();
+            assert!(self.grab(plain).is_ok(), "every release has the plain grab");
+        }
+    }
+
+    fn new_grab(&mut self) -> Value {
+        self.orders += 1;
+        json!({
+            "order_id": format!("{}-{}", self.name, self.orders), "pin": format!("pin-{}", self.random.below(500)),
+            "ip": "203.0.113.9", "channel": "app",
+            "items": [{"promotion_id": self.random.pick(&self.promotions), "quantity": 1}],
+        })
+    }
+
+    fn grab(&mut self, body: Value) -> Result<(), TooOld> {
+        // A business rejection, such as sold out or a limit, is definite too.
+        let response = self.send("/v1/grabs", &body, &[200, 409, 422])?;
+        if let Some(grant) = response.filter(|response| response.status == 200) {
+            let at = Instant::now();
+            let payment = Payment::after(&body, &grant.json(), &mut self.random);
+            self.unsettled
+                .extend(payment.map(|payment| (self.sales.len(), payment)));
+            self.sales.push(Sale {
+                body,
+                at,
+                settlement: None,
+            });
+            self.shared.count.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Settles the newest payment. Returns false if there is none, or if it must wait for an
+    /// upgrade.
+    fn settle_next(&mut self) -> bool {
+        let Some((index, payment)) = self.unsettled.pop() else {
+            return false;
+        };
+        let Ok(response) = self.send(&payment.path(), &payment.body(), &[200, 404, 409]) else {
+            self.unsettled.push((index, payment));
+            return false;
+        };
+        match response.map(|response| payment.settled_by(&response)) {
+            Some(Ok(settlement)) => {
+                self.sales[index].settlement = Some(settlement);
+                self.shared.count.fetch_add(1, Ordering::Relaxed);
+            }
+            Some(Err(why)) => self.failed.push(why),
+            None => {}
+        }
+        true
+    }
+
+    /// Retries a request until its status is `definite`. If that takes too long, records the
+    /// failure and returns `None`.
+    fn send(
+        &mut self,
+        path: &str,
+        body: &Value,
+        definite: &[u16],
+    ) -> Result<Option<Response>, TooOld> {
         let until = Instant::now() + ORDER_TIMEOUT;
         loop {
             let address = self.addresses[self.next % self.addresses.len()].clone();
             let client = self
                 .client
                 .get_or_insert_with(|| Client::new(&address).batched());
-            let why = match client.try_post("/v1/grabs", body) {
-                Ok(response) if response.status == 200 => return Ok(true),
-                // A business rejection, such as sold out or a limit.
-                Ok(response) if response.status == 409 || response.status == 422 => {
-                    return Ok(false);
-                }
+            let why = match client.try_post(path, body) {
+                Ok(response) if is_too_old(&response) => return Err(TooOld),
+                Ok(response) if definite.contains(&response.status) => return Ok(Some(response)),
                 Ok(response) => response.to_string(),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= until {
-                return Err(format!("{body}: {why}"));
+                self.failed.push(format!("{path} {body}: {why}"));
+                return Ok(None);
             }
             self.next += 1;
             self.client = None;
@@ -216,4 +299,16 @@ impl Buyer {
             std::thread::sleep(Duration::from_millis(2));
         }
     }
+}
+
+/// Whether the node, or the protocol that its cluster still uses, is too old for a reserve or a
+/// settle. Only the upgrade test may see that.
+fn is_too_old(response: &Response) -> bool {
+    if response.status < 400 || std::env::var_os("OLD_QIANG").is_none() {
+        return false;
+    }
+    let problem = response.json();
+    problem.get("required_protocol").is_some()
+        || problem["code"] == "not_found"
+        || matches!(problem["field"].as_str(), Some("replace" | "revision"))
 }

@@ -1,21 +1,27 @@
-//! Background load for one node: several threads send grabs and record which were acknowledged.
+//! Background load for one node: several threads place orders and record which were acknowledged.
+//! Most orders are reserved and then settled, and the others are plain grabs.
 //!
-//! Invariant: an order counts as acknowledged only after its `200` response has been read
+//! Invariant: a request counts as acknowledged only after its `200` response has been read
 //! completely.
 
-use crate::{Client, Random};
+use super::checkout::maybe_reserve;
+use crate::{Client, Payment, Random, Settlement};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// A grab that the node granted.
+/// A grab or a reserve that the node granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acknowledged {
     /// The request body, for retries.
     pub body: Value,
     /// The payment deadline in the response.
     pub pay_by: String,
+    /// Its settle, if one was acknowledged.
+    pub settlement: Option<Settlement>,
+    /// The payment, while the outcome of its settle is unknown.
+    unsettled: Option<Payment>,
 }
 
 impl Acknowledged {
@@ -31,6 +37,27 @@ impl Acknowledged {
         self.body["items"][0]["promotion_id"]
             .as_str()
             .expect("a grab names its promotion")
+    }
+
+    /// Repeats the settle if its outcome is unknown, as a shop's job does after an outage.
+    #[track_caller]
+    pub fn retry_settle(&mut self, client: &Client) {
+        self.settle(client);
+        assert!(self.unsettled.is_none(), "a settle failed again: {self:?}");
+    }
+
+    /// Sends the settle once, if there is a payment. A wrong result fails the test.
+    #[track_caller]
+    fn settle(&mut self, client: &Client) {
+        let Some(payment) = &self.unsettled else {
+            return;
+        };
+        if let Ok(response) = client.try_post(&payment.path(), &payment.body())
+            && !matches!(response.status, 429 | 500..)
+        {
+            self.settlement = Some(payment.settled_by(&response).expect("the right result"));
+            self.unsettled = None;
+        }
     }
 }
 
@@ -78,7 +105,7 @@ impl Load {
         Self { shared, workers }
     }
 
-    /// The number of grabs acknowledged so far.
+    /// The number of grabs, reserves and settles acknowledged so far.
     pub fn acknowledged(&self) -> usize {
         self.shared.count.load(Ordering::Relaxed)
     }
@@ -114,19 +141,26 @@ fn grab_until_stopped(
         if random.below(3) == 0 {
             items.push(json!({"promotion_id": random.pick(promotions), "quantity": 1}));
         }
-        let body = json!({
+        let mut body = json!({
             "order_id": format!("{name}-{number}"), "pin": format!("pin-{}", random.below(500)),
             "ip": format!("10.1.{}.{}", random.below(8), random.below(250)), "channel": "app", "items": items,
         });
+        maybe_reserve(&mut body, random);
         match client.try_post("/v1/grabs", &body) {
             Ok(response) if response.status == 200 => {
-                let pay_by = response.json()["pay_by"]
-                    .as_str()
-                    .unwrap_or_default()
-                    .to_owned();
-                let acknowledged = Acknowledged { body, pay_by };
-                shared.acknowledged.lock().expect(LOCK).push(acknowledged);
+                let grant = response.json();
+                let mut order = Acknowledged {
+                    pay_by: grant["pay_by"].as_str().unwrap_or_default().to_owned(),
+                    settlement: None,
+                    unsettled: Payment::after(&body, &grant, random),
+                    body,
+                };
                 shared.count.fetch_add(1, Ordering::Relaxed);
+                order.settle(client);
+                if order.settlement.is_some() {
+                    shared.count.fetch_add(1, Ordering::Relaxed);
+                }
+                shared.acknowledged.lock().expect(LOCK).push(order);
             }
             Ok(response) if response.status < 500 => {}
             Ok(_) => shared.unknown.lock().expect(LOCK).push(body),

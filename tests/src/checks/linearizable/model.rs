@@ -2,12 +2,13 @@
 //! the search.
 //!
 //! Invariant: the state depends only on which calls were applied, not on their sequence. An order
-//! is granted and released at most once, and the remaining stock is the initial quantity minus the
-//! held units. So the set of applied calls identifies a search state (a configuration).
+//! is granted at most once, and then either paid or released. The remaining stock is the initial
+//! quantity minus the held and paid units. So the set of applied calls identifies a search state (a
+//! configuration).
 
 use std::collections::BTreeMap;
 
-use crate::{Call, Event, GrabOutcome, ReturnOutcome};
+use crate::{Call, Event, GrabOutcome, ReturnOutcome, SettleOutcome};
 
 /// A call, prepared for the search. Calls that had no effect and reads without a response are
 /// omitted.
@@ -33,13 +34,26 @@ pub enum CallKind {
     Returned,
     NotHeld,
     MaybeReturned,
+    Sold,
+    MaybeSold,
+    OrderPaid,
     Read { remaining: u64 },
 }
 
 impl CallKind {
     /// Whether the response shows that the order had been granted.
     pub fn saw_held(self) -> bool {
-        matches!(self, Self::Replayed | Self::OrderReturned | Self::Returned)
+        matches!(self, Self::Replayed | Self::OrderReturned | Self::Returned) || self.saw_paid()
+    }
+
+    /// Whether the response shows that the order is paid.
+    pub fn saw_paid(self) -> bool {
+        matches!(self, Self::Sold | Self::OrderPaid)
+    }
+
+    /// Whether the call pays for the order if it takes effect.
+    pub fn pays(self) -> bool {
+        matches!(self, Self::Sold | Self::MaybeSold)
     }
 
     /// Whether the response shows that the order had not been granted.
@@ -59,13 +73,16 @@ impl CallKind {
 
     /// Whether the call may never have taken effect.
     pub fn is_optional(self) -> bool {
-        matches!(self, Self::MaybeGranted | Self::MaybeReturned)
+        matches!(
+            self,
+            Self::MaybeGranted | Self::MaybeReturned | Self::MaybeSold
+        )
     }
 
-    /// Whether the response only reveals the order's status. The original grant and a successful
-    /// cancel do not count.
+    /// Whether the response only reveals the order's status. The original grant, a successful
+    /// cancel and a sale do not count.
     pub fn is_observation(self) -> bool {
-        self.saw_fresh() || matches!(self, Self::Replayed | Self::OrderReturned)
+        self.saw_fresh() || matches!(self, Self::Replayed | Self::OrderReturned | Self::OrderPaid)
     }
 }
 
@@ -83,6 +100,8 @@ pub struct Order {
     pub granted: bool,
     /// Some response shows that the order had been granted.
     pub saw_held: bool,
+    /// Some response shows that the order is paid.
+    pub saw_paid: bool,
     /// The number of responses that show that the order had not been granted.
     pub seen_fresh: usize,
     /// The number of responses that observe the order's status (see `CallKind::is_observation`).
@@ -100,6 +119,7 @@ pub struct Order {
 pub enum Status {
     Fresh,
     Held,
+    Paid,
     Returned,
 }
 
@@ -143,6 +163,7 @@ impl Model {
             let (name, kind) = match &call.event {
                 Event::Grab { order, outcome, .. } => (order.as_str(), grab_kind(*outcome)),
                 Event::Return { order, outcome } => (order.as_str(), return_kind(*outcome)),
+                Event::Settle { order, outcome } => (order.as_str(), settle_kind(*outcome)),
                 Event::Read { remaining } => {
                     ("", remaining.map(|remaining| CallKind::Read { remaining }))
                 }
@@ -153,7 +174,16 @@ impl Model {
                 model.orders.push(Order::default());
             }
             model.note(order, call, kind, calls)?;
-            if let Some(kind) = kind {
+            // A replayed reserve may itself have granted the order, if a node retried it.
+            let may_grant = matches!(
+                call.event,
+                Event::Grab {
+                    outcome: GrabOutcome::Held,
+                    ..
+                }
+            );
+            let grant = may_grant.then_some(CallKind::MaybeGranted);
+            for kind in grant.into_iter().chain(kind) {
                 model.items.push(Item {
                     kind,
                     order,
@@ -164,12 +194,16 @@ impl Model {
             }
         }
         model.mark_concurrent_calls();
-        // If one call is known to have granted an order, then no grab with an unknown outcome
-        // granted it.
         let orders = &model.orders;
-        model
-            .items
-            .retain(|item| item.kind != CallKind::MaybeGranted || !orders[item.order].granted);
+        model.items.retain(|item| match item.kind {
+            // If one call is known to have granted an order, then no other grab granted it.
+            CallKind::MaybeGranted => !orders[item.order].granted,
+            // An order that is paid was never released.
+            CallKind::MaybeReturned => !orders[item.order].saw_paid,
+            // A payment moves no stock, so it explains nothing unless a response shows it.
+            CallKind::MaybeSold => orders[item.order].saw_paid,
+            _ => true,
+        });
         Ok(model)
     }
 
@@ -215,6 +249,7 @@ impl Model {
             return Ok(());
         };
         order.saw_held |= kind.saw_held();
+        order.saw_paid |= kind.saw_paid();
         order.seen_fresh += usize::from(kind.saw_fresh());
         order.observations += usize::from(kind.is_observation());
         order.returns |= kind.releases();
@@ -273,15 +308,19 @@ impl Model {
             (CallKind::SoldOut { remaining: seen }, Status::Fresh) if seen == remaining => {
                 Fit::NoEffect
             }
-            (CallKind::Returned | CallKind::MaybeReturned, Status::Held) => Fit::Effect,
+            (kind, Status::Held) if kind.releases() || kind.pays() => Fit::Effect,
             (CallKind::Replayed, Status::Held)
             | (CallKind::OrderReturned | CallKind::Returned, Status::Returned)
+            | (CallKind::Sold | CallKind::OrderPaid, Status::Paid)
             | (CallKind::NotHeld, Status::Fresh) => Fit::NoEffect,
             (
                 CallKind::Granted | CallKind::SoldOut { .. } | CallKind::NotHeld,
-                Status::Held | Status::Returned,
+                Status::Held | Status::Paid | Status::Returned,
             )
-            | (CallKind::Replayed, Status::Returned) => Fit::Never,
+            | (CallKind::Replayed | CallKind::OrderReturned | CallKind::Returned, Status::Paid)
+            | (CallKind::Replayed | CallKind::Sold | CallKind::OrderPaid, Status::Returned) => {
+                Fit::Never
+            }
             _ => Fit::NotYet,
         }
     }
@@ -290,7 +329,8 @@ impl Model {
 fn grab_kind(outcome: GrabOutcome) -> Option<CallKind> {
     match outcome {
         GrabOutcome::Granted { .. } => Some(CallKind::Granted),
-        GrabOutcome::Replayed { .. } => Some(CallKind::Replayed),
+        GrabOutcome::Replayed { .. } | GrabOutcome::Held => Some(CallKind::Replayed),
+        GrabOutcome::OrderPaid => Some(CallKind::OrderPaid),
         GrabOutcome::SoldOut { remaining } => Some(CallKind::SoldOut { remaining }),
         GrabOutcome::OrderReturned => Some(CallKind::OrderReturned),
         GrabOutcome::Unknown => Some(CallKind::MaybeGranted),
@@ -302,8 +342,19 @@ fn return_kind(outcome: ReturnOutcome) -> Option<CallKind> {
     match outcome {
         ReturnOutcome::Returned => Some(CallKind::Returned),
         ReturnOutcome::NotHeld => Some(CallKind::NotHeld),
+        ReturnOutcome::OrderPaid => Some(CallKind::OrderPaid),
         ReturnOutcome::Unknown => Some(CallKind::MaybeReturned),
         ReturnOutcome::NotDone => None,
+    }
+}
+
+fn settle_kind(outcome: SettleOutcome) -> Option<CallKind> {
+    match outcome {
+        SettleOutcome::Sold => Some(CallKind::Sold),
+        SettleOutcome::Unsold => Some(CallKind::OrderReturned),
+        SettleOutcome::NotHeld => Some(CallKind::NotHeld),
+        SettleOutcome::Unknown => Some(CallKind::MaybeSold),
+        SettleOutcome::NotDone => None,
     }
 }
 

@@ -70,12 +70,12 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
         if let Some(choice) = choice {
             state.apply(choice);
         }
-        let settled = state.settle();
-        farthest.note(&state, settled);
-        if settled.is_ok() && state.known_left == 0 {
+        let observed = state.apply_observations();
+        farthest.note(&state, observed);
+        if observed.is_ok() && state.known_left == 0 {
             return Verdict::Linearizable;
         }
-        if settled.is_err() || !seen.is_new(state.identity(), state.spent) {
+        if observed.is_err() || !seen.is_new(state.identity(), state.spent) {
             state.undo_to(from);
             continue;
         }
@@ -98,7 +98,7 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
 fn priority(state: &State<'_>, call: usize, unknown_cost: usize) -> isize {
     let kind = state.item(call).kind;
     let spent = state.unknown_applied + usize::from(kind.is_optional());
-    let left = state.known_left - usize::from(kind == CallKind::Granted);
+    let left = state.known_left - usize::from(matches!(kind, CallKind::Granted | CallKind::Sold));
     -(spent.saturating_mul(unknown_cost) + left).cast_signed()
 }
 
@@ -199,12 +199,12 @@ struct Farthest {
 }
 
 impl Farthest {
-    fn note(&mut self, state: &State<'_>, settled: Result<(), usize>) {
+    fn note(&mut self, state: &State<'_>, observed: Result<(), usize>) {
         if self.open.is_empty() || state.known_left < self.known_left {
             *self = Self {
                 trail: state.trail.iter().map(|applied| applied.call).collect(),
                 open: state.open().collect(),
-                never: settled.err(),
+                never: observed.err(),
                 remaining: state.remaining,
                 known_left: state.known_left,
             };

@@ -153,7 +153,7 @@ impl<'a> State<'a> {
     ///
     /// This needs no backtracking, because applying such a call does not restrict which calls can
     /// follow.
-    pub fn settle(&mut self) -> Result<(), usize> {
+    pub fn apply_observations(&mut self) -> Result<(), usize> {
         loop {
             let decided = self
                 .open()
@@ -238,6 +238,8 @@ impl<'a> State<'a> {
         if effect && item.kind.reserves() {
             self.status[item.order] = Status::Held;
             self.remaining -= quantity;
+        } else if effect && item.kind.pays() {
+            self.status[item.order] = Status::Paid;
         } else if effect {
             self.status[item.order] = Status::Returned;
             self.remaining += quantity;
@@ -268,6 +270,8 @@ impl<'a> State<'a> {
             if effect && item.kind.reserves() {
                 self.status[item.order] = Status::Fresh;
                 self.remaining += quantity;
+            } else if effect && item.kind.pays() {
+                self.status[item.order] = Status::Held;
             } else if effect {
                 self.status[item.order] = Status::Held;
                 self.remaining -= quantity;
@@ -307,7 +311,7 @@ fn lanes(model: &Model) -> BTreeMap<(bool, u64), usize> {
     for item in model
         .items
         .iter()
-        .filter(|item| item.completed_ns.is_none())
+        .filter(|item| item.completed_ns.is_none() && !item.kind.pays())
     {
         let next = lanes.len();
         if next < LANES {

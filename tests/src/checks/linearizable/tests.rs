@@ -3,15 +3,26 @@
 use std::collections::BTreeMap;
 
 use super::{STEPS_MAX, Verdict, check_promotion};
-use crate::{Call, Event, GrabOutcome, Random, ReturnOutcome};
+use crate::{Call, Event, GrabOutcome, Random, ReturnOutcome, SettleOutcome};
 
 /// A correct reference implementation of a promotion.
 #[derive(Clone)]
 struct Reference {
     remaining: u64,
-    /// Per order: its units, the remaining stock right after the grant, and whether it is still
-    /// held.
-    orders: BTreeMap<String, (u64, u64, bool)>,
+    /// Per order: its units, the remaining stock right after the grant, and its state.
+    orders: BTreeMap<String, (u64, u64, OrderState)>,
+}
+
+#[derive(Clone, Copy)]
+enum OrderState {
+    Held,
+    Paid,
+    Returned,
+}
+
+/// The orders `r-…` are reserved and settled, and the others are plain grabs.
+fn is_reserve(order: &str) -> bool {
+    order.starts_with('r')
 }
 
 impl Reference {
@@ -36,13 +47,26 @@ impl Reference {
             Event::Return { order, .. } => {
                 let outcome = match self.orders.get_mut(&order) {
                     None => ReturnOutcome::NotHeld,
-                    Some((quantity, _, held)) => {
-                        self.remaining += if *held { *quantity } else { 0 };
-                        *held = false;
+                    Some((_, _, OrderState::Paid)) => ReturnOutcome::OrderPaid,
+                    Some((_, _, OrderState::Returned)) => ReturnOutcome::Returned,
+                    Some((quantity, _, state)) => {
+                        self.remaining += *quantity;
+                        *state = OrderState::Returned;
                         ReturnOutcome::Returned
                     }
                 };
                 Event::Return { order, outcome }
+            }
+            Event::Settle { order, .. } => {
+                let outcome = match self.orders.get_mut(&order) {
+                    None => SettleOutcome::NotHeld,
+                    Some((_, _, OrderState::Returned)) => SettleOutcome::Unsold,
+                    Some((_, _, state)) => {
+                        *state = OrderState::Paid;
+                        SettleOutcome::Sold
+                    }
+                };
+                Event::Settle { order, outcome }
             }
             Event::Read { .. } => Event::Read {
                 remaining: Some(self.remaining),
@@ -53,12 +77,14 @@ impl Reference {
     fn grab(&mut self, order: &str, quantity: u64) -> GrabOutcome {
         let remaining = self.remaining;
         match self.orders.get(order) {
-            Some((_, _, false)) => GrabOutcome::OrderReturned,
-            Some((_, after, true)) => GrabOutcome::Replayed { remaining: *after },
+            Some((_, _, OrderState::Returned)) => GrabOutcome::OrderReturned,
+            Some((_, _, OrderState::Paid)) => GrabOutcome::OrderPaid,
+            Some(_) if is_reserve(order) => GrabOutcome::Held,
+            Some((_, after, _)) => GrabOutcome::Replayed { remaining: *after },
             None if remaining < quantity => GrabOutcome::SoldOut { remaining },
             None => {
                 self.remaining -= quantity;
-                let known = (quantity, self.remaining, true);
+                let known = (quantity, self.remaining, OrderState::Held);
                 self.orders.insert(order.to_owned(), known);
                 GrabOutcome::Granted {
                     remaining: self.remaining,
@@ -71,8 +97,12 @@ impl Reference {
 /// A random operation without a result.
 fn random_operation(random: &mut Random, orders: u64) -> Event {
     let number = random.below(orders);
-    let order = format!("o-{number}");
-    match random.below(5) {
+    let order = format!("{}-{number}", if number % 3 == 2 { "o" } else { "r" });
+    match random.below(7) {
+        2 | 3 if is_reserve(&order) => Event::Settle {
+            order,
+            outcome: SettleOutcome::Unknown,
+        },
         0 => Event::Read { remaining: None },
         1 => Event::Return {
             order,
@@ -86,6 +116,17 @@ fn random_operation(random: &mut Random, orders: u64) -> Event {
     }
 }
 
+/// The result that a client sees if a node has retried its reserve.
+fn retried(mut result: Event) -> Event {
+    if let Event::Grab { order, outcome, .. } = &mut result
+        && is_reserve(order)
+        && matches!(outcome, GrabOutcome::Granted { .. })
+    {
+        *outcome = GrabOutcome::Held;
+    }
+    result
+}
+
 /// Generates a valid history with up to five concurrent calls. One in `lost` responses is lost, but
 /// its call still takes effect.
 fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Call> {
@@ -96,7 +137,11 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
         let effect = 100 + 10 * number;
         let mut completed_ns = effect + random.below(25);
         if matches!(event, Event::Read { .. }) || random.below(lost) != 0 {
-            event = result;
+            event = if random.below(lost) == 0 {
+                retried(result)
+            } else {
+                result
+            };
         } else {
             // The client timed out, perhaps before the call took effect.
             completed_ns -= random.below(25);
@@ -121,6 +166,9 @@ fn is_unknown(event: &Event) -> bool {
         } | Event::Return {
             outcome: ReturnOutcome::Unknown,
             ..
+        } | Event::Settle {
+            outcome: SettleOutcome::Unknown,
+            ..
         }
     )
 }
@@ -137,16 +185,22 @@ fn naive(reference: &Reference, calls: &[Call]) -> bool {
         let result = after.execute(&calls[index].event);
         let mut rest = calls.to_vec();
         let call = rest.remove(index);
-        (result == call.event || is_unknown(&call.event)) && naive(&after, &rest)
+        let is_explained = result == call.event || retried(result) == call.event;
+        (is_explained || is_unknown(&call.event)) && naive(&after, &rest)
     })
 }
 
-/// Replaces one call's result with the result that a slightly different stock would have given.
+/// Replaces one call's result with the result that a slightly different stock would have given, or
+/// the loss of all earlier settles.
 fn corrupt(random: &mut Random, quantity: u64, calls: &mut [Call]) {
     let index = usize::try_from(random.below(calls.len() as u64)).expect("few calls");
-    let mut other = Reference::new((quantity + 1).saturating_sub(2 * random.below(2)));
+    let loses_settles = random.below(3) == 0;
+    let wrong = (quantity + 1).saturating_sub(2 * random.below(2));
+    let mut other = Reference::new(if loses_settles { quantity } else { wrong });
     for call in &calls[..index] {
-        other.execute(&call.event);
+        if !(loses_settles && matches!(call.event, Event::Settle { .. })) {
+            other.execute(&call.event);
+        }
     }
     calls[index].event = other.execute(&calls[index].event);
 }
@@ -180,6 +234,50 @@ fn the_verdict_on_small_histories_matches_brute_force() {
         accepted > 500 && rejected > 500,
         "{accepted} accepted, {rejected} rejected"
     );
+}
+
+#[test]
+fn an_order_that_is_held_or_released_after_its_sale_is_found() {
+    let order = || "r-1".to_owned();
+    let reserve = |outcome| Event::Grab {
+        order: order(),
+        quantity: 1,
+        outcome,
+    };
+    let settle = |outcome| Event::Settle {
+        order: order(),
+        outcome,
+    };
+    let cancel = |outcome| Event::Return {
+        order: order(),
+        outcome,
+    };
+    for (after_sale, expected) in [
+        (reserve(GrabOutcome::OrderPaid), true),
+        (cancel(ReturnOutcome::OrderPaid), true),
+        (settle(SettleOutcome::Sold), true),
+        (reserve(GrabOutcome::Held), false),
+        (cancel(ReturnOutcome::Returned), false),
+        (settle(SettleOutcome::Unsold), false),
+        (Event::Read { remaining: Some(5) }, false),
+    ] {
+        let events = [
+            reserve(GrabOutcome::Granted { remaining: 4 }),
+            settle(SettleOutcome::Sold),
+            cancel(ReturnOutcome::Unknown),
+            after_sale,
+        ];
+        let call = |(number, event): (u64, Event)| Call {
+            client: 0,
+            promotion: "A".to_owned(),
+            invoked_ns: 10 * number,
+            completed_ns: 10 * number + 5,
+            event,
+        };
+        let calls: Vec<Call> = (0..).zip(events).map(call).collect();
+        let verdict = check_promotion(5, &calls, STEPS_MAX);
+        assert_eq!(verdict == Verdict::Linearizable, expected, "{}", calls[3]);
+    }
 }
 
 #[test]

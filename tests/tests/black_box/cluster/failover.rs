@@ -30,8 +30,8 @@ fn worst_gap(sales: &[Sale]) -> Gap {
     })
 }
 
-/// For each promotion, one sequential order of grabs, cancels and reads must explain every
-/// response.
+/// For each promotion, one sequential order of grabs, settles, cancels and reads must explain
+/// every response.
 #[test]
 fn killed_and_paused_leaders_lose_no_grab_and_the_history_is_linearizable() {
     let random = Random::from_environment();

@@ -44,6 +44,7 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
                 Some(200) => sales.push(Sale {
                     body,
                     at: Instant::now(),
+                    settlement: None,
                 }),
                 Some(429 | 503 | 504) => left.push(body),
                 other => panic!("{other:?}: {result}"),
@@ -148,6 +149,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
             Some(200) => sales.push(Sale {
                 body,
                 at: Instant::now(),
+                settlement: None,
             }),
             Some(503 | 504) => {}
             other => panic!("{other:?}: {result}"),

@@ -1,8 +1,9 @@
 //! Faults in a cluster of real nodes: kills, pauses, the loss of a data centre, network partitions,
 //! full disks, unknown clients on the peer port, and invalid or concurrent admin operations.
 //!
-//! Invariant: afterwards every acknowledged grab exists exactly once, nothing is oversold, and
-//! rejected requests have changed nothing. The tests print their timings but do not assert them.
+//! Invariant: afterwards every acknowledged grab exists exactly once, every acknowledged settle
+//! stays as it was, nothing is oversold, and rejected requests have changed nothing. The tests
+//! print their timings but do not assert them.
 
 mod audit;
 mod batches;
@@ -37,8 +38,8 @@ use std::time::Duration;
 /// The timeout for a failover on a busy machine.
 const FAILS_OVER_WITHIN: Duration = Duration::from_secs(30);
 
-/// The pause between one buyer's orders. It gives continuous load, but few enough orders to verify
-/// them all at the end.
+/// The pause between one buyer's requests. It gives continuous load, but few enough orders to
+/// verify them all at the end.
 const PACE: Duration = Duration::from_millis(15);
 
 /// More stock than any of these tests sells.

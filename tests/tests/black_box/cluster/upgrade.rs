@@ -4,13 +4,17 @@
 //! runs this test, and checks the printed pause.
 
 use super::{FAILS_OVER_WITHIN, buyers, groups, wait_for_failover};
-use qiang_tests::{Buyers, Cluster, Gap, Node, Random, binary, wait_until};
+use qiang_tests::{Buyers, Cluster, Gap, Node, Random, Sale, binary, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
 const PROTOCOL: u64 = 18;
+
+/// The first protocols with a reserve and with a settle.
+const RESERVES_SINCE: u64 = 17;
+const SETTLES_SINCE: u64 = 18;
 
 fn protocol(node: &Node) -> u64 {
     let shown = node.get("/v1/cluster?local=true").expect(200);
@@ -83,6 +87,13 @@ fn transfer(cluster: &Cluster, buyers: &Buyers, from: u64, to: u64) {
     buyers.wait_for_sales(100);
 }
 
+/// How many of the sales were reserved, and how many were settled.
+fn checkouts(sales: &[Sale]) -> (usize, usize) {
+    let reserved = sales.iter().filter(|sale| sale.body["replace"] == true);
+    let settled = sales.iter().filter(|sale| sale.settlement.is_some());
+    (reserved.count(), settled.count())
+}
+
 /// Sets a field of the configuration through `node`, and returns the whole configuration.
 fn configure(node: &Node, assignment: &str) -> Value {
     node.cli(&["-o", "json", "config", "set", assignment])
@@ -133,6 +144,9 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     }
     let (sold_during_crashes, failed) = load.stop();
     assert!(failed.is_empty(), "{failed:?}");
+    let (reserved, settled) = checkouts(&sold_during_crashes);
+    assert_eq!(reserved > 0, old_protocol >= RESERVES_SINCE);
+    assert_eq!(settled > 0, old_protocol >= SETTLES_SINCE);
 
     // Transfers from new to old, old to old, old to new, and new to new.
     let load = buyers(&cluster, "planned", &promotions, &random);
@@ -182,8 +196,10 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     let pause_ms = Gap::longest(&sold, |_| String::new()).length.as_millis();
     sold.extend(sold_during_crashes);
     cluster.assert_has_sales(&sold);
+    let (reserved, settled) = checkouts(&sold);
+    assert!(settled > 0, "the upgraded cluster settled nothing");
     println!(
-        "{} sales, none lost; longest pause: {pause_ms} ms",
+        "{} sales, {reserved} reserved, {settled} settled, none lost; longest pause: {pause_ms} ms",
         sold.len()
     );
 }

@@ -1,12 +1,12 @@
 //! Durability across repeated `kill -9` under load, graceful shutdown, and a rebuild from the
 //! flows.
 //!
-//! Invariant: after every restart, each acknowledged order exists exactly once, and the counters
-//! match the flows.
+//! Invariant: after every restart, each acknowledged order exists exactly once, each acknowledged
+//! settle stays as it was, and the counters match the flows.
 
 use qiang_tests::{
-    Acknowledged, Audit, Client, Load, Node, Random, RawConnection, Response, audit, instant_at,
-    parse_rfc3339_ms, shard_of, wait_until, wait_until_by,
+    Acknowledged, Audit, Client, Deviation, Load, Node, Payment, Random, RawConnection, Response,
+    audit, instant_at, parse_rfc3339_ms, shard_of, wait_until, wait_until_by,
 };
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -16,12 +16,13 @@ use std::time::{Duration, Instant};
 const KILLS: u64 = 20;
 const BUYERS: u64 = 4;
 
-/// Creates promotions on several shards: some with ample stock, one that sells out, and one with
-/// limits.
+/// Creates promotions on several shards: some with a price and ample stock, one that sells out,
+/// and one with limits.
 fn create_promotions(client: &Client) -> Vec<String> {
     let ids: Vec<String> = (0..6).map(|number| format!("P{number}")).collect();
     for id in &ids[..4] {
-        client.promotion(id).quantity(10_000_000).create();
+        let promotion = client.promotion(id).quantity(10_000_000);
+        promotion.price(1990, 990).create();
     }
     client.promotion(&ids[4]).quantity(200).create();
     client
@@ -57,12 +58,13 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
                 .ok_or(format!("{count} of {enough} acknowledged"))
         });
         node.kill();
-        let (acknowledged, unknown) = load.stop();
+        let (mut acknowledged, unknown) = load.stop();
         verified_offline(node.data_dir(), &node);
         node.restart();
 
-        for one in &acknowledged {
-            still_held(&node, one);
+        for one in &mut acknowledged {
+            one.retry_settle(&node);
+            is_as_acknowledged(&node, one);
         }
         all.extend(acknowledged);
         let audited = audit(&node);
@@ -79,13 +81,39 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
             retried.push((body, response.status == 200));
         }
         for one in all.iter().rev().take(20) {
-            replayed_as_before(&node.post("/v1/grabs", &one.body), one);
+            replayed_as_before(&node, one);
         }
         node.cli(&["flows", "verify"]).ok();
     }
-    assert!(all.len() >= 20 * 20, "{} acknowledged in all", all.len());
+    let settles = all.iter().filter(|one| one.settlement.is_some()).count();
+    let grabs = all.len();
+    assert!(grabs + settles >= 20 * 20, "{grabs} and {settles} in all");
     assert_carts_atomic(&node, &retried);
-    eprintln!("{} acknowledged grabs survived {KILLS} kills", all.len());
+    eprintln!("{grabs} acknowledged grabs and {settles} settles survived {KILLS} kills");
+}
+
+/// The fault tests rely on these checks, so each must notice an order that has changed.
+#[test]
+fn the_checks_of_a_settle_fail_if_it_has_lost_a_unit_or_its_payment() {
+    let node = Node::start();
+    node.promotion("A").price(1990, 990).create();
+    let grant = node.grab("o-1", "alice").replace(1).of("A", 3).granted();
+    let payment = Payment::of(&grant, Deviation::OneUnitLess);
+    let unpaid = audit(&node);
+    let settle = || node.post(&payment.path(), &payment.body());
+    let settlement = payment.settled_by(&settle()).expect("two units are sold");
+    let passed = || {
+        [
+            audit(&node).check_settled(&settlement).is_ok(),
+            settlement.check_order(&node.order("o-1").view()).is_ok(),
+            settlement.check_repeat(&settle().json()).is_ok(),
+        ]
+    };
+    assert_eq!(passed(), [true; 3]);
+    assert!(unpaid.check_settled(&settlement).is_err());
+    let refund = json!({"items": [{"promotion_id": "A", "quantity": 1}], "refund": true});
+    node.order("o-1").change(&refund).expect(200);
+    assert_eq!(passed(), [false; 3]);
 }
 
 #[track_caller]
@@ -95,15 +123,21 @@ fn verified_offline(data_dir: &Path, node: &Node) {
 }
 
 #[track_caller]
-fn still_held(node: &Node, one: &Acknowledged) {
+fn is_as_acknowledged(node: &Node, one: &Acknowledged) {
     let order = node.order(one.order_id()).at(one.promotion_id()).view();
-    assert_eq!(order["state"], "held", "{order}");
+    match &one.settlement {
+        Some(settlement) => settlement.check_order(&order).expect("a settle stays"),
+        None => assert_eq!(order["state"], "held", "{order}"),
+    }
     assert_eq!(order["pay_by"], one.pay_by, "{order}");
     assert_eq!(order["pin"], one.body["pin"], "{order}");
 }
 
 #[track_caller]
 fn assert_in_flows(audited: &Audit, one: &Acknowledged) {
+    if let Some(settlement) = &one.settlement {
+        return audited.check_settled(settlement).expect("a settle stays");
+    }
     let items = one.body["items"].as_array().expect("items");
     for item in items {
         let promotion = item["promotion_id"].as_str().expect("an id");
@@ -125,8 +159,15 @@ fn assert_in_flows(audited: &Audit, one: &Acknowledged) {
     }
 }
 
+/// Repeats the order's last request.
 #[track_caller]
-fn replayed_as_before(response: &Response, one: &Acknowledged) {
+fn replayed_as_before(node: &Node, one: &Acknowledged) {
+    if let Some(settlement) = &one.settlement {
+        let payment = &settlement.payment;
+        let result = node.post(&payment.path(), &payment.body()).expect(200);
+        return settlement.check_repeat(&result).expect("a settle stays");
+    }
+    let response = node.post("/v1/grabs", &one.body);
     let body = response.expect(200);
     assert_eq!(
         (&body["replayed"], &body["pay_by"]),
@@ -338,7 +379,7 @@ fn a_graceful_shutdown_under_load_loses_no_acknowledged_grab() {
     let random = Random::from_environment();
     let mut node = Node::start();
     let promotions = create_promotions(&node);
-    let mut all = Vec::new();
+    let mut all: Vec<Acknowledged> = Vec::new();
     for round in 0..3 {
         let load = Load::start(
             &node,
@@ -359,6 +400,9 @@ fn a_graceful_shutdown_under_load_loses_no_acknowledged_grab() {
         all.extend(acknowledged);
         verified_offline(node.data_dir(), &node);
         node.restart();
+        for one in &mut all {
+            one.retry_settle(&node);
+        }
         let audited = audit(&node);
         for one in &all {
             assert_in_flows(&audited, one);
@@ -427,9 +471,12 @@ fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
             .ok_or(format!("{written} after {count} grabs"))
     });
     node.kill();
-    let (acknowledged, _) = load.stop();
+    let (mut acknowledged, _) = load.stop();
     verified_offline(node.data_dir(), &node);
     node.restart();
+    for one in &mut acknowledged {
+        one.retry_settle(&node);
+    }
     assert!(
         !files_below(&snapshots).is_empty(),
         "the restart had a snapshot to start from"
@@ -441,12 +488,9 @@ fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
     };
     let from_snapshot = counters(&node);
     for one in acknowledged.iter().step_by(acknowledged.len() / 500 + 1) {
-        still_held(&node, one);
+        is_as_acknowledged(&node, one);
     }
-    replayed_as_before(
-        &node.post("/v1/grabs", &acknowledged[0].body),
-        &acknowledged[0],
-    );
+    replayed_as_before(&node, &acknowledged[0]);
     audit(&node);
 
     // A damaged snapshot is ignored. None is needed, because the flows contain everything.
@@ -489,14 +533,15 @@ fn counters_are_rebuilt_from_the_flows_alone() {
             .then_some(())
             .ok_or(format!("{count} acknowledged"))
     });
-    let (acknowledged, _) = load.stop();
-    for one in acknowledged.iter().step_by(3) {
+    let (settled, unpaid): (Vec<_>, Vec<_>) =
+        (load.stop().0.into_iter()).partition(|one| one.settlement.is_some());
+    for one in unpaid.iter().step_by(3) {
         node.order(one.order_id())
             .at(one.promotion_id())
             .confirm()
             .expect(200);
     }
-    for one in acknowledged.iter().skip(1).step_by(3) {
+    for one in unpaid.iter().skip(1).step_by(3) {
         node.order(one.order_id())
             .at(one.promotion_id())
             .cancel("user")
@@ -526,10 +571,17 @@ fn counters_are_rebuilt_from_the_flows_alone() {
     node.cli(&["flows", "verify", "--data-dir", &data_dir]).ok();
     node.restart();
     assert_eq!(counters(&node), before);
-    for one in acknowledged.iter().take(50) {
+    let plain = unpaid.iter().filter(|one| one.body["replace"] != true);
+    for one in plain.take(50) {
         replayed_or_returned(&node.post("/v1/grabs", &one.body));
     }
-    audit(&node);
+    for one in settled.iter().take(50) {
+        replayed_as_before(&node, one);
+    }
+    let audited = audit(&node);
+    for one in &settled {
+        assert_in_flows(&audited, one);
+    }
 }
 
 #[track_caller]
