@@ -3,7 +3,11 @@
 //! Invariant: the first poll of a response future decodes the message. For an append, that poll
 //! also passes the append to its group. So the appends of one connection reach their groups in the
 //! order in which they were sent.
+//!
+//! Invariant: a request that can wait counts in the `backlog`. Only forwarded commands do not: the
+//! mailbox limits them, and a relay gives up on them after a timeout.
 
+mod backlog;
 mod consensus;
 mod snapshots;
 
@@ -16,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use self::backlog::Backlog;
 use self::consensus::{append, transfer_leader, vote};
 pub use self::snapshots::INCOMING;
 use self::snapshots::{Installations, Transfers, install, receive_chunk};
@@ -36,6 +41,7 @@ use crate::status::survey::local_members;
 /// Handles the peer requests of a node.
 pub struct PeerHandler {
     node: Node,
+    backlog: Backlog,
     transfers: Transfers,
     installations: Arc<Installations>,
 }
@@ -44,6 +50,7 @@ impl PeerHandler {
     pub fn new(node: Node) -> Self {
         PeerHandler {
             node,
+            backlog: Backlog::default(),
             transfers: Transfers::default(),
             installations: Arc::default(),
         }
@@ -74,6 +81,7 @@ impl Handler for PeerHandler {
             return to.close();
         }
         let (node, transfers) = (self.node.clone(), self.transfers.clone());
+        let arrival = self.backlog.arrival(kind, from.class, &payload);
         let from = from.from;
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
@@ -84,40 +92,50 @@ impl Handler for PeerHandler {
                 to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
             }
             MessageKind::Number => {
-                to.respond_with(async move { reply(&number(&node, &payload).await) });
+                arrival.respond_with(to, async move { reply(&number(&node, &payload).await) });
             }
             MessageKind::Discover => {
-                to.respond_with(async move { discover(&node, &payload).await });
+                arrival.respond_with(to, async move { discover(&node, &payload).await });
             }
             MessageKind::NodeHeartbeat => to.respond(&reply(&heartbeat(&node, from, &payload))),
             MessageKind::Upgrade => to.respond(&reply(&Ok(node.upgrade().readiness()))),
             MessageKind::Clock => to.respond(&reply(&Ok(node.inner.clock.wall()))),
             MessageKind::Append => {
-                to.respond_with(async move { reply(&append(&node, &payload).await) });
+                arrival.respond_with(to, async move { reply(&append(&node, &payload).await) });
             }
             MessageKind::Vote => {
-                to.respond_with(async move { reply(&vote(&node, &payload, false).await) });
+                arrival.respond_with(
+                    to,
+                    async move { reply(&vote(&node, &payload, false).await) },
+                );
             }
             MessageKind::PreVote => {
-                to.respond_with(async move { reply(&vote(&node, &payload, true).await) });
+                arrival.respond_with(to, async move { reply(&vote(&node, &payload, true).await) });
             }
             MessageKind::TransferLeader => {
-                to.respond_with(async move { reply(&transfer_leader(&node, &payload).await) });
+                arrival.respond_with(
+                    to,
+                    async move { reply(&transfer_leader(&node, &payload).await) },
+                );
             }
-            MessageKind::SnapshotChunk => to.respond_with(async move {
+            MessageKind::SnapshotChunk => arrival.respond_with(to, async move {
                 reply(&receive_chunk(&node, transfers, from, &payload).await)
             }),
             MessageKind::SnapshotInstall => {
                 let installations = self.installations.clone();
-                to.respond_with(async move {
+                arrival.respond_with(to, async move {
                     reply(&install(&node, &transfers, &installations, from, &payload).await)
                 });
             }
             MessageKind::Meta => {
-                to.respond_with(async move { reply(&meta(&node, from, &payload).await) });
+                arrival.respond_with(to, async move { reply(&meta(&node, from, &payload).await) });
             }
-            MessageKind::Shard => to.respond_with(async move { shard(&node, &payload).await }),
-            MessageKind::Recover => to.respond_with(async move { recover(&node, &payload).await }),
+            MessageKind::Shard => {
+                arrival.respond_with(to, async move { shard(&node, &payload).await })
+            }
+            MessageKind::Recover => {
+                arrival.respond_with(to, async move { recover(&node, &payload).await })
+            }
         }
     }
 }

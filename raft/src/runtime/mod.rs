@@ -29,6 +29,7 @@ use qiang_engine::UnixMs;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub(crate) use capacity::capacity;
@@ -38,6 +39,10 @@ pub use sim_process::{SimProcess, spawn};
 
 /// The resolution of tokio's timers.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+
+/// Maximum threads that [`blocking`] occupies: half of tokio's pool. Work that hangs on the disk
+/// therefore leaves threads for the metrics.
+const BLOCKING_THREADS_MAX: usize = 256;
 
 thread_local! {
     /// The generator of a simulation's only thread.
@@ -103,12 +108,25 @@ pub(crate) fn random_below(limit: Duration) -> Duration {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
+    static THREADS: Semaphore = Semaphore::const_new(BLOCKING_THREADS_MAX);
     if is_simulated() {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(io::Error::other)
+    blocking_on(&THREADS, work).await
+}
+
+/// Runs `work` on one of `threads`. tokio's own queue would keep the work of every caller that has
+/// given up, so a caller waits for its thread here.
+async fn blocking_on<T: Send + 'static>(
+    threads: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let thread = threads.acquire().await.map_err(io::Error::other)?;
+    let task = tokio::task::spawn_blocking(move || {
+        let _thread = thread;
+        work()
+    });
+    task.await.map_err(io::Error::other)
 }
 
 /// Like [`blocking`], for `work` that borrows from the calling task. The runtime's other tasks move
@@ -264,5 +282,28 @@ impl AsyncRuntime for Runtime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_is_given_up_behind_a_hanging_thread_is_freed_at_once() {
+        static THREADS: Semaphore = Semaphore::const_new(1);
+        let (release, hang) = channel::<()>();
+        let hanging = blocking_on(&THREADS, move || hang.recv());
+        assert!(hanging.now_or_never().is_none());
+        let (ran, has_run) = channel();
+        let given_up = blocking_on(&THREADS, move || ran.send(()));
+        assert!(given_up.now_or_never().is_none());
+        assert!(has_run.recv().is_err(), "the work was dropped, and not run");
+        drop(release);
+        assert_eq!(blocking_on(&THREADS, || 7).await.expect("no panic"), 7);
     }
 }

@@ -18,6 +18,9 @@ use crate::striped::Striped;
 /// per promotion. This happens only if the recorder is blocked on disk IO.
 const CELLS_MAX: usize = 1 << 18;
 
+/// Once it has this many, further refusals are not counted. The disk has then hung for hours.
+const CELLS_WITH_TOTALS_MAX: usize = 2 * CELLS_MAX;
+
 /// One thread's counts since the recorder last collected them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct RefusalCounts {
@@ -55,6 +58,9 @@ impl Refusals {
         };
         let add = |series: &mut Series| series.add(second_of(at), CountKind::Refused(reason), 1);
         let tally = &mut *lock(self.tallies.local());
+        if tally.cells >= CELLS_WITH_TOTALS_MAX {
+            return;
+        }
         tally.cells += match id.filter(|_| tally.cells < CELLS_MAX) {
             None => add(&mut tally.unnamed),
             Some(id) => match tally.named.get_mut(id) {
@@ -76,4 +82,18 @@ impl Refusals {
 
 fn lock(tally: &Mutex<RefusalCounts>) -> MutexGuard<'_, RefusalCounts> {
     tally.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_stops_growing_while_the_recorder_is_blocked() {
+        let refusals = Refusals::default();
+        for second in 0..=CELLS_WITH_TOTALS_MAX as u64 {
+            refusals.count(&Refusal::Unavailable, UnixMs(second * 1_000));
+        }
+        assert_eq!(refusals.take()[0].cells, CELLS_WITH_TOTALS_MAX);
+    }
 }
