@@ -42,6 +42,15 @@ pub struct MetaLeader {
     pub(super) requester: Option<Requester>,
 }
 
+/// Those of `nodes` that can keep or take over a vote.
+pub(super) fn with_working_disks(
+    groups: &Groups,
+    nodes: impl IntoIterator<Item = u64>,
+) -> BTreeSet<u64> {
+    let works = |id: &u64| !groups.health_of(*id).disk.is_failing();
+    nodes.into_iter().filter(works).collect()
+}
+
 impl MetaLeader {
     /// Changes the desired state and returns the new revision.
     pub(super) async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaResponse> {
@@ -198,9 +207,11 @@ impl MetaLeader {
             MetaRequest::Change(change) => {
                 let incarnation = self.groups.incarnation();
                 let alive = match &change {
+                    ClusterChange::Replace { .. } => {
+                        with_working_disks(&self.groups, self.status.alive().await)
+                    }
                     ClusterChange::Add { .. }
                     | ClusterChange::Remove { .. }
-                    | ClusterChange::Replace { .. }
                     | ClusterChange::Drain { .. }
                     | ClusterChange::PreferDc { .. }
                     | ClusterChange::SetPrimary { .. }

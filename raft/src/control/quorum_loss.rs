@@ -16,11 +16,12 @@ use tokio::time::Instant;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::lease::leadership::Leadership;
+use crate::log::election_hold::VOTE_STORED_WITHIN;
 use crate::log::group_id::GROUPS;
 use crate::options::Timing;
 
 /// For each group that this node leads: when the node last had a quorum. If it has had none yet,
-/// the time at which its leadership was first observed.
+/// the time by which its followers have stored its election. They acknowledge nothing before that.
 pub type QuorumTimes = BTreeMap<GroupId, Instant>;
 
 /// Turns the heartbeats of each group on or off.
@@ -39,8 +40,15 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
             set_heartbeats(&raft, true);
             continue;
         }
-        let since = times.entry(group).or_insert_with(Instant::now);
-        *since = acked_at.map_or(*since, |at| at.max(*since));
+        let since = times
+            .entry(group)
+            .or_insert_with(|| Instant::now() + VOTE_STORED_WITHIN);
+        *since = match acked_at {
+            Some(at) if at.elapsed() < groups.timing.lease() => at,
+            // A slow follower's first response is to a request of seconds ago.
+            Some(at) => at.max(*since),
+            None => *since,
+        };
         let is_silent = is_silent(since.elapsed(), groups.timing);
         set_heartbeats(&raft, !is_silent);
     }

@@ -4,7 +4,7 @@
 //! Invariant: repeating or missing a step is safe, and no caller waits for one. Each round compares
 //! the desired state with the groups' actual state and reduces the difference.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::control::first_revision::write_first_revision;
 use crate::control::group_changes::GroupChanges;
 use crate::control::leader_transfer::LeaderTransfer;
 use crate::control::membership::{due_step, take_step};
-use crate::control::meta_leader::MetaLeader;
+use crate::control::meta_leader::{MetaLeader, with_working_disks};
 use crate::control::upgrade::Upgrade;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
@@ -45,7 +45,7 @@ const TRANSFER_BACKOFF_MAX: Duration = Duration::from_mins(2);
 /// Maximum backoff after a successful transfer. It applies if the leadership returns to this node.
 const TRANSFER_BACKOFF_AFTER_SUCCESS: Duration = Duration::from_secs(8);
 
-/// How long a voter may be unreachable before it is replaced. This outlasts a reboot.
+/// How long a voter may be unreachable or stalled before it is replaced. This outlasts a reboot.
 const REPLACED_AFTER: Duration = Duration::from_mins(10);
 
 /// Timeout of one membership change. After it, the next round plans again.
@@ -60,6 +60,8 @@ struct ReconcilerState {
     tried: BTreeMap<GroupId, TransferAttempt>,
     /// When this node last checked for leaving, lost and readdressed nodes.
     swept_at: Option<Instant>,
+    /// For each node that reports a stalled disk, since when it does.
+    stalled_since: BTreeMap<u64, Instant>,
     /// When to check next whether the cluster can switch to a newer protocol.
     upgrade_check_at: Option<Instant>,
 }
@@ -90,6 +92,12 @@ impl ReconcilerState {
         self.tried
             .insert(group, TransferAttempt { wanted, at, pause });
         true
+    }
+
+    /// Records which nodes have a stalled disk now.
+    fn observe_stalled(&mut self, stalled: impl Iterator<Item = u64>, now: Instant) {
+        let since = |id| (id, self.stalled_since.get(&id).copied().unwrap_or(now));
+        self.stalled_since = stalled.map(since).collect();
     }
 
     /// Records that this node does not lead the group.
@@ -216,13 +224,16 @@ impl Reconciler {
             .is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL)
         {
             reconciler.swept_at = Some(Instant::now());
+            let is_stalled = |id: &u64| self.groups.health_of(*id).disk.is_stalled;
+            let stalled = cluster.nodes.keys().copied().filter(is_stalled);
+            reconciler.observe_stalled(stalled, Instant::now());
             if self
                 .groups
                 .raft(META_GROUP)
                 .is_some_and(|raft| raft.is_leader())
             {
                 self.retire_nodes(cluster).await;
-                self.replace_lost_voters(cluster).await;
+                self.replace_lost_voters(cluster, reconciler).await;
                 if reconciler.upgrade_check_at <= Some(Instant::now()) {
                     let wait = self.upgrade.switch_if_due().await;
                     reconciler.upgrade_check_at = Some(Instant::now() + wait);
@@ -276,19 +287,26 @@ impl Reconciler {
         }
     }
 
-    /// On the meta leader: replaces voters that have been unreachable for a long time. Another node
-    /// of the same data centre takes over the vote, so every majority still spans both centres.
-    async fn replace_lost_voters(&self, cluster: &Cluster) {
+    /// On the meta leader: replaces voters that have been unreachable or stalled for a long time.
+    /// Another node of the same data centre takes over the vote, so every majority still spans both
+    /// centres.
+    async fn replace_lost_voters(&self, cluster: &Cluster, reconciler: &ReconcilerState) {
         if !self.groups.is_confirmed_meta_leader() {
             return;
         }
         let liveness = &self.groups.liveness;
-        let alive: BTreeSet<u64> = liveness.alive().into_iter().collect();
+        let alive = with_working_disks(&self.groups, liveness.alive());
+        let lost_for = |id: &u64| {
+            let stalled_for = reconciler.stalled_since.get(id).map(Instant::elapsed);
+            liveness
+                .silent_for(*id)
+                .max(stalled_for.unwrap_or_default())
+        };
         let voters = cluster
             .voters()
             .iter()
             .filter(|id| **id != self.groups.node_id);
-        for lost in voters.filter(|id| liveness.silent_for(**id) >= REPLACED_AFTER) {
+        for lost in voters.filter(|id| lost_for(id) >= REPLACED_AFTER) {
             let change = ClusterChange::Replace { node_id: *lost };
             // Usually there is no spare node to take over the vote.
             if cluster.decide(&change, &alive).is_ok()
@@ -296,7 +314,7 @@ impl Reconciler {
             {
                 tracing::warn!(
                     node = node_number(*lost),
-                    "replaced an unreachable voter with another node"
+                    "replaced an unreachable or stalled voter with another node"
                 );
             }
         }
@@ -337,15 +355,16 @@ impl Reconciler {
         // If this node must not lead, any eligible node may take over, not just the planned one. If
         // this node leaves the group, any voter may take over.
         let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
-        let relieves = |id: u64| {
-            let is_slow = self.groups.health_of(id).disk.is_slow;
-            leads(id) && !is_slow && primary.is_none_or(|it| dc(id) == Some(it))
-        };
+        let is_slow = |id: u64| self.groups.health_of(id).disk.is_slow;
+        let relieves =
+            |id: u64| leads(id) && !is_slow(id) && primary.is_none_or(|it| dc(id) == Some(it));
         let takes = |id: &u64| {
             if is_stalled && !goes {
                 return relieves(*id);
             }
-            is_planned(*id) || goes && leads(*id) || leaves
+            // Another voter would time out and win while a slow target stores its vote. Each
+            // attempt would then stop sales for an election.
+            is_planned(*id) && !is_slow(*id) || goes && leads(*id) || leaves
         };
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
@@ -354,8 +373,8 @@ impl Reconciler {
         found
     }
 
-    /// Whether this leader has a quorum, and a majority of the voters can sync a vote. Otherwise a
-    /// transfer would leave the group without any leader.
+    /// Whether this leader has a quorum, and a majority of the voters can sync a vote promptly.
+    /// Otherwise a transfer would leave the group without any leader, for seconds or for good.
     fn can_elect_successor(&self, raft: &GroupRaft) -> bool {
         let groups = &self.groups;
         let (has_quorum, (voters, _)) = raft.with_metrics(|metrics| {
@@ -410,6 +429,17 @@ mod tests {
             1,
             "or the same one in a new revision"
         );
+    }
+
+    #[test]
+    fn a_disk_that_recovers_starts_its_next_stall_anew() {
+        let mut reconciler = ReconcilerState::default();
+        let begun = Instant::now();
+        let at = |second| begun + Duration::from_secs(second);
+        for (second, stalled) in [(0, vec![2, 3]), (1, vec![2]), (2, vec![2, 3])] {
+            reconciler.observe_stalled(stalled.into_iter(), at(second));
+        }
+        assert_eq!(reconciler.stalled_since, [(2, at(0)), (3, at(2))].into());
     }
 
     #[test]

@@ -13,10 +13,9 @@ use tokio::time::Instant;
 use crate::cluster::member::WITNESS_DC;
 use crate::group::groups::Groups;
 use crate::log::group_id::GROUPS;
-use crate::runtime::spawn;
 
 /// Time for the other voters to elect a leader, in multiples of the liveness timeout. It allows for
-/// several elections.
+/// several elections. With slow disks, their [holds](crate::log::election_hold) make it longer.
 const ELECTION_GRACE_FACTOR: u32 = 4;
 
 /// For each group without a known leader: when the group lost its leader, or when this node last
@@ -42,7 +41,6 @@ pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderles
             continue;
         }
         *since = Instant::now();
-        // This fails only if Raft has stopped, which its metrics report.
-        spawn(async move { raft.trigger().elect(true).await });
+        raft.campaign();
     }
 }

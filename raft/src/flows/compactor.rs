@@ -25,7 +25,7 @@ use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, TypeConfig};
 use crate::memory::SHARDS_AT_ONCE;
 use crate::options::PolicyCell;
-use crate::runtime::{blocking, spawn};
+use crate::runtime::blocking;
 use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 
 /// How often the compactor checks all groups.
@@ -288,12 +288,7 @@ fn write_blank_if_idle(groups: &Groups, raft: &GroupRaft) {
     let is_paused = groups.shards.paused.load(Ordering::Acquire);
     let leads = raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
     if is_idle && leads && !is_paused {
-        let raft = raft.clone();
-        spawn(async move {
-            if let Err(error) = raft.write_blank().await {
-                tracing::debug!(%error, "cannot write a no-op entry");
-            }
-        });
+        raft.propose_blank();
     }
 }
 

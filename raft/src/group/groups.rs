@@ -30,6 +30,7 @@ use crate::group::snapshot_progress::SnapshotProgress;
 use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
 use crate::group::sync_progress::SyncProgress;
 use crate::lease::liveness::{Lease, Liveness};
+use crate::log::election_hold::ElectionHold;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 use crate::log::log_store::LogStore;
 use crate::log::types::{LogId, StoredMembership};
@@ -341,7 +342,8 @@ impl Groups {
     ) -> Result<GroupRaft, StartError> {
         let to_error = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
         let log = self.store.log(group).map_err(|error| to_error(&error))?;
-        let log_store = LogStore::new(log.clone());
+        let election_hold = ElectionHold::default();
+        let log_store = LogStore::new(log.clone()).with_election_hold(election_hold.clone());
         let mended = self.repair_snapshot(group, &log_store, &log).await;
         mended.map_err(|error| to_error(&error))?;
         let vote = log_store.vote().map_err(|error| to_error(&error))?;
@@ -376,12 +378,13 @@ impl Groups {
             group,
             peers: self.peers.clone(),
             sites: shards.map(|own| own.sites.clone()),
+            election_hold: election_hold.clone(),
         };
         let config = self.config.clone();
         #[cfg(test)]
         validit::enable();
         let raft = Raft::new(self.node_id, config, network, log_store, machine).await;
-        let raft = GroupRaft::from(raft.map_err(|error| to_error(&error))?);
+        let raft = GroupRaft::new(raft.map_err(|error| to_error(&error))?, election_hold);
         // Wait until Raft has published its membership. The result can be ignored: if Raft cannot
         // read the log, its metrics report the error.
         let _ = raft.is_initialized().await;

@@ -1,18 +1,27 @@
 //! The Raft instance of a group, with access to its metrics.
+//!
+//! Invariant: of each request that a timer repeats, at most one waits for Raft. Raft can be blocked
+//! for as long as the disk hangs, and its metrics then stay as they were.
 
 use std::ops::Deref;
+use std::sync::Arc;
 
 use openraft::{Raft, RaftMetrics};
+use tokio::sync::Semaphore;
 
 use crate::group::state_machine::StateMachine;
+use crate::log::election_hold::ElectionHold;
 use crate::log::types::TypeConfig;
-use crate::runtime::watch;
+use crate::runtime::{spawn, watch};
 
 /// The Raft instance of either group.
 #[derive(Clone)]
 pub struct GroupRaft {
     raft: Raft<TypeConfig, StateMachine>,
     metrics: watch::Receiver<RaftMetrics<TypeConfig>>,
+    pub election_hold: ElectionHold,
+    blanks: OneAtATime,
+    campaigns: OneAtATime,
 }
 
 impl Deref for GroupRaft {
@@ -23,14 +32,38 @@ impl Deref for GroupRaft {
     }
 }
 
-impl From<Raft<TypeConfig, StateMachine>> for GroupRaft {
-    fn from(raft: Raft<TypeConfig, StateMachine>) -> Self {
-        let metrics = raft.metrics();
-        GroupRaft { raft, metrics }
-    }
-}
-
 impl GroupRaft {
+    pub fn new(raft: Raft<TypeConfig, StateMachine>, election_hold: ElectionHold) -> Self {
+        GroupRaft {
+            metrics: raft.metrics(),
+            raft,
+            election_hold,
+            blanks: OneAtATime::new(),
+            campaigns: OneAtATime::new(),
+        }
+    }
+
+    /// Proposes a no-op entry in the background, unless the last one has no result yet.
+    pub fn propose_blank(&self) {
+        let raft = self.raft.clone();
+        self.blanks.spawn(async move {
+            if let Err(error) = raft.write_blank().await {
+                tracing::debug!(%error, "cannot write a no-op entry");
+            }
+        });
+    }
+
+    /// Starts a pre-vote in the background, unless Raft has yet to start the last one.
+    pub fn campaign(&self) {
+        let raft = self.raft.clone();
+        self.campaigns.spawn(async move {
+            // These fail only if Raft has stopped, which its metrics report.
+            let _ = raft.trigger().elect(true).await;
+            // The trigger is only queued. This request returns once Raft has taken it.
+            let _ = raft.is_initialized().await;
+        });
+    }
+
     /// Calls `inspect` with the current metrics. The call holds their lock, so keep it short.
     pub fn with_metrics<T>(&self, inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
         inspect(&self.metrics.borrow())
@@ -45,5 +78,24 @@ impl GroupRaft {
                 .err()
                 .map(ToString::to_string)
         })
+    }
+}
+
+/// Spawns a task only if the one before it has ended. Clones share that task.
+#[derive(Clone)]
+struct OneAtATime(Arc<Semaphore>);
+
+impl OneAtATime {
+    fn new() -> Self {
+        OneAtATime(Arc::new(Semaphore::new(1)))
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Ok(permit) = self.0.clone().try_acquire_owned() {
+            spawn(async move {
+                task.await;
+                drop(permit);
+            });
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's log storage on top of `qiang_storage`. It is a stateless adapter.
+//! openraft's log storage on top of `qiang_storage`. It keeps no copy of the log's state.
 //!
 //! Invariant: nothing here blocks the thread, because the node's other tasks run on it too. If the
 //! disk hangs, the writer's queue fills up and only Raft waits.
@@ -18,6 +18,7 @@ use qiang_storage::{GroupLog, WriteError};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::log::election_hold::ElectionHold;
 use crate::log::types::{Entry, LogId, TypeConfig, decode_entry, decode_log_id, encode_entry};
 
 /// Bytes of entries handed to replication or apply at once.
@@ -30,11 +31,23 @@ const CAPACITY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct LogStore {
     log: GroupLog,
+    /// Set in the store that Raft writes to.
+    election_hold: Option<ElectionHold>,
 }
 
 impl LogStore {
     pub fn new(log: GroupLog) -> Self {
-        LogStore { log }
+        let election_hold = None;
+        LogStore { log, election_hold }
+    }
+
+    /// Makes each vote that Raft stores start or end this hold.
+    pub fn with_election_hold(self, hold: ElectionHold) -> Self {
+        let election_hold = Some(hold);
+        LogStore {
+            election_hold,
+            ..self
+        }
     }
 
     /// The last entry that Raft has purged.
@@ -212,9 +225,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
-        let vote = Bytes::from(codec::encode(vote));
-        self.write_durably(|done| self.log.save_vote(vote, done))
-            .await
+        let encoded = Bytes::from(codec::encode(vote));
+        let store = self.write_durably(|done| self.log.save_vote(encoded, done));
+        match &self.election_hold {
+            Some(hold) => hold.while_storing(vote.committed, store).await,
+            None => store.await,
+        }
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

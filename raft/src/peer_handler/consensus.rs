@@ -42,7 +42,7 @@ pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse
     Ok(appended)
 }
 
-/// A slow follower stays in the quorum, because its vote would be too slow to elect another leader.
+/// A slow follower stays in the quorum, because an election would only wait for the same disk.
 /// But an older leader notices an outage only by the loss of its quorum.
 fn sync_timeout(groups: &Groups) -> Duration {
     let lease = groups.timing.lease();
@@ -74,6 +74,7 @@ pub(super) async fn vote(
     }
     node.groups().check_vote(GroupId(group), &what)?;
     let voted = if pre {
+        raft.election_hold.check_released().map_err(error_text)?;
         raft.pre_vote(what).await
     } else {
         raft.vote(what).await

@@ -87,6 +87,12 @@ impl SimProcess {
         *lock(&self.0.resumed_at)
     }
 
+    /// The number of its tasks that have not ended.
+    pub fn task_count(&self) -> usize {
+        let tasks = lock(&self.0.tasks);
+        tasks.iter().filter(|task| !task.is_finished()).count()
+    }
+
     /// Whether it was not killed.
     pub fn is_alive(&self) -> bool {
         !self.0.dead.load(Ordering::Acquire)

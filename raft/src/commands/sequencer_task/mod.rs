@@ -53,8 +53,8 @@ const ITERATION_EVENTS_MAX: usize = 1024;
 /// must expire within a second of its deadline.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A leader that cannot accept writes yet proposes a no-op entry at this interval. It starts to
-/// accept writes once one of those entries is committed.
+/// A leader that cannot accept writes yet proposes a no-op entry at this interval, unless its last
+/// one is pending. It starts to accept writes once one of those entries is committed.
 const BLANK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a leader without a quorum keeps commands queued before it refuses them. It is longer
@@ -374,11 +374,7 @@ impl SequencerTask {
         if !leads || self.group.sites.is_holding() {
             return Ok(());
         }
-        spawn(async move {
-            if let Err(error) = raft.write_blank().await {
-                tracing::debug!(%error, "could not write a no-op entry");
-            }
-        });
+        raft.propose_blank();
         Ok(())
     }
 

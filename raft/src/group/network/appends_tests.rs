@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use super::*;
 use crate::cluster::member::NodeInfo;
 use crate::group::network::Network;
+use crate::log::election_hold::ElectionHold;
 use crate::log::group_id::SALES_GROUP;
 use crate::log::types::{Entry, LogId};
 use crate::peer::{Credentials, Peers, Tcp, TrafficClass};
@@ -86,6 +87,7 @@ async fn sending_a_commit_index_makes_an_older_read_view_outdated() {
         group: SALES_GROUP,
         peers: Peers::new(credentials, Arc::new(Tcp::default())),
         sites: Some(group.sites.clone()),
+        election_hold: ElectionHold::default(),
     };
     let follower = network.connection(2, &NodeInfo::default(), TrafficClass::Log);
     group.read_view_index.store(4, Ordering::Release);

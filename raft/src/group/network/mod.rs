@@ -33,6 +33,7 @@ use self::appends::{AppendResult, InFlight, coalesce_commits};
 use crate::cluster::member::NodeInfo;
 use crate::group::messages::RequestVote;
 use crate::group::site_gate::SiteGate;
+use crate::log::election_hold::{ElectionHold, VOTE_STORED_WITHIN};
 use crate::log::types::TypeConfig;
 use crate::peer::rpc::{self, GroupMessage, MessageKind};
 use crate::peer::{Call, CallError, Peers, TrafficClass};
@@ -61,6 +62,7 @@ pub struct Network {
     pub peers: Peers,
     /// Decides which commit index the followers get. Only the sales group has one.
     pub sites: Option<Arc<SiteGate>>,
+    pub election_hold: ElectionHold,
 }
 
 /// One group's connection to one peer, on one traffic class. A traffic class is a separate
@@ -69,6 +71,7 @@ pub struct RaftConnection {
     group: GroupId,
     peers: Peers,
     sites: Option<Arc<SiteGate>>,
+    election_hold: ElectionHold,
     target: u64,
     class: TrafficClass,
     /// When the last heartbeat that got no response was sent.
@@ -82,6 +85,7 @@ impl Network {
             group: self.group,
             peers: self.peers.clone(),
             sites: self.sites.clone(),
+            election_hold: self.election_hold.clone(),
             target,
             class,
             heartbeat_missed_at: None,
@@ -153,11 +157,11 @@ impl RaftConnection {
         &mut self,
         kind: MessageKind,
         request: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        response_timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.class = TrafficClass::Control;
         let message = RequestVote::of(request, self.peers.credentials().active_protocol());
-        self.request(kind, &message, option.soft_ttl()).await
+        self.request(kind, &message, response_timeout).await
     }
 }
 
@@ -223,7 +227,10 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(MessageKind::Vote, &request, &option)
+        // A voter responds after it has synced its vote. Raft ignores a response that comes after
+        // the election has been replaced.
+        let response_timeout = option.soft_ttl().max(VOTE_STORED_WITHIN);
+        self.request_vote(MessageKind::Vote, &request, response_timeout)
             .await
     }
 
@@ -232,7 +239,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(MessageKind::PreVote, &request, &option)
+        let released = self.election_hold.check_released();
+        released.map_err(|error| unreachable(&error))?;
+        self.request_vote(MessageKind::PreVote, &request, option.soft_ttl())
             .await
     }
 
