@@ -262,6 +262,9 @@ run_nightly() {
             simulation)
                 check schedules test_schedules
                 check_seeds "$from" "$seeds"
+                check "hanging-disk-$from" simulate_seeds --from "$from" --seeds 18 --seconds 3600 --hanging-disk
+                check "slow-disks-$from" simulate_seeds --from "$from" --seeds 60 --seconds 120 --slow-disks
+                check "slow-disks-hour-$from" simulate_seeds --from "$from" --seeds 15 --seconds 3600 --slow-disks
                 ;;
             mutants) check_mutants "$MUTANT_SEEDS" ;;
             upgrade) check upgrade test_upgrade ;;

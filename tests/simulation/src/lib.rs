@@ -13,6 +13,7 @@
 //! | `workloads` | clients that use the cluster and check each response |
 //! | `checks` | invariants, checked after every fault and at the end |
 //! | `schedule` | scripted scenarios that random faults would rarely produce |
+//! | `disks` | two separate runs: one disk hangs, or slow disks must elect a leader |
 //! | `founding` | a separate random run, in which empty nodes found a cluster by themselves |
 //! | `founding::generations` | another, in which old nodes return after a restore or a recovery |
 //! | `health` | a separate random run, in which sick nodes must not be called healthy |
@@ -22,6 +23,7 @@
 //! Invariant: the same seed gives the same trace.
 
 mod checks;
+mod disks;
 mod environment;
 mod faults;
 mod founding;
@@ -92,6 +94,22 @@ pub fn run_generations(seed: u64) -> Result<Trace, Trace> {
 /// The trace of a run that violated an invariant.
 pub fn run_health(seed: u64) -> Result<Trace, Trace> {
     verdict(simulated(seed, health::play(seed)))
+}
+
+/// Runs one seed in which the disk of one node hangs for `lasts`.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_hanging_disk(seed: u64, lasts: Duration) -> Result<Trace, Trace> {
+    verdict(simulated(seed, disks::hanging::play(seed, lasts)))
+}
+
+/// Runs one seed in which slow disks must elect leaders for `lasts`.
+///
+/// # Errors
+/// The trace of a run that violated an invariant.
+pub fn run_slow_disks(seed: u64, lasts: Duration) -> Result<Trace, Trace> {
+    verdict(simulated(seed, disks::slow::play(seed, lasts)))
 }
 
 /// Runs one seed of a cluster with a primary data centre.

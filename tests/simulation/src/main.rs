@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use qiang_simulation::{
-    RunConfig, run, run_founding, run_generations, run_health, run_primary, run_uplink,
+    RunConfig, Trace, run, run_founding, run_generations, run_hanging_disk, run_health,
+    run_primary, run_slow_disks, run_uplink,
 };
 
 /// Runs one cluster per seed with simulated time, network, disks and clocks, and checks its
@@ -30,6 +31,15 @@ struct Arguments {
     /// layouts
     #[arg(long, conflicts_with_all = ["founding", "generations", "primary", "uplink"])]
     health: bool,
+    /// Simulate one disk that hangs for `--seconds`; 18 consecutive seeds cover all cases
+    #[arg(long, conflicts_with_all = ["founding", "generations", "primary", "uplink", "health"])]
+    hanging_disk: bool,
+    /// Simulate elections on slow disks for `--seconds`; 60 consecutive seeds cover all cases
+    #[arg(
+        long,
+        conflicts_with_all = ["founding", "generations", "primary", "uplink", "health", "hanging_disk"]
+    )]
+    slow_disks: bool,
     /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
@@ -56,6 +66,34 @@ struct Arguments {
     log: bool,
 }
 
+impl Arguments {
+    /// Runs one seed of the chosen simulation.
+    fn play(&self, seed: u64) -> Result<Trace, Trace> {
+        let faults_last = Duration::from_secs(self.seconds);
+        if self.founding {
+            run_founding(seed)
+        } else if self.generations {
+            run_generations(seed)
+        } else if self.health {
+            run_health(seed)
+        } else if self.hanging_disk {
+            run_hanging_disk(seed, faults_last)
+        } else if self.slow_disks {
+            run_slow_disks(seed, faults_last)
+        } else if self.primary {
+            run_primary(seed)
+        } else if self.uplink {
+            run_uplink(seed)
+        } else {
+            let config = RunConfig {
+                faults_last,
+                ..RunConfig::default()
+            };
+            run(seed, config)
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.log {
@@ -71,25 +109,6 @@ fn main() -> ExitCode {
     } else {
         arguments.threads
     };
-    let config = RunConfig {
-        faults_last: Duration::from_secs(arguments.seconds),
-        ..RunConfig::default()
-    };
-    let play = |seed| {
-        if arguments.founding {
-            run_founding(seed)
-        } else if arguments.generations {
-            run_generations(seed)
-        } else if arguments.health {
-            run_health(seed)
-        } else if arguments.primary {
-            run_primary(seed)
-        } else if arguments.uplink {
-            run_uplink(seed)
-        } else {
-            run(seed, config)
-        }
-    };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
     let (seeds, draws) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -103,7 +122,7 @@ fn main() -> ExitCode {
                     if must_stop || seed >= arguments.from + arguments.seeds {
                         return;
                     }
-                    let played = play(seed);
+                    let played = arguments.play(seed);
                     seeds.fetch_add(1, Ordering::Relaxed);
                     let (Ok(trace) | Err(trace)) = &played;
                     granted.fetch_add(trace.granted(), Ordering::Relaxed);
@@ -117,7 +136,7 @@ fn main() -> ExitCode {
                         println!("{trace}");
                     }
                     if arguments.twice {
-                        let (Ok(again) | Err(again)) = play(seed);
+                        let (Ok(again) | Err(again)) = arguments.play(seed);
                         if again.hash() != trace.hash() {
                             failed.store(true, Ordering::Relaxed);
                             println!(

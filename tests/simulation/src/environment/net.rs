@@ -10,7 +10,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use qiang_raft::peer::{BoxFuture, Dial, Stream, TrafficClass};
+use qiang_raft::peer::{BoxFuture, Dial, Handler, Stream, TrafficClass};
 use qiang_raft::runtime::{Random, SimProcess};
 use qiang_raft::{Node, WaitingNode};
 use qiang_storage::node_number;
@@ -122,7 +122,8 @@ struct State {
 /// What serves a peer port.
 #[derive(Clone)]
 enum Listener {
-    Member(Node),
+    /// All connections share the handler, as in a real node.
+    Member(Node, Arc<dyn Handler>),
     Waiting(WaitingNode),
 }
 
@@ -208,7 +209,8 @@ impl Net {
     }
 
     pub fn listen(&self, id: u64, life: SimProcess, node: Node) {
-        let listener = (life, Listener::Member(node));
+        let handler = node.peer_handler();
+        let listener = (life, Listener::Member(node, handler));
         self.lock().listening.insert(node_number(id), listener);
     }
 
@@ -282,7 +284,7 @@ impl Dial for Dialer {
                 from,
                 to,
                 may_duplicate,
-                receiver_release: if let Listener::Member(node) = &listener {
+                receiver_release: if let Listener::Member(node, _) = &listener {
                     Release::supporting(&node.options().protocols)
                 } else {
                     None
@@ -298,7 +300,7 @@ impl Dial for Dialer {
             tokio::spawn(carry(net, responses, far_read, near_write));
             let server = Box::new(server);
             match listener {
-                Listener::Member(node) => life.spawn(node.serve_peer(server, node.peer_handler())),
+                Listener::Member(node, handler) => life.spawn(node.serve_peer(server, handler)),
                 Listener::Waiting(node) => life.spawn(node.serve_peer(server)),
             };
             Ok(Box::new(client) as Box<dyn Stream>)

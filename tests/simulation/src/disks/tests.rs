@@ -1,0 +1,21 @@
+//! Each layout with short faults. `./dev nightly` runs all cases, with faults of an hour.
+
+use std::time::Duration;
+
+use crate::{run_hanging_disk, run_slow_disks};
+
+#[test]
+fn a_hanging_disk_costs_no_more_than_a_dead_node_in_every_layout() {
+    // A leader hands over after 12 s. In the first case, its queues then have time to overflow.
+    for (seed, seconds) in (1..).zip([55, 15, 15, 15, 15]) {
+        run_hanging_disk(seed, Duration::from_secs(seconds))
+            .unwrap_or_else(|trace| panic!("{trace}"));
+    }
+}
+
+#[test]
+fn slow_disks_elect_a_leader_in_every_layout() {
+    for seed in 1..=5 {
+        run_slow_disks(seed, Duration::from_secs(10)).unwrap_or_else(|trace| panic!("{trace}"));
+    }
+}
