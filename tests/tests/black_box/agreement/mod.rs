@@ -12,7 +12,8 @@
 //!
 //! `TEST_SEED=N` selects other writes, and an even seed uses MariaDB instead of PostgreSQL.
 //! `AGREEMENT_STRETCHES=N` runs longer. The node chooses the seeds of its draws itself, so two runs
-//! with one seed can differ after a draw.
+//! with one seed can differ after a draw. The test therefore demands nothing of the random writes.
+//! It prepares each kind of write and of timed change itself.
 
 mod copies;
 mod readers;
@@ -31,10 +32,8 @@ use self::writes::Writer;
 
 const SEED: u64 = 1;
 
-/// Enough for every kind of write and of timed change, in about a minute.
+/// Enough for every kind of timed change, in about a minute.
 const STRETCHES: u64 = 5;
-/// The node runs in real time, so one seed does not always reach the same writes.
-const EXTRA_STRETCHES_MAX: u64 = 4;
 const WRITES_PER_STRETCH: u64 = 200;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -52,7 +51,8 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
         return;
     };
     let mut writer = Writer::new(Random::from_seed(seed));
-    for stretch in 1_u64.. {
+    writer.write_every_kind(&mut sale);
+    for stretch in 1..=stretches {
         for _ in 0..WRITES_PER_STRETCH {
             writer.write(&mut sale);
         }
@@ -66,16 +66,6 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
             assert!(missing.is_empty(), "never happened: {missing:?}");
         }
         sale.skip_time();
-        if stretch < stretches {
-            continue;
-        }
-        let missing = writer.favour_missing_writes();
-        if stretches < STRETCHES || missing.is_empty() {
-            return;
-        }
-        let may_continue = stretch < stretches + EXTRA_STRETCHES_MAX;
-        assert!(may_continue, "never happened: {missing:?}");
-        println!("not yet after stretch {stretch}: {missing:?}");
     }
 }
 

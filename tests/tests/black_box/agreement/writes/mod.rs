@@ -4,33 +4,25 @@
 //! Stock is scarce and buyers are few, so many writes are refused by a business rule. Any other
 //! error fails the test.
 
+mod opening;
 mod orders;
 mod promotions;
 mod timed;
 
-use std::collections::BTreeSet;
-
 use qiang_tests::{Random, Response};
+use serde_json::{Value, json};
 
-use super::sale::Sale;
+use super::sale::{Sale, after_stretches};
+use super::state::merge;
 
 pub use self::orders::{PINS, grab_body};
 
 /// Sends a request, or several. Returns the last response, or `None` if nothing suits the write.
 type Write = fn(&mut Step<'_>) -> Option<Response>;
 
-/// The name of each write, and its relative frequency.
+/// The name of each write, and its relative frequency. [`Writer::write_every_kind`] follows this
+/// order, so the writes that close a promotion come last.
 const WRITES: &[(&str, u64, Write)] = &[
-    ("create a promotion", 6, promotions::create),
-    ("change its terms", 5, promotions::change_terms),
-    ("change its price", 6, promotions::change_price),
-    ("change its quantity", 6, promotions::change_quantity),
-    ("correct it by an import", 2, promotions::import_correction),
-    ("move its draw", 2, promotions::draw_now),
-    ("stop or resume it", 3, promotions::stop_or_resume),
-    ("call it off", 2, promotions::call_off),
-    ("reopen it", 2, promotions::reopen),
-    ("delete it", 2, promotions::delete),
     ("grab", 14, orders::grab),
     ("grab a cart", 14, orders::grab_cart),
     ("grab or wait", 20, orders::grab_or_wait),
@@ -59,91 +51,99 @@ const WRITES: &[(&str, u64, Write)] = &[
     ("transfer", 4, orders::transfer),
     ("move the deadline", 4, orders::move_deadline),
     ("erase a buyer", 2, orders::erase),
+    ("create a promotion", 6, promotions::create),
+    ("change its terms", 5, promotions::change_terms),
+    ("change its price", 6, promotions::change_price),
+    ("change its quantity", 6, promotions::change_quantity),
+    ("correct it by an import", 2, promotions::import_correction),
+    ("move its draw", 2, promotions::draw_now),
+    ("stop or resume it", 3, promotions::stop_or_resume),
+    ("call it off", 2, promotions::call_off),
+    ("reopen it", 2, promotions::reopen),
+    ("delete it", 2, promotions::delete),
 ];
 
-/// The relative frequency of a write that is still missing at the end of a run.
-const FAVOURED: u64 = 80;
-
-/// The sale starts with this many promotions.
+/// The random writes start with this many promotions.
 const FIRST_PROMOTIONS: usize = 8;
+
+/// A write chooses its order and its values at random, so its first attempts may be refused.
+const ATTEMPTS_MAX: usize = 40;
 
 pub struct Writer {
     random: Random,
     count: u64,
-    succeeded: BTreeSet<&'static str>,
-    favoured: Vec<&'static str>,
 }
 
 /// What a write works with.
 pub struct Step<'a> {
     sale: &'a mut Sale,
     random: Random,
-    /// Whether the run is about to end, and this write has never succeeded.
-    is_favoured: bool,
 }
 
 impl Writer {
     pub fn new(random: Random) -> Self {
-        Writer {
-            random,
-            count: 0,
-            succeeded: BTreeSet::new(),
-            favoured: Vec::new(),
+        Writer { random, count: 0 }
+    }
+
+    /// Makes each kind of write succeed once. Call it first: until a draw or a deadline has passed,
+    /// the seed alone determines which writes are refused.
+    pub fn write_every_kind(&mut self, sale: &mut Sale) {
+        opening::create_promotions(&mut self.next_step(sale));
+        for (name, _, write) in WRITES {
+            let mut attempts = 1;
+            while !self.next_step(sale).run(name, *write) {
+                assert!(attempts < ATTEMPTS_MAX, "{name} never succeeded");
+                attempts += 1;
+                opening::place_orders(&mut self.next_step(sale));
+            }
+        }
+        for _ in 0..FIRST_PROMOTIONS {
+            self.next_step(sale).run("create", promotions::create);
         }
     }
 
     pub fn write(&mut self, sale: &mut Sale) {
-        // Each write has its own generator, so that its choices do not shift those of the next.
-        self.count += 1;
-        let mut random = self.random.fork(self.count);
-        let weighted = WRITES.iter().flat_map(|write| {
-            let is_favoured = self.favoured.contains(&write.0);
-            (0..if is_favoured { FAVOURED } else { write.1 }).map(move |_| write)
-        });
-        let (name, _, write) = match sale.ids.promotions.len() {
-            ..FIRST_PROMOTIONS => &WRITES[0],
-            _ => *random.pick(&weighted.collect::<Vec<_>>()),
-        };
-        let is_favoured = self.favoured.contains(name);
-        let mut step = Step {
-            sale,
-            random,
-            is_favoured,
-        };
-        let Some(response) = write(&mut step) else {
-            return;
-        };
-        assert!(
-            matches!(response.status, 200..=202 | 404 | 409),
-            "write {}, {name}: {response}",
-            self.count
-        );
-        if response.status < 300 {
-            self.succeeded.insert(name);
-            self.favoured.retain(|other| other != name);
-        }
+        let mut step = self.next_step(sale);
+        let weighted = WRITES
+            .iter()
+            .flat_map(|write| (0..write.1).map(move |_| write));
+        let (name, _, write) = *step.random.pick(&weighted.collect::<Vec<_>>());
+        step.run(name, *write);
     }
 
     /// Makes every kind of timed change certain. Call it once, after the last write of a stretch.
     pub fn prepare_timed_changes(&mut self, sale: &mut Sale) {
-        timed::prepare_changes(&mut Step {
-            sale,
-            random: self.random.fork(0),
-            is_favoured: false,
-        });
+        timed::prepare_changes(&mut self.next_step(sale));
     }
 
-    /// Returns the writes that have never succeeded, and sends them more often until they do.
-    pub fn favour_missing_writes(&mut self) -> &[&'static str] {
-        let names = WRITES.iter().map(|write| write.0);
-        self.favoured = names
-            .filter(|name| !self.succeeded.contains(name))
-            .collect();
-        &self.favoured
+    /// Each step has its own generator, so that its choices do not shift those of the next.
+    fn next_step<'a>(&mut self, sale: &'a mut Sale) -> Step<'a> {
+        self.count += 1;
+        let random = self.random.fork(self.count);
+        Step { sale, random }
     }
 }
 
 impl Step<'_> {
+    /// Returns whether the write has succeeded.
+    fn run(&mut self, name: &str, write: Write) -> bool {
+        let Some(response) = write(self) else {
+            return false;
+        };
+        let is_expected = matches!(response.status, 200..=202 | 404 | 409);
+        assert!(is_expected, "{name}: {response}");
+        response.status < 300
+    }
+
+    /// Creates a promotion of one unit, unless `terms` says otherwise.
+    fn create(&mut self, id: &str, terms: Value) {
+        self.sale.ids.promotions.push(id.to_owned());
+        let mut body =
+            json!({"promotion_id": id, "quantity": 1, "payment_timeout_ms": after_stretches(0)});
+        merge(&mut body, terms);
+        self.sale.node.post("/v1/promotions", &body).expect(201);
+    }
+
     fn chance(&mut self, percent: u64) -> bool {
         self.random.below(100) < percent
     }

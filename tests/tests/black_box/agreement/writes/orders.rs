@@ -1,11 +1,11 @@
 //! The writes that place and change orders.
 
-use qiang_tests::{RedisClient, Response, wait_until};
+use qiang_tests::{RedisClient, Response};
 use serde_json::{Value, json};
 
 use super::Step;
 use super::promotions::is_pool;
-use crate::agreement::sale::{WITHIN, after_stretches};
+use crate::agreement::sale::after_stretches;
 use crate::agreement::state::{list, merge, number, text};
 
 pub const PINS: [&str; 8] = ["ann", "bob", "cai", "dan", "eva", "fei", "gus", "hua"];
@@ -30,7 +30,7 @@ pub fn grab_body(order_id: &str, buyer: usize, items: &[Value]) -> Value {
     })
 }
 
-fn item(promotion_id: &str, quantity: i64) -> Value {
+pub(super) fn item(promotion_id: &str, quantity: i64) -> Value {
     json!({"promotion_id": promotion_id, "quantity": quantity})
 }
 
@@ -102,31 +102,8 @@ impl Step<'_> {
         Some(self.sale.node.post("/v1/grabs", &grab))
     }
 
-    /// A reusable order that matches. Other writes may have left none that can get units again, so
-    /// a favoured write makes its own.
-    fn reusable_order(&mut self, matches: impl Fn(&Value) -> bool) -> Option<Value> {
-        if self.is_favoured {
-            return self.expired_cart();
-        }
+    pub(super) fn reusable_order(&mut self, matches: impl Fn(&Value) -> bool) -> Option<Value> {
         self.pick_in("returned", |it| it["reusable"] == true && matches(it))
-    }
-
-    /// Reserves a unit of a new promotion, and waits until the order has expired.
-    fn expired_cart(&mut self) -> Option<Value> {
-        let id = format!("late-{}", self.sale.ids.promotions.len());
-        self.sale.ids.promotions.push(id.clone());
-        let order = json!({"order_id": self.new_order_id(), "pin": PINS[0]});
-        let node = &self.sale.node;
-        let terms = json!({"promotion_id": id, "quantity": 9, "payment_timeout_ms": 1000});
-        node.post("/v1/promotions", &terms).expect(201);
-        self.replace(&order, &[item(&id, 1)])?.expect(200);
-        let usual = json!({"payment_timeout_ms": after_stretches(0)});
-        node.promotion_by_id(&id).patch(&usual).expect(200);
-        Some(wait_until(WITHIN, "the cart has expired", || {
-            let order = node.order(text(&order["order_id"])).response().json();
-            let shown = order.to_string();
-            (order["reason"] == "expired").then_some(order).ok_or(shown)
-        }))
     }
 
     /// Keys with the card of some buyer, or with one that no grab uses.

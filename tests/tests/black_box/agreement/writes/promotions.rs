@@ -85,7 +85,9 @@ impl Step<'_> {
         let page = self.sale.node.get("/v1/promotions?limit=1000").expect(200);
         let mut found: Vec<Value> = list(&page["promotions"]).into();
         found.retain(matches);
-        found.sort_by(|one, other| text(&other["created_at"]).cmp(text(&one["created_at"])));
+        // Two promotions can have the same `created_at`, so it would not give a fixed order.
+        let ids = &self.sale.ids.promotions;
+        found.sort_by_cached_key(|it| ids.iter().rev().position(|id| it["promotion_id"] == *id));
         found
     }
 
@@ -113,16 +115,16 @@ impl Step<'_> {
     fn promotion_id(&mut self) -> String {
         let old = self.pick(&self.sale.ids.promotions.clone());
         let is_purged = |id: &String| self.sale.node.promotion_by_id(id).response().status == 404;
-        old.filter(is_purged).unwrap_or_else(|| {
-            let ids = &mut self.sale.ids.promotions;
-            let kind = if ids.len().is_multiple_of(POOL_EVERY) {
-                "pool"
-            } else {
-                "sale"
-            };
-            ids.push(format!("{kind}-{}", ids.len()));
-            ids[ids.len() - 1].clone()
-        })
+        let purged = old.filter(is_purged);
+        let ids = &mut self.sale.ids.promotions;
+        let id = match purged {
+            Some(id) => id,
+            None if ids.len().is_multiple_of(POOL_EVERY) => format!("pool-{}", ids.len()),
+            None => format!("sale-{}", ids.len()),
+        };
+        ids.retain(|other| *other != id);
+        ids.push(id.clone());
+        id
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{Step, promotions};
 use crate::agreement::sale::after_stretches;
-use crate::agreement::state::{merge, text};
+use crate::agreement::state::text;
 
 /// Must end a stretch, so that no random write prevents a change. The purge comes two stretches
 /// later, and all other changes come before the next stretch.
@@ -15,25 +15,17 @@ pub fn prepare_changes(step: &mut Step<'_>) {
     // The first order expires, and the second is still waiting at the end.
     let ends_at = step.sale.time_in(after_stretches(0));
     let terms = json!({"ends_at": ends_at, "waiting_list": {"max": 1}});
-    create(step, "ending", terms);
+    step.create("ending", terms);
     grab(step, "ending", 200);
     grab(step, "ending", 202);
 
-    create(step, "purged", json!({}));
+    step.create("purged", json!({}));
     let order = grab(step, "purged", 200);
     let node = &step.sale.node;
     // This makes the order final, so that no later exchange adds an open promotion to it.
     let order = node.order(text(&order["order_id"]));
     order.cancel("downstream").expect(200);
     node.promotion_by_id("purged").delete().expect(200);
-}
-
-fn create(step: &mut Step<'_>, id: &str, terms: Value) {
-    step.sale.ids.promotions.push(id.to_owned());
-    let mut body =
-        json!({"promotion_id": id, "quantity": 1, "payment_timeout_ms": after_stretches(0)});
-    merge(&mut body, terms);
-    step.sale.node.post("/v1/promotions", &body).expect(201);
 }
 
 fn grab(step: &mut Step<'_>, id: &str, status: u16) -> Value {
