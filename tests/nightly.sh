@@ -244,12 +244,13 @@ run_nightly() {
             --seeds) need_number "$@" && seeds=$2 && shift ;;
             --resume) resume=yes ;;
             properties | features | simulation | mutants | upgrade | shops | site) parts+=("$1") ;;
-            containers | systemd | incidents | time-lapse) parts+=("$1") ;;
+            benchmarks | future | containers | systemd | incidents | time-lapse) parts+=("$1") ;;
             *) die "nightly takes no argument '$1'; see ./dev help" ;;
         esac
         shift
     done
-    ((${#parts[@]})) || parts=(properties features simulation mutants upgrade shops site containers systemd incidents time-lapse)
+    ((${#parts[@]})) ||
+        parts=(properties features simulation mutants upgrade shops site benchmarks future containers systemd incidents time-lapse)
     prepare
     open_results "$resume"
     if [[ -n $from || ! -f $results/from ]]; then echo "${from:-$(date +%s)}" >"$results/from"; fi
@@ -273,6 +274,8 @@ run_nightly() {
                 check "oscar-$from" test_shop oscar --seed "$from"
                 ;;
             site) check site test_site ;;
+            benchmarks) check benchmarks test_benchmarks ;;
+            future) check future test_future ;;
             containers) check containers test_containers ;;
             systemd)
                 check systemd test_systemd production
@@ -320,6 +323,25 @@ test_site() {
     chromium=$(command -v chromium-headless-shell || command -v chromium) || die "the test of the site needs Chromium"
     SITE_BASE=/ build_site
     SITE=$CARGO_TARGET_DIR/site CHROMIUM=$chromium npm_script docs/site test
+}
+
+# Runs a short round of several comparisons, one after the other.
+test_benchmarks() {
+    build_binary
+    run_cargo test --workspace --test black_box -- --ignored --test-threads 1 compare::
+    echo "every comparison has results"
+}
+
+# Runs the Rust tests five years ahead, to find those that depend on the date.
+test_future() {
+    want_libfaketime
+    local library=(/usr/lib/*/faketime/libfaketimeMT.so.1)
+    [[ -e ${library[0]} ]] || die "the test needs libfaketime"
+    build_binary
+    echo "+$((5 * 365 * 24 * 3600))" >"$results/ahead"
+    run_cargo test --workspace --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['env', 'LD_PRELOAD=${library[0]}',
+        'FAKETIME_TIMESTAMP_FILE=$results/ahead', 'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']"
+    echo "no test depends on the date"
 }
 
 # Runs the image, the Compose project and the chart's pods with podman.

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [properties features upgrade shops, simulation, mutants, site, containers, systemd incidents time-lapse]
+        parts: [properties features upgrade shops, benchmarks future, simulation, mutants, site, containers, systemd incidents time-lapse]
     container:
       # The tag equals the channel in rust-toolchain.toml.
       image: docker.io/library/rust:1.95.0-bookworm

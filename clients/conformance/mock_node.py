@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from adapters import Json
 
-TIME = "2030-06-18T00:20:00.000Z"
+TIME = "2094-06-18T00:20:00.000Z"
 
 
 def problem(status: int, code: str, **fields: object) -> Json:

@@ -1,5 +1,6 @@
 //! Runs the shortest possible comparison. The tests check that results exist and are plausible, not
-//! how fast anything is.
+//! how fast anything is. The ignored tests start clusters or other systems under full load, so
+//! they need a quiet machine.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -60,6 +61,14 @@ fn labels(row: &Value) -> Vec<&str> {
 }
 
 #[test]
+fn one_node_is_measured_and_audited() {
+    let (row, _) = compare("sold-out-64", &["--count", "10000", "--qiang-only"]);
+    assert_eq!(labels(&row), ["qiang, one node"]);
+    assert_eq!(row["cases"][0]["samples"][0]["failed"], 0, "{row}");
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 #[cfg(target_os = "linux")]
 fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
     let (row, _) = compare("sites-64", &["--count", "1000"]);
@@ -73,6 +82,7 @@ fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 #[cfg(target_os = "linux")]
 fn the_headline_measures_purchases_and_admits_a_round_without_a_snapshot() {
     let (row, errors) = compare("headline", &["--count", "1000"]);
@@ -88,6 +98,7 @@ fn the_headline_measures_purchases_and_admits_a_round_without_a_snapshot() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn a_row_is_compared_and_everything_is_stopped() {
     let (row, errors) = compare("sold-out-64", &[]);
     let labels = labels(&row);
@@ -101,6 +112,7 @@ fn a_row_is_compared_and_everything_is_stopped() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn qiang_is_also_measured_and_audited_through_the_redis_script() {
     let (row, _) = compare("sold-out-x16", &[]);
     let labels = labels(&row);
@@ -108,6 +120,7 @@ fn qiang_is_also_measured_and_audited_through_the_redis_script() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() {
     let (row, errors) = compare("sale-checkout", &["--count", "3000", "--preload", "1000"]);
     let labels = labels(&row);
@@ -124,6 +137,7 @@ fn checkout_is_measured_and_audited_with_tls_on_qiang_and_the_installed_peers() 
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
     let (row, errors) = compare("cpu-rush", &["--count", "4000", "--skip", "Valkey"]);
     let labels = labels(&row);
@@ -141,6 +155,7 @@ fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn a_preloaded_server_is_started_once_for_all_rounds() {
     let home = tempfile::tempdir().expect("a directory");
     let (counter, starts) = (home.path().join("qiang"), home.path().join("starts"));
@@ -161,6 +176,7 @@ fn a_preloaded_server_is_started_once_for_all_rounds() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn postgresql_is_measured_and_audited_in_both_designs() {
     // The kernel reports CPU time in ticks of 10 ms, so the load must cost each server several.
     let (row, errors) = compare("sql-hot-x16", &["--count", "2000", "--preload", "100"]);
@@ -179,6 +195,7 @@ fn postgresql_is_measured_and_audited_in_both_designs() {
 }
 
 #[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn the_baseline_cases_run_the_second_binary() {
     let home = tempfile::tempdir().unwrap();
     let (wrapper, started) = (home.path().join("old"), home.path().join("started"));

@@ -2,10 +2,14 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use tempfile::TempDir;
 
-use crate::{Node, NodeBuilder, skip_missing};
+use crate::{Node, NodeBuilder, millis_since_epoch, parse_rfc3339_ms, skip_missing};
+
+/// The variable that names the file from which libfaketime reads its offset in seconds.
+const OFFSET_FILE: &str = "FAKETIME_TIMESTAMP_FILE";
 
 /// A wall clock that the test controls.
 #[derive(Debug)]
@@ -36,6 +40,11 @@ impl FakeClock {
         Some(clock)
     }
 
+    /// Like [`Self::ahead`], for a clock that starts at an RFC 3339 time in UTC.
+    pub fn starting_at(time: &str) -> Option<Self> {
+        Self::ahead((parse_rfc3339_ms(time) - millis_since_epoch(SystemTime::now())) / 1000)
+    }
+
     /// Makes running processes see each jump at once. They then read a file for every timestamp,
     /// which slows down every request.
     #[must_use]
@@ -44,8 +53,9 @@ impl FakeClock {
         self
     }
 
-    /// Makes the clock jump to `seconds` ahead of real time.
+    /// Makes the clock jump to `seconds` ahead of the test's own clock.
     pub fn set_ahead(&self, seconds: i64) {
+        let seconds = seconds + own_offset();
         let next = self.home.path().join("next");
         fs::write(&next, format!("{seconds:+}\n")).expect("a file in a temporary directory");
         fs::rename(next, self.file()).expect("a file in a temporary directory");
@@ -75,7 +85,7 @@ impl FakeClock {
         };
         [
             ("LD_PRELOAD", self.library.display().to_string()),
-            ("FAKETIME_TIMESTAMP_FILE", self.file().display().to_string()),
+            (OFFSET_FILE, self.file().display().to_string()),
             (caching, "1".to_owned()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
             ("FAKETIME_DISABLE_SHM", "1".to_owned()),
@@ -85,4 +95,13 @@ impl FakeClock {
     fn file(&self) -> PathBuf {
         self.home.path().join("ahead")
     }
+}
+
+/// The seconds by which libfaketime shifts the test itself, as in `./dev nightly future`. A node's
+/// offset replaces that of the test, so it must include it.
+fn own_offset() -> i64 {
+    std::env::var_os(OFFSET_FILE).map_or(0, |file| {
+        let offset = fs::read_to_string(file).expect("the file of the test's offset");
+        offset.trim().parse().expect("a number of seconds")
+    })
 }

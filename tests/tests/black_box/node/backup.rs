@@ -2,7 +2,7 @@
 //! damaged file is rejected, and no existing data is overwritten.
 
 use qiang_tests::{
-    Client, Cluster, Flow, Node, Run, StopOnDrop, binary, id_on_shard, run, wait_until,
+    Client, Cluster, Flow, Node, NodeBuilder, Run, StopOnDrop, binary, id_on_shard, run, wait_until,
 };
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -54,8 +54,14 @@ fn restore(file: &Path, data_dir: &Path) -> Run {
 /// Restores `file` into `data_dir` and starts a node on it.
 #[track_caller]
 pub fn restored(file: &Path, data_dir: &Path) -> Node {
+    restored_as(Node::builder(), file, data_dir)
+}
+
+/// Like [`restored`], with custom settings.
+#[track_caller]
+pub fn restored_as(node: NodeBuilder, file: &Path, data_dir: &Path) -> Node {
     restore(file, data_dir).ok();
-    let mut node = Node::builder().data_dir(data_dir).prepare();
+    let mut node = node.data_dir(data_dir).prepare();
     node.restart();
     node
 }

@@ -7,26 +7,28 @@
 //! - `four_logs.backup` is a backup of `four_logs`, taken by the released version.
 //! - `one_log` was written by a released version with a single log, the default on small machines.
 //! - `priced` has a snapshot with 30 paid orders of a promotion that has a price. The released
-//!   version (aee7833) stored no prices in orders. Its retention is ten years.
+//!   version (aee7833) stored no prices in orders.
 //! - `repriced` is like `priced`. Its orders `o-0` to `o-9` cost 500, and `o-10` to `o-24` cost
 //!   300. The snapshot lacks the last few.
 //! - `shrunk` is node 1 of a four-node cluster with four logs. The released version (aee7833)
 //!   removed the other nodes, took a backup and stopped, following the documented upgrade steps.
-//!   Its retention is ten years, so that the fixture does not expire.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::backup::restored;
+use super::backup::restored_as;
 use super::data_directory::damage_record;
-use qiang_tests::{Cluster, Node, audit, wait_until};
+use qiang_tests::{Cluster, FakeClock, Node, audit, wait_until};
 use serde_json::{Value, json};
 
 const FOUR_LOGS: &str = "four_logs";
 
 const SHRUNK: &str = "shrunk";
+
+/// After the last fixture was written, and before a node purges the orders of the first.
+const NOW: &str = "2026-12-29T00:00:00Z";
 
 /// Long enough for background work on a busy machine.
 const SOON: Duration = Duration::from_secs(30);
@@ -50,14 +52,9 @@ pub fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// An unstarted node on a copy of the `four_logs` fixture.
-fn node() -> Node {
-    node_on(FOUR_LOGS)
-}
-
 /// An unstarted node on a copy of the named fixture.
-fn node_on(name: &str) -> Node {
-    let (node, old) = (Node::builder().prepare(), data(name));
+fn node_on(name: &str, clock: &FakeClock) -> Node {
+    let (node, old) = (clock.apply_to(Node::builder()).prepare(), data(name));
     for part in ["db", "snapshots"] {
         copy(&old.join(part), &node.data_dir().join(part));
     }
@@ -158,7 +155,10 @@ fn changes_explain_the_counters(node: &Node) {
 
 #[test]
 fn a_directory_with_one_log_opens_without_loss() {
-    let mut node = node_on("one_log");
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on("one_log", &clock);
     node.restart();
     has_everything(&node);
     has_the_same_flows(&node, "one_log");
@@ -169,7 +169,10 @@ fn a_directory_with_one_log_opens_without_loss() {
 
 #[test]
 fn several_logs_are_merged_without_loss() {
-    let mut node = node();
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on(FOUR_LOGS, &clock);
     node.restart();
     has_everything(&node);
     has_the_same_flows(&node, FOUR_LOGS);
@@ -189,11 +192,14 @@ fn several_logs_are_merged_without_loss() {
 
 #[test]
 fn a_cluster_with_merged_logs_grows_and_new_nodes_get_the_old_flows() {
-    let mut first = node();
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut first = node_on(FOUR_LOGS, &clock);
     first.restart();
     has_everything(&first);
     let mut cluster = Cluster::from_node(first);
-    cluster.add(12, "a");
+    cluster.add_with(clock.apply_to(Node::builder().node_id(12, "a")));
     cluster.settle();
     cluster.remove(1);
     cluster.settle();
@@ -238,11 +244,14 @@ fn has_what_four_nodes_sold(node: &Node) {
 
 #[test]
 fn a_cluster_shrunk_by_the_released_version_opens_intact_and_grows_again() {
-    let mut first = node_on(SHRUNK);
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut first = node_on(SHRUNK, &clock);
     first.restart();
     has_what_four_nodes_sold(&first);
     let mut cluster = Cluster::from_node(first);
-    cluster.add(5, "a");
+    cluster.add_with(clock.apply_to(Node::builder().node_id(5, "a")));
     cluster.settle();
     let shown = cluster.node(1).get("/v1/cluster").expect(200);
     assert_eq!(shown["shards"][0]["voters"], json!([1, 5]), "{shown}");
@@ -253,14 +262,25 @@ fn a_cluster_shrunk_by_the_released_version_opens_intact_and_grows_again() {
 
 #[test]
 fn a_backup_of_several_logs_is_restored_completely() {
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
     let home = tempfile::tempdir().expect("a temporary directory");
-    let node = restored(&data("four_logs.backup"), &home.path().join("data"));
+    let builder = clock.apply_to(Node::builder());
+    let node = restored_as(
+        builder,
+        &data("four_logs.backup"),
+        &home.path().join("data"),
+    );
     has_everything(&node);
 }
 
 #[test]
 fn where_an_old_log_is_damaged_counters_are_rebuilt_from_the_snapshot() {
-    let mut node = node();
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on(FOUR_LOGS, &clock);
     node.restart();
     has_everything(&node);
     node.stop_gracefully();
@@ -278,7 +298,10 @@ fn where_an_old_log_is_damaged_counters_are_rebuilt_from_the_snapshot() {
 
 #[test]
 fn a_log_merge_resumes_after_a_kill() {
-    let mut node = node();
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on(FOUR_LOGS, &clock);
     for pause_ms in (0..200).step_by(15) {
         node.launch(false);
         sleep(Duration::from_millis(pause_ms));
@@ -291,6 +314,9 @@ fn a_log_merge_resumes_after_a_kill() {
 
 #[test]
 fn merged_logs_soon_have_two_snapshots_and_survive_damage_to_either() {
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
     let snapshots = |node: &Node| {
         let files = fs::read_dir(node.data_dir().join("snapshots/0")).expect("a folder");
         let paths = files.map(|file| file.expect("a readable entry").path());
@@ -300,7 +326,7 @@ fn merged_logs_soon_have_two_snapshots_and_survive_damage_to_either() {
         found
     };
     for bad in 0..2 {
-        let mut node = node();
+        let mut node = node_on(FOUR_LOGS, &clock);
         node.restart();
         let found = wait_until(SOON, "there is a second snapshot", || {
             let found = snapshots(&node);
@@ -333,7 +359,10 @@ fn a_multi_node_directory_with_several_logs_is_refused_and_left_unchanged() {
 
 #[test]
 fn a_snapshot_whose_orders_have_no_prices_matches_its_flows() {
-    let mut node = node_on("priced");
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on("priced", &clock);
     let rebuild = |node: &Node| {
         let data_dir = node.data_dir().to_str().expect("a UTF-8 path");
         node.cli(&["flows", "rebuild", "--data-dir", data_dir])
@@ -348,7 +377,10 @@ fn a_snapshot_whose_orders_have_no_prices_matches_its_flows() {
 
 #[test]
 fn old_orders_get_their_prices_from_the_log_and_count_as_revenue() {
-    let mut node = node_on("repriced");
+    let Some(clock) = FakeClock::starting_at(NOW) else {
+        return;
+    };
+    let mut node = node_on("repriced", &clock);
     node.restart();
     for number in 0..25 {
         let order = node.order(&format!("o-{number}")).view();

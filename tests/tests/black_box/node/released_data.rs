@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::backup::restored;
+use super::backup::restored_as;
 use super::legacy_format::{copy, data};
-use qiang_tests::{Node, binary, run, wait_until};
+use qiang_tests::{FakeClock, Node, binary, run, wait_until};
 use serde_json::{Value, json};
 
 fn releases() -> Vec<PathBuf> {
@@ -26,6 +26,13 @@ fn json_lines(release: &Path, file: &str) -> Vec<Value> {
         lines.iter_mut().for_each(correct_exchanges);
     }
     lines
+}
+
+/// A clock that continues from the release's last change, so that nothing has been purged.
+fn clock_of(release: &Path) -> Option<FakeClock> {
+    let changes = json_lines(release, "changes.ndjson");
+    let last = changes.last().and_then(|change| change["at"].as_str());
+    FakeClock::starting_at(last.expect("a change with a time"))
 }
 
 /// Version 0.2.0 showed an exchange as a refund and a payment. The change feed and the audit trail
@@ -105,8 +112,11 @@ fn assert_has_the_same_changes(node: &Node, release: &Path) {
 #[test]
 fn the_data_directory_of_each_release_opens_from_its_snapshots_and_from_its_log_alone() {
     for release in releases() {
+        let Some(clock) = clock_of(&release) else {
+            return;
+        };
         for has_snapshots in [true, false] {
-            let mut node = Node::builder().prepare();
+            let mut node = clock.apply_to(Node::builder()).prepare();
             copy(&release.join("node"), node.data_dir());
             if !has_snapshots {
                 fs::remove_dir_all(node.data_dir().join("snapshots")).expect("it has snapshots");
@@ -134,8 +144,12 @@ fn the_status_mentions_a_held_upgrade_until_a_person_finalizes_it() {
 #[test]
 fn the_backup_of_each_release_is_restored() {
     for release in releases() {
+        let Some(clock) = clock_of(&release) else {
+            return;
+        };
         let home = tempfile::tempdir().expect("a temporary directory");
-        let node = restored(&release.join("backup"), &home.path().join("data"));
+        let builder = clock.apply_to(Node::builder());
+        let node = restored_as(builder, &release.join("backup"), &home.path().join("data"));
         assert_continues(&node, &release);
     }
 }
@@ -143,7 +157,13 @@ fn the_backup_of_each_release_is_restored() {
 #[test]
 fn the_archive_of_each_release_is_restored() {
     for release in releases() {
-        let (archive, mut node) = (release.join("archive"), Node::builder().prepare());
+        let Some(clock) = clock_of(&release) else {
+            return;
+        };
+        let (archive, mut node) = (
+            release.join("archive"),
+            clock.apply_to(Node::builder()).prepare(),
+        );
         run(Command::new(binary())
             .args(["archive", "verify"])
             .arg(&archive))
