@@ -16,6 +16,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -175,11 +176,23 @@ impl Host {
 
     /// Connects to `target` from inside this host.
     pub fn connect(&self, target: SocketAddr) -> io::Result<TcpStream> {
+        self.open(move || TcpStream::connect(target))
+    }
+
+    /// Like [`Self::connect`], with a timeout.
+    pub fn connect_within(&self, target: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+        self.open(move || TcpStream::connect_timeout(&target, timeout))
+    }
+
+    fn open(
+        &self,
+        connect: impl FnOnce() -> io::Result<TcpStream> + Send + 'static,
+    ) -> io::Result<TcpStream> {
         let namespace = File::open(Path::new(NAMESPACES).join(&self.namespace))?;
         // A thread stays in the namespace that it enters, so use a temporary thread.
         let there = std::thread::spawn(move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            TcpStream::connect(target)
+            connect()
         });
         there.join().expect("connecting does not panic")
     }

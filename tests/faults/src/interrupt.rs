@@ -1,0 +1,42 @@
+//! Turns Ctrl-C and SIGTERM into an orderly end.
+//!
+//! Invariant: every wait of a run is a [`sleep_until`], so the destructors soon remove the servers
+//! and the network namespaces.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Starts to watch for the signals.
+pub fn watch() {
+    thread::spawn(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build();
+        runtime.expect("a runtime").block_on(async {
+            let mut terminate = signal(SignalKind::terminate()).expect("a signal handler");
+            tokio::select! {
+                _ = tokio::signal::ctrl_c() => {}
+                _ = terminate.recv() => {}
+            }
+        });
+        // The threads end by panicking, which needs no message now.
+        std::panic::set_hook(Box::new(|_| {}));
+        eprintln!("interrupted; stopping the servers");
+        INTERRUPTED.store(true, Ordering::Relaxed);
+    });
+}
+
+pub fn has_arrived() -> bool {
+    INTERRUPTED.load(Ordering::Relaxed)
+}
+
+/// Sleeps until `instant`, and ends this thread if a signal has arrived.
+pub fn sleep_until(instant: Instant) {
+    thread::sleep(instant.saturating_duration_since(Instant::now()));
+    assert!(!has_arrived(), "interrupted");
+}
