@@ -11,16 +11,15 @@ use super::model::{CallKind, Fit};
 use super::state::State;
 
 impl State<'_> {
-    /// The state-changing calls to try, with the most promising last. Settles are best, because
-    /// they move no stock. Then come grants, whose responses give the remaining stock, then
-    /// cancels, then grabs with unknown outcomes.
+    /// The state-changing calls to try, with the most promising last. Grants are best, because
+    /// their responses give the remaining stock. Then come cancels, then calls with unknown
+    /// outcomes.
     pub fn choices(&self) -> Vec<usize> {
         let fits = |call: &usize| self.fit(*call) == Fit::Effect;
         let fitting: Vec<usize> = self.open().filter(fits).collect();
         let mut choices = self.unknown_grabs(&fitting);
         choices.extend(self.returns(&fitting));
         choices.extend(self.grants(&fitting));
-        choices.extend(fitting.iter().filter(|call| self.item(**call).kind.pays()));
         choices
     }
 

@@ -106,6 +106,8 @@ pub struct Order {
     pub seen_fresh: usize,
     /// The number of responses that observe the order's status (see `CallKind::is_observation`).
     pub observations: usize,
+    /// The number of responses that show that the order was held and unpaid.
+    pub replays: usize,
     /// Some call may release the order.
     pub returns: bool,
     /// Another call on this order started before its grant completed.
@@ -252,6 +254,7 @@ impl Model {
         order.saw_paid |= kind.saw_paid();
         order.seen_fresh += usize::from(kind.saw_fresh());
         order.observations += usize::from(kind.is_observation());
+        order.replays += usize::from(kind == CallKind::Replayed);
         order.returns |= kind.releases();
         if kind == CallKind::Returned {
             let by = order.returned_by_ns.unwrap_or(u64::MAX);

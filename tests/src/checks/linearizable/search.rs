@@ -4,7 +4,7 @@
 //!
 //! Three things keep the search short:
 //! - Most responses give the remaining stock, so few calls are valid at any point.
-//! - Valid calls that change nothing are applied immediately.
+//! - Valid calls that move no stock are applied immediately.
 //! - Of several equivalent calls, only one is tried (see `choices`).
 //!
 //! An "unknown call" is a call with an unknown outcome. A depth-first search would compensate for
@@ -70,12 +70,12 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
         if let Some(choice) = choice {
             state.apply(choice);
         }
-        let observed = state.apply_observations();
-        farthest.note(&state, observed);
-        if observed.is_ok() && state.known_left == 0 {
+        let forced = state.apply_forced();
+        farthest.note(&state, forced);
+        if forced.is_ok() && state.known_left == 0 {
             return Verdict::Linearizable;
         }
-        if observed.is_err() || !seen.is_new(state.identity(), state.spent) {
+        if forced.is_err() || !seen.is_new(state.identity(), state.spent) {
             state.undo_to(from);
             continue;
         }
@@ -98,7 +98,7 @@ fn search(model: &Model, calls: &[Call], steps_max: u64, unknown_cost: usize) ->
 fn priority(state: &State<'_>, call: usize, unknown_cost: usize) -> isize {
     let kind = state.item(call).kind;
     let spent = state.unknown_applied + usize::from(kind.is_optional());
-    let left = state.known_left - usize::from(matches!(kind, CallKind::Granted | CallKind::Sold));
+    let left = state.known_left - usize::from(kind == CallKind::Granted);
     -(spent.saturating_mul(unknown_cost) + left).cast_signed()
 }
 
@@ -199,12 +199,12 @@ struct Farthest {
 }
 
 impl Farthest {
-    fn note(&mut self, state: &State<'_>, observed: Result<(), usize>) {
+    fn note(&mut self, state: &State<'_>, forced: Result<(), usize>) {
         if self.open.is_empty() || state.known_left < self.known_left {
             *self = Self {
                 trail: state.trail.iter().map(|applied| applied.call).collect(),
                 open: state.open().collect(),
-                never: observed.err(),
+                never: forced.err(),
                 remaining: state.remaining,
                 known_left: state.known_left,
             };

@@ -52,10 +52,12 @@ pub struct State<'a> {
     pub observations_left: Vec<usize>,
     /// For each order, the number of unapplied calls that show that it had not been granted.
     pub fresh_left: Vec<usize>,
+    /// For each order, the number of unapplied calls that show that it was held and unpaid.
+    replays_left: Vec<usize>,
     pub remaining: u64,
     /// The number of unapplied calls with a known outcome.
     pub known_left: usize,
-    /// The number of applied calls with an unknown outcome.
+    /// The number of applied grabs and cancels with an unknown outcome.
     pub unknown_applied: usize,
     /// The lane for each class of calls with unknown outcomes. The key is whether the call is a
     /// cancel, and its quantity.
@@ -82,6 +84,7 @@ impl<'a> State<'a> {
             status: vec![Status::Fresh; model.orders.len()],
             observations_left: of_orders(|order| order.observations),
             fresh_left: of_orders(|order| order.seen_fresh),
+            replays_left: of_orders(|order| order.replays),
             remaining: model.quantity,
             known_left: model.items.iter().filter(known).count(),
             unknown_applied: 0,
@@ -148,21 +151,33 @@ impl<'a> State<'a> {
             .fit(item, self.status[item.order], self.remaining)
     }
 
-    /// Applies every call whose result matches the state and that changes nothing. If some call can
+    /// Applies every call whose result matches the state and that moves no stock. If some call can
     /// no longer match, returns that call as the error.
     ///
     /// This needs no backtracking, because applying such a call does not restrict which calls can
-    /// follow.
-    pub fn apply_observations(&mut self) -> Result<(), usize> {
+    /// follow. A payment rules out only the replays of its reserve, so it waits for those.
+    pub fn apply_forced(&mut self) -> Result<(), usize> {
         loop {
+            let is_forced = |(call, fit): &(usize, Fit)| {
+                let item = self.item(*call);
+                match fit {
+                    Fit::NoEffect | Fit::Never => true,
+                    Fit::Effect => item.kind.pays() && self.replays_left[item.order] == 0,
+                    Fit::NotYet => false,
+                }
+            };
+            let may_be_forced = |call: &usize| {
+                let item = self.item(*call);
+                item.completed_ns.is_some() || item.kind.pays()
+            };
             let decided = self
                 .open()
-                .filter(|call| self.item(*call).completed_ns.is_some())
+                .filter(may_be_forced)
                 .map(|call| (call, self.fit(call)))
-                .find(|(_, fit)| matches!(fit, Fit::NoEffect | Fit::Never));
+                .find(is_forced);
             match decided {
-                Some((call, Fit::NoEffect)) => self.apply(call),
-                Some((call, _)) => return Err(call),
+                Some((call, Fit::Never)) => return Err(call),
+                Some((call, _)) => self.apply(call),
                 None => return self.out_of_reach().map_or(Ok(()), Err),
             }
         }
@@ -246,11 +261,12 @@ impl<'a> State<'a> {
         }
         self.observations_left[item.order] -= usize::from(item.kind.is_observation());
         self.fresh_left[item.order] -= usize::from(item.kind.saw_fresh());
+        self.replays_left[item.order] -= usize::from(item.kind == CallKind::Replayed);
         self.unlink(call);
         if item.completed_ns.is_some() {
             self.unlink(call + self.model.items.len());
             self.known_left -= 1;
-        } else {
+        } else if !item.kind.pays() {
             self.unknown_applied += 1;
         }
         self.trail.push(AppliedCall { call, effect, lane });
@@ -278,11 +294,12 @@ impl<'a> State<'a> {
             }
             self.observations_left[item.order] += usize::from(item.kind.is_observation());
             self.fresh_left[item.order] += usize::from(item.kind.saw_fresh());
+            self.replays_left[item.order] += usize::from(item.kind == CallKind::Replayed);
             // Dancing links must be relinked in the reverse order of unlinking.
             if item.completed_ns.is_some() {
                 self.relink(call + self.model.items.len());
                 self.known_left += 1;
-            } else {
+            } else if !item.kind.pays() {
                 self.unknown_applied -= 1;
             }
             self.relink(call);
