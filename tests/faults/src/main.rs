@@ -46,7 +46,7 @@ use systems::Kind;
 /// Runs the same sales on qiang and on Valkey, under the same faults. Without options, it takes
 /// about five minutes. It fails if qiang oversells or loses anything.
 #[derive(Debug, Parser)]
-#[command(bin_name = "./dev faults")]
+#[command(override_usage = "./dev faults [OPTIONS]")]
 struct Options {
     /// The systems, separated by commas. They take turns, so that only one sells at a time
     #[arg(

@@ -25,7 +25,9 @@ pub const LIMITS: &str = "\
 - The zones share one machine and have no latency between them, so replicas hardly lag.
 - Faults come one at a time, and each system recovers fully between them.
 - The load is light, so the run says nothing about speed. Losses grow with the rate of orders and
-  the length of a cut. Pauses depend on the timeouts above and on the machine's load.";
+  the length of a cut.
+- Pauses depend on the timeouts above and on the machine's load. By default, qiang is a development
+  build, while Valkey is optimized.";
 
 /// Describes what is the same for all systems.
 pub fn method() -> String {
