@@ -8,7 +8,7 @@
 pub const OLDEST: u16 = 12;
 
 /// The newest protocol that this binary supports.
-pub const NEWEST: u16 = 18;
+pub const NEWEST: u16 = 19;
 
 // Each of the following is the first protocol with one feature.
 
@@ -141,6 +141,9 @@ pub const CHECKOUT: u16 = 17;
 
 /// A payment is settled by one command.
 pub const SETTLE: u16 = 18;
+
+/// The response to a settle says why its lines are unsold.
+pub const UNSOLD_REASONS: u16 = 19;
 
 /// The keys of a held order can change. Older nodes would derive no event from such a record.
 pub const KEY_CHANGES: u16 = 18;

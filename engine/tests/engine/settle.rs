@@ -9,7 +9,10 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
 use qiang_engine::codec::Since;
-use qiang_engine::command::{Basis, Code, Settle, SettledLine, Settlement};
+use qiang_engine::command::{
+    Basis, Code, CommandResult, Settle, SettledLine, Settlement, UnsoldReason,
+};
+use qiang_engine::money::Currency;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, codec, protocol};
 
 use crate::checkout::{commands, expired};
@@ -43,6 +46,12 @@ impl SaleScript {
         format!("{} [{sold}] [{unsold}]", settled.order.state.as_str())
     }
 
+    /// Settles the order `o`, and returns the reasons of its unsold lines.
+    #[track_caller]
+    fn reasons(&mut self, payment: &str) -> String {
+        reasons_in(self.result(&format!("settle o {payment}")))
+    }
+
     /// Settles like a client library, with confirms and a cancel.
     fn settle_in_a_loop(&mut self, settle: &Settle, shares_totals: bool) -> Option<Settlement> {
         let mut wanted = Wanted::of(&settle.payment, shares_totals);
@@ -56,7 +65,7 @@ impl SaleScript {
                 None => commands(&format!("cancel {} downstream", settle.order_id)).remove(0),
             };
             let refusal = match self.batch(vec![command]).0.remove(0) {
-                Ok(Answer::Order(order)) => return Some(settlement(&settle.payment, order)),
+                Ok(Answer::Order(order)) => return Some(wanted.settlement(&settle.payment, order)),
                 Err(Refusal::Rejected(refusal)) => refusal,
                 other => panic!("{other:?}"),
             };
@@ -75,6 +84,16 @@ impl SaleScript {
             wanted.reduce(&Rejection { basis, ..refusal }, &order, has_pool);
         }
     }
+}
+
+#[track_caller]
+fn reasons_in(result: CommandResult) -> String {
+    let Ok(Answer::Settled(settled)) = result else {
+        panic!("{result:?}")
+    };
+    let reasons = settled.unsold_reasons.0.into_iter().flatten();
+    let reasons = reasons.map(|(id, reason)| format!("{id}:{}", reason.as_str()));
+    reasons.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -195,6 +214,123 @@ fn a_late_payment_checks_the_key_that_paid() {
 }
 
 #[test]
+fn each_unsold_line_has_its_reason_and_a_retry_has_none() {
+    for (payment, expected) in [
+        ("paid=A:2,B:1 totals=20", ""),
+        ("paid=A:2 totals=19", "A:payment_too_low"),
+        ("paid=A:2,B:1 totals=21,5", "A:payment_too_high B:no_price"),
+        ("paid=X:1,A:3 totals=5,30", "X:not_held A:not_held"),
+        // The two held units would be sold, but the total does not cover them.
+        ("paid=A:3 totals=19", "A:payment_too_low"),
+        ("paid=A:2 card=y", "A:key_limit"),
+    ] {
+        let mut sale = two_cards();
+        sale.accepts("change A price=10; grab o ann ::1 B:1 revision=3");
+        sale.accepts("grab o ann ::1 A:2 B:1 revision=4 card=x");
+        assert_eq!(sale.reasons(payment), expected);
+        assert_eq!(sale.reasons(payment), "", "a retry of {payment}");
+    }
+}
+
+#[test]
+fn a_total_in_another_currency_is_not_reported_as_too_low() {
+    let mut sale = SaleScript::of("create A quantity=9 price=10; grab o ann ::1 A:1");
+    let mut sent = commands("settle o paid=A:1 totals=9");
+    let Command::Settle(settle) = &mut sent[0] else {
+        panic!("{sent:?}")
+    };
+    let total = &mut std::sync::Arc::make_mut(settle).payment.totals[0];
+    total.as_mut().unwrap().currency = Currency::new("EUR").unwrap();
+    assert_eq!(
+        reasons_in(sale.batch(sent).0.remove(0)),
+        "A:currency_mismatch"
+    );
+}
+
+#[test]
+fn a_late_payment_names_its_obstacle_and_a_retry_has_none() {
+    for (terms, obstacle, expected) in [
+        ("", "grab rival bob ::2 A:1", "A:sold_out"),
+        ("", "grab rival bob ::2 A:2", "A:sold_out"),
+        ("", "change A per_order=1", "A:order_limit"),
+        ("per_pin=2", "grab rival ann ::2 A:1", "A:pin_limit"),
+        ("per_ip=2", "grab rival bob 10.0.0.1 A:1", "A:ip_limit"),
+        ("per_card=2", "grab rival bob ::2 A:1 card=c", "A:key_limit"),
+        ("", "stop A", "A:stopped"),
+        ("", "call-off A recorded", "A:ended"),
+        ("", "delete A", "A:deleted"),
+        ("", "grab o ann ::1 revision=2", "A:payment_too_late"),
+    ] {
+        let mut sale = expired(terms);
+        sale.accepts(obstacle);
+        assert_eq!(sale.reasons("paid=A:2"), expected);
+        assert_eq!(sale.reasons("paid=A:2"), "", "a retry after {obstacle}");
+    }
+    let mut sale = expired("");
+    sale.pass(qiang_engine::limits::LATE_PAYMENT_WINDOW_MS);
+    assert_eq!(sale.reasons("paid=A:2"), "A:payment_too_late");
+}
+
+#[test]
+fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
+    let (cancelled, late) = ("A:order_cancelled", "A:payment_too_late");
+    for (steps, first, retry) in [
+        ("grab o ann ::1 A:1; cancel o user", cancelled, cancelled),
+        ("grab o ann ::1 A:1; cancel o stock", cancelled, cancelled),
+        ("grab o ann ::1 A:1; cancel o downstream", "", ""),
+        ("cancel o downstream of=A", cancelled, cancelled),
+        (
+            "grab o ann ::1 A:1; confirm o; cancel o downstream refund",
+            cancelled,
+            cancelled,
+        ),
+        (
+            "grab o ann ::1 A:1 revision=1; grab o ann ::1 revision=2",
+            cancelled,
+            cancelled,
+        ),
+        ("grab o ann ::1 A:1", late, late),
+        (
+            "grab rival bob ::2 A:1; confirm rival; grab o ann ::1 A:1 wait",
+            "A:order_waiting",
+            "",
+        ),
+    ] {
+        let mut sale = SaleScript::of("create A quantity=1 pay_ms=100 list=9");
+        sale.accepts(steps);
+        sale.pass(200);
+        assert_eq!(
+            [(); 2].map(|()| sale.reasons("paid=A:1")),
+            [first, retry],
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn reasons_are_sent_only_with_their_protocol() {
+    let answer = |protocol_version, payment| {
+        let mut sale = two_cards();
+        sale.protocol_version = protocol_version;
+        codec::encode(&sale.result(&format!("settle o {payment}")))
+    };
+    let (older, newer) = (protocol::UNSOLD_REASONS - 1, protocol::UNSOLD_REASONS);
+    assert_eq!(u16::from(answer(newer, "paid=A:3")[0]), newer);
+    assert!(u16::from(answer(older, "paid=A:3")[0]) <= older);
+    assert_eq!(answer(newer, "paid=A:2"), answer(older, "paid=A:2"));
+}
+
+#[test]
+fn reasons_are_encoded_as_they_were_written() {
+    let result = expired("").result("settle o paid=A:3,B:1 totals=19");
+    assert_eq!(reasons_in(result.clone()), "A:payment_too_low B:not_held");
+    let messages = (result, UnsoldReason::ALL[..16].to_vec());
+    let stored = golden("unsold_reasons", &codec::encode(&messages));
+    assert_eq!(codec::encode(&messages), stored);
+    assert_eq!(codec::decode(&stored).ok(), Some(messages));
+}
+
+#[test]
 fn keys_change_only_with_their_protocol() {
     let settle = "settle o paid=A:2 card=z";
     assert_eq!(commands(settle)[0].min_protocol_version(), protocol::SETTLE);
@@ -213,7 +349,9 @@ fn records_and_messages_are_encoded_as_they_were_written() {
         grab o ann ::1 A:2 revision=2 card=y; settle o paid=A:2 card=z";
     check_entry("change_set_of_key_changes", batch, protocol::KEY_CHANGES);
     let sent = commands("settle o paid=A:3,B:1 totals=35 card=d");
-    let messages = (sent.clone(), expired("per_card=2").batch(sent).0);
+    let mut sale = expired("per_card=2");
+    sale.protocol_version = protocol::SETTLE;
+    let messages = (sent.clone(), sale.batch(sent).0);
     let stored = golden("settle_messages", &codec::encode(&messages));
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));
@@ -293,6 +431,13 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
         assert_eq!(Some(&found), expected.as_ref(), "{step} in {steps:?}");
         let [own, of_loop] = [&*sale, &*looping].map(|sale| sale.sequencer.replica().shards());
         assert!(own.eq(of_loop), "{step} in {steps:?}");
+        let retry = reasons_in(sale.batch(sent.clone()).0.remove(0));
+        let reasons = reasons_in(Ok(Answer::Settled(Box::new(found.clone()))));
+        assert!(retry.is_empty() || retry == reasons, "{step} in {steps:?}");
+        if before.state.live() && before.confirmed_at().is_none() {
+            let explained = found.unsold_reasons.0.as_ref().map_or(0, Vec::len);
+            assert_eq!(explained, found.unsold.len(), "{step} in {steps:?}");
+        }
         let outcome = match (found.sold.is_empty(), found.unsold.is_empty()) {
             (true, _) => "nothing",
             (false, false) => "a part",
@@ -300,7 +445,13 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
         };
         let mut note = |what: String| *reached.entry(what).or_default() += 1;
         note(format!("{outcome} of {}", before.state.as_str()));
-        if released.settle_in_a_loop(settle, true).as_ref() != Some(&found) {
+        let of_released = released
+            .settle_in_a_loop(settle, true)
+            .map(|settled| Settlement {
+                unsold_reasons: found.unsold_reasons.clone(),
+                ..settled
+            });
+        if of_released.as_ref() != Some(&found) {
             assert!(sells_above_its_share(&found), "{step} in {steps:?}");
             return note("the corrected result".to_owned());
         }

@@ -1,9 +1,13 @@
 //! The loop with which a client library settles a payment in a cluster that lacks the request. It
-//! is a translation of the Python library, and shares no rule with the engine.
+//! is a translation of the Python library, and shares no rule with the engine. Unlike the library,
+//! it also derives the reasons of unsold lines from the refusals of its confirms.
 
-use qiang_engine::command::{Basis, Code, Payment, SettledLine, Settlement};
+use std::collections::BTreeMap;
+
+use qiang_engine::codec::Since;
+use qiang_engine::command::{Basis, Code, Payment, SettledLine, Settlement, UnsoldReason};
 use qiang_engine::money::LineTotal;
-use qiang_engine::order::{Item, Order, OrderLine, OrderState};
+use qiang_engine::order::{Item, Order, OrderLine, OrderState, ReturnReason};
 use qiang_engine::{PromotionId, Rejection};
 
 /// The lines that the loop still tries to confirm.
@@ -13,6 +17,8 @@ pub struct Wanted {
     /// The released libraries lower the total of a reduced line to its share. After a price cut,
     /// that is less than the units cost.
     shares_totals: bool,
+    /// The last reason for which each line lost units.
+    reasons: BTreeMap<PromotionId, UnsoldReason>,
 }
 
 impl Wanted {
@@ -21,6 +27,7 @@ impl Wanted {
         Wanted {
             lines,
             shares_totals,
+            reasons: BTreeMap::new(),
         }
     }
 
@@ -44,7 +51,9 @@ impl Wanted {
         has_pool: impl Fn(&PromotionId, &PromotionId) -> bool,
     ) {
         if matches!(refusal.code, Code::OrderReturned | Code::OrderWaiting) {
-            return self.lines.clear();
+            let ids = self.lines.drain(..).map(|line| line.promotion_id);
+            let reasons = ids.filter_map(|id| Some((id, reason_of_order(order)?)));
+            return self.reasons.extend(reasons);
         }
         let refused = refusal.promotion_id.as_ref().unwrap();
         let mut names = self.lines.iter().map(|line| &line.promotion_id);
@@ -52,6 +61,12 @@ impl Wanted {
         let at = at.or_else(|| names.rposition(|name| has_pool(name, refused)));
         let at = at.expect("the refusal names a line or its pool");
         let line = &mut self.lines[at];
+        let reason = reason_of_line(refusal, line, order);
+        // A line that has lost units keeps its whole total, which is then too high as a result.
+        if reason != UnsoldReason::PaymentTooHigh || !self.reasons.contains_key(&line.promotion_id)
+        {
+            self.reasons.insert(line.promotion_id.clone(), reason);
+        }
         let quantity = match refusal.code {
             Code::NotHeld => item_of(order, &line.promotion_id).map_or(0, |item| item.quantity),
             Code::SoldOut { remaining } => remaining.try_into().unwrap(),
@@ -71,9 +86,58 @@ impl Wanted {
             self.lines.remove(at);
         }
     }
+
+    /// The result, with the reasons that the loop has met.
+    pub fn settlement(&self, payment: &Payment, order: Box<Order>) -> Settlement {
+        let mut settled = settlement(payment, order);
+        let ids = settled.unsold.iter().map(|line| &line.promotion_id);
+        let reasons = ids.filter_map(|id| Some((id.clone(), *self.reasons.get(id)?)));
+        settled.unsold_reasons.0 = Some(reasons.collect::<Vec<_>>()).filter(|it| !it.is_empty());
+        settled
+    }
 }
 
-/// The result, from the paid lines and the final order.
+/// The reason for a refusal of the whole order.
+fn reason_of_order(order: &Order) -> Option<UnsoldReason> {
+    let has_reuse = |name| (order.extras().checkout).is_some_and(|it| it.reuse.as_str() == name);
+    let was_open = order.buyer.is_some() && order.confirmed_at().is_none();
+    match order.state {
+        OrderState::Returned { reason, .. } => match reason {
+            ReturnReason::Downstream if was_open => None,
+            ReturnReason::Expired if has_reuse("never") => None,
+            ReturnReason::Expired => Some(UnsoldReason::PaymentTooLate),
+            _ => Some(UnsoldReason::OrderCancelled),
+        },
+        _ => Some(UnsoldReason::OrderWaiting),
+    }
+}
+
+fn reason_of_line(refusal: &Rejection, line: &SettledLine, order: &Order) -> UnsoldReason {
+    match (refusal.code, &refusal.basis, line.total) {
+        (Code::PriceChanged, Basis::Total(cost), Some(paid)) => match cost.cents {
+            _ if cost.currency != paid.currency => UnsoldReason::CurrencyMismatch,
+            cents if cents > paid.cents => UnsoldReason::PaymentTooLow,
+            _ => UnsoldReason::PaymentTooHigh,
+        },
+        (Code::PriceChanged, ..) => {
+            let item = item_of(order, &line.promotion_id).unwrap();
+            let mut prices = order.additions_to(item).map(|added| added.price);
+            if item.price.is_none() || prices.any(|price| price.is_none()) {
+                UnsoldReason::NoPrice
+            } else {
+                UnsoldReason::CurrencyMismatch
+            }
+        }
+        // Every other reason has the name of the confirm's code.
+        (code, ..) => {
+            let is_named = |it: &UnsoldReason| format!("{code:?}").starts_with(&format!("{it:?}"));
+            let reason = UnsoldReason::ALL.into_iter().find(is_named);
+            reason.unwrap_or_else(|| panic!("{code:?} has no reason"))
+        }
+    }
+}
+
+/// The result without reasons, from the paid lines and the final order.
 pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
     let (mut sold, mut unsold) = (Vec::new(), Vec::new());
     for paid in lines_of(payment) {
@@ -95,6 +159,7 @@ pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
         sold: sold.into(),
         unsold: unsold.into(),
         order,
+        unsold_reasons: Since(None),
     }
 }
 

@@ -24,8 +24,8 @@ use crate::limits::SHARDS;
 use crate::protocol;
 use crate::record::FlowRecord;
 use crate::shard::{
-    ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, ShardMask, ShardSet,
-    ShardStock,
+    ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, RefusedLines, ShardMask,
+    ShardSet, ShardStock,
 };
 
 /// One command in an actor's queue.
@@ -158,7 +158,11 @@ impl DecideJob {
     ) -> Result<CommandResult, ApplyError> {
         let (command, context) = (self.command(task), &self.context);
         let shards = self.shard_set(actors, task);
-        let decision = shards.decide(task.first_shard, command, context);
+        let mut refused = RefusedLines::default();
+        let decision = match command {
+            Command::Settle(settle) => shards.decide_settle(settle, &mut refused, context),
+            _ => shards.decide(task.first_shard, command, context),
+        };
         if let Command::Grab(grab) = command {
             shards.count_attempts(task.first_shard, grab, &decision, context);
         }
@@ -212,7 +216,7 @@ impl DecideJob {
                 .shard_set(actors, task)
                 .answer_to_replace(*order, false),
             (Answer::Order(order), Command::Settle(settle)) => {
-                Answer::Settled(settle.settlement(order))
+                refused.answer(settle, order, context)
             }
             (answer, _) => answer,
         }))

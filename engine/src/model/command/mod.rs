@@ -12,6 +12,7 @@ mod promotion_change;
 mod search;
 mod settle;
 mod size;
+mod unsold_reason;
 
 use std::sync::Arc;
 
@@ -35,8 +36,9 @@ pub use order_change::{CancelScope, ChangeOptions, Exchange, OrderChange};
 pub use plan::PlanCommand;
 pub use promotion_change::{ExtraTermsChange, PromotionChange, Revision};
 pub use search::{NewestPosition, OrderFilter, OrderSearch, OrderStage, Position, PromotionSearch};
-pub use settle::{Settle, SettledLine, SettledLines, Settlement};
+pub use settle::{Settle, SettledLine, SettledLines, Settlement, UnsoldReasons};
 pub(crate) use size::ChangeSetSize;
+pub use unsold_reason::UnsoldReason;
 
 /// A request to the engine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,14 +1,16 @@
 //! A settle reports a payment. Its response says which of the paid units are sold.
 //!
 //! Invariants:
-//! - The response depends only on the payment and the final order. For each paid line, the sold and
-//!   the unsold part add up to that line, in units and in money.
+//! - The sold and the unsold lines depend only on the payment and the final order. For each paid
+//!   line, the two parts add up to that line, in units and in money.
 //! - The order of the fields is part of the peer protocol.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::checkout::Payment;
+use super::unsold_reason::UnsoldReason;
+use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId};
 use crate::keys::RequestKey;
 use crate::money::LineTotal;
@@ -31,7 +33,12 @@ pub struct Settlement {
     pub unsold: SettledLines,
     /// It is paid, or returned and not reusable.
     pub order: Box<Order>,
+    /// In the order of `unsold`, and never empty. They are not stored, so a retry may lack them.
+    pub unsold_reasons: Since<19, UnsoldReasons>,
 }
+
+/// The reasons of unsold lines, by promotion.
+pub type UnsoldReasons = Vec<(PromotionId, UnsoldReason)>;
 
 /// A part of a paid line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +53,7 @@ pub struct SettledLine {
 pub type SettledLines = SmallVec<[SettledLine; 1]>;
 
 impl Settle {
-    /// The response, given the final order.
+    /// The response without its reasons, given the final order.
     pub(crate) fn settlement(&self, order: Box<Order>) -> Box<Settlement> {
         let (mut sold, mut unsold) = (SettledLines::new(), SettledLines::new());
         for (item, paid) in self.payment.lines() {
@@ -73,6 +80,7 @@ impl Settle {
             sold,
             unsold,
             order,
+            unsold_reasons: Since(None),
         })
     }
 }

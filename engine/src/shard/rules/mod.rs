@@ -24,7 +24,7 @@ mod replace;
 mod required_shards;
 pub(super) mod retention;
 pub(super) mod schedule;
-mod settle;
+pub(super) mod settle;
 pub(super) mod shard_set;
 mod stated_keys;
 pub(super) mod stock;

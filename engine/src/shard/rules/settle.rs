@@ -4,14 +4,18 @@
 //! Invariants:
 //! - An accepted settle leaves its order paid or final, so no delayed request changes the result.
 //! - A line is never sold for more than was paid for it.
+//! - A settle never reports the cancel of an earlier settle as the reason for an unsold line.
 
-use super::checks::reject;
 use super::close_order::Cancel;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Answer, Code, Payment, Rejection, Settle};
+use crate::codec::Since;
+use crate::command::{
+    Answer, Code, Payment, Rejection, Settle, SettledLine, UnsoldReason, UnsoldReasons,
+};
 use crate::ids::PromotionId;
-use crate::order::{Items, Order, OrderState, ReturnReason, copy_of};
+use crate::order::{Items, Order, OrderState, ReturnReason, Reuse, copy_of};
+use crate::protocol;
 use crate::shard::DecisionContext;
 
 const CANCEL_UNSOLD: Cancel<'static> = Cancel {
@@ -21,23 +25,57 @@ const CANCEL_UNSOLD: Cancel<'static> = Cancel {
     missing: None,
 };
 
-impl ShardSet<'_> {
-    /// `likely` is a promotion that the order probably has.
-    pub(super) fn decide_settle(
+/// The refusals of one settle's tries, oldest first. Its response is built after its records are
+/// applied, when the state no longer shows them.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedLines(UnsoldReasons);
+
+impl RefusedLines {
+    /// The response to a settle that found its order unpaid. `order` is the final order.
+    pub(crate) fn answer(
         &self,
         settle: &Settle,
-        likely: Option<&PromotionId>,
+        order: Box<Order>,
+        context: &DecisionContext,
+    ) -> Answer {
+        let mut settlement = settle.settlement(order);
+        if !settlement.unsold.is_empty() && context.protocol_version >= protocol::UNSOLD_REASONS {
+            settlement.unsold_reasons = Since(self.reasons_of(&settlement.unsold));
+        }
+        Answer::Settled(settlement)
+    }
+
+    /// A line that was refused several times has the last reason, which decided its quantity.
+    fn reasons_of(&self, unsold: &[SettledLine]) -> Option<UnsoldReasons> {
+        let reason_of = |line: &SettledLine| match line.quantity {
+            0 => Some((line.promotion_id.clone(), UnsoldReason::PaymentTooHigh)),
+            _ => (self.0.iter().rfind(|(id, _)| *id == line.promotion_id)).cloned(),
+        };
+        let reasons: UnsoldReasons = unsold.iter().filter_map(reason_of).collect();
+        (!reasons.is_empty()).then_some(reasons)
+    }
+}
+
+impl ShardSet<'_> {
+    /// Notes the refusals in `refused`. If the decision has records, apply them, and then respond
+    /// with [`RefusedLines::answer`].
+    pub(crate) fn decide_settle(
+        &self,
+        settle: &Settle,
+        refused: &mut RefusedLines,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
-        let found = likely.and_then(|id| self.order_with(&settle.order_id, id));
+        // The order probably has the first paid promotion, which saves a search of all shards.
+        let likely = settle.payment.items.first();
+        let found = likely.and_then(|item| self.order_with(&settle.order_id, &item.promotion_id));
         let first = found.map_or_else(|| self.find(&settle.order_id, None), Ok)?;
-        let decision = match self.order_at(first).state() {
-            OrderState::Confirmed { .. } => self.answer(first),
-            _ => self.pay_or_cancel(first, settle, context)?,
-        };
-        Ok(match decision {
+        if let OrderState::Confirmed { .. } = self.order_at(first).state() {
+            let settlement = settle.settlement(Box::new(self.order_response(first)));
+            return Ok(Decision::Answer(Answer::Settled(settlement)));
+        }
+        Ok(match self.pay_or_cancel(first, settle, refused, context)? {
             Decision::Answer(Answer::Order(order)) => {
-                Decision::Answer(Answer::Settled(settle.settlement(order)))
+                Decision::Answer(refused.answer(settle, order, context))
             }
             change => change,
         })
@@ -47,6 +85,7 @@ impl ShardSet<'_> {
         &self,
         first: SubOrderRef,
         settle: &Settle,
+        refused: &mut RefusedLines,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let before = Box::new(self.whole_order(first));
@@ -54,40 +93,92 @@ impl ShardSet<'_> {
             let keys = self.changed_keys(&before, &settle.keys);
             let mut items = copy_of(&settle.payment.items);
             while !items.is_empty() {
-                let tried = self.order_to_pay(first, &before, &items, &keys, context);
-                let checked = tried.and_then(|changed| {
-                    check_paid_in_full(changed.as_ref().unwrap_or(&before), &settle.payment)?;
-                    Ok(changed)
-                });
-                match checked {
-                    Ok(changed) => return self.pay(first, before, changed, context),
-                    Err(rejection) => reduce(&mut items, &before, rejection)?,
-                }
+                let (reason, rejection) =
+                    match self.order_to_pay(first, &before, &items, &keys, context) {
+                        Ok(changed) => {
+                            let order = changed.as_ref().unwrap_or(&before);
+                            let Some((id, reason)) = underpaid_line(order, &settle.payment) else {
+                                return self.pay(first, before, changed, context);
+                            };
+                            let rejection = Rejection::new(Code::PriceChanged, Some(id.clone()));
+                            (Some(reason), rejection)
+                        }
+                        Err(rejection) => (reason_of_refusal(rejection.code), rejection),
+                    };
+                let id = reduce(&mut items, &before, rejection)?;
+                refused.0.extend(reason.map(|reason| (id, reason)));
             }
+        } else if let Some(reason) = reason_of_unpayable(&before) {
+            let items = settle.payment.items.iter();
+            refused.0 = (items.map(|item| (item.promotion_id.clone(), reason))).collect();
         }
         self.decide_cancel(first, CANCEL_UNSOLD, context)
     }
 }
 
-/// Checks that no item of the order costs more than the total of its paid line. The whole total
+/// The first item of the order that the total of its paid line does not cover. The whole total
 /// counts even if only some of the line's units are sold, because the units may differ in price.
-fn check_paid_in_full(order: &Order, payment: &Payment) -> Result<(), Rejection> {
-    for (item, paid) in payment.lines() {
-        let id = &item.promotion_id;
-        if let Some(paid) = paid
-            && order.quantity_of(id) > 0
-            && (order.total_of(id))
-                .is_none_or(|cost| cost.currency != paid.currency || cost.cents > paid.cents)
-        {
-            return reject(Code::PriceChanged, Some(id));
+fn underpaid_line<'a>(
+    order: &Order,
+    payment: &'a Payment,
+) -> Option<(&'a PromotionId, UnsoldReason)> {
+    payment.lines().find_map(|(item, paid)| {
+        let (id, paid) = (&item.promotion_id, paid?);
+        if order.quantity_of(id) == 0 {
+            return None;
         }
+        let lacks_price =
+            || (order.lots()).any(|lot| lot.promotion_id == id && lot.price.is_none());
+        match order.total_of(id) {
+            Some(cost) if cost.currency == paid.currency => {
+                (cost.cents > paid.cents).then_some((id, UnsoldReason::PaymentTooLow))
+            }
+            None if lacks_price() => Some((id, UnsoldReason::NoPrice)),
+            _ => Some((id, UnsoldReason::CurrencyMismatch)),
+        }
+    })
+}
+
+/// The reason for each code with which a confirm refuses one of its items.
+fn reason_of_refusal(code: Code) -> Option<UnsoldReason> {
+    Some(match code {
+        Code::NotHeld => UnsoldReason::NotHeld,
+        Code::KeyLimit => UnsoldReason::KeyLimit,
+        Code::SoldOut { .. } => UnsoldReason::SoldOut,
+        Code::OrderLimit => UnsoldReason::OrderLimit,
+        Code::PinLimit => UnsoldReason::PinLimit,
+        Code::IpLimit => UnsoldReason::IpLimit,
+        Code::Stopped => UnsoldReason::Stopped,
+        Code::Ended => UnsoldReason::Ended,
+        Code::Deleted => UnsoldReason::Deleted,
+        _ => return None,
+    })
+}
+
+/// Why a waiting or returned order accepts no payment. `None` if an earlier settle may have closed
+/// it, because that settle had reasons of its own.
+fn reason_of_unpayable(order: &Order) -> Option<UnsoldReason> {
+    let OrderState::Returned { reason, .. } = order.state else {
+        return Some(UnsoldReason::OrderWaiting);
+    };
+    if reason == ReturnReason::Expired {
+        // The cancel of an expired order only ends its reuse.
+        let is_closed = (order.extras().checkout).is_some_and(|it| it.reuse == Reuse::Never);
+        return (!is_closed).then_some(UnsoldReason::PaymentTooLate);
     }
-    Ok(())
+    // A settle never cancels a paid order, and never leaves a tombstone.
+    let may_be_own_cancel =
+        reason == CANCEL_UNSOLD.reason && order.confirmed_at().is_none() && order.buyer.is_some();
+    (!may_be_own_cancel).then_some(UnsoldReason::OrderCancelled)
 }
 
 /// Lowers the quantity of the refused item, or removes that item. If a pool was refused, the last
-/// of its members gives way. Returns the rejection if it concerns no item.
-fn reduce(items: &mut Items, order: &Order, rejection: Rejection) -> Result<(), Rejection> {
+/// of its members gives way. Returns the item's promotion, or the rejection if it concerns no item.
+fn reduce(
+    items: &mut Items,
+    order: &Order,
+    rejection: Rejection,
+) -> Result<PromotionId, Rejection> {
     let position_of = |id: &PromotionId| {
         let links = order.extras().pools.iter().filter(|link| link.pool == *id);
         let is_member = |item: &PromotionId| links.clone().any(|link| link.member == *item);
@@ -105,8 +196,8 @@ fn reduce(items: &mut Items, order: &Order, rejection: Rejection) -> Result<(), 
     };
     if (1..item.quantity).contains(&possible) {
         item.quantity = possible;
+        Ok(item.promotion_id.clone())
     } else {
-        items.remove(position);
+        Ok(items.remove(position).promotion_id)
     }
-    Ok(())
 }

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::close_order::Cancel;
 use super::plans;
+use super::settle::RefusedLines;
 use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use super::{discard, promotions};
@@ -102,7 +103,7 @@ impl<'a> ShardSet<'a> {
                 context,
             ),
             Command::Settle(settle) => {
-                self.decide_settle(settle, command.promotion_hint(), context)
+                self.decide_settle(settle, &mut RefusedLines::default(), context)
             }
             Command::Cancel {
                 order_id,

@@ -47,6 +47,9 @@ impl Coverage {
                     "settled_in_part",
                 );
                 self.note_if(rest.is_some_and(|it| it.quantity == 0), "settled_for_less");
+                for (_, reason) in settled.unsold_reasons.0.iter().flatten() {
+                    self.note_if(true, reason.as_str());
+                }
             }
             (Command::ChangeOrder(change), Ok(_)) if change.options().keep_price => {
                 self.note_if(!change.items.is_empty(), "swapped_at_paid_price");

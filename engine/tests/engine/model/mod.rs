@@ -108,6 +108,8 @@ pub struct Model {
     /// Further reasons for refusing the last command, if it changed an order. The specification
     /// does not say which of them an exchange reports.
     pub other_refusals: Vec<Rejection>,
+    /// Further responses to the last command, if it was a settle whose lines had several obstacles.
+    pub other_answers: Vec<Answer>,
 }
 
 pub type Outcome = Result<Answer, Rejection>;
@@ -147,6 +149,7 @@ impl Model {
     pub fn execute(&mut self, command: &Command, context: &DecisionContext) -> Outcome {
         let now = context.now;
         self.other_refusals.clear();
+        self.other_answers.clear();
         self.protocol = context.protocol_version;
         match command {
             Command::Grab(grab) => self.grab(grab, context),

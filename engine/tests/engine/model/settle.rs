@@ -2,7 +2,7 @@
 
 use qiang_engine::command::{Payment, Settle};
 use qiang_engine::order::{OrderState, ReturnReason};
-use qiang_engine::{Answer, UnixMs};
+use qiang_engine::{Answer, UnixMs, protocol};
 
 use super::{Model, Outcome};
 use crate::settle_loop::{Wanted, settlement};
@@ -11,20 +11,39 @@ impl Model {
     pub(super) fn settle(&mut self, settle: &Settle, now: UnixMs) -> Outcome {
         let id = &settle.order_id;
         self.known(id)?;
-        match self.last_confirms(settle, now).pop() {
+        let ends = self.loop_ends(settle, now);
+        match ends.last().map(Wanted::payment) {
             None => {}
             Some(Some(payment)) => drop(self.pay(id, &payment, &settle.keys, now).unwrap()),
             Some(None) => drop(self.cancel(id, ReturnReason::Downstream, false, &[], now)?),
         }
         let order = Box::new(self.shown(&self.orders[id]));
-        let settled = settlement(&settle.payment, order);
-        Ok(Answer::Settled(Box::new(settled)))
+        let answer = |settled| Answer::Settled(Box::new(settled));
+        if ends.is_empty() || self.protocol < protocol::UNSOLD_REASONS {
+            return Ok(answer(settlement(&settle.payment, order)));
+        }
+        let results = ends
+            .iter()
+            .map(|end| end.settlement(&settle.payment, order.clone()));
+        self.other_answers = results.map(answer).collect();
+        Ok(self.other_answers.pop().unwrap())
     }
 
     /// The confirms with which the loop can end, where `None` stands for the cancel. There are
     /// several if the result depends on which refusal a late payment reports first. There is none
     /// for a paid or unknown order.
     pub fn last_confirms(&self, settle: &Settle, now: UnixMs) -> Vec<Option<Payment>> {
+        let mut confirms = Vec::new();
+        for payment in self.loop_ends(settle, now).iter().map(Wanted::payment) {
+            if !confirms.contains(&payment) {
+                confirms.push(payment);
+            }
+        }
+        confirms
+    }
+
+    /// The loop's last state, for each sequence in which it can meet its refusals.
+    fn loop_ends(&self, settle: &Settle, now: UnixMs) -> Vec<Wanted> {
         let order = self.orders.get(&settle.order_id);
         let Some(order) = order.filter(|it| !matches!(it.state, OrderState::Confirmed { .. }))
         else {
@@ -40,9 +59,7 @@ impl Model {
                     .err()
             };
             let Some(refusal) = payment.as_ref().and_then(confirm) else {
-                if !ends.contains(&payment) {
-                    ends.push(payment);
-                }
+                ends.push(wanted);
                 continue;
             };
             for refusal in trial.other_refusals.iter().chain([&refusal]) {

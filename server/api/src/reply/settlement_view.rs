@@ -1,7 +1,7 @@
 //! The JSON view of a settle's response.
 
 use qiang_engine::PromotionId;
-use qiang_engine::command::{SettledLine, Settlement};
+use qiang_engine::command::{SettledLine, Settlement, UnsoldReason};
 use serde::{Serialize, Serializer};
 
 use super::order_view::OrderJson;
@@ -13,6 +13,8 @@ pub struct SettlementJson<'a> {
     sold: &'a [SettledLine],
     #[serde(serialize_with = "lines")]
     unsold: &'a [SettledLine],
+    #[serde(serialize_with = "reasons", skip_serializing_if = "<[_]>::is_empty")]
+    unsold_reasons: &'a [(PromotionId, UnsoldReason)],
     order: OrderJson<'a>,
 }
 
@@ -31,9 +33,17 @@ impl<'a> From<&'a Settlement> for SettlementJson<'a> {
         SettlementJson {
             sold: &settlement.sold,
             unsold: &settlement.unsold,
+            unsold_reasons: settlement.unsold_reasons.0.as_deref().unwrap_or_default(),
             order: OrderJson::from(&*settlement.order),
         }
     }
+}
+
+fn reasons<S: Serializer>(
+    reasons: &[(PromotionId, UnsoldReason)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(reasons.iter().map(|(id, reason)| (id, reason.as_str())))
 }
 
 fn lines<S: Serializer>(lines: &[SettledLine], serializer: S) -> Result<S::Ok, S::Error> {

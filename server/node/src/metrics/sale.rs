@@ -4,6 +4,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use qiang_api::request::sale_request::Operation;
+use qiang_engine::PromotionId;
+use qiang_engine::command::UnsoldReason;
 
 use super::count::Count;
 use super::labelled::{Label, Labelled};
@@ -27,9 +29,15 @@ struct UpdateLabels {
     result: Label,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct UnsoldLabels {
+    reason: Label,
+}
+
 pub(crate) struct SaleMetrics {
     grabs: Labelled<GrabLabels, Count>,
     updates: Labelled<UpdateLabels, Count>,
+    unsold: Labelled<UnsoldLabels, Count>,
     latency: Family<[(&'static str, &'static str); 1], Durations>,
     /// The members of `latency`, by operation.
     durations: [Durations; OPERATIONS.len()],
@@ -41,6 +49,7 @@ impl Default for SaleMetrics {
         SaleMetrics {
             grabs: Labelled::default(),
             updates: Labelled::default(),
+            unsold: Labelled::default(),
             durations: OPERATIONS.map(|name| latency.get_or_create_owned(&[("operation", name)])),
             latency,
         }
@@ -58,10 +67,15 @@ impl SaleMetrics {
             self.with_count(Operation::Cancel, result, |_| {});
             self.with_count(Operation::Settle, result, |_| {});
         }
+        for reason in UnsoldReason::ALL {
+            self.with_unsold_count(reason, |_| {});
+        }
         let help = "Grabs completed, by result; each grab of a batch counts";
         registry.register("grabs", help, self.grabs.family());
         let help = "Confirms, settles, cancels and changes of orders, by result; each one of a batch counts";
         registry.register("order_updates", help, self.updates.family());
+        let help = "Settles that left a paid line unsold, by reason; a settle counts once for each of its reasons";
+        registry.register("unsold_settles", help, self.unsold.family());
         let help = "Latency of grabs and order updates; each one of a batch counts";
         registry.register("sale_duration_seconds", help, self.latency.clone());
     }
@@ -73,6 +87,21 @@ impl SaleMetrics {
             durations.observe(took);
             self.with_count(operation, result, Count::add_one);
         }
+    }
+
+    /// Records a settle with unsold lines. Several lines with the same reason count once.
+    #[cold]
+    pub(crate) fn on_unsold(&self, reasons: &[(PromotionId, UnsoldReason)]) {
+        for reason in UnsoldReason::ALL {
+            if reasons.iter().any(|(_, found)| *found == reason) {
+                self.with_unsold_count(reason, Count::add_one);
+            }
+        }
+    }
+
+    fn with_unsold_count(&self, reason: UnsoldReason, act: impl FnOnce(&Count)) {
+        let reason = Label(reason.as_str());
+        self.unsold.with(&UnsoldLabels { reason }, act);
     }
 
     #[inline]

@@ -260,6 +260,11 @@ impl Sale {
             Err(failure) if operation == Operation::Grab => self.chart(failure, completion.now),
             Err(_) => {}
         }
+        if let Ok(Answer::Settled(settlement)) = &outcome
+            && let Some(reasons) = &settlement.unsold_reasons.0
+        {
+            self.metrics.on_unsold(reasons);
+        }
         outcome.map_err(|failure| {
             let problem = Problem::from(failure);
             count(problem.metric_label());

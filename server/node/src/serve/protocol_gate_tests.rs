@@ -241,6 +241,20 @@ async fn a_settle_waits_for_protocol_18_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_settle_has_reasons_only_from_protocol_19() {
+    let payment = json!({"items": [{"promotion_id": "A", "quantity": 2}]});
+    let requests = [request("POST /v1/orders/held/settle", &payment)];
+    let unsold = r#""unsold":[{"promotion_id":"A","quantity":1}],"#;
+    for (protocol, next) in [
+        (18, r#""order""#),
+        (19, r#""unsold_reasons":{"A":"not_held"}"#),
+    ] {
+        let response = responses(protocol, &requests).await.pop().unwrap();
+        assert!(response.contains(&format!("{unsold}{next}")), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn before_protocol_18_only_a_settle_with_keys_counts_as_unavailable() {
     let payment = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
     let element = merged(json!({"order_id": "held"}), &payment);

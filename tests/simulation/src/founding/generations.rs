@@ -145,9 +145,12 @@ impl Run {
         ];
         let birth = any(if is_directed { &births[1..3] } else { &births });
         if is_directed || matches!(birth, Birth::Restore | Birth::Rebuild) && one_in(2) {
-            self.note(format!("the old nodes run {}", RELEASES[0].name));
+            let mut releases = RELEASES.iter();
+            let release = releases.find(|release| release.protocol < protocol::EARLY_TAKE_OVER);
+            let release = release.expect("0.4.0 has no early take-over");
+            self.note(format!("the old nodes run {}", release.name));
             for host in &mut self.deployment.hosts {
-                host.settings.protocols = protocol::OLDEST..=RELEASES[0].protocol;
+                host.settings.protocols = protocol::OLDEST..=release.protocol;
             }
         }
         self.deployment.settle().await?;

@@ -199,17 +199,17 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
         ),
         (
             Hello {
-                protocol: 19,
+                protocol: 20,
                 ..own()
             },
-            "protocol 18, not 19",
+            "protocol 19, not 20",
         ),
         (
             Hello {
                 protocol: 11,
                 ..own()
             },
-            "protocol 18, not 11",
+            "protocol 19, not 11",
         ),
         (
             Hello {

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The newest protocol of the binary under test.
-const PROTOCOL: u64 = 18;
+const PROTOCOL: u64 = 19;
 
 /// The first protocols with a reserve and with a settle.
 const RESERVES_SINCE: u64 = 17;

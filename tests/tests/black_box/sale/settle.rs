@@ -1,6 +1,6 @@
 //! A settle reports a payment in one request, and a cart or a settle states its keys.
 
-use qiang_tests::Node;
+use qiang_tests::{Cluster, Node};
 use serde_json::{Value, json};
 
 fn line(id: &str, units: u64, cents: u64) -> Value {
@@ -17,6 +17,8 @@ fn a_settle_says_what_is_sold_alone_and_in_a_batch_and_after_a_refund() {
     order.settle(&json!({"items": []})).invalid_field("items");
     node.grab("o", "ann").replace(1).of("A", 2).granted();
     let mut settled = order.settle(&payment).expect(200);
+    let reasons = settled.as_object_mut().unwrap().remove("unsold_reasons");
+    assert_eq!(reasons, Some(json!({"A": "not_held", "B": "not_held"})));
     let unsold = json!([line("A", 1, 100), {"promotion_id": "B", "quantity": 1}]);
     assert_eq!(
         settled,
@@ -36,10 +38,11 @@ fn a_settle_says_what_is_sold_alone_and_in_a_batch_and_after_a_refund() {
     assert_eq!(
         json!([
             results[2]["sold"],
+            results[2]["unsold_reasons"],
             results[2]["order"]["reason"],
             results[3]["field"]
         ]),
-        json!([[], "downstream", "items"])
+        json!([[], {"A": "payment_too_low"}, "downstream", "items"])
     );
     assert_eq!((sale.remaining(), sale.number("confirmed")), (98, 2));
 
@@ -52,6 +55,29 @@ fn a_settle_says_what_is_sold_alone_and_in_a_batch_and_after_a_refund() {
     let metrics = node.get("/metrics").text;
     let counted = r#"qiang_order_updates_total{operation="settle",result="ok"} 4"#;
     assert!(metrics.contains(counted), "{metrics}");
+    for (reason, count) in [("not_held", 1), ("payment_too_low", 1), ("sold_out", 0)] {
+        let counted = format!("qiang_unsold_settles_total{{reason={reason:?}}} {count}\n");
+        assert!(metrics.contains(&counted), "{counted} is not in {metrics}");
+    }
+}
+
+#[test]
+fn a_node_that_forwards_a_settle_returns_and_counts_its_reasons() {
+    let mut cluster = Cluster::of_one(Node::builder());
+    cluster.add(2, "a");
+    cluster.node(1).promotion("A").price(900, 100).create();
+    // One of the two nodes is not the leader.
+    for node in cluster.running() {
+        let id = format!("o-{}", node.id());
+        node.grab(&id, &id).replace(1).of("A", 1).granted();
+        let payment = json!({"items": [line("A", 1, 99)]});
+        let reasons = || node.order(&id).settle(&payment).expect(200)["unsold_reasons"].clone();
+        assert_eq!(reasons(), json!({"A": "payment_too_low"}));
+        assert_eq!(reasons(), Value::Null, "a retry");
+        let metrics = node.get("/metrics").text;
+        let counted = "qiang_unsold_settles_total{reason=\"payment_too_low\"} 1\n";
+        assert!(metrics.contains(counted), "{metrics}");
+    }
 }
 
 #[test]
@@ -78,10 +104,9 @@ fn the_card_that_pays_counts_and_the_feed_shows_it_until_the_buyer_is_erased() {
         cart.with("keys", keys("good")).refused(409, "key_limit")["key"],
         "card"
     );
-    assert_eq!(
-        node.order("bob").settle(&payment).expect(200)["sold"],
-        json!([])
-    );
+    let settled = node.order("bob").settle(&payment).expect(200);
+    assert_eq!(settled["sold"], json!([]));
+    assert_eq!(settled["unsold_reasons"], json!({"A": "key_limit"}));
 
     let shown_keys = || -> Value {
         let changes = node.changes("&order_id=ann");

@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use qiang_api::Route;
+use qiang_engine::command::UnsoldReason;
 use serde_json::Value;
 
 use super::*;
@@ -348,6 +349,19 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
     let documented =
         in_query.map(|parameter| parameter["name"].as_str().expect("a name").to_owned());
     assert_eq!(documented.collect::<BTreeSet<_>>(), known);
+}
+
+#[test]
+fn the_document_describes_every_unsold_reason_and_no_other() {
+    let document = document();
+    let text = document["components"]["schemas"]["UnsoldReason"]["description"].as_str();
+    let described: Vec<_> = text
+        .expect("a text")
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .collect();
+    assert_eq!(described, UnsoldReason::ALL.map(UnsoldReason::as_str));
 }
 
 #[test]
