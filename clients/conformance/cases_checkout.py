@@ -112,6 +112,32 @@ async def test_a_payment_is_one_request_whose_result_comes_from_the_node(t: Fixt
     await c("settle", "o", items=[line("A", 1)]).fails("unknown")
 
 
+async def test_the_first_result_of_a_payment_says_why_a_line_is_unsold(t: Fixture) -> None:
+    c, order = await t.client(details=True), unique("o")
+    tea, cup = await t.promotion(c, price=PRICE), await t.promotion(c, price=PRICE)
+    expect(await reserve(c, order, line(tea, 1), line(cup, 1)), granted=True)
+    paid = [line(tea, 1, 499), line(cup, 1, 501)]
+    first, retry = [await c("settle", order, items=paid) for _ in range(2)]
+    assert first["unsold_reasons"] == {tea: "payment_too_low", cup: "payment_too_high"}, first
+    assert retry["unsold"] == first["unsold"] and not retry.get("unsold_reasons"), retry
+
+
+async def test_a_payment_passes_on_an_unknown_reason_and_has_none_from_an_older_cluster(t: Fixture) -> None:
+    mock, paid = await t.mock(), [line("A", 1)]
+    c = await t.client(mock, details=True)
+    call = c("settle", "o", items=paid)
+    reasons = {"A": "newer_reason"}
+    result = {"status": 200, "sold": [], "unsold": paid, "unsold_reasons": reasons, "order": order_of("returned")}
+    (await mock.next()).results(result)
+    expect(await call, unsold=paid, unsold_reasons=reasons)
+    call = c("settle", "o", items=paid)
+    await step_back(mock)
+    await step(mock, paid, problem(409, "order_returned"))
+    await step(mock, [], order_of("returned"))
+    settled = await call
+    assert settled["unsold"] and not settled.get("unsold_reasons"), settled
+
+
 async def test_a_cluster_that_lacks_settle_never_gets_a_payment_without_its_keys(t: Fixture) -> None:
     for lacks in (OLD_NODE, OLD_PROTOCOL):
         mock, other, paid = await t.mock(), await t.mock(), [line("A", 1)]

@@ -95,7 +95,8 @@ func decodeSettlement(last reply) (Settlement, error) {
 		return Settlement{}, &requestError{fmt.Errorf("%w: the response is malformed", ErrOutcomeUnknown), last.requestID}
 	}
 	// A list without lines is nil, as in settlementOf.
-	return Settlement{Order: sent.Order, Sold: append([]Units(nil), sent.Sold...), Unsold: append([]Units(nil), sent.Unsold...)}, nil
+	sent.Sold, sent.Unsold = append([]Units(nil), sent.Sold...), append([]Units(nil), sent.Unsold...)
+	return sent, nil
 }
 
 // finalize settles with confirms and a cancel, for a cluster that lacks the request "settle".

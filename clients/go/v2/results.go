@@ -66,6 +66,9 @@ type Settlement struct {
 	// Unsold is the rest of the payment. Store the first result, and refund its totals once.
 	// A line without units is an overpayment.
 	Unsold []Units `json:"unsold"`
+	// UnsoldReasons has a code such as "key_limit" for the promotion of each unsold line. Newer nodes
+	// may add codes. It may be nil after a retry, and during an upgrade.
+	UnsoldReasons map[string]string `json:"unsold_reasons,omitempty"`
 }
 
 // OrderFilter selects orders. Zero values match all.

@@ -71,6 +71,11 @@ export interface Settlement {
   sold: Units[];
   /** Store the first result, and refund these totals once. A line without units is an overpayment. */
   unsold: Units[];
+  /**
+   * A code such as `key_limit` for the promotion of each unsold line. Newer nodes may add codes. It may be missing
+   * after a retry, and during an upgrade.
+   */
+  unsold_reasons?: Record<string, string>;
 }
 
 export type GrabResult = ({ granted: true } & Grant) | ({ granted: false } & Refusal);

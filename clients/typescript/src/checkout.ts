@@ -17,8 +17,11 @@ export function nextRevision(): number {
 }
 
 /** Checks the response to a `settle`. A missing list must not read as nothing to refund. */
-export function settlementOf({ order, sold, unsold }: Partial<Settlement>, requestId: string | undefined): Settlement {
-  if (order && Array.isArray(sold) && Array.isArray(unsold)) return { order, sold, unsold };
+export function settlementOf(body: Partial<Settlement>, requestId: string | undefined): Settlement {
+  const { order, sold, unsold, unsold_reasons } = body;
+  if (order && Array.isArray(sold) && Array.isArray(unsold)) {
+    return unsold_reasons ? { order, sold, unsold, unsold_reasons } : { order, sold, unsold };
+  }
   throw new OutcomeUnknownError("the response is malformed", { requestId });
 }
 

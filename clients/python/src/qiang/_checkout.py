@@ -34,7 +34,8 @@ def settlement_of(json: Json, request_id: str | None) -> Settlement:
     """Decodes the response to a `settle`. A missing list must not read as nothing to refund."""
     try:
         sold, unsold = (tuple(decode(Line, line) for line in json[name]) for name in ("sold", "unsold"))
-        return Settlement(Order.from_json(json["order"]), sold, unsold)
+        reasons = dict(json.get("unsold_reasons") or {})
+        return Settlement(Order.from_json(json["order"]), sold, unsold, unsold_reasons=reasons)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise OutcomeUnknownError("the response is malformed", request_id=request_id) from error
 

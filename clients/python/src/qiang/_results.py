@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import ClassVar, Literal, Self
@@ -65,11 +66,15 @@ class Settlement:
     """The final result of a payment. `sold` and `unsold` each have at most one line for a promotion.
 
     Store the first result, and refund the totals of `unsold` once. A line without units is an overpayment.
+
+    `unsold_reasons` has a code such as "key_limit" for the promotion of each unsold line. Newer nodes may add codes. It
+    may be empty after a retry, and during an upgrade.
     """
 
     order: Order
     sold: tuple[Line, ...]
     unsold: tuple[Line, ...]
+    unsold_reasons: Mapping[str, str] = field(default_factory=dict, kw_only=True, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -107,6 +107,8 @@ final class Adapter {
             } else if (detailed.order() != null) {
                 fields.put("order", fieldsOf(detailed.order()));
                 fields.put("changed", detailed.changed());
+            } else if (detailed.result() instanceof Settlement) {
+                fields.put("unsold_reasons", detailed.unsoldReasons());
             }
             return fields;
         }
@@ -266,6 +268,8 @@ final class Adapter {
                 case "grab_or_wait" -> either(
                         () -> c.grabOrWaitWithDetails(grab()), () -> a.grabOrWaitWithDetails(grab()));
                 case "reserve" -> either(() -> c.reserveWithDetails(grab()), () -> a.reserveWithDetails(grab()));
+                case "settle" -> either(
+                        () -> c.settleWithDetails(id, lines(), keys()), () -> a.settleWithDetails(id, lines(), keys()));
                 case "confirm" -> args.has("items")
                         ? either(() -> c.confirmItems(id, lines()), () -> a.confirmItems(id, lines()))
                         : either(() -> c.confirmWithDetails(id), () -> a.confirmWithDetails(id));

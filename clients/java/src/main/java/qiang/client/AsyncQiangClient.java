@@ -151,6 +151,12 @@ public final class AsyncQiangClient {
         return session.async(timeout, () -> detailed(operations.reserve(cart)));
     }
 
+    /** See {@link QiangClient#settleWithDetails}. */
+    public CompletableFuture<Detailed<Settlement>> settleWithDetails(
+            String orderId, Collection<Line> paid, Map<String, String> keys) {
+        return session.async(timeout, () -> detailed(operations.settle(orderId, paid, keys)));
+    }
+
     /** See {@link QiangClient#grabWithDetails}. */
     public CompletableFuture<Detailed<GrabResult>> grabWithDetails(Grab grab) {
         return session.async(timeout, () -> detailed(operations.grab(grab)));

@@ -1,5 +1,7 @@
 package qiang.client;
 
+import java.util.Map;
+
 /**
  * The result of a call, with the fields that its record lacks.
  *
@@ -37,6 +39,15 @@ public final class Detailed<R> {
     /** Whether the result is a replayed {@link Grant} whose order has other items or another pin by now. */
     public boolean changed() {
         return result instanceof Grant && reply.body().flag("changed");
+    }
+
+    /**
+     * For a {@link Settlement}, a code such as {@code key_limit} for the promotion of each unsold line. Newer nodes may
+     * add codes. It may be empty after a retry, and during an upgrade. It is empty for other results.
+     */
+    public Map<String, String> unsoldReasons() {
+        Map<String, String> reasons = reply.body().object("unsold_reasons", JsonObject::texts);
+        return reasons == null ? Map.of() : reasons;
     }
 
     /** The {@code X-Request-Id} of the last attempt. */

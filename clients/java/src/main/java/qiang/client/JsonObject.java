@@ -90,6 +90,16 @@ record JsonObject(Map<?, ?> fields) {
         return numbers;
     }
 
+    Map<String, String> texts() {
+        Map<String, String> texts = new LinkedHashMap<>();
+        fields.forEach((name, value) -> {
+            if (value instanceof String text) {
+                texts.put((String) name, text);
+            }
+        });
+        return Collections.unmodifiableMap(texts);
+    }
+
     Map<String, Object> toMap() {
         Map<String, Object> copy = new LinkedHashMap<>();
         fields.forEach((name, value) -> copy.put((String) name, value));

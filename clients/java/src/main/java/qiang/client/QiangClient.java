@@ -209,6 +209,11 @@ public final class QiangClient implements AutoCloseable {
         return session.block(timeout, detailed(operations.reserve(cart)));
     }
 
+    /** Like {@link #settle(String, Collection, Map)}, with the {@linkplain Detailed#unsoldReasons() reasons}. */
+    public Detailed<Settlement> settleWithDetails(String orderId, Collection<Line> paid, Map<String, String> keys) {
+        return session.block(timeout, detailed(operations.settle(orderId, paid, keys)));
+    }
+
     /** Like {@link #grab}, with all fields of the response. */
     public Detailed<GrabResult> grabWithDetails(Grab grab) {
         return session.block(timeout, detailed(operations.grab(grab)));
