@@ -55,6 +55,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} is failing payment confirmations with {{ $labels.result }}"
 
+      # A buyer cannot choose the total that the shop reports, so even a few cases point to the shop.
+      - alert: QiangPaymentsTooLow
+        expr: sum by (job) (increase(qiang_unsold_settles_total{reason="payment_too_low"}[10m])) >= 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} gets many payments that are lower than the price, so their buyers are refunded"
+
       - alert: QiangOverloaded
         expr: sum by (job, instance) (increase(qiang_grabs_total{result="overloaded"}[1m])) > 0
         labels: {severity: critical}

@@ -161,6 +161,21 @@ tests:
           - exp_labels: {severity: critical, job: qiang, result: unavailable}
             exp_annotations: {summary: "qiang is failing payment confirmations with unavailable"}
 
+  - name: payments that are too low add up over all nodes, and other reasons do not count
+    interval: 5s
+    input_series:
+      - {series: 'qiang_unsold_settles_total{job="qiang", instance="n1", reason="payment_too_low"}', values: 0x5 3x150}
+      - {series: 'qiang_unsold_settles_total{job="qiang", instance="n2", reason="payment_too_low"}', values: 0x17 3x138}
+      - {series: 'qiang_unsold_settles_total{job="qiang", instance="n1", reason="sold_out"}', values: 0+5x156}
+    alert_rule_test:
+      - {eval_time: 85s, alertname: QiangPaymentsTooLow}
+      - eval_time: 90s
+        alertname: QiangPaymentsTooLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: qiang}
+            exp_annotations: {summary: "qiang gets many payments that are lower than the price, so their buyers are refunded"}
+      - {eval_time: 11m, alertname: QiangPaymentsTooLow}
+
   - name: a node warns before its memory is full, and a larger node does not
     interval: 5s
     input_series:

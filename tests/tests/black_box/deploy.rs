@@ -150,7 +150,8 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     node.grab("o-3", "alice")
         .of("phone", 1)
         .refused(409, "pin_limit");
-    node.order("o-2").confirm().expect(200);
+    let excess = serde_json::json!({"items": [{"promotion_id": "phone", "quantity": 3}]});
+    node.order("o-2").settle(&excess).expect(200);
 
     let dashboard = serde_json::from_str(&read("deploy/grafana/dashboard.json")).expect("JSON");
     let queries = queries(&dashboard);
