@@ -352,16 +352,10 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
 }
 
 #[test]
-fn the_document_describes_every_unsold_reason_and_no_other() {
-    let document = document();
-    let text = document["components"]["schemas"]["UnsoldReason"]["description"].as_str();
-    let described: Vec<_> = text
-        .expect("a text")
-        .split('`')
-        .skip(1)
-        .step_by(2)
-        .collect();
-    assert_eq!(described, UnsoldReason::ALL.map(UnsoldReason::as_str));
+fn every_unsold_reason_is_in_the_document_and_no_other_is() {
+    let listed = &document()["components"]["schemas"]["UnsoldReason"]["x-extensible-enum"];
+    let known = UnsoldReason::ALL.map(UnsoldReason::as_str);
+    assert_eq!(*listed, Value::from(known.to_vec()));
 }
 
 #[test]
