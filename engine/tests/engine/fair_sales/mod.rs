@@ -286,8 +286,8 @@ fn scenarios_cover_every_rule() {
         moved served_over_limit kept_by_another_list swapped_at_paid_price exchange_UnevenSwap \
         held_again held_again_on_a_new_shard paid_late PriceChanged StaleRevision NotHeld \
         settled_in_part settled_nothing settled_for_less keys_changed keys_of_a_pool_changed \
-        keys_of_a_served_order_changed payment_too_low payment_too_high payment_too_late \
-        not_held order_cancelled order_waiting key_limit";
+        keys_of_a_served_order_changed payment_too_high payment_too_late no_price \
+        not_held order_cancelled order_waiting key_limit currency_mismatch";
     let mut rare: Vec<&str> = all.split_whitespace().collect();
     for seed in 0..600 {
         let batches = steps::batches().new_tree(&mut runner).unwrap().current();
