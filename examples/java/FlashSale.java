@@ -45,7 +45,7 @@ public final class FlashSale {
         Set<String> allocateStock(String orderId, List<Line> saleLines);
 
         /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
-        void recordResult(String orderId, Settlement settlement);
+        void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons);
     }
 
     /** How a product goes into a cart. The promotion is null for goods at the usual price. */
@@ -149,8 +149,8 @@ public final class FlashSale {
 
     /** The job of a payment. Run it again until it no longer throws. */
     public void settle(String orderId, List<Line> paid, String card) {
-        Settlement settlement = qiang.settle(orderId, paid, Map.of("card", card));
-        orders.recordResult(orderId, settlement);
+        Detailed<Settlement> settled = qiang.settleWithDetails(orderId, paid, Map.of("card", card));
+        orders.recordResult(orderId, settled.result(), settled.unsoldReasons());
     }
 
     /** The job of a refund. Run it again until it no longer throws. */

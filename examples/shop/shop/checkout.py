@@ -125,11 +125,12 @@ class Checkout:
         return self.db.why_final(order_id)
 
     async def settle(self, order_id: str) -> None:
-        sold = Counter[str]()
+        sold, reasons = Counter[str](), dict[str, str]()
         if paid := self.db.paid_lines(order_id):
             result = await self.qiang.settle(order_id, paid, keys={"card": self.db.card(order_id)})
             sold.update({line.promotion_id: line.quantity for line in result.sold})
-        self.db.record_result(order_id, sold)
+            reasons.update(result.unsold_reasons)
+        self.db.record_result(order_id, sold, reasons)
 
     async def paid_units(self, order_id: str) -> Counter[str] | None:
         """None if qiang has no record of the payment, for example because it has purged the order."""

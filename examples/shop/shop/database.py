@@ -43,7 +43,9 @@ CREATE TABLE IF NOT EXISTS lines (
     -- The provider's reference of the payment.
     charge TEXT NOT NULL,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
-    kept INTEGER NOT NULL DEFAULT 0
+    kept INTEGER NOT NULL DEFAULT 0,
+    -- Why qiang has not sold all paid units, or 'unknown'. Null if it has.
+    unsold_reason TEXT
 );
 CREATE INDEX IF NOT EXISTS lines_by_order ON lines (order_id);
 CREATE TABLE IF NOT EXISTS sold (order_id TEXT, promotion_id TEXT, units INTEGER, PRIMARY KEY (order_id, promotion_id));
@@ -176,10 +178,19 @@ class Database:
         order = self.order(order_id)
         return bool(order and order["payment"] != "none" and order["state"] != "held")
 
-    def record_result(self, order_id: str, sold: Counter[str]) -> None:
+    def record_result(self, order_id: str, sold: Counter[str], reasons: dict[str, str]) -> None:
+        """A repeated settle may lack the reasons."""
         with self._sql:
             self._set_sold(order_id, sold)
             self._keep_only(order_id, sold)
+            for line in self._lines(order_id):
+                if line["promotion_id"] and line["kept"] < line["quantity"]:
+                    reason = reasons.get(line["promotion_id"], "unknown")
+                    self._sql.execute("UPDATE lines SET unsold_reason = ? WHERE rowid = ?", (reason, line["rowid"]))
+
+    def unsold_reasons(self, order_id: str) -> dict[str, str]:
+        """By SKU."""
+        return {line["sku"]: line["unsold_reason"] for line in self._lines(order_id) if line["unsold_reason"]}
 
     # After the result
 
@@ -333,7 +344,7 @@ class Database:
 
     def _add_line(self, order_id: str, line: Line, charge: str) -> None:
         row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price, charge)
-        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0)", row)
+        self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0, NULL)", row)
         self._allocate(self._lines(order_id)[-1], line.quantity)
 
     def _stock(self, sku: str) -> int:

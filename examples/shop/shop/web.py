@@ -34,7 +34,10 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
     order_path = f"/api/orders/{{key:{ID}}}"
 
     def with_lines(order: Order | None) -> dict[str, object] | None:
-        return {**order, "lines": [dataclasses.asdict(line) for line in db.cart(order["order_id"])]} if order else None
+        if not order:
+            return None
+        lines = [dataclasses.asdict(line) for line in db.cart(order["order_id"])]
+        return {**order, "lines": lines, "unsold_reasons": db.unsold_reasons(order["order_id"])}
 
     def order_response(order_id: str, refusal: str | None = None) -> web.Response:
         if refusal:

@@ -21,6 +21,7 @@ import { drawShelves } from "./shelves.js";
  * @property {number} refunded_cents
  * @property {string} pay_by
  * @property {string | null} reason
+ * @property {Record<string, string>} unsold_reasons Why paid goods were refunded, by SKU.
  */
 
 /**
@@ -49,6 +50,18 @@ const REFUSALS = {
   order_returned: "This order has ended. Please try again.",
   rate_limited: "Too many buyers at once. Please try again.",
   unavailable: "We could not complete your request. Please try again.",
+};
+
+/**
+ * Why paid goods were refunded. qiang may add codes or give none, so any other code gets a general text.
+ * @type {Record<string, string | undefined>}
+ */
+const UNSOLD = {
+  key_limit: "Your card has reached the limit of this sale.",
+  pin_limit: "You have reached the limit per buyer.",
+  sold_out: "Your payment arrived after your reservation had expired, and the sale has sold out.",
+  payment_too_late: "Your payment arrived too late.",
+  order_cancelled: "Your reservation was cancelled before your payment arrived.",
 };
 
 /** After these refusals, the cart needs a new order id. */
@@ -123,6 +136,14 @@ function statusOf({ state, payment, reason, refunded_cents }, currency) {
   return reason === "expired" ? "Your reservation has expired." : "Your order is cancelled.";
 }
 
+/** @type {(order: Order, products: Product[]) => string[]} */
+function unsoldNotes({ unsold_reasons }, products) {
+  return products.flatMap(({ sku, title }) => {
+    const reason = unsold_reasons[sku];
+    return reason ? `${title}: ${UNSOLD[reason] ?? "We could not complete this purchase."}` : [];
+  });
+}
+
 /** @type {(page: Page) => void} */
 function drawCart({ products, currency, order }) {
   const lines = linesOf(products);
@@ -143,8 +164,8 @@ function drawCart({ products, currency, order }) {
 }
 
 /** @type {(page: Page, now: number) => void} */
-function drawOrder({ order, currency }, now) {
-  const message = refusal || (order ? statusOf(order, currency) : "");
+function drawOrder({ order, currency, products }, now) {
+  const message = refusal || (order ? [statusOf(order, currency), ...unsoldNotes(order, products)].join(" ") : "");
   setText(find("#message"), message);
   find("#message").hidden = !message;
   find("#message").classList.toggle("good", !refusal && order?.payment === "paid");

@@ -9,6 +9,7 @@ import java.util.Set;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import qiang.client.Cancel;
 import qiang.client.Line;
 import qiang.client.OutcomeUnknownException;
 import qiang.client.PromotionPatch;
@@ -24,6 +25,7 @@ public final class Purchases implements FlashSale.Orders {
     private final Set<String> extended = new HashSet<>();
     private final Set<String> seenByWarehouse = new HashSet<>();
     private final Map<String, Settlement> results = new HashMap<>();
+    private final Map<String, Map<String, String>> reasons = new HashMap<>();
     private final QiangClient qiang;
     private final FlashSale shop;
 
@@ -61,6 +63,11 @@ public final class Purchases implements FlashSale.Orders {
         is(null, checkOut("bob", List.of(kettles(1, 399))).refusal());
         shop.settle("bob", List.of(kettles(1, 399)), "shared");
         is(List.of(kettles(1, 399)), results.get("bob").unsold());
+
+        checkOut("fay", List.of(kettles(1, 399)));
+        qiang.cancel("fay", Cancel.because(Cancel.Reason.USER));
+        shop.settle("fay", List.of(kettles(1, 399)), "own");
+        is(Map.of("kettle", "order_cancelled"), reasons.get("fay"));
 
         for (long kept : List.of(1L, 2L)) {
             shop.resell("ann", "kettle", kept);
@@ -148,7 +155,8 @@ public final class Purchases implements FlashSale.Orders {
     }
 
     @Override
-    public void recordResult(String orderId, Settlement settlement) {
+    public void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons) {
         results.putIfAbsent(orderId, settlement);
+        reasons.putIfAbsent(orderId, unsoldReasons);
     }
 }

@@ -213,6 +213,14 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
     assert_eq!(counters, [4, 2, 1]);
 
+    // She pays for a speaker whose sale was called off meanwhile, and learns why it is refunded.
+    page.press("Add for ¥329.00: Portable speaker");
+    check_out(&page, "Reserved for you");
+    let speakers = qiang.promotion_by_id("speaker-sale");
+    speakers.call_off(false).expect(200);
+    page.press("Pay ¥728.00").sees("We have refunded ¥329.00");
+    page.sees("Portable speaker: Your reservation was cancelled before your payment arrived.");
+
     kill_process(Pid::from_child(&shop.child), Signal::TERM).expect("a signal reaches the shop");
     assert!(comes_true(WITHIN, || !shop.is_running()), "{}", shop.log());
     let node_4 = std::net::TcpStream::connect(qiang.address());
@@ -270,6 +278,15 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     // The warehouse has got back bob's unit, and none for cat's order.
     assert_eq!(shop.buy("dan", 1, &earbuds)["state"], "held");
     assert_eq!(shop.buy("eve", 1, &earbuds)["code"], "sold_out");
+
+    // qiang gives no reason for an order that looks as if an earlier settle had cancelled it.
+    node.order("dan-1").cancel("downstream").expect(200);
+    shop.call("dan", "POST", "orders/1/pay");
+    shop.wait_for_order("dan", "returned", "refunded");
+    for (buyer, reason) in [("bob", "order_cancelled"), ("dan", "unknown")] {
+        let order = shop.call(buyer, "GET", "page")["order"].take();
+        assert_eq!(order["unsold_reasons"], json!({"earbuds": reason}));
+    }
 
     let refund = json!({"reason": "user", "refund": true});
     node.order("ann-1").cancel_with(&refund).expect(200);
