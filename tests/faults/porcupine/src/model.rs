@@ -129,6 +129,15 @@ impl History {
         check_operations_timeout(&self.operations(), timeout)
     }
 
+    /// Whether an earlier attempt may have taken effect after the response. That needs a refusal,
+    /// which stores nothing, and an order that was found later. Each such attempt doubles the
+    /// search. Leaving one out can only make the check stricter.
+    fn may_have_acted_late(&self, call: &Call) -> bool {
+        let finds_order =
+            |other: &Call| other.order.id == call.order.id && other.outcome == Outcome::Held;
+        call.attempts > 1 && call.outcome == Outcome::SoldOut && self.calls.iter().any(finds_order)
+    }
+
     fn operations(&self) -> Vec<Operation<Promotion>> {
         let operation = |call_time, return_time, op| Operation {
             client_id: None,
@@ -143,8 +152,7 @@ impl History {
             // A request with its retries is one operation, because all requests are idempotent.
             let answered = Op::Answered(call.clone());
             operations.push(operation(call.sent_us, call.answered_us, answered));
-            // Only a refusal stores nothing, so only then can an earlier attempt still act.
-            if call.attempts > 1 && call.outcome == Outcome::SoldOut {
+            if self.may_have_acted_late(call) {
                 operations.push(operation(call.sent_us, NEVER, Op::Unanswered(call.clone())));
             }
             end_us = end_us.max(call.answered_us);
