@@ -1,12 +1,11 @@
 //! Compares the encodings of the meta state, votes and memberships with `raft/tests/golden`.
 //!
 //! Invariant: a golden file is never edited. A new field (`codec::Since`) must leave the existing
-//! encodings unchanged, and gets a new file in which it is set. `QIANG_GOLDEN=write` writes missing
+//! encodings unchanged, and gets a new file in which it is set. `QIANG_REGENERATE=1` writes missing
 //! files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Debug, Write};
-use std::path::Path;
+use std::fmt::Debug;
 
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::type_config::alias::VoteOf;
@@ -16,6 +15,7 @@ use qiang_engine::replica::Head;
 use qiang_engine::sites::{LoneSite, SiteMode, SiteSwitch};
 use qiang_engine::{Replica, UnixMs, codec};
 use qiang_storage::new_node_id;
+use qiang_testkit::{GoldenFolder, golden};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,25 +39,15 @@ use crate::messages::NodeReport;
 use crate::testing::log_id;
 
 /// Asserts that `bytes` equal the golden file.
-fn golden(name: &str, bytes: &[u8]) {
-    let mut hex = String::new();
-    for line in bytes.chunks(32) {
-        for byte in line {
-            write!(hex, "{byte:02x}").unwrap();
-        }
-        hex.push('\n');
-    }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/{name}.hex"));
-    if !path.exists() && std::env::var("QIANG_GOLDEN").is_ok_and(|value| value == "write") {
-        std::fs::write(&path, &hex).unwrap();
-    }
-    assert_eq!(std::fs::read_to_string(&path).ok(), Some(hex), "{name}");
+fn assert_golden(name: &str, bytes: &[u8]) {
+    let folder = GoldenFolder::Hex("raft/tests/golden");
+    assert_eq!(golden(folder, name, bytes), bytes, "{name}");
 }
 
 /// Asserts that `value` encodes to the golden file and decodes from it.
 pub fn golden_value<T: Serialize + DeserializeOwned + Debug>(name: &str, value: &T) {
     let bytes = codec::encode(value);
-    golden(name, &bytes);
+    assert_golden(name, &bytes);
     let read: T = codec::decode(&bytes).unwrap();
     assert_eq!(format!("{read:?}"), format!("{value:?}"));
 }
@@ -120,7 +110,7 @@ fn the_commands_and_the_state_of_the_cluster_keep_their_bytes() {
     };
     for (name, command) in [("state", put_config), ("state_with_protocol", speak)] {
         state.execute(command);
-        golden(name, &state.encode());
+        assert_golden(name, &state.encode());
         assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
     }
 }
@@ -160,7 +150,7 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
         state.execute(command.clone());
     }
     assert_eq!(state.audit.last_seq(), 2);
-    golden("state_with_audit", &state.encode());
+    assert_golden("state_with_audit", &state.encode());
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
 }
 
@@ -301,7 +291,7 @@ fn votes_and_memberships_keep_their_bytes() {
         log_id: log_id(5),
         payload: EntryPayload::Membership(membership),
     };
-    golden("membership_entry", &encode_entry(&entry));
+    assert_golden("membership_entry", &encode_entry(&entry));
     assert_eq!(decode_entry(5, &encode_entry(&entry)).unwrap(), entry);
 }
 
@@ -309,7 +299,7 @@ fn votes_and_memberships_keep_their_bytes() {
 fn a_log_segment_matches_its_golden_file() {
     let segment = crate::backup::segment::tests::example();
     let bytes = segment.encode();
-    golden("segment", &bytes);
+    assert_golden("segment", &bytes);
     assert_eq!(crate::backup::Segment::decode(&bytes).unwrap(), segment);
 }
 
@@ -437,7 +427,7 @@ fn generations_and_verdicts_keep_their_encoding() {
     golden_value("lineage_command", &command);
     let mut state = MetaState::default();
     state.execute(command);
-    golden("state_with_lineage", &state.encode());
+    assert_golden("state_with_lineage", &state.encode());
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
     let card = Card {
         superseded_by: vec![new.id.clone()],
@@ -449,7 +439,7 @@ fn generations_and_verdicts_keep_their_encoding() {
     knowledge.adopt(&new);
     knowledge.meet(&card);
     knowledge.learn(&card.verdicts);
-    golden("lineage_file", &codec::encode(&knowledge));
+    assert_golden("lineage_file", &codec::encode(&knowledge));
 }
 
 #[test]
@@ -467,7 +457,7 @@ fn a_replacement_keeps_its_encoding() {
     golden_value("lineage_command_replacement", &command);
     let mut state = MetaState::default();
     state.execute(command);
-    golden("state_with_replacement", &state.encode());
+    assert_golden("state_with_replacement", &state.encode());
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
     let mut knowledge = Knowledge::default();
     knowledge.adopt(&new);
@@ -479,7 +469,7 @@ fn a_replacement_keeps_its_encoding() {
     };
     golden_value("card_with_stake", &card);
     knowledge.meet(&card);
-    golden("lineage_file_with_stake", &codec::encode(&knowledge));
+    assert_golden("lineage_file_with_stake", &codec::encode(&knowledge));
 }
 
 #[test]
@@ -506,7 +496,7 @@ fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
     }
     assert_eq!(audited.audit.last_seq(), 1);
     state.execute(command);
-    golden("state_with_take_over", &state.encode());
+    assert_golden("state_with_take_over", &state.encode());
     assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
     let mut knowledge = Knowledge::default();
     knowledge.adopt(&new);
@@ -565,7 +555,7 @@ fn a_primary_and_its_switches_keep_their_encoding() {
         at,
         by: Some("ops".to_owned()),
     };
-    golden("site_switch", &switch.encode());
+    assert_golden("site_switch", &switch.encode());
     let decoded = SiteSwitch::decode(&switch.encode()).unwrap();
     assert_eq!(decoded.as_ref(), Some(&switch));
     let status = crate::SiteStatus {
@@ -579,6 +569,6 @@ fn a_primary_and_its_switches_keep_their_encoding() {
     replica.apply_switch(switch);
     let mut head = Vec::new();
     replica.head(1).write(&mut head).unwrap();
-    golden("head_with_sites", &head);
+    assert_golden("head_with_sites", &head);
     assert_eq!(Head::read(&mut head.as_slice()).unwrap(), replica.head(1));
 }

@@ -9,10 +9,11 @@ use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Price, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::{ChangeSet, Command, Replica, codec, protocol};
+use qiang_testkit::golden;
 
 use crate::changes::{BEFORE_DETAILS, Leader, change, confirm, grab_of, refund};
-use crate::records::golden;
-use crate::support::{SingleStep, promotion_id};
+use crate::driver::Driver;
+use crate::support::{RECORDS, promotion_id};
 
 const BY: Option<&str> = Some("li.lei");
 
@@ -52,7 +53,7 @@ fn commands() -> Vec<Command> {
 fn an_entry_has_the_old_and_new_values_and_no_buyer() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
     leader.decide(&commands()).unwrap();
-    let trail = &leader.sequencer.replica().audit;
+    let trail = &leader.driver.replica().audit;
     let summary = |entry: AuditEntry<AuditedChange>| match entry.change {
         AuditedChange::Order(order) => {
             let items = order.items.iter().map(|item| {
@@ -116,7 +117,7 @@ fn units_that_a_member_takes_from_a_pool_are_not_listed_as_an_item() {
             items.map(|item| format!("{}:{}>{}", item.promotion_id, item.before, item.after));
         items.collect::<Vec<_>>().join(" ")
     };
-    let found = entries(&leader.sequencer.replica().audit).into_iter();
+    let found = entries(&leader.driver.replica().audit).into_iter();
     let found: Vec<String> = found.map(items).collect();
     assert_eq!(found, ["M:3>2 D:2>2", "M:2>1 D:2>0", "M:1>0"]);
 }
@@ -140,13 +141,16 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
 #[test]
 fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
     let mut leader = Leader::with_promotions(protocol::FAIR_SALES);
-    let mut follower = leader.sequencer.replica().clone();
+    let mut follower = leader.driver.replica().clone();
     let change_set = leader.decide(&commands()).unwrap();
-    assert_eq!(golden("change_set_with_audit", &change_set), change_set);
+    assert_eq!(
+        golden(RECORDS, "change_set_with_audit", &change_set),
+        change_set
+    );
     // The second copy does not follow the last change set, so it is skipped.
     let log = [(3, change_set.clone()), (4, change_set)];
     follower.apply_entries(&log, &SingleThread).unwrap();
-    let trail = &leader.sequencer.replica().audit;
+    let trail = &leader.driver.replica().audit;
     assert_eq!((&follower.audit, trail.last_seq()), (trail, 3));
 
     let mut saved = Vec::new();
@@ -155,7 +159,7 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
     assert_eq!(&loaded.audit, trail);
     let mut head = Vec::new();
     follower.head(16).write(&mut head).unwrap();
-    let stored = golden("snapshot_head_with_audit", &head);
+    let stored = golden(RECORDS, "snapshot_head_with_audit", &head);
     assert_eq!(stored, head);
     let stored = Head::read(&mut stored.as_slice()).unwrap();
     assert_eq!(entries(&stored.audit), entries(trail));
@@ -164,21 +168,19 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
 #[test]
 fn a_change_that_is_never_committed_leaves_no_entry() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
-    let sequencer = &mut leader.sequencer;
-    sequencer.begin_batch(leader.context);
-    let shard = crate::changes::shard_index_of(&promotion_id("C"));
-    let command = restock("C", 5).audited(BY);
-    sequencer.handle_command(shard, &command, ()).unwrap();
-    sequencer.end_batch(true);
-    assert_eq!(
-        (sequencer.pending(), sequencer.replica().audit.last_seq()),
-        (1, 0)
-    );
-    sequencer.handle_blank(3, None).unwrap();
-    assert_eq!(
-        (sequencer.pending(), sequencer.replica().audit.last_seq()),
-        (0, 0)
-    );
+    let driver = &mut leader.driver;
+    let pending_and_audited = |driver: &Driver| {
+        (
+            driver.sequencer.pending(),
+            driver.replica().audit.last_seq(),
+        )
+    };
+    driver.begin_batch(leader.context);
+    driver.decide(&[restock("C", 5).audited(BY)]);
+    driver.end_batch();
+    assert_eq!(pending_and_audited(driver), (1, 0));
+    driver.append_blank(None);
+    assert_eq!(pending_and_audited(driver), (0, 0));
 }
 
 #[test]
@@ -197,7 +199,7 @@ fn a_name_changes_no_record_and_is_not_written_before_its_protocol() {
 fn a_change_set_that_is_cut_keeps_the_entries_of_its_events() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
     leader.decide(&["x", "y", "z"].map(|order| grab_of(order, &[("D", 1), ("A", 1)])));
-    let before = leader.sequencer.replica().clone();
+    let before = leader.driver.replica().clone();
     let whole = leader.decide(&["x", "y", "z"].map(|order| refund(order).audited(BY)));
     let whole = whole.unwrap();
     for position in 0..3 {
@@ -205,7 +207,7 @@ fn a_change_set_that_is_cut_keeps_the_entries_of_its_events() {
         let log = [(4, part.encode_as_part_of(&whole).unwrap())];
         let mut replica = before.clone();
         replica.apply_entries(&log, &SingleThread).unwrap();
-        let all = entries(&leader.sequencer.replica().audit);
+        let all = entries(&leader.driver.replica().audit);
         assert_eq!(entries(&replica.audit), all[..=usize::from(position)]);
     }
 }
@@ -222,7 +224,7 @@ fn a_call_off_has_one_entry_for_all_orders_of_a_log_entry() {
     let release =
         |order| change(order, &[("A", 0)], true, None).audited_as_call_off(&promotion_id("A"), BY);
     leader.decide(&["held", "cart", "paid"].map(release));
-    let changes = entries(&leader.sequencer.replica().audit).into_iter();
+    let changes = entries(&leader.driver.replica().audit).into_iter();
     let expected = AuditedChange::CallOff(CallOffProgress {
         promotion_id: promotion_id("A"),
         held_orders: 2,
@@ -276,7 +278,7 @@ fn typical_entries_are_small_enough_for_the_documented_counts() {
         confirm(&order),
         refund(&order).audited(Some(&name)),
     ]);
-    let found = entries(&leader.sequencer.replica().audit);
+    let found = entries(&leader.driver.replica().audit);
     // A large sequence number takes four more bytes.
     let bytes = found.iter().map(|entry| codec::encode(entry).len() + 4);
     let limits = [16 << 20, 4 << 20, 16 << 20];

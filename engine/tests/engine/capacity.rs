@@ -152,7 +152,7 @@ fn measure(terms: &str, carts: &[&str]) -> [usize; 4] {
     let after = memory(&sale);
     let [resident, estimate] = [0, 1].map(|at| (after[at] - before[at]) / MEASURED.len());
 
-    let (mut copy, mut snapshot) = (sale.sequencer.replica().clone(), Vec::new());
+    let (mut copy, mut snapshot) = (sale.driver.replica().clone(), Vec::new());
     copy.save(&mut snapshot, &SingleThread).unwrap();
     sale.pass(1 << 30);
     sale.now = sale.now.plus_ms(1 << 41);
@@ -160,7 +160,7 @@ fn measure(terms: &str, carts: &[&str]) -> [usize; 4] {
         sale.now = sale.now.plus_ms(1_000);
         flows += sale.batch(Vec::new()).1.map_or(0, |entry| entry.len());
     }
-    assert_eq!(sale.sequencer.replica().order_count(), 0);
+    assert_eq!(sale.driver.replica().order_count(), 0);
     let orders = MEASURED.end as usize;
     [resident, estimate, snapshot.len() / orders, flows / orders]
 }
@@ -175,8 +175,8 @@ fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
             let lines: Vec<_> = (first..first + BATCH_ORDERS).map(line).collect();
             sale.now = sale.now.plus_ms(1);
             bytes += sale.accepts(&lines.join(";")).len();
-            sale.sequencer.rebuild_filters();
-            drop(sale.sequencer.take_discarded());
+            sale.driver.sequencer.rebuild_filters();
+            drop(sale.driver.sequencer.take_discarded());
         };
         // The libraries use the time in microseconds as the revision.
         for (revision, cart) in (BEGINNING.0 * 1_000..).zip(carts) {
@@ -201,6 +201,6 @@ fn memory(sale: &SaleScript) -> [usize; 2] {
     let counts = fs::read_to_string("/proc/self/smaps_rollup").unwrap();
     let (_, rest) = counts.split_once("Anonymous:").unwrap();
     let kilobytes: usize = rest.split_whitespace().next().unwrap().parse().unwrap();
-    let shards = sale.sequencer.replica().shards();
+    let shards = sale.driver.replica().shards();
     [kilobytes * 1024, shards.map(Shard::heap_bytes).sum()]
 }

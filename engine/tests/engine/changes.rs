@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -12,21 +11,18 @@ use qiang_engine::change::{
 };
 use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
-use qiang_engine::command::PlanCommand;
-use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::{Price, Terms};
-use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
+use qiang_engine::routing::SHARDS;
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{
     ChangeSet, ChangeSetId, Command, FlowRecord, OrderId, PromotionId, Replica, ShardIndex, UnixMs,
     protocol,
 };
+use qiang_testkit::golden;
 
-use crate::records::golden;
-use crate::support::{SingleStep, grab, order_id, pin, promotion_id};
+use crate::driver::{Driver, Schedule};
+use crate::support::{RECORDS, grab, order_id, pin, promotion_id, shard_index_of};
 
 /// The promotions are on four shards. The first two share one. The last has no price.
 const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
@@ -34,29 +30,22 @@ const PROMOTIONS: [&str; 5] = ["A", "B", "C", "D", "E"];
 /// The last protocol without order details.
 pub const BEFORE_DETAILS: u16 = 13;
 
-pub fn shard_index_of(promotion: &PromotionId) -> ShardIndex {
-    ShardIndex(u8::try_from(shard_of(promotion).0).unwrap())
-}
-
 pub struct Leader {
-    pub sequencer: Sequencer<()>,
-    pub index: u64,
+    pub driver: Driver,
     pub context: DecisionContext,
 }
 
 impl Leader {
     pub fn with_promotions(protocol: u16) -> Self {
-        let shards = usize::from(SHARDS);
-        let (replica, keys) = (Replica::new(shards, 1), KnownKeys::new(shards, 1));
         let mut leader = Leader {
-            sequencer: Sequencer::new(replica, 0, keys, Arc::new(SingleThread)),
-            index: 1,
+            driver: Driver::new(Replica::new(SHARDS.into(), 1), Schedule::Serial),
             context: DecisionContext {
                 protocol_version: protocol,
                 ..DecisionContext::at(UnixMs(1_750_000_000_000))
             },
         };
-        leader.sequencer.handle_blank(1, Some(7)).unwrap();
+        // Golden files hold this write session.
+        leader.driver.append_blank(Some(7));
         let create = |(cents, name): (u64, &str)| Command::CreatePromotion {
             promotion_id: promotion_id(name),
             quantity: 100,
@@ -75,34 +64,10 @@ impl Leader {
 
     /// Decides the commands in one batch, and returns its committed change set if it has one.
     pub fn decide(&mut self, commands: &[Command]) -> Option<Bytes> {
-        self.sequencer.begin_batch(self.context);
-        for command in commands {
-            let shard = match command.inner() {
-                Command::Grab(grab) => shard_index_of(&grab.items[0].promotion_id),
-                Command::CreatePromotion { promotion_id, .. }
-                | Command::DiscardPromotion { promotion_id }
-                | Command::CallOff { promotion_id, .. }
-                | Command::ChangePromotion { promotion_id, .. } => shard_index_of(promotion_id),
-                Command::Plan(plan) => match &**plan {
-                    PlanCommand::Write { promotion_id, .. } => shard_index_of(promotion_id),
-                    _ => ShardIndex(0),
-                },
-                _ => ShardIndex(0),
-            };
-            self.sequencer.handle_command(shard, command, ()).unwrap();
-        }
-        self.sequencer.end_batch(true);
-        let mut actions = Vec::new();
-        self.sequencer.take_actions(&mut actions);
-        let bytes = actions.into_iter().find_map(|action| match action {
-            SequencerAction::Propose { bytes, .. } => Some(bytes),
-            _ => None,
-        })?;
-        self.index += 1;
-        self.sequencer
-            .handle_change_set(self.index, &bytes)
-            .unwrap();
-        Some(bytes)
+        self.driver.begin_batch(self.context);
+        self.driver.decide(commands);
+        self.driver.end_batch();
+        self.driver.commit_oldest()
     }
 }
 
@@ -223,7 +188,7 @@ proptest! {
         protocol in BEFORE_DETAILS..=protocol::NEWEST,
     ) {
         let mut leader = Leader::with_promotions(protocol);
-        let before = leader.sequencer.replica().clone();
+        let before = leader.driver.replica().clone();
         let Some(change_set) = leader.decide(&commands) else { return Ok(()) };
         let events = events_in(&change_set).unwrap();
         let starts = request_starts(&change_set).unwrap();
@@ -241,7 +206,7 @@ proptest! {
                 let remaining = i64::try_from(promotion.counters.remaining).unwrap();
                 prop_assert_eq!(remaining, remaining_after(&kept, &id));
             }
-            let is_whole = replica.shards().eq(leader.sequencer.replica().shards());
+            let is_whole = replica.shards().eq(leader.driver.replica().shards());
             prop_assert!(is_whole || count < events.len());
         }
     }
@@ -253,7 +218,7 @@ fn no_cut_puts_units_on_sale_that_were_not_restocked() {
         let mut leader = Leader::with_promotions(protocol);
         let items = [("A", 5), ("B", 5), ("C", 5), ("D", 5)];
         leader.decide(&[grab_of("x", &items), grab_of("y", &items), confirm("x")]);
-        let before = leader.sequencer.replica().clone();
+        let before = leader.driver.replica().clone();
         let entry = leader.decide(&[
             change("x", &[("A", 1), ("B", 2), ("D", 0)], false, None),
             confirm("y"),
@@ -285,7 +250,7 @@ fn every_call_off_that_has_an_effect_has_one_event() {
     assert_eq!(leader.decide(&[call_off(false)]), None);
     leader.context.protocol_version = protocol::CALL_OFFS;
     let mut shard = leader
-        .sequencer
+        .driver
         .replica()
         .shard(shard_index_of(&promotion_id("A")))
         .clone();
@@ -354,7 +319,7 @@ fn summary(change_set: &[u8]) -> Vec<String> {
 #[test]
 fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
     let change_set = mixed_change_set(protocol::FAIR_SALES);
-    let bytes = golden("change_set_with_details", &change_set);
+    let bytes = golden(RECORDS, "change_set_with_details", &change_set);
     assert_eq!((bytes[0], &bytes[..]), (3, &change_set[..]));
     let expected = [
         "order.granted cart alice D:2-0@104 A:2-0@101 E:1-0@? B:1-0@102",

@@ -5,9 +5,9 @@ use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::{Channel, Channels, Terms};
 use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Command, FlowRecord, Replica, UnixMs, codec, protocol};
+use qiang_testkit::golden;
 
-use crate::records::golden;
-use crate::support::{DrivenShard, grab, order_id, promotion_id};
+use crate::support::{DrivenShard, RECORDS, grab, order_id, promotion_id};
 
 fn channel(name: &str) -> Channel {
     name.parse().unwrap()
@@ -81,7 +81,7 @@ fn records_with_declared_channels_are_stored_as_they_were_written() {
     }
     let names = ["promotion_created_with_channels", "granted_on_channel"];
     for (name, record) in names.into_iter().zip(&driven.records) {
-        let bytes = golden(name, &codec::encode(record));
+        let bytes = golden(RECORDS, name, &codec::encode(record));
         assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), *record);
         assert_eq!(codec::encode(record), bytes);
     }

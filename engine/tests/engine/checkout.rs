@@ -4,12 +4,13 @@
 use qiang_engine::change::{ChangeEvent, events_in, request_starts};
 use qiang_engine::command::{Code, CommandResult};
 use qiang_engine::{Answer, ChangeSet, Command, Refusal, codec, protocol};
+use qiang_testkit::golden;
 
 use crate::fair_sale_records::check_entry;
 use crate::limits::sale::code;
-use crate::records::golden;
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
+use crate::support::RECORDS;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -75,7 +76,10 @@ fn a_late_payment_has_the_old_price_and_passes_the_end_and_the_limits_on_attempt
         [0, 0],
         "a restore keeps both or neither"
     );
-    assert_eq!(golden("change_set_of_a_late_payment", &entry), entry);
+    assert_eq!(
+        golden(RECORDS, "change_set_of_a_late_payment", &entry),
+        entry
+    );
     assert!(sale.accepts("confirm o paid=A:1 totals=10").is_empty());
 }
 
@@ -151,12 +155,12 @@ fn a_call_off_after_the_end_is_stored_and_lasts_until_the_sale_is_reopened() {
     let mut sale = expired("ends=+100");
     let entry = sale.accepts("call-off A recorded");
     assert_eq!(
-        golden("change_set_of_a_call_off_after_the_end", &entry),
+        golden(RECORDS, "change_set_of_a_call_off_after_the_end", &entry),
         entry
     );
     let promotion = codec::encode(&sale.result("promotion A"));
     assert_eq!(
-        golden("promotion_called_off_after_the_end", &promotion),
+        golden(RECORDS, "promotion_called_off_after_the_end", &promotion),
         promotion
     );
     sale.accepts("change A ends=+500");
@@ -244,7 +248,7 @@ fn records_and_messages_are_encoded_as_they_were_written() {
         confirm o paid=A:2; confirm o paid=A:1 totals=11",
     );
     let messages = (sent.clone(), expired("").batch(sent).0);
-    let stored = golden("checkout_messages", &codec::encode(&messages));
+    let stored = golden(RECORDS, "checkout_messages", &codec::encode(&messages));
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));
 }

@@ -5,12 +5,12 @@ use qiang_engine::codec::{self, Since};
 use qiang_engine::command::{Code, PromotionChange, Revision};
 use qiang_engine::promotion::PromotionState;
 use qiang_engine::{Answer, Command, Refusal, protocol};
+use qiang_testkit::golden;
 
-use crate::changes::{Leader, grab_of, shard_index_of};
-use crate::records::golden;
+use crate::changes::{Leader, grab_of};
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
-use crate::support::{create, promotion_id};
+use crate::support::{RECORDS, create, promotion_id, shard_index_of};
 
 fn discard(promotion: &str) -> Command {
     let promotion_id = promotion_id(promotion);
@@ -91,7 +91,7 @@ fn a_pool_is_discarded_only_after_its_members() {
 #[test]
 fn a_restore_to_any_cursor_keeps_a_discard_whole() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
-    let before = leader.sequencer.replica().clone();
+    let before = leader.driver.replica().clone();
     let commands = [discard("A"), create("A", 7), grab_of("x", &[("A", 1)])];
     let entry = leader.decide(&commands).unwrap();
     assert_eq!(events_in(&entry).unwrap().len(), 3);
@@ -118,7 +118,7 @@ fn the_planning_commands_need_protocol_16_and_keep_their_bytes() {
     for (name, command) in [("command_discard", discard("A")), ("command_cap", cap)] {
         assert_eq!(command.min_protocol_version(), 16);
         assert!(!command.is_idempotent());
-        let stored = golden(name, &codec::encode(&command));
+        let stored = golden(RECORDS, name, &codec::encode(&command));
         assert_eq!(codec::decode::<Command>(&stored).unwrap(), command);
     }
 }

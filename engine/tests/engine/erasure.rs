@@ -15,10 +15,10 @@ use qiang_engine::{
     Answer, ChangeSet, Command, FlowRecord, Pin, Replica, Shard, ShardIndex, UnixMs, codec,
     protocol,
 };
+use qiang_testkit::golden;
 
 use crate::changes::{Leader, change, commands, confirm, refund};
-use crate::records::golden;
-use crate::support::{DrivenShard, create, grab, ip, order_id, pin, promotion_id};
+use crate::support::{DrivenShard, RECORDS, create, grab, ip, order_id, pin, promotion_id};
 
 /// The address of all grabs in `commands`.
 const IP: [u8; 4] = [1, 2, 3, 4];
@@ -42,7 +42,7 @@ struct Cluster {
 impl Cluster {
     fn new(protocol: u16) -> Self {
         let leader = Leader::with_promotions(protocol);
-        let base = leader.sequencer.replica().clone();
+        let base = leader.driver.replica().clone();
         let log = Vec::new();
         Cluster { leader, base, log }
     }
@@ -51,7 +51,7 @@ impl Cluster {
         let Some(bytes) = self.leader.decide(commands) else {
             return Vec::new();
         };
-        self.log.push((self.leader.index, bytes.clone()));
+        self.log.push((self.leader.driver.index, bytes.clone()));
         events_in(&bytes).unwrap()
     }
 
@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     fn state(&self) -> &Replica {
-        self.leader.sequencer.replica()
+        self.leader.driver.replica()
     }
 
     fn erased_pins(&self) -> &ErasedPins {
@@ -344,7 +344,7 @@ fn a_snapshot_with_an_erased_buyer_loads_as_it_was_written() {
     let mut saved = Vec::new();
     let mut replica = Replica::from_shards([driven.shard]);
     replica.save(&mut saved, &SingleThread).unwrap();
-    let stored = golden("snapshot_with_erasure", &saved);
+    let stored = golden(RECORDS, "snapshot_with_erasure", &saved);
     let loaded = Replica::load(&mut stored.as_slice(), 2, &SingleThread).unwrap();
     assert!(loaded.shards().eq(replica.shards()));
     let hash = PinHash::of("alice");

@@ -5,10 +5,11 @@ use qiang_engine::executor::SingleThread;
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{ChangeSet, Command, Replica, codec, protocol};
+use qiang_testkit::golden;
 
-use crate::records::golden;
 use crate::sale_script::SaleScript;
 use crate::script::ScriptLine;
+use crate::support::RECORDS;
 
 /// One batch with every term, record and order field that these features add.
 const BATCH: &str = "\
@@ -59,7 +60,7 @@ fn every_tag_is_encoded_as_it_was_written() {
         unreachable!("a create")
     };
     terms.imported_quantity = Some(150);
-    let stored = golden("terms_with_tags", &codec::encode(&terms));
+    let stored = golden(RECORDS, "terms_with_tags", &codec::encode(&terms));
     assert_eq!(codec::decode::<Terms>(&stored).unwrap(), *terms);
     assert_eq!(codec::encode(&terms), stored);
 }
@@ -71,7 +72,7 @@ pub fn check_entry(name: &str, batch: &str, protocol_version: u16) {
     let (results, entry) = sale.batch(commands.collect());
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     let entry = entry.unwrap();
-    let stored = golden(name, &entry);
+    let stored = golden(RECORDS, name, &entry);
     assert_eq!(
         ChangeSet::decode(&stored).unwrap(),
         ChangeSet::decode(&entry).unwrap()
@@ -82,5 +83,5 @@ pub fn check_entry(name: &str, batch: &str, protocol_version: u16) {
     replayed
         .apply_entries(&[(2, stored.into())], &SingleThread)
         .unwrap();
-    assert!(replayed.shards().eq(sale.sequencer.replica().shards()));
+    assert!(replayed.shards().eq(sale.driver.replica().shards()));
 }

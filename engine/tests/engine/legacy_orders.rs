@@ -1,18 +1,12 @@
 //! Orders left by the former two-phase commit, in every state that it could produce. The first
 //! leader of the merged log settles them before it decides anything else.
 
-use std::sync::Arc;
-
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use bytes::Bytes;
-use qiang_engine::change_set::ChangeSet;
 use qiang_engine::codec::Since;
 use qiang_engine::command::OrderChange;
-use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::order::legacy::{Told, TwoPhaseCommit};
 use qiang_engine::order::{
     CartRole, GrantedItem, GrantedItems, Item, Items, OrderState, ReturnReason, SubOrderLink,
@@ -20,13 +14,10 @@ use qiang_engine::order::{
 use qiang_engine::promotion::Channel;
 use qiang_engine::record::{GrantRecord, ReturnedFrom};
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
-use qiang_engine::{
-    ChangeSetId, Command, FlowRecord, OrderId, Replica, Shard, ShardIndex, TryId, UnixMs,
-};
+use qiang_engine::{Command, FlowRecord, OrderId, Replica, Shard, ShardIndex, TryId, UnixMs};
 
-use crate::support::SingleStep;
+use crate::driver::{Driver, Schedule, reloaded};
 use crate::support::{create, ip, order_id, pin, promotion_id};
 
 /// Each on a shard of its own.
@@ -203,18 +194,11 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
     shards
 }
 
-/// Ends a batch, and returns the change set that it proposes, if anything was decided.
-fn end_batch(sequencer: &mut Sequencer<()>) -> Option<(ChangeSetId, Bytes)> {
-    sequencer.end_batch(true);
-    let mut actions = Vec::new();
-    sequencer.take_actions(&mut actions);
-    actions.into_iter().find_map(|action| match action {
-        SequencerAction::Propose {
-            change_set_id,
-            bytes,
-        } => Some((change_set_id, bytes)),
-        _ => None,
-    })
+/// Starts a write session and its first batch, which settles the orders.
+fn settle_at(driver: &mut Driver, now: UnixMs) {
+    driver.begin_write_session();
+    driver.begin_batch(DecisionContext::at(now));
+    assert!(driver.sequencer.resolve_legacy_orders().unwrap());
 }
 
 #[test]
@@ -224,18 +208,12 @@ fn later_leaders_do_not_settle_an_order_again() {
         other_shards: [Stage::Tentative as usize; 2],
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(held, CARTS.len()).collect();
-    let before = Replica::from_shards(shards(&left));
-    let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
-    let mut sequencer: Sequencer<()> =
-        Sequencer::new(before, 0, known_keys, Arc::new(SingleThread));
-    let mut index = 0;
+    let mut driver = Driver::new(Replica::from_shards(shards(&left)), Schedule::Serial);
     // The first leader settles the orders, the second confirms them, and the third has nothing to
     // do.
     for (confirms, decides) in [(false, true), (true, true), (false, false)] {
-        index += 1;
-        sequencer.handle_blank(index, Some(index)).unwrap();
-        sequencer.begin_batch(DecisionContext::at(AT.plus_ms(index)));
-        assert!(sequencer.resolve_legacy_orders().unwrap());
+        let now = AT.plus_ms(driver.index + 1);
+        settle_at(&mut driver, now);
         for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, promotion_hint) = (id(order), None);
             let confirm = Command::Confirm {
@@ -243,16 +221,10 @@ fn later_leaders_do_not_settle_an_order_again() {
                 promotion_hint,
                 payment: Since(None),
             };
-            sequencer
-                .handle_command(ShardIndex(0), &confirm, ())
-                .unwrap();
+            driver.decide(&[confirm]);
         }
-        let proposed = end_batch(&mut sequencer);
-        assert_eq!(proposed.is_some(), decides);
-        if let Some((_, bytes)) = proposed {
-            index += 1;
-            sequencer.handle_change_set(index, &bytes).unwrap();
-        }
+        assert_eq!(driver.end_batch().is_some(), decides);
+        driver.commit();
     }
 }
 
@@ -264,16 +236,10 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(paid, CARTS.len()).collect();
     let before = Replica::from_shards(shards(&left));
-    let mut follower = before.clone();
-    let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
-    let mut sequencer: Sequencer<()> =
-        Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
-    for write_session in 1..=2 {
-        sequencer
-            .handle_blank(write_session, Some(write_session))
-            .unwrap();
-        sequencer.begin_batch(DecisionContext::at(AT.plus_ms(10)));
-        assert!(sequencer.resolve_legacy_orders().unwrap());
+    let mut driver = Driver::new(before.clone(), Schedule::Serial);
+    driver.follower = Some(before.clone());
+    for is_refused in [true, false] {
+        settle_at(&mut driver, AT.plus_ms(10));
         for (order, promotions) in CARTS.iter().enumerate() {
             let nothing = |promotion: &usize| Item {
                 promotion_id: promotion_id(PROMOTIONS[*promotion]),
@@ -293,24 +259,18 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
                     exchange: Since::default(),
                     options: Since(None),
                 }));
-                sequencer
-                    .handle_command(ShardIndex(0), &change, ())
-                    .unwrap();
+                driver.decide(&[change]);
             }
         }
-        let (change_set_id, bytes) = end_batch(&mut sequencer).unwrap();
-        if write_session == 1 {
-            sequencer.handle_refused(change_set_id).unwrap();
-            assert!(sequencer.replica().shards().eq(before.shards()));
-        } else {
-            let change_set = ChangeSet::decode(&bytes).unwrap();
-            follower
-                .apply_change_set(write_session, &change_set)
-                .unwrap();
+        driver.end_batch().unwrap();
+        if is_refused {
+            driver.refuse_newest();
+            assert!(driver.replica().shards().eq(before.shards()));
         }
     }
-    assert!(sequencer.replica().shards().eq(follower.shards()));
-    for order in follower.shards().flat_map(Shard::orders) {
+    driver.commit();
+    driver.check_follower();
+    for order in driver.follower().shards().flat_map(Shard::orders) {
         assert!(!order.state.live());
         assert_eq!(order.buyer.unwrap().pin, pin("bob"));
     }
@@ -322,26 +282,18 @@ proptest! {
     #[test]
     fn in_doubt_orders_are_settled_before_any_command(left in left()) {
         let before = Replica::from_shards(shards(&left));
-        // Save and load the state, as a restart does.
-        let mut saved = Vec::new();
-        before.clone().save(&mut saved, &SingleThread).unwrap();
-        let mut follower = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
-        let known_keys = KnownKeys::new(usize::from(SHARDS), 1);
-        let mut sequencer: Sequencer<()> = Sequencer::new(before.clone(), 0, known_keys, Arc::new(SingleThread));
-        for write_session in 1..=2 {
-            sequencer.handle_blank(write_session, Some(write_session)).unwrap();
-            sequencer.begin_batch(DecisionContext::at(AT.plus_ms(10)));
-            prop_assert!(sequencer.resolve_legacy_orders().unwrap());
-            let Some((change_set_id, bytes)) = end_batch(&mut sequencer) else { continue };
-            if write_session == 1 {
-                // A refused change set is reverted exactly, and then decided again.
-                sequencer.handle_refused(change_set_id).unwrap();
-                prop_assert!(sequencer.replica().shards().eq(before.shards()));
-            } else {
-                follower.apply_change_set(write_session, &ChangeSet::decode(&bytes).unwrap()).unwrap();
-            }
-        }
-        prop_assert!(sequencer.replica().shards().eq(follower.shards()));
+        let mut driver = Driver::new(before.clone(), Schedule::Serial);
+        driver.follower = Some(reloaded(&before, 2));
+        // A refused change set is reverted exactly, and then decided again.
+        settle_at(&mut driver, AT.plus_ms(10));
+        driver.end_batch();
+        driver.refuse_newest();
+        prop_assert!(driver.replica().shards().eq(before.shards()));
+        settle_at(&mut driver, AT.plus_ms(10));
+        driver.end_batch();
+        driver.commit();
+        let follower = driver.follower();
+        prop_assert!(driver.replica().shards().eq(follower.shards()));
         let mut live = BTreeMap::new();
         for (order, left) in left.iter().enumerate() {
             let expected = match left.first_shard() {

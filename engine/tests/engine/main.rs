@@ -15,6 +15,7 @@ mod checkout;
 mod concurrent_filter;
 mod discards;
 mod draws;
+mod driver;
 mod early_refusal;
 mod erasure;
 mod fair_sale_records;

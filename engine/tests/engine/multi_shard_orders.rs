@@ -2,8 +2,6 @@
 //! Every order is granted, paid, returned and expired atomically, even if the log refuses a change
 //! set. A follower that applies the same log has the same state after every entry.
 
-use std::sync::Arc;
-
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -11,17 +9,14 @@ use proptest::prelude::*;
 use qiang_engine::change_set::ChangeSet;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, Grab, OrderChange};
-use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
 use qiang_engine::limits::{BATCH_ITEMS_MAX, BATCH_RECORDS_MAX, ITEMS_MAX};
 use qiang_engine::order::{Item, OrderState, ReturnReason};
 use qiang_engine::promotion::Terms;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
-use qiang_engine::{Answer, Command, FlowRecord, Refusal, Replica, ShardIndex, UnixMs};
+use qiang_engine::{Answer, Command, FlowRecord, Refusal, ShardIndex, UnixMs};
 
-use crate::support::SingleStep;
+use crate::driver::{Driver, Performed};
 use crate::support::{self, create, grab, order_id, promotion_id};
 
 /// The promotions are on four shards. The first two share one.
@@ -110,10 +105,7 @@ struct ModelOrder {
 }
 
 struct Shop {
-    sequencer: Sequencer<()>,
-    follower: Replica,
-    index: u64,
-    write_session: u64,
+    driver: Driver,
     now: u64,
     refuses: bool,
     orders: BTreeMap<usize, ModelOrder>,
@@ -123,24 +115,14 @@ struct Shop {
 
 impl Shop {
     fn new() -> Self {
-        let shards = usize::from(SHARDS);
         let mut shop = Shop {
-            sequencer: Sequencer::new(
-                Replica::new(shards, 1),
-                0,
-                KnownKeys::new(shards, 1),
-                Arc::new(SingleThread),
-            ),
-            follower: Replica::new(shards, 2),
-            index: 0,
-            write_session: 0,
+            driver: Driver::with_follower(SHARDS.into()),
             now: 1_750_000_000_000,
             refuses: false,
             orders: BTreeMap::new(),
             left: [OFFERED; PROMOTIONS.len()],
             deleted: BTreeMap::new(),
         };
-        shop.begin_write_session();
         for name in PROMOTIONS {
             let mut terms = Terms {
                 payment_timeout_ms: PAY_MS,
@@ -157,88 +139,35 @@ impl Shop {
         shop
     }
 
-    fn begin_write_session(&mut self) {
-        self.index += 1;
-        self.write_session += 1;
-        self.sequencer
-            .handle_blank(self.index, Some(self.write_session))
-            .unwrap();
-    }
-
     /// Runs maintenance and decides the command, if there is one.
     fn batch(
         &mut self,
         command: Option<(ShardIndex, &Command)>,
     ) -> Option<Result<Answer, Refusal>> {
-        self.sequencer
-            .begin_batch(DecisionContext::at(UnixMs(self.now)));
+        let driver = &mut self.driver;
+        driver.begin_batch(DecisionContext::at(UnixMs(self.now)));
         if let Some((shard_index, command)) = command {
-            self.sequencer
-                .handle_command(shard_index, command, ())
-                .unwrap();
+            driver.decide_on(shard_index, vec![command.clone()]);
         } else {
-            self.sequencer.expire_orders(0).unwrap();
-            self.sequencer
-                .run_maintenance(Retention::of(RETENTION_MS))
-                .unwrap();
+            driver.maintain(Retention::of(RETENTION_MS));
         }
-        self.sequencer.end_batch(true);
-        let mut actions = Vec::new();
-        self.sequencer.take_actions(&mut actions);
-        let proposed = actions.iter().find_map(|action| match action {
-            SequencerAction::Propose {
-                change_set_id,
-                bytes,
-            } => Some((*change_set_id, bytes.clone())),
-            _ => None,
-        });
-        if let Some((change_set_id, bytes)) = proposed {
-            if std::mem::take(&mut self.refuses) {
-                self.sequencer.handle_refused(change_set_id).unwrap();
-                self.begin_write_session();
-            } else {
-                self.index += 1;
-                self.sequencer
-                    .handle_change_set(self.index, &bytes)
-                    .unwrap();
-                let change_set = ChangeSet::decode(&bytes).unwrap();
-                self.follower
-                    .apply_change_set(self.index, &change_set)
-                    .unwrap();
-            }
+        if driver.end_batch().is_some() && std::mem::take(&mut self.refuses) {
+            driver.refuse_newest();
+            driver.begin_write_session();
         }
-        self.sequencer.take_actions(&mut actions);
-        assert!(self.sequencer.replica().shards().eq(self.follower.shards()));
-        actions.into_iter().find_map(|action| match action {
-            SequencerAction::Reply { mut outcomes, .. } => outcomes.pop(),
-            _ => None,
-        })
+        let result = driver.commit().pop();
+        assert!(driver.replica().shards().eq(driver.follower().shards()));
+        result
     }
 
-    /// Runs one batch with many grabs and with maintenance.
+    /// Runs one batch with many grabs and with expiry.
     fn grab_all(&mut self, grabs: impl Iterator<Item = Grab>) {
-        self.sequencer
-            .begin_batch(DecisionContext::at(UnixMs(self.now)));
-        for grab in grabs {
-            let first_shard =
-                ShardIndex(u8::try_from(shard_of(&grab.items[0].promotion_id).0).unwrap());
-            let command = Command::Grab(grab);
-            self.sequencer
-                .handle_command(first_shard, &command, ())
-                .unwrap();
-        }
-        self.sequencer.expire_orders(0).unwrap();
-        self.sequencer.end_batch(true);
-        let mut actions = Vec::new();
-        self.sequencer.take_actions(&mut actions);
-        for action in actions {
-            if let SequencerAction::Propose { bytes, .. } = action {
-                self.index += 1;
-                self.sequencer
-                    .handle_change_set(self.index, &bytes)
-                    .unwrap();
-            }
-        }
+        let driver = &mut self.driver;
+        driver.begin_batch(DecisionContext::at(UnixMs(self.now)));
+        driver.decide(&grabs.map(Command::Grab).collect::<Vec<_>>());
+        driver.sequencer.expire_orders(0).unwrap();
+        driver.end_batch();
+        driver.commit();
     }
 
     fn ask(&mut self, shard_index: ShardIndex, command: &Command) -> Result<Answer, Refusal> {
@@ -604,7 +533,12 @@ impl Shop {
     /// All parts of an order are in the state that the model knows, and no unit is lost.
     fn check(&self) {
         let mut parts = BTreeMap::new();
-        for order in self.follower.shards().flat_map(qiang_engine::Shard::orders) {
+        for order in self
+            .driver
+            .follower()
+            .shards()
+            .flat_map(qiang_engine::Shard::orders)
+        {
             parts
                 .entry(order.order_id)
                 .or_insert_with(Vec::new)
@@ -621,7 +555,7 @@ impl Shop {
             assert_eq!(*states, vec![known.state; shards.len()]);
         }
         for (at, name) in PROMOTIONS.iter().enumerate() {
-            let shard = self.follower.shard(shard_index_of(name));
+            let shard = self.driver.follower().shard(shard_index_of(name));
             let promotion = shard.promotion(&promotion_id(name));
             assert_eq!(promotion.is_none(), self.is_purged(at), "{name}");
             if let Some(promotion) = promotion {
@@ -768,7 +702,7 @@ fn units_of_an_already_returned_order_cannot_be_withdrawn_from_sale() {
         }
     }
     for name in ["A", "C"] {
-        let shard = shop.follower.shard(shard_index_of(name));
+        let shard = shop.driver.follower().shard(shard_index_of(name));
         let counters = shard.promotion(&promotion_id(name)).unwrap().counters;
         assert_eq!(counters.remaining, u64::from(OFFERED) - 1);
     }
@@ -810,7 +744,7 @@ fn purged_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
         closed_ms: 1_000,
         while_open_ms: 10_000,
     };
-    let all = ShardSet::new(shop.sequencer.replica().shards());
+    let all = ShardSet::new(shop.driver.replica().shards());
     let now = UnixMs(shop.now + ms);
     let (records, _) = all.purge_records(shard_index_of("A"), 0, now, retention, orders_max);
     let orders = records.iter().map(|(_, record)| match record {
@@ -909,25 +843,22 @@ fn commands_that_overfill_one_entry_are_split_into_two() {
         terms: Box::default(),
     };
     shop.ask(shard_index_of("F"), &create).unwrap();
-    shop.sequencer
+    shop.driver
         .begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
         let of_f = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &[("F", 1)]));
-        assert_eq!(shop.sequencer.batch_full(), order == BATCH_RECORDS_MAX);
-        if shop.sequencer.batch_full() {
-            shop.sequencer.end_batch(true);
+        assert_eq!(
+            shop.driver.sequencer.batch_full(),
+            order == BATCH_RECORDS_MAX
+        );
+        if shop.driver.sequencer.batch_full() {
+            shop.driver.end_batch();
         }
-        shop.sequencer
-            .handle_command(shard_index_of("F"), &of_f, ())
-            .unwrap();
+        shop.driver.decide_on(shard_index_of("F"), vec![of_f]);
     }
-    shop.sequencer.end_batch(true);
-    let mut actions = Vec::new();
-    shop.sequencer.take_actions(&mut actions);
-    let records = actions.iter().map(|action| match action {
-        SequencerAction::Propose { bytes, .. } => {
-            ChangeSet::decode(bytes).unwrap().records().count()
-        }
+    shop.driver.end_batch();
+    let records = shop.driver.performed.iter().map(|action| match action {
+        Performed::Propose(bytes) => ChangeSet::decode(bytes).unwrap().records().count(),
         other => panic!("nothing is committed yet: {other:?}"),
     });
     assert_eq!(records.collect::<Vec<_>>(), [BATCH_RECORDS_MAX, 1]);
@@ -945,14 +876,12 @@ fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     let full = BATCH_ITEMS_MAX / ITEMS_MAX;
     shop.grab_all((0..=full).map(|order| grab(&id(order), "alice", "1.2.3.4", &items)));
-    shop.sequencer
+    shop.driver
         .begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=full {
-        assert_eq!(shop.sequencer.batch_full(), order == full);
+        assert_eq!(shop.driver.sequencer.batch_full(), order == full);
         let handed_on = change(order, &[], true, Some("bob"));
-        shop.sequencer
-            .handle_command(ShardIndex(0), &handed_on, ())
-            .unwrap();
+        shop.driver.decide_on(ShardIndex(0), vec![handed_on]);
     }
 }
 
@@ -986,7 +915,7 @@ fn cart_expiry_keeps_up_with_new_grabs() {
         shop.grab_all(carts.map(|id| grab(&id, "alice", "1.2.3.4", &items)));
     }
     let held = |shop: &Shop| {
-        let shard = shop.sequencer.replica().shard(ShardIndex(0));
+        let shard = shop.driver.replica().shard(ShardIndex(0));
         let promotion = shard.promotion(&promotion_id(&names[0]));
         promotion.expect("it is on sale").counters.held
     };

@@ -11,10 +11,10 @@ use qiang_engine::plan::{Statement, StatementChanged};
 use qiang_engine::promotion::Terms;
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Answer, Command, FlowRecord, Replica, Shard, ShardIndex, UnixMs, protocol};
+use qiang_testkit::golden;
 
-use crate::changes::{Leader, shard_index_of};
-use crate::records::golden;
-use crate::support::{DrivenShard, create, promotion_id};
+use crate::changes::Leader;
+use crate::support::{DrivenShard, RECORDS, create, promotion_id, shard_index_of};
 
 pub fn statement(version: u64, end: u64) -> Statement {
     Statement {
@@ -87,7 +87,7 @@ fn a_stale_write_or_a_refused_command_changes_nothing() {
 #[test]
 fn a_restore_to_any_cursor_has_a_promotion_and_its_statement_or_neither() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
-    let before = leader.sequencer.replica().clone();
+    let before = leader.driver.replica().clone();
     let prune = write(Some(1), None, Some(discard()));
     let entry = leader
         .decide(&[planned_create(), prune, planned_create()])
@@ -112,7 +112,7 @@ fn nothing_of_a_plan_is_written_before_its_protocol() {
 #[test]
 fn commands_records_and_snapshots_keep_their_bytes() {
     let command = planned_create();
-    let stored = golden("command_plan", &codec::encode(&command));
+    let stored = golden(RECORDS, "command_plan", &codec::encode(&command));
     assert_eq!(codec::decode::<Command>(&stored).unwrap(), command);
 
     let record = FlowRecord::PromotionPlanned(Box::new(StatementChanged {
@@ -121,7 +121,7 @@ fn commands_records_and_snapshots_keep_their_bytes() {
         after: Some(statement(2, 10)),
         at: UnixMs(5),
     }));
-    let stored = golden("promotion_planned", &codec::encode(&record));
+    let stored = golden(RECORDS, "promotion_planned", &codec::encode(&record));
     assert_eq!(codec::decode::<FlowRecord>(&stored).unwrap(), record);
 
     let mut driven = DrivenShard::new(1);
@@ -129,7 +129,7 @@ fn commands_records_and_snapshots_keep_their_bytes() {
     driven.at(1, &discard()).unwrap();
     let (mut replica, mut saved) = (Replica::from_shards([driven.shard]), Vec::new());
     replica.save(&mut saved, &SingleThread).unwrap();
-    for bytes in [golden("snapshot_with_plan", &saved), saved] {
+    for bytes in [golden(RECORDS, "snapshot_with_plan", &saved), saved] {
         let loaded = Replica::load(&mut bytes.as_slice(), 2, &SingleThread).unwrap();
         assert!(loaded.shards().eq(replica.shards()));
         assert_eq!(stated_version(loaded.shard(ShardIndex(0))), Some(1));

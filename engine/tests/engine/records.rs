@@ -1,11 +1,8 @@
 //! The stored format of records (version 1) and change sets (versions 1 and 2). Each kind has one
 //! hex file under `tests/golden/records`. Every later version must decode these bytes to these
 //! values.
-//!
-//! A test never changes a file. `QIANG_GOLDEN=write` adds a missing file for a new kind of record.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use qiang_engine::change_set::{ChangeSet, ChangeSetId, ShardRecords};
@@ -25,8 +22,9 @@ use qiang_engine::promotion::{
 };
 use qiang_engine::record::{CallOff, GrantRecord, OrderChanged, PromotionChanged, ReturnedFrom};
 use qiang_engine::{FlowRecord, ShardIndex, TryId, UnixMs};
+use qiang_testkit::golden;
 
-use crate::support::{ip, order_id, pin, promotion_id};
+use crate::support::{RECORDS, ip, order_id, pin, promotion_id};
 
 const AT: UnixMs = UnixMs(1_750_000_000_123);
 
@@ -506,30 +504,6 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
     ]
 }
 
-fn hex(bytes: &[u8]) -> String {
-    let lines = bytes.chunks(32).map(|line| {
-        let digits = line.iter().map(|byte| format!("{byte:02x}"));
-        digits.collect::<Vec<_>>().concat()
-    });
-    lines.collect::<Vec<_>>().join("\n") + "\n"
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
-}
-
-pub fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/records/{name}.hex"));
-    if !path.exists() && std::env::var("QIANG_GOLDEN").is_ok_and(|value| value == "write") {
-        std::fs::write(&path, hex(bytes)).unwrap();
-    }
-    let text = std::fs::read_to_string(&path);
-    unhex(&text.unwrap_or_else(|error| panic!("{}: {error}", path.display())))
-}
-
 #[test]
 fn records_of_version_1_decode_and_encode_as_they_were_written() {
     for (name, record) in [
@@ -540,13 +514,13 @@ fn records_of_version_1_decode_and_encode_as_they_were_written() {
     ]
     .concat()
     {
-        let bytes = golden(name, &codec::encode(&record));
+        let bytes = golden(RECORDS, name, &codec::encode(&record));
         assert_eq!(
             codec::decode::<FlowRecord>(&bytes).unwrap(),
             record,
             "{name} decoded"
         );
-        assert_eq!(hex(&codec::encode(&record)), hex(&bytes), "{name} encoded");
+        assert_eq!(codec::encode(&record), bytes, "{name} encoded");
     }
 }
 
@@ -568,7 +542,7 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         at: AT,
     }));
     assert_eq!(exchange.min_protocol_version(), 16);
-    let bytes = golden("booked_exchange", &codec::encode(&exchange));
+    let bytes = golden(RECORDS, "booked_exchange", &codec::encode(&exchange));
     assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), exchange);
     assert_eq!(codec::encode(&exchange), bytes);
 
@@ -579,7 +553,11 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         is_shrunk: true,
         served_units: Some(300),
     };
-    let bytes = golden("listing_with_served_units", &codec::encode(&listing));
+    let bytes = golden(
+        RECORDS,
+        "listing_with_served_units",
+        &codec::encode(&listing),
+    );
     assert_eq!(codec::decode(&bytes).ok(), Some(listing));
     assert_eq!(codec::encode(&listing), bytes);
 }
@@ -595,7 +573,7 @@ fn missing_items_and_the_owners_of_keys_decode_from_their_golden_files() {
         at: AT,
     };
     assert_eq!(returned.min_protocol_version(), 16);
-    let bytes = golden("returned_missing", &codec::encode(&returned));
+    let bytes = golden(RECORDS, "returned_missing", &codec::encode(&returned));
     assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), returned);
     assert_eq!(codec::encode(&returned), bytes);
 
@@ -611,6 +589,7 @@ fn missing_items_and_the_owners_of_keys_decode_from_their_golden_files() {
         ..OrderExtras::default()
     };
     let bytes = golden(
+        RECORDS,
         "extras_with_missing_items_and_key_owners",
         &codec::encode(&extras),
     );
@@ -637,7 +616,7 @@ fn every_kind_of_record_has_a_golden_file() {
 
 #[test]
 fn a_change_set_of_version_1_decodes_as_the_only_shards() {
-    let bytes = golden("batch", &[]);
+    let bytes = golden(RECORDS, "batch", &[]);
     assert_eq!(bytes[0], 1);
     let records = examples().into_iter().map(|(_, record)| record);
     let sections = vec![ShardRecords {
@@ -675,9 +654,9 @@ fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
             section(3, &records[5..6]),
         ],
     };
-    let bytes = golden("batch_of_shards", &change_set.encode());
+    let bytes = golden(RECORDS, "batch_of_shards", &change_set.encode());
     assert_eq!(ChangeSet::decode(&bytes).unwrap(), change_set);
-    assert_eq!(hex(&change_set.encode()), hex(&bytes));
+    assert_eq!(change_set.encode(), bytes);
     assert_eq!(
         ChangeSet::peek(&bytes).unwrap(),
         (change_set.change_set_id, change_set.prev_id)
@@ -693,7 +672,7 @@ fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
     });
     let decided: Vec<_> = decided.collect();
     let encoded = ChangeSet::of(change_set.change_set_id, change_set.prev_id, &decided).encode();
-    assert_eq!(hex(&encoded), hex(&bytes), "as an actor encodes it");
+    assert_eq!(encoded, bytes, "as an actor encodes it");
 }
 
 #[test]

@@ -1,20 +1,16 @@
 //! An actor decides a command over the shards that it requires. The result must be that of deciding
 //! it over all sixteen shards, also for orders that only old data or a forced recovery can contain.
 
-use std::sync::Arc;
-
 use proptest::prelude::*;
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CommandChunk, CommandResult, OrderChange, sum_items};
-use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
+use qiang_engine::command::{CommandResult, OrderChange, sum_items};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
 use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Command, Refusal, Replica, Shard, ShardIndex, UnixMs};
 
-use crate::support::{SingleStep, create, grab, order_id, pin, promotion_id};
+use crate::driver::{Driver, Schedule};
+use crate::support::{create, grab, order_id, pin, promotion_id};
 
 /// Each is on a different shard.
 const PROMOTIONS: [&str; 4] = ["A", "E", "C", "D"];
@@ -163,28 +159,14 @@ proptest! {
         commands in prop::collection::vec(commands(), 1..24),
     ) {
         let mut reference = unusual_shards();
-        let (replica, known_keys) = (Replica::from_shards(reference.clone()), KnownKeys::new(16, 1));
-        let mut sequencer = Sequencer::new(replica, 0, known_keys, Arc::new(SingleThread));
-        sequencer.handle_blank(1, Some(1)).unwrap();
-        sequencer.begin_batch(context());
-        for chunk in CommandChunk::split(Arc::new(commands.clone()), None) {
-            sequencer.submit(chunk, ());
-        }
-        sequencer.decide().unwrap();
-        sequencer.end_batch(true);
-        let (mut actions, mut results) = (Vec::new(), Vec::new());
-        sequencer.take_actions(&mut actions);
-        if let Some(SequencerAction::Propose { bytes, .. }) = actions.last() {
-            sequencer.handle_change_set(2, bytes).unwrap();
-        }
-        sequencer.take_actions(&mut actions);
-        for action in actions {
-            if let SequencerAction::Reply { outcomes, .. } = action {
-                results.extend(outcomes);
-            }
-        }
+        let mut driver = Driver::new(Replica::from_shards(reference.clone()), Schedule::Together);
+        driver.begin_write_session();
+        driver.begin_batch(context());
+        driver.decide_on(None, commands.clone());
+        driver.end_batch();
+        let results = driver.commit();
         let expected = |command| execute(&mut reference, first_shard_of(command), command);
         prop_assert_eq!(results, commands.iter().map(expected).collect::<Vec<_>>());
-        prop_assert!(sequencer.replica().shards().eq(&reference));
+        prop_assert!(driver.replica().shards().eq(&reference));
     }
 }

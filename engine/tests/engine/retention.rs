@@ -1,139 +1,69 @@
 //! Purged data also disappears from the read view, followers and Bloom filters, but only once the
 //! purge is committed.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-
 use proptest::prelude::*;
 
-use bytes::Bytes;
 use qiang_engine::change_set::ChangeSet;
 use qiang_engine::codec::Since;
-use qiang_engine::command::{Code, CommandChunk};
-use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
+use qiang_engine::command::Code;
 use qiang_engine::limits::{PURGE_BUDGET, PURGE_SCAN_BUDGET};
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
-use qiang_engine::shard::{DecisionContext, PublishedPromotion, Retention, ShardSet, Visibility};
-use qiang_engine::{Command, PromotionId, Replica, Shard, ShardIndex, UnixMs};
+use qiang_engine::shard::{DecisionContext, Retention, ShardSet};
+use qiang_engine::{Command, Replica, Shard, ShardIndex, UnixMs};
 
+use crate::driver::{Driver, Schedule, reloaded};
 use crate::plans::{stated_version, statement, write};
-use crate::support::SingleStep;
 use crate::support::{DrivenShard, create, grab, order_id, pin, promotion_id};
 
-/// A sequencer for one shard, with its read view and its proposals.
+/// A node with one shard.
 struct Host {
-    sequencer: Sequencer<()>,
-    known_keys: KnownKeys,
-    published: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
-    proposed: VecDeque<Bytes>,
+    driver: Driver,
     context: DecisionContext,
 }
 
 impl Host {
     fn follower() -> Self {
-        let known_keys = KnownKeys::new(1, 1);
         Host {
-            sequencer: Sequencer::new(
-                Replica::new(1, 1),
-                0,
-                known_keys.clone(),
-                Arc::new(SingleThread),
-            ),
-            known_keys,
-            published: BTreeMap::new(),
-            proposed: VecDeque::new(),
+            driver: Driver::new(Replica::new(1, 1), Schedule::Serial),
             context: DecisionContext::at(UnixMs(1_000)),
         }
     }
 
     fn leader() -> Self {
         let mut host = Self::follower();
-        host.begin_write_session();
+        host.driver.begin_write_session();
         host
     }
 
-    /// Starts a new write session, which reverts all pending change sets.
-    fn begin_write_session(&mut self) {
-        let index = self.sequencer.applied_index() + 1;
-        self.sequencer.handle_blank(index, Some(index)).unwrap();
-        self.proposed.clear();
-    }
-
     fn shard(&self) -> &Shard {
-        self.sequencer.replica().shard(ShardIndex(0))
+        self.driver.replica().shard(ShardIndex(0))
     }
 
     /// Runs one batch. Each `None` runs maintenance with a retention of zero. Returns whether there
     /// is more to purge.
     fn batch(&mut self, steps: impl IntoIterator<Item = Option<Command>>) -> bool {
-        let mut has_more = false;
-        self.sequencer.begin_batch(self.context);
+        let (driver, mut has_more) = (&mut self.driver, false);
+        driver.begin_batch(self.context);
         for step in steps {
             match step {
-                Some(command) => self
-                    .sequencer
-                    .handle_command(ShardIndex(0), &command, ())
-                    .unwrap(),
-                None => has_more = self.sequencer.run_maintenance(Retention::of(0)).unwrap(),
+                Some(command) => driver.decide_on(ShardIndex(0), vec![command]),
+                None => has_more = driver.sequencer.run_maintenance(Retention::of(0)).unwrap(),
             }
         }
-        self.sequencer.end_batch(true);
-        self.act();
+        driver.end_batch();
         has_more
     }
 
-    fn handle_entry(&mut self, bytes: &[u8]) {
-        let index = self.sequencer.applied_index() + 1;
-        self.sequencer.handle_change_set(index, bytes).unwrap();
-        self.act();
-    }
-
-    fn commit_all(&mut self) {
-        while let Some(bytes) = self.proposed.pop_front() {
-            self.handle_entry(&bytes);
-        }
-    }
-
-    fn act(&mut self) {
-        let mut actions = Vec::new();
-        self.sequencer.take_actions(&mut actions);
-        for action in actions {
-            match action {
-                SequencerAction::Propose { bytes, .. } => self.proposed.push_back(bytes),
-                SequencerAction::Publish(changes) => {
-                    for change in changes {
-                        change.publish(|published, showing| self.show(published, showing));
-                    }
-                }
-                SequencerAction::Reply { .. } => {}
-            }
-        }
-    }
-
-    fn show(&mut self, published: &Arc<PublishedPromotion>, showing: Visibility) {
-        match showing {
-            Visibility::Begins => drop(
-                self.published
-                    .insert(published.id().clone(), published.clone()),
-            ),
-            Visibility::Ends => self
-                .published
-                .retain(|_, there| !Arc::ptr_eq(there, published)),
-        }
-    }
-
     fn shows(&self, committed: &Shard) {
-        assert_eq!(self.published.len(), committed.promotion_count());
-        for (id, published) in &self.published {
+        assert_eq!(self.driver.published.len(), committed.promotion_count());
+        for (id, published) in &self.driver.published {
             assert_eq!(Some(&published.promotion()), committed.promotion(id));
             if self.shard().promotion(id).is_none() {
                 assert!(published.has_uncommitted_change(), "{id} is about to go");
             }
             assert!(
-                self.sequencer.pending() > 0 || !published.has_uncommitted_change(),
+                self.driver.sequencer.pending() > 0 || !published.has_uncommitted_change(),
                 "{id}"
             );
         }
@@ -148,11 +78,11 @@ impl Host {
                 .flat_map(|order| [buy(&order, "A"), cancel(&order)])
                 .map(Some),
         );
-        self.commit_all();
+        self.driver.commit();
     }
 
     fn may_know_order(&self, order: &str) -> bool {
-        let filters = self.known_keys.filters();
+        let filters = self.driver.known_keys.filters();
         let (orders, buyers) = (filters.orders(), filters.buyers(ShardIndex(0)));
         let buyer = buyers.pin(&promotion_id("A"), pin(order).as_str().as_bytes());
         orders.may_have(orders.order(&order_id(order))) && buyers.may_have(buyer)
@@ -225,24 +155,19 @@ proptest! {
                     leader.batch(steps);
                 }
                 Event::Commit => {
-                    if let Some(bytes) = leader.proposed.pop_front() {
-                        leader.handle_entry(&bytes);
-                        follower.handle_entry(&bytes);
+                    if let Some(entry) = leader.driver.commit_oldest() {
+                        follower.driver.append(&entry);
                     }
                 }
-                Event::TakeBack => leader.begin_write_session(),
+                Event::TakeBack => leader.driver.begin_write_session(),
                 Event::Snapshot => {
-                    let mut saved = Vec::new();
-                    follower.sequencer.replica().clone().save(&mut saved, &SingleThread).unwrap();
-                    let loaded = Replica::load(&mut saved.as_slice(), 2, &SingleThread).unwrap();
-                    late.sequencer.handle_snapshot(1, loaded).unwrap();
-                    late.act();
+                    late.driver.install(1, reloaded(follower.driver.replica(), 2));
                     late.shows(follower.shard());
                 }
             }
             leader.shows(follower.shard());
             follower.shows(follower.shard());
-            prop_assert!(leader.sequencer.pending() > 0 || leader.shard() == follower.shard());
+            prop_assert!(leader.driver.sequencer.pending() > 0 || leader.shard() == follower.shard());
         }
     }
 }
@@ -309,11 +234,11 @@ fn maintenance_purges_everything_in_bounded_steps() {
             .flat_map(|name| [create(&name, 1), delete(&name)])
             .map(Some),
     );
-    host.commit_all();
+    host.driver.commit();
     while host.batch([None]) {}
     assert_eq!(host.shard().order_count(), 0);
     assert_eq!(host.shard().promotion_count(), 1);
-    for bytes in &host.proposed {
+    for bytes in &host.driver.proposed {
         assert!(ChangeSet::decode(bytes).unwrap().records().count() <= PURGE_BUDGET);
     }
 }
@@ -325,19 +250,19 @@ fn filters_drop_only_orders_whose_purge_is_committed() {
     host.batch([Some(buy("held-0", "A"))]);
     while host.batch([None]) {}
     for number in 1..100 {
-        host.sequencer.rebuild_filters();
+        host.driver.sequencer.rebuild_filters();
         host.batch([Some(buy(&format!("held-{number}"), "A"))]);
     }
     assert!(host.may_know_order("o-7"), "it may be taken back");
-    host.commit_all();
-    host.sequencer.take_discarded();
-    host.sequencer.rebuild_filters();
+    host.driver.commit();
+    host.driver.sequencer.take_discarded();
+    host.driver.sequencer.rebuild_filters();
     assert!(!host.may_know_order("o-7"));
-    let discarded = host.sequencer.take_discarded();
+    let discarded = host.driver.sequencer.take_discarded();
     assert_eq!(discarded.len(), 1, "another thread frees the old filters");
     host.batch([Some(buy("held-100", "A"))]);
     assert!((0..=100).all(|number| host.may_know_order(&format!("held-{number}"))));
-    assert_eq!(host.known_keys.filters().keys(), 2 * 101 + 1);
+    assert_eq!(host.driver.known_keys.filters().keys(), 2 * 101 + 1);
 }
 
 #[test]
@@ -362,21 +287,21 @@ fn growing_filters_are_rebuilt_with_one_level_and_keep_every_order() {
     let mut host = Host::leader();
     host.batch([Some(create("A", 1_000_000))]);
     let (mut orders, mut levels_max) = (0, 1);
-    while host.known_keys.filters().levels() >= levels_max {
-        levels_max = host.known_keys.filters().levels();
+    while host.driver.known_keys.filters().levels() >= levels_max {
+        levels_max = host.driver.known_keys.filters().levels();
         assert!(orders < 200_000, "{levels_max} levels");
         let grabs = (orders..orders + 100).map(|number| buy(&format!("o-{number}"), "A"));
-        let grabs: Arc<Vec<Command>> = Arc::new(grabs.collect());
-        for chunk in CommandChunk::split(grabs, Some(ShardIndex(0))) {
-            host.sequencer.submit(chunk, ());
-        }
-        host.sequencer.decide().unwrap();
-        host.batch(Vec::new());
-        host.commit_all();
-        host.sequencer.rebuild_filters();
+        host.driver.begin_batch(host.context);
+        host.driver.decide_on(ShardIndex(0), grabs.collect());
+        host.driver.end_batch();
+        host.driver.commit();
+        host.driver.sequencer.rebuild_filters();
         orders += 100;
     }
-    assert_eq!((levels_max, host.known_keys.filters().levels()), (4, 1));
+    assert_eq!(
+        (levels_max, host.driver.known_keys.filters().levels()),
+        (4, 1)
+    );
     assert!((0..orders).all(|number| host.may_know_order(&format!("o-{number}"))));
 }
 
@@ -390,7 +315,7 @@ fn a_statement_is_purged_with_its_promotion_only_if_its_end_has_passed() {
         leader.batch([Some(plan), Some(delete), None]);
         assert_eq!(leader.shard().promotion_count(), 0);
         assert_eq!(stated_version(leader.shard()).is_some(), stays);
-        leader.begin_write_session();
+        leader.driver.begin_write_session();
         assert!(*leader.shard() == Shard::new(1));
     }
 }

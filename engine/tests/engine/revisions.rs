@@ -26,7 +26,7 @@ fn command(change: PromotionChange) -> Command {
 }
 
 fn promotion(leader: &Leader) -> Promotion {
-    let mut shards = leader.sequencer.replica().shards();
+    let mut shards = leader.driver.replica().shards();
     let found = shards.find_map(|shard| shard.promotion(&promotion_id("A")).cloned());
     found.unwrap()
 }

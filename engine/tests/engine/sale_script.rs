@@ -5,113 +5,64 @@
 //! entry must give the state before it.
 
 use std::fmt::Write;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use qiang_engine::change::{ChangeEvent, EventItem, events_in};
-use qiang_engine::command::{CommandChunk, CommandResult};
+use qiang_engine::command::CommandResult;
 use qiang_engine::executor::SingleThread;
-use qiang_engine::key_filter::KnownKeys;
-use qiang_engine::routing::{SHARDS, shard_of};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
+use qiang_engine::routing::SHARDS;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{ChangeSet, Command, Replica, UnixMs, protocol};
 
+use crate::driver::{Driver, Schedule, reloaded, sent_to};
 use crate::script::{self, BEGINNING, ScriptLine};
 use crate::transcripts::Script;
 
 /// A leader whose entries are committed at once.
 pub struct SaleScript {
-    pub sequencer: Sequencer<usize>,
+    pub driver: Driver,
     follower: Replica,
     pub now: UnixMs,
     pub protocol_version: u16,
-    index: u64,
 }
 
 impl SaleScript {
     pub fn new() -> Self {
-        let shards = usize::from(SHARDS);
-        let (replica, known_keys) = (Replica::new(shards, 1), KnownKeys::new(shards, 1));
-        let mut sequencer = Sequencer::new(replica, 0, known_keys, Arc::new(SingleThread));
-        sequencer.handle_blank(1, Some(1)).unwrap();
         SaleScript {
-            sequencer,
-            follower: Replica::new(shards, 2),
+            driver: Driver::leader(Schedule::Together),
+            follower: Replica::new(SHARDS.into(), 2),
             now: BEGINNING,
             protocol_version: protocol::NEWEST,
-            index: 1,
         }
     }
 
     /// Decides and commits one batch. Returns the results and the log entry.
     pub fn batch(&mut self, commands: Vec<Command>) -> (Vec<CommandResult>, Option<Bytes>) {
-        let sequencer = &mut self.sequencer;
-        sequencer.begin_batch(DecisionContext {
+        let context = DecisionContext {
             protocol_version: self.protocol_version,
             ..DecisionContext::at(self.now)
-        });
-        for (position, command) in commands.into_iter().enumerate() {
-            let shard = match &command {
-                Command::CreatePromotion { promotion_id, .. }
-                | Command::ChangePromotion { promotion_id, .. }
-                | Command::CallOff { promotion_id, .. }
-                | Command::StopPromotion { promotion_id, .. }
-                | Command::DeletePromotion { promotion_id }
-                | Command::DiscardPromotion { promotion_id }
-                | Command::EndPromotion { promotion_id } => {
-                    Some(shard_of(promotion_id).shard_index())
-                }
-                _ => None,
-            };
-            // Like the server, record who changed a promotion.
-            let command = match shard {
-                Some(_) => command.audited(Some("ops")),
-                None => command,
-            };
-            let mut chunks = CommandChunk::split(Arc::new([command]), shard);
-            sequencer.submit(chunks.next().unwrap(), position);
-        }
-        sequencer.decide().unwrap();
-        sequencer.expire_orders(0).unwrap();
-        sequencer.run_maintenance(Retention::of(1 << 40)).unwrap();
-        sequencer.serve_waiting_lists().unwrap();
-        sequencer.end_batch(true);
-        let (mut results, mut entry, mut actions) = (Vec::new(), None, Vec::new());
-        sequencer.take_actions(&mut actions);
-        while let Some(action) = actions.pop() {
-            match action {
-                SequencerAction::Reply { to, mut outcomes } => {
-                    results.push((to, outcomes.remove(0)));
-                }
-                SequencerAction::Propose { bytes, .. } => {
-                    self.index += 1;
-                    sequencer
-                        .handle_change_sets(&[(self.index, bytes.clone())])
-                        .unwrap();
-                    sequencer.take_actions(&mut actions);
-                    entry = Some(bytes);
-                }
-                SequencerAction::Publish(_) => {}
+        };
+        // Like the server, record who changed a promotion.
+        let audited = |command: Command| match sent_to(&command) {
+            Some(_) if !matches!(command, Command::GetPromotion { .. }) => {
+                command.audited(Some("ops"))
             }
-        }
-        results.sort_by_key(|(position, _)| *position);
-        (
-            results.into_iter().map(|(_, result)| result).collect(),
-            entry,
-        )
+            _ => command,
+        };
+        let commands: Vec<Command> = commands.into_iter().map(audited).collect();
+        let entry = self
+            .driver
+            .propose(&commands, context, Retention::of(1 << 40));
+        (self.driver.commit(), entry)
     }
 
     fn follow(&mut self, entry: &Bytes) {
         let before = self.follower.clone();
         self.follower
-            .apply_entries(&[(self.index, entry.clone())], &SingleThread)
+            .apply_entries(&[(self.driver.index, entry.clone())], &SingleThread)
             .unwrap();
-        assert!(self.follower.shards().eq(self.sequencer.replica().shards()));
-        let mut saved = Vec::new();
-        self.follower.save(&mut saved, &SingleThread).unwrap();
-        let mut loaded = Replica::load(&mut saved.as_slice(), 3, &SingleThread).unwrap();
-        assert!(loaded.shards().eq(self.follower.shards()));
+        assert!(self.follower.shards().eq(self.driver.replica().shards()));
+        let mut loaded = reloaded(&self.follower, 3);
         let change_set = ChangeSet::decode(entry).unwrap();
         for (shard, record) in change_set.records().collect::<Vec<_>>().into_iter().rev() {
             loaded.shard_mut(shard).revert(record).unwrap();

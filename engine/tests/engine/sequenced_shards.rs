@@ -2,7 +2,6 @@
 //! state as it would with its own log.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use proptest::prelude::*;
 
@@ -15,13 +14,12 @@ use qiang_engine::limits::BATCH_TERMS_BYTES;
 use qiang_engine::promotion::{Promotion, Terms};
 use qiang_engine::replica::Head;
 use qiang_engine::routing::{LogLayout, SHARDS};
-use qiang_engine::sequencer::{Sequencer, SequencerAction};
-use qiang_engine::shard::{ApplyError, DecisionContext, PublishedPromotion, Retention, ViewUpdate};
+use qiang_engine::shard::{ApplyError, DecisionContext, Retention};
 use qiang_engine::{
     Command, FlowRecord, PromotionId, Replica, ShardId, ShardIndex, UnixMs, early_refusal,
 };
 
-use crate::support::SingleStep;
+use crate::driver::{Driver, reloaded};
 use crate::support::{DrivenShard, create, grab, promotion_id};
 
 const SHARED_BY: usize = 4;
@@ -57,75 +55,41 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 
 /// The sequencer, its log, and a separate copy of each shard that applies the committed records.
 struct Shared {
-    sequencer: Sequencer<()>,
+    driver: Driver,
     now: u64,
-    index: u64,
-    write_session: u64,
     orders: u64,
-    proposed: Vec<Bytes>,
     committed: Vec<(u64, Bytes)>,
-    follower: Replica,
     apart: Vec<DrivenShard>,
-    /// What readers see.
-    published: BTreeMap<PromotionId, Arc<PublishedPromotion>>,
     /// For each pending proposal, the resulting version and remaining units of every promotion.
     refusal_bases: Vec<BTreeMap<PromotionId, (u64, u64)>>,
 }
 
 impl Shared {
     fn new() -> Self {
-        let sequencer = Sequencer::new(
-            Replica::new(SHARED_BY, 1),
-            0,
-            KnownKeys::new(SHARED_BY, 1),
-            Arc::new(SingleThread),
-        );
         let mut shared = Shared {
-            sequencer,
+            driver: Driver::with_follower(SHARED_BY),
             now: 1_000,
-            index: 0,
-            write_session: 0,
             orders: 0,
-            proposed: Vec::new(),
             committed: Vec::new(),
-            follower: Replica::new(SHARED_BY, 2),
             apart: (3..).take(SHARED_BY).map(DrivenShard::new).collect(),
-            published: BTreeMap::new(),
             refusal_bases: Vec::new(),
         };
-        shared.begin_write_session();
         let sales = (0..SHARED_BY).map(|shard_index| (shard_index, create(&name(shard_index), 20)));
         shared.batch(sales.collect());
         shared.commit();
         shared
     }
 
-    fn begin_write_session(&mut self) {
-        self.index += 1;
-        self.write_session += 1;
-        let write_session = Some(self.write_session);
-        self.sequencer
-            .handle_blank(self.index, write_session)
-            .unwrap();
-    }
-
     fn batch(&mut self, commands: Vec<(usize, Command)>) {
-        self.sequencer
+        self.driver
             .begin_batch(DecisionContext::at(UnixMs(self.now)));
         for (shard_index, command) in commands {
             let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
-            self.sequencer
-                .handle_command(shard_index, &command, ())
-                .unwrap();
+            self.driver.decide_on(shard_index, vec![command]);
         }
-        self.sequencer.expire_orders(0).unwrap();
-        self.sequencer
-            .run_maintenance(Retention::of(1_000))
-            .unwrap();
-        self.sequencer.end_batch(true);
-        self.take_actions();
-        if self.refusal_bases.len() < self.proposed.len() {
-            let shards = self.sequencer.replica().shards();
+        self.driver.maintain(Retention::of(1_000));
+        if self.driver.end_batch().is_some() {
+            let shards = self.driver.replica().shards();
             let promotions = shards.flat_map(qiang_engine::Shard::promotions);
             let refusal_bases =
                 promotions.map(|promotion| (promotion.id.clone(), refusal_basis(promotion)));
@@ -133,33 +97,10 @@ impl Shared {
         }
     }
 
-    fn take_actions(&mut self) {
-        let mut actions = Vec::new();
-        self.sequencer.take_actions(&mut actions);
-        for action in actions {
-            match action {
-                SequencerAction::Propose { bytes, .. } => self.proposed.push(bytes),
-                SequencerAction::Publish(changes) => {
-                    for change in changes {
-                        self.show(change);
-                    }
-                }
-                SequencerAction::Reply { .. } => {}
-            }
-        }
-    }
-
-    fn show(&mut self, change: ViewUpdate) {
-        change.publish(|published, _| {
-            self.published
-                .insert(published.id().clone(), published.clone());
-        });
-    }
-
     /// A promotion is settled exactly when no pending change set makes it differ from the read
     /// view.
     fn check_settled(&self) {
-        for (id, published) in &self.published {
+        for (id, published) in &self.driver.published {
             let mut before = refusal_basis(&published.promotion());
             let mut changes = self.refusal_bases.iter().filter_map(|refusal_bases| {
                 let after = refusal_bases[id];
@@ -175,46 +116,34 @@ impl Shared {
     }
 
     fn commit(&mut self) {
-        if self.proposed.is_empty() {
+        let Some(bytes) = self.driver.commit_oldest() else {
             return;
-        }
-        let bytes = self.proposed.remove(0);
+        };
         self.refusal_bases.remove(0);
-        self.index += 1;
-        self.sequencer
-            .handle_change_set(self.index, &bytes)
-            .unwrap();
-        let change_set = ChangeSet::decode(&bytes).unwrap();
-        self.follower
-            .apply_change_set(self.index, &change_set)
-            .unwrap();
         for (shard_index, apart) in self.apart.iter_mut().enumerate() {
             let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
             for record in ChangeSet::records_of(shard_index, &bytes).unwrap() {
                 apart.apply(record);
             }
         }
-        self.committed.push((self.index, bytes));
-        self.take_actions();
+        self.committed.push((self.driver.index, bytes));
     }
 
     fn refuse(&mut self) {
-        let Some(bytes) = self.proposed.pop() else {
+        if self.driver.refuse_newest().is_none() {
             return;
-        };
-        let (change_set_id, _) = ChangeSet::peek(&bytes).unwrap();
+        }
         self.refusal_bases.pop();
-        self.sequencer.handle_refused(change_set_id).unwrap();
         self.check_settled();
-        while !self.proposed.is_empty() {
+        while !self.driver.proposed.is_empty() {
             self.commit();
         }
-        self.begin_write_session();
+        self.driver.begin_write_session();
     }
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Batch(grabs) if self.sequencer.ready() => {
+            Event::Batch(grabs) if self.driver.sequencer.ready() => {
                 let commands = grabs.into_iter().map(|(shard_index, buyer, units)| {
                     self.orders += 1;
                     let (order, buyer) = (format!("o-{}", self.orders), format!("b-{buyer}"));
@@ -225,7 +154,7 @@ impl Shared {
                 let commands = commands.collect();
                 self.batch(commands);
             }
-            Event::Stop(shard_index, stopped) if self.sequencer.ready() => {
+            Event::Stop(shard_index, stopped) if self.driver.sequencer.ready() => {
                 let shard_index = usize::from(shard_index);
                 let promotion_id = promotion_id(&name(shard_index));
                 let command = Command::StopPromotion {
@@ -238,17 +167,15 @@ impl Shared {
             Event::Refuse => self.refuse(),
             Event::Wait(ms) => {
                 self.now += ms;
-                if self.sequencer.ready() {
+                if self.driver.sequencer.ready() {
                     self.batch(Vec::new());
                 }
             }
         }
-        if self.sequencer.pending() == 0 {
-            assert!(self.sequencer.replica().shards().eq(self.follower.shards()));
-        }
+        self.driver.check_follower();
         let committed = self.apart.iter().flat_map(|apart| apart.shard.promotions());
         for promotion in committed {
-            assert_eq!(self.published[&promotion.id].promotion(), *promotion);
+            assert_eq!(self.driver.published[&promotion.id].promotion(), *promotion);
         }
         self.check_settled();
     }
@@ -271,19 +198,16 @@ proptest! {
         for event in events {
             shared.happen(event);
         }
-        while !shared.proposed.is_empty() {
+        while !shared.driver.proposed.is_empty() {
             shared.commit();
         }
-        let live = shared.sequencer.replica();
-        prop_assert!(live.shards().eq(shared.follower.shards()));
+        let live = shared.driver.replica();
+        prop_assert!(live.shards().eq(shared.driver.follower().shards()));
         for (live, apart) in live.shards().zip(&shared.apart) {
             prop_assert!(*live == apart.shard);
         }
-        let mut saved = Vec::new();
-        shared.follower.save(&mut saved, &SingleThread).unwrap();
-        let loaded = Replica::load(&mut saved.as_slice(), 9, &SingleThread).unwrap();
-        prop_assert!(loaded.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(loaded.last_change_set, shared.follower.last_change_set);
+        let loaded = reloaded(shared.driver.follower(), 9);
+        prop_assert_eq!(loaded.last_change_set, shared.driver.follower().last_change_set);
     }
 }
 
@@ -328,9 +252,9 @@ proptest! {
         }
         prop_assert!(input.is_empty());
         let next = Replica::load(&mut next.as_slice(), 6, &SingleThread).unwrap();
-        prop_assert!(next.shards().eq(shared.follower.shards()));
-        prop_assert_eq!(next.last_change_set, shared.follower.last_change_set);
-        prop_assert_eq!(next.skipped_entries, shared.follower.skipped_entries);
+        prop_assert!(next.shards().eq(shared.driver.follower().shards()));
+        prop_assert_eq!(next.last_change_set, shared.driver.follower().last_change_set);
+        prop_assert_eq!(&next.skipped_entries, &shared.driver.follower().skipped_entries);
     }
 }
 
@@ -351,11 +275,11 @@ fn every_shard_gets_a_checkpoint_of_its_own() {
     shared.batch(vec![(2, create("many", 100_000))]);
     shared.commit();
     shared.batch(grabs(0));
-    assert_eq!(checkpoints(&shared.proposed[0], 2), 0);
+    assert_eq!(checkpoints(&shared.driver.proposed[0], 2), 0);
     shared.commit();
     shared.batch(grabs(8_000));
-    assert_eq!(checkpoints(&shared.proposed[0], 2), 1);
-    assert_eq!(checkpoints(&shared.proposed[0], 1), 0);
+    assert_eq!(checkpoints(&shared.driver.proposed[0], 2), 1);
+    assert_eq!(checkpoints(&shared.driver.proposed[0], 1), 0);
     shared.commit();
 }
 
@@ -369,7 +293,7 @@ fn an_unsettled_promotion_is_not_refused_early() {
     shared.batch(vec![(0, stop(true))]);
     shared.commit();
     let refuse = |shared: &Shared| {
-        let published = &shared.published[&promotion_id(&name(0))];
+        let published = &shared.driver.published[&promotion_id(&name(0))];
         let grab = grab("o", "b", "203.0.113.9", &[(&*name(0), 1)]);
         let refused = early_refusal::refuse(
             published,
@@ -440,36 +364,31 @@ fn every_shard_has_one_index_in_one_log() {
 
 #[test]
 fn a_batch_is_full_early_where_its_records_hold_terms() {
-    let mut sequencer = Sequencer::new(
-        Replica::new(1, 1),
-        0,
-        KnownKeys::new(1, 1),
-        Arc::new(SingleThread),
-    );
-    sequencer.handle_blank(1, Some(1)).unwrap();
-    sequencer.begin_batch(DecisionContext::at(UnixMs(1_000)));
+    let mut driver = Driver::with_follower(1);
+    driver.begin_batch(DecisionContext::at(UnixMs(1_000)));
     let sku_ids: Vec<String> = (0..1_000).map(|sku| format!("{sku:060}")).collect();
     let terms = Terms {
         sku_ids,
         ..Terms::default()
     };
     let mut created = 0;
-    while !sequencer.batch_full() {
+    while !driver.sequencer.batch_full() {
         created += 1;
         let create = Command::CreatePromotion {
             promotion_id: promotion_id(&format!("P-{created}")),
             quantity: 1,
             terms: Box::new(terms.clone()),
         };
-        sequencer
-            .handle_command(ShardIndex(0), &create, ())
-            .unwrap();
+        driver.decide_on(ShardIndex(0), vec![create]);
     }
     // Each record holds the terms twice.
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
-    sequencer.end_batch(true);
-    sequencer.begin_batch(DecisionContext::at(UnixMs(1_001)));
-    assert!(!sequencer.batch_full(), "the next one begins from nothing");
+    driver.end_batch();
+    driver.begin_batch(DecisionContext::at(UnixMs(1_001)));
+    assert!(
+        !driver.sequencer.batch_full(),
+        "the next one begins from nothing"
+    );
 }
 
 #[test]

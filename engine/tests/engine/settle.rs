@@ -14,12 +14,13 @@ use qiang_engine::command::{
 };
 use qiang_engine::money::Currency;
 use qiang_engine::{Answer, Command, PromotionId, Refusal, Rejection, codec, protocol};
+use qiang_testkit::golden;
 
 use crate::checkout::{commands, expired};
 use crate::fair_sale_records::check_entry;
-use crate::records::golden;
 use crate::sale_script::SaleScript;
 use crate::settle_loop::{Wanted, settlement};
+use crate::support::RECORDS;
 
 impl SaleScript {
     fn of(lines: &str) -> Self {
@@ -325,7 +326,7 @@ fn reasons_are_encoded_as_they_were_written() {
     let result = expired("").result("settle o paid=A:3,B:1 totals=19");
     assert_eq!(reasons_in(result.clone()), "A:payment_too_low B:not_held");
     let messages = (result, UnsoldReason::ALL[..16].to_vec());
-    let stored = golden("unsold_reasons", &codec::encode(&messages));
+    let stored = golden(RECORDS, "unsold_reasons", &codec::encode(&messages));
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));
 }
@@ -352,7 +353,7 @@ fn records_and_messages_are_encoded_as_they_were_written() {
     let mut sale = expired("per_card=2");
     sale.protocol_version = protocol::SETTLE;
     let messages = (sent.clone(), sale.batch(sent).0);
-    let stored = golden("settle_messages", &codec::encode(&messages));
+    let stored = golden(RECORDS, "settle_messages", &codec::encode(&messages));
     assert_eq!(codec::encode(&messages), stored);
     assert_eq!(codec::decode(&stored).ok(), Some(messages));
 }
@@ -429,7 +430,7 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
             }
         };
         assert_eq!(Some(&found), expected.as_ref(), "{step} in {steps:?}");
-        let [own, of_loop] = [&*sale, &*looping].map(|sale| sale.sequencer.replica().shards());
+        let [own, of_loop] = [&*sale, &*looping].map(|sale| sale.driver.replica().shards());
         assert!(own.eq(of_loop), "{step} in {steps:?}");
         let retry = reasons_in(sale.batch(sent.clone()).0.remove(0));
         let reasons = reasons_in(Ok(Answer::Settled(Box::new(found.clone()))));

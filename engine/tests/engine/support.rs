@@ -2,18 +2,19 @@
 //! it (decide, count the attempt, apply, respond). It keeps every applied record, in order.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use bytes::Bytes;
-use qiang_engine::Fatal;
 use qiang_engine::codec::Since;
-use qiang_engine::command::{CallerLimits, CommandChunk, Grab, sum_items};
+use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
-use qiang_engine::sequencer::Sequencer;
+use qiang_engine::routing::shard_of;
 use qiang_engine::shard::{Decision, DecisionContext, Records, ShardSet};
 use qiang_engine::{
     Answer, Command, FlowRecord, OrderId, Pin, PromotionId, Rejection, Shard, ShardIndex, UnixMs,
 };
+use qiang_testkit::GoldenFolder;
+
+/// The golden files of records, change sets, snapshots and messages.
+pub const RECORDS: GoldenFolder = GoldenFolder::Hex("engine/tests/golden/records");
 
 pub fn order_id(text: &str) -> OrderId {
     OrderId::new(text).unwrap()
@@ -21,6 +22,10 @@ pub fn order_id(text: &str) -> OrderId {
 
 pub fn promotion_id(text: &str) -> PromotionId {
     PromotionId::new(text).unwrap()
+}
+
+pub fn shard_index_of(id: &PromotionId) -> ShardIndex {
+    shard_of(id).shard_index()
 }
 
 pub fn pin(text: &str) -> Pin {
@@ -54,25 +59,6 @@ pub fn create(promotion: &str, quantity: u64) -> Command {
         promotion_id: promotion_id(promotion),
         quantity,
         terms: Box::default(),
-    }
-}
-
-/// Gives a sequencer one command, or one committed change set, at a time.
-pub trait SingleStep<R> {
-    fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal>;
-
-    fn handle_change_set(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal>;
-}
-
-impl<R> SingleStep<R> for Sequencer<R> {
-    fn handle_command(&mut self, shard: ShardIndex, command: &Command, to: R) -> Result<(), Fatal> {
-        let mut chunks = CommandChunk::split(Arc::new([command.clone()]), Some(shard));
-        self.submit(chunks.next().unwrap(), to);
-        self.decide()
-    }
-
-    fn handle_change_set(&mut self, index: u64, bytes: &[u8]) -> Result<(), Fatal> {
-        self.handle_change_sets(&[(index, Bytes::copy_from_slice(bytes))])
     }
 }
 

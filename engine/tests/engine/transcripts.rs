@@ -2,10 +2,12 @@
 //! is a command, and the following lines are its output. Running a transcript must reproduce it
 //! byte for byte.
 //!
-//! A test never changes a transcript. `QIANG_GOLDEN=write` does, for a new transcript or an
-//! intended change of behaviour. Review the diff before you commit it.
+//! For a new transcript or an intended change of behaviour, write the commands and run the test
+//! with `QIANG_REGENERATE=1`. Review the diff before you commit it.
 
 use std::path::{Path, PathBuf};
+
+use qiang_testkit::assert_generated;
 
 use crate::sale_script::SaleScript;
 use crate::sequencer_script::SequencerScript;
@@ -30,27 +32,8 @@ fn play_all<S: Script>(kind: &str, new: fn() -> S) {
     assert!(!names.is_empty(), "no transcripts of {kind}");
     for name in names {
         let golden = std::fs::read_to_string(&name).unwrap();
-        let played = play(&golden, &mut new());
-        if std::env::var("QIANG_GOLDEN").is_ok_and(|value| value == "write") {
-            std::fs::write(&name, &played).unwrap();
-            continue;
-        }
-        let differ = golden.lines().zip(played.lines()).position(|(a, b)| a != b);
-        let line = differ.unwrap_or_else(|| golden.lines().count().min(played.lines().count()));
-        assert!(
-            golden == played,
-            "{} differs from line {} on:\n--- golden\n{}\n--- played\n{}",
-            name.display(),
-            line + 1,
-            excerpt(&golden, line),
-            excerpt(&played, line),
-        );
+        assert_generated(&name, &play(&golden, &mut new()));
     }
-}
-
-fn excerpt(text: &str, line: usize) -> String {
-    let lines = text.lines().skip(line.saturating_sub(2)).take(6);
-    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Runs the commands of `golden` and returns the new transcript. Comments and blank lines are kept.

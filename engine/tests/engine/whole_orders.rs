@@ -20,7 +20,7 @@ fn accept(sale: &mut SaleScript, line: &str) -> Option<Order> {
         starts.iter().any(|start| result.starts_with(start)) || result.contains(" offered = ")
     };
     assert!(results.iter().all(is_accepted), "{line}: {results:?}");
-    let shards = ShardSet::new(sale.sequencer.replica().shards());
+    let shards = ShardSet::new(sale.driver.replica().shards());
     let mut orders = shards.all_orders();
     orders.find(|order| order.order_id.as_str() == "o")
 }
@@ -161,7 +161,7 @@ fn units_of_a_pool_keep_their_prices_when_the_order_takes_a_member() {
     for (line, expected) in steps {
         accept(&mut sale, line);
         let id = "X".parse().unwrap();
-        let shard = sale.sequencer.replica().shard(shard_of(&id).shard_index());
+        let shard = sale.driver.replica().shard(shard_of(&id).shard_index());
         let total = shard.promotion(&id).unwrap().revenue.totals()[0];
         assert_eq!((total.paid.0, total.refunded.0), expected, "{line}");
     }

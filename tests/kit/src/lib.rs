@@ -1,9 +1,11 @@
 //! Helpers for the tests of every crate. This crate depends on no other crate of the workspace.
 
+mod golden;
 mod panics;
 mod skip;
 mod terminal;
 
+pub use golden::{GoldenFolder, assert_generated, golden};
 pub use panics::{assert_no_panic, assert_no_panic_in_logs};
 pub use skip::{skip, skip_missing};
 pub use terminal::render;

@@ -9,13 +9,13 @@ use qiang_engine::shard::{Decision, DecisionContext, ShardSet};
 use qiang_engine::{Answer, Command, PromotionId};
 
 use super::coverage::Coverage;
-use super::leader::Leader;
 use super::steps::KEY_NAMES;
+use crate::driver::Driver;
 use crate::support::grab;
 
 /// Compares the availability in the read view with the decisions on the grabs of a new buyer.
 pub fn check(
-    [leader, restarted]: [&Leader; 2],
+    [leader, restarted]: [&Driver; 2],
     id: &PromotionId,
     context: &DecisionContext,
     seen: &mut Coverage,

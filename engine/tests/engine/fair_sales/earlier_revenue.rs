@@ -14,14 +14,14 @@ use qiang_engine::routing::{SHARDS, shard_of};
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::{ChangeSet, Command, FlowRecord, Refusal, Replica, Shard, UnixMs};
 
-use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
+use crate::driver::{Driver, Schedule};
 use crate::support::{self, order_id, promotion_id};
 
 const PAYMENT_TIMEOUT_MS: u64 = 1_000;
 
 struct Cluster {
-    leader: Leader,
+    leader: Driver,
     follower: Replica,
     context: DecisionContext,
     retention: Retention,
@@ -31,7 +31,7 @@ impl Cluster {
     /// A cluster that has run these commands with the protocol before the bookings.
     fn before_upgrade(commands: &[Command]) -> Self {
         let mut cluster = Cluster {
-            leader: Leader::new(Replica::new(SHARDS.into(), 1), 0, Schedule::Parallel(1)),
+            leader: Driver::leader(Schedule::Parallel(1)),
             follower: Replica::new(SHARDS.into(), 2),
             context: DecisionContext {
                 protocol_version: FAIR_SALES,
@@ -50,11 +50,11 @@ impl Cluster {
 
     /// Decides a batch and makes the log refuse it. Then decides the batch again and commits it.
     fn batch(&mut self, commands: &[Command]) -> Vec<CommandResult> {
-        if let Some(refused) = self.leader.propose(commands, self.context, self.retention) {
-            self.leader.refuse(&refused);
+        self.leader.propose(commands, self.context, self.retention);
+        if self.leader.refuse_newest().is_some() {
+            self.leader.begin_write_session();
             assert!(self.leader.replica().shards().eq(self.follower.shards()));
         }
-        self.leader.commit(None);
         let entry = self.leader.propose(commands, self.context, self.retention);
         if let Some(entry) = &entry {
             for (_, record) in ChangeSet::decode(entry).unwrap().records() {
@@ -69,7 +69,7 @@ impl Cluster {
         self.follower.save(&mut saved, &SingleThread).unwrap();
         self.follower = Replica::load(&mut saved.as_slice(), 3, &SingleThread).unwrap();
         assert!(self.leader.replica().shards().eq(self.follower.shards()));
-        self.leader.commit(entry.as_ref())
+        self.leader.commit()
     }
 
     fn wait(&mut self, ms: u64) {
@@ -274,8 +274,8 @@ fn a_large_shard_is_counted_in_steps_while_its_orders_change() {
     // These orders are counted already. No entry is refused now, because the count would restart.
     let changes = [cancel("1"), take("2", "A", 1), confirm("3")];
     let leader = &mut cluster.leader;
-    let entry = leader.propose(&changes, cluster.context, cluster.retention);
-    leader.commit(entry.as_ref());
+    leader.propose(&changes, cluster.context, cluster.retention);
+    leader.commit();
     assert_eq!(cluster.revenue("A"), (vec![(1_100, 400)], false));
 }
 
@@ -308,7 +308,7 @@ fn without_price(changes: &[Command]) -> Cluster {
     let purge = FlowRecord::Forgotten { orders, tries, at };
     shard.apply(&purge).unwrap();
     shard.revert(&purge).unwrap();
-    cluster.leader = Leader::new(cluster.follower.clone(), 100, Schedule::Serial);
+    cluster.leader = Driver::leader_from(100, cluster.follower.clone(), Schedule::Serial);
     cluster.switch(&[]);
     cluster
 }

@@ -4,28 +4,27 @@
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CommandResult, ExtraTermsChange, GrabOptions, PromotionChange};
 use qiang_engine::promotion::Terms;
-use qiang_engine::routing::SHARDS;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::waiting_list::WaitingList;
-use qiang_engine::{Command, Refusal, Replica, UnixMs};
+use qiang_engine::{Command, Refusal, UnixMs};
 
-use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
+use crate::driver::{Driver, Schedule};
 use crate::support::{create, grab, promotion_id};
 
 const WAITING: u32 = 5_000;
 const LIST: WaitingList = WaitingList::of(WAITING);
 const DAY_MS: u64 = 86_400_000;
 
-fn batch_at(leader: &mut Leader, now: u64, commands: &[Command]) -> Vec<CommandResult> {
+fn batch_at(leader: &mut Driver, now: u64, commands: &[Command]) -> Vec<CommandResult> {
     let context = DecisionContext::at(UnixMs(now));
-    let entry = leader.propose(commands, context, Retention::of(NO_PURGE_MS));
-    leader.commit(entry.as_ref())
+    leader.propose(commands, context, Retention::of(NO_PURGE_MS));
+    leader.commit()
 }
 
 /// A leader with a full list on the promotion D, which is a member of the pool A.
-fn with_full_list() -> Leader {
-    let mut leader = Leader::new(Replica::new(SHARDS.into(), 1), 0, Schedule::Parallel(1));
+fn with_full_list() -> Driver {
+    let mut leader = Driver::leader(Schedule::Parallel(1));
     let member = Command::CreatePromotion {
         promotion_id: promotion_id("D"),
         quantity: 0,
@@ -54,7 +53,7 @@ fn with_full_list() -> Leader {
     leader
 }
 
-fn waiting(leader: &Leader) -> Option<u32> {
+fn waiting(leader: &Driver) -> Option<u32> {
     leader.published[&promotion_id("D")].waiting()
 }
 
@@ -104,7 +103,11 @@ fn a_sale_that_a_wrong_clock_ended_is_reopened_after_all_its_orders_were_returne
     batch_at(&mut leader, BEGINS_AT + DAY_MS, &[]);
     assert!((1..WAITING).contains(&waiting(&leader).unwrap()));
     for _ in 0..20 {
-        leader.undo_early_ends(DecisionContext::at(UnixMs(BEGINS_AT)));
+        leader.begin_batch(DecisionContext::at(UnixMs(BEGINS_AT)));
+        leader.sequencer.undo_early_ends(UnixMs(BEGINS_AT)).unwrap();
+        leader.sequencer.serve_waiting_lists().unwrap();
+        leader.end_batch();
+        leader.commit();
     }
     assert_eq!(leader.published[&promotion_id("D")].closed(), None);
     assert_eq!(waiting(&leader), Some(0));

@@ -4,19 +4,18 @@ use qiang_engine::change::{ChangeEvent, OrderEventKind, events_in};
 use qiang_engine::codec::Since;
 use qiang_engine::command::{Code, CommandResult, GrabOptions, PromotionChange};
 use qiang_engine::promotion::Terms;
-use qiang_engine::routing::SHARDS;
 use qiang_engine::shard::{DecisionContext, Retention};
 use qiang_engine::waiting_list::WaitingList;
-use qiang_engine::{Command, OrderId, Refusal, Replica, UnixMs};
+use qiang_engine::{Command, OrderId, Refusal, UnixMs};
 
-use super::leader::{Leader, Schedule};
 use super::{BEGINS_AT, NO_PURGE_MS};
+use crate::driver::{Driver, Schedule};
 use crate::support::{create, grab, promotion_id};
 
 const WAITING: u32 = 2_000;
 
 /// Commits one batch. Returns its results, and the orders that it granted.
-fn batch(leader: &mut Leader, commands: &[Command]) -> (Vec<CommandResult>, Vec<OrderId>) {
+fn batch(leader: &mut Driver, commands: &[Command]) -> (Vec<CommandResult>, Vec<OrderId>) {
     let context = DecisionContext::at(UnixMs(BEGINS_AT));
     let entry = leader.propose(commands, context, Retention::of(NO_PURGE_MS));
     let events = entry.iter().flat_map(|entry| events_in(entry).unwrap());
@@ -27,12 +26,12 @@ fn batch(leader: &mut Leader, commands: &[Command]) -> (Vec<CommandResult>, Vec<
         _ => None,
     });
     let granted = granted.collect();
-    (leader.commit(entry.as_ref()), granted)
+    (leader.commit(), granted)
 }
 
 #[test]
 fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
-    let mut leader = Leader::new(Replica::new(SHARDS.into(), 1), 0, Schedule::Parallel(1));
+    let mut leader = Driver::leader(Schedule::Parallel(1));
     let member = |name| Command::CreatePromotion {
         promotion_id: promotion_id(name),
         quantity: WAITING.into(),

@@ -16,7 +16,6 @@ mod earlier_revenue;
 mod entries;
 mod large_dismissal;
 mod large_release;
-mod leader;
 mod responses;
 mod steps;
 
@@ -30,8 +29,8 @@ use qiang_engine::{Answer, ChangeSet, Command, Refusal, Replica, Shard, UnixMs, 
 
 use self::commands::Clients;
 use self::coverage::Coverage;
-use self::leader::{Leader, Schedule};
 use self::steps::{Batch, Ending, Step};
+use crate::driver::{Driver, Schedule, sent_to};
 use crate::model::{Model, Outcome};
 
 /// When a scenario starts, in milliseconds of Unix time.
@@ -42,8 +41,8 @@ const RETENTION_MS: u64 = 200;
 const NO_PURGE_MS: u64 = 3_600_000;
 
 struct Scenario<'c> {
-    parallel: Leader,
-    serial: Leader,
+    parallel: Driver,
+    serial: Driver,
     follower: Vec<Shard>,
     model: Model,
     clients: Clients,
@@ -52,11 +51,10 @@ struct Scenario<'c> {
 }
 
 fn run(batches: &[Batch], seed: u64, coverage: &mut Coverage) {
-    let empty = |hash_seed| Replica::new(SHARDS.into(), hash_seed);
     let mut scenario = Scenario {
-        parallel: Leader::new(empty(1), 0, Schedule::Parallel(seed)),
-        serial: Leader::new(empty(1), 0, Schedule::Serial),
-        follower: empty(2).into_shards().collect(),
+        parallel: Driver::leader(Schedule::Parallel(seed)),
+        serial: Driver::leader(Schedule::Serial),
+        follower: Replica::new(SHARDS.into(), 2).into_shards().collect(),
         model: Model::default(),
         clients: Clients::default(),
         context: DecisionContext::at(UnixMs(BEGINS_AT)),
@@ -114,15 +112,17 @@ impl Scenario<'_> {
             .as_ref()
             .map(|entry| ChangeSet::decode(entry).unwrap());
         assert!(entry == serial, "parallel and serial differ: {decoded:?}");
-        if let Some(entry) = entry.as_ref().filter(|_| is_refused) {
-            self.parallel.refuse(entry);
-            self.serial.refuse(entry);
+        if entry.is_some() && is_refused {
+            for leader in [&mut self.parallel, &mut self.serial] {
+                leader.refuse_newest();
+                leader.begin_write_session();
+            }
             let reverted = self.parallel.replica().shards();
             assert!(reverted.eq(&self.follower), "the reverted state");
             return self.model.revert_to(committed);
         }
-        self.serial.commit(entry.as_ref());
-        let results = self.parallel.commit(entry.as_ref());
+        self.serial.commit();
+        let results = self.parallel.commit();
         assert_eq!(results.len(), commands.len());
         for ((result, expected), command) in results.into_iter().zip(expected).zip(&commands) {
             let Some(expected) = expected else {
@@ -238,7 +238,7 @@ impl Scenario<'_> {
         }
         let all = ShardSet::new(leader.replica().shards());
         for read in reads {
-            let shard = leader::sent_to(&read).unwrap_or_default();
+            let shard = sent_to(&read).unwrap_or_default();
             let found = all
                 .decide(shard, &read, context)
                 .map(|decision| match decision {

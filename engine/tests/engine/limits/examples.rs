@@ -5,7 +5,6 @@ use qiang_engine::command::{Basis, Code, Exchange, Grab, OrderChange};
 use qiang_engine::limits::ORDERS_INDEXED_MAX;
 use qiang_engine::order::ReturnReason;
 use qiang_engine::promotion::{Limits, Terms};
-use qiang_engine::sequencer::SequencerAction;
 use qiang_engine::shard::Shard;
 use qiang_engine::waiting_list::WaitingList;
 use qiang_engine::{Answer, Command, Refusal, Replica};
@@ -156,7 +155,7 @@ fn the_units_of_waiting_orders_may_exceed_32_bits() {
         let cancel = sale::cancel(order, ReturnReason::User);
         sale.execute(&cancel).unwrap();
     }
-    let mut shards = sale.follower.shards();
+    let mut shards = sale.driver.follower().shards();
     assert!(shards.all(|shard| shard.pin_units().count() == 0));
 }
 
@@ -230,29 +229,25 @@ fn the_table_of_a_limit_is_freed_when_its_removal_is_committed() {
         let grab = grab(order, "alice", "2001:db8::1", &[(promotion, 1)]);
         assert_eq!(sale.grab(grab), None);
     }
-    let freed = |sale: &mut Sale| sale.sequencer.take_discarded().len();
+    let freed = |sale: &mut Sale| sale.driver.sequencer.take_discarded().len();
     freed(&mut sale);
-    let proposals = [only_prefix, Limits::default()].map(|limits| {
-        match sale.propose(Some(&sale::set_limits("A", limits))).pop() {
-            Some(SequencerAction::Propose { bytes, .. }) => bytes,
-            other => panic!("{other:?}"),
-        }
-    });
-    assert_eq!(freed(&mut sale), 0);
-    // A later batch is always pending, as it is under load.
+    for limits in [only_prefix, Limits::default()] {
+        sale.propose(Some(&sale::set_limits("A", limits)));
+    }
+    assert_eq!(sale.driver.proposed.len(), 2);
     sale.propose(Some(&sale::confirm("o-1")));
-    for bytes in proposals {
-        sale.commit(&bytes);
+    for _ in 0..2 {
+        sale.driver.commit_oldest();
         assert_eq!(freed(&mut sale), 1);
     }
 
     // A revert restores removed limits, and removes added ones.
     sale.propose(Some(&sale::set_limits("C", Limits::default())));
     sale.propose(Some(&sale::set_limits("A", both)));
-    sale.begin_write_session();
+    sale.driver.begin_write_session();
     sale.propose(Some(&sale::confirm("o-2")));
-    sale.begin_write_session();
+    sale.driver.begin_write_session();
     assert_eq!(freed(&mut sale), 2);
     let bytes = |replica: &Replica| replica.shards().map(Shard::heap_bytes).sum::<usize>();
-    assert_eq!(bytes(sale.sequencer.replica()), bytes(&sale.follower));
+    assert_eq!(bytes(sale.driver.replica()), bytes(sale.driver.follower()));
 }

@@ -16,7 +16,7 @@ use qiang_engine::waiting_list::WaitingList;
 use qiang_engine::{Answer, Command, UnixMs};
 
 use super::sale::{self, Sale, card, per_card, with_options};
-use crate::support::{grab, order_id, pin, promotion_id};
+use crate::support::{grab, order_id, pin, promotion_id, shard_index_of};
 
 /// `A` and `B` share a shard. `B` has a waiting list, and `C` takes its units from the pool `D`
 /// too.
@@ -159,8 +159,7 @@ impl Run {
             }
             self.sale.propose(None);
         }
-        self.sale.begin_write_session();
-        self.sale.sequencer.take_actions(&mut Vec::new());
+        self.sale.driver.begin_write_session();
     }
 
     fn step(&mut self) {
@@ -245,7 +244,7 @@ impl Run {
     /// Notes which orders were served, paid, returned or purged.
     fn note_states(&mut self) {
         self.orders.retain(|id, known| {
-            let mut shards = self.sale.follower.shards();
+            let mut shards = self.sale.driver.follower().shards();
             let Some(order) = shards.find_map(|shard| shard.order(&order_id(id))) else {
                 self.reached.insert("purged".to_owned());
                 return false;
@@ -337,9 +336,9 @@ impl Run {
         );
         let (expected, command) = (self.expected(&grab), Command::Grab(grab.clone()));
         let has_period = self.limits[name].period_ms.is_some();
-        for replica in [self.sale.sequencer.replica(), &self.sale.follower] {
+        for replica in [self.sale.driver.replica(), self.sale.driver.follower()] {
             let shards = ShardSet::new(replica.shards());
-            let decided = shards.decide(sale::shard_index_of(&id), &command, &context);
+            let decided = shards.decide(shard_index_of(&id), &command, &context);
             let rejection = decided.err().filter(|rejection| {
                 rejection.promotion_id.as_ref() == Some(&id)
                     && !matches!(rejection.code, Code::SoldOut { .. } | Code::WaitingListFull)
@@ -381,8 +380,8 @@ fn every_limit_agrees_with_a_recount_after_reverts_snapshots_and_replay() {
                 run.probe(name);
             }
         }
-        let leader = run.sale.sequencer.replica();
-        assert!(leader.shards().eq(run.sale.follower.shards()));
+        let leader = run.sale.driver.replica();
+        assert!(leader.shards().eq(run.sale.driver.follower().shards()));
         reached.append(&mut run.reached);
     }
     // Four codes and a success, each with and without a period, and three cases of orders.

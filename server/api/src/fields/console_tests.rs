@@ -1,12 +1,8 @@
 //! Generates the console's copy of the table, and fails if the committed file is outdated.
 
-use std::{env, fs};
-
 use serde_json::{Map, Value, json};
 
 use super::{Field, Form};
-
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../console/texts/fields.js");
 
 const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-api fields";
 
@@ -56,9 +52,5 @@ fn script() -> String {
 
 #[test]
 fn the_console_has_the_current_table() {
-    if env::var_os("QIANG_REGENERATE").is_some() {
-        fs::write(PATH, script()).unwrap();
-    }
-    let committed = fs::read_to_string(PATH).unwrap();
-    assert!(committed == script(), "{PATH} is outdated: run `{COMMAND}`");
+    qiang_testkit::assert_generated("server/console/texts/fields.js", &script());
 }

@@ -2,11 +2,11 @@
 //! corruption.
 
 use std::fs;
-use std::path::Path;
 
 use qiang_engine::change_set_scan::ScannedRecord;
 use qiang_engine::command::Code;
 use qiang_engine::{PromotionId, Rejection, UnixMs};
+use qiang_testkit::{GoldenFolder, golden};
 
 use super::file::{StoreFile, block};
 use super::kind::RefusalReason;
@@ -188,11 +188,7 @@ fn a_reused_id_starts_a_new_timeline() {
     assert_eq!((rebuilt.remaining, rebuilt.sold_out_at), (vec![4], None));
 }
 
-fn golden(name: &str, bytes: &[u8]) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data");
-    let golden = fs::read(folder.join(name)).unwrap_or_default();
-    assert!(golden == bytes, "{name} has become {bytes:?}");
-}
+const STORED: GoldenFolder = GoldenFolder::Binary("tests/data");
 
 #[test]
 fn the_peer_message_format_is_stable() {
@@ -205,9 +201,11 @@ fn the_peer_message_format_is_stable() {
         &[(id("A"), 0)],
         &Memberships::new(),
     );
-    golden("timeline_part_1", &codec::encode(&(timeline_query, part)));
+    let message = codec::encode(&(timeline_query, part));
+    assert_eq!(golden(STORED, "timeline_part_1", &message), message);
     let newer_reasons = (RefusalReason::MemoryFull, RefusalReason::DiskFull);
-    golden("timeline_reasons_16", &codec::encode(&newer_reasons));
+    let reasons = codec::encode(&newer_reasons);
+    assert_eq!(golden(STORED, "timeline_reasons_16", &reasons), reasons);
 }
 
 #[test]
@@ -229,5 +227,5 @@ fn the_file_format_is_stable_and_corruption_is_detected() {
             assert_eq!(file.load().ok().map(|store| store.promotions), expected);
         }
     }
-    golden("timeline_1", &whole);
+    assert_eq!(golden(STORED, "timeline_1", &whole), whole);
 }

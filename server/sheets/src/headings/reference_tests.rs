@@ -1,7 +1,7 @@
 //! Generates the manual's list of headings, and fails if the committed page is outdated.
 
 use std::collections::HashSet;
-use std::{env, fs};
+use std::fs;
 
 use qiang_api::fields::{Field, Form};
 
@@ -93,14 +93,8 @@ fn headings() -> String {
 fn the_manual_has_the_current_headings() {
     let marker = format!("<!-- The rest of this page is generated with `{COMMAND}`. -->\n");
     let committed = fs::read_to_string(PATH).unwrap();
-    let (by_hand, generated) = committed.split_once(&marker).expect("the marker");
-    if env::var_os("QIANG_REGENERATE").is_some() {
-        return fs::write(PATH, [by_hand, &marker, &headings()].concat()).unwrap();
-    }
-    assert!(
-        generated == headings(),
-        "{PATH} is outdated: run `{COMMAND}`"
-    );
+    let (by_hand, _) = committed.split_once(&marker).expect("the marker");
+    qiang_testkit::assert_generated(PATH, &[by_hand, &marker, &headings()].concat());
 }
 
 #[test]
