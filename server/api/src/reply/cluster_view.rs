@@ -336,9 +336,14 @@ impl ClusterView {
                 "node {id} is {state}, and leads only once it is back"
             ));
         }
-        let stalled =
-            || format!("node {id} has a stalled disk, and leads only once that is healthy");
-        node.disk_stalled?.then(stalled)
+        if node.disk_stalled? {
+            return Some(format!(
+                "node {id} has a stalled disk, and leads only once that is healthy"
+            ));
+        }
+        let leads = self.shards.iter().any(|group| group.leader == Some(id));
+        let slow = || format!("node {id} has a slow disk, and leads only once that is fast");
+        (node.disk_slow? && !leads).then(slow)
     }
 
     pub fn groups_count(&self) -> usize {
