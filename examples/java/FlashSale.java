@@ -41,7 +41,10 @@ public final class FlashSale {
 
         void recordExtension(String orderId);
 
-        /** Allocates the real stock of the sale lines. Returns the promotions whose units the warehouse lacks. */
+        /**
+         * Allocates the real stock of the sale lines, in place of the order's earlier allocation. The shop releases it
+         * when the payment page ends unpaid. Returns the promotions whose units the warehouse lacks.
+         */
         Set<String> allocateStock(String orderId, List<Line> saleLines);
 
         /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
