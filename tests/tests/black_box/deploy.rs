@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use qiang_tests::{Node, free_port, run, skip_missing, url_encode, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 const WITHIN: Duration = Duration::from_mins(1);
@@ -117,6 +117,65 @@ fn promtool_accepts_the_rules_and_their_test_cases_pass() {
         let mut promtool = Command::new("promtool");
         promtool.current_dir(path("deploy/prometheus"));
         run(promtool.args(arguments.split(' '))).ok();
+    }
+}
+
+/// Asserts that a panel shows `expected` after these series, which have a sample every 5 s.
+#[track_caller]
+fn assert_panel(title: &str, series: &[(&str, &str)], labels: &str, expected: u8) {
+    let dashboard = serde_json::from_str(&read("deploy/grafana/dashboard.json")).expect("JSON");
+    let mut queries = queries(&dashboard).into_iter();
+    let (_, query) = queries.find(|(it, _)| *it == title).expect(title);
+    let series = series.iter();
+    let series = series.map(|(name, values)| json!({"series": name, "values": values}));
+    let samples = json!([{"labels": labels, "value": expected}]);
+    let test = json!({
+        "interval": "5s",
+        "input_series": series.collect::<Vec<_>>(),
+        "promql_expr_test": [{"expr": query, "eval_time": "30s", "exp_samples": samples}],
+    });
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let tests = json!({"evaluation_interval": "5s", "tests": [test]});
+    fs::write(&file, tests.to_string()).expect("a scratch file");
+    let mut promtool = Command::new("promtool");
+    run(promtool.args(["test", "rules"]).arg(file.path())).ok();
+}
+
+#[test]
+fn the_dashboard_does_not_say_selling_while_the_leader_refuses_every_grab() {
+    if !is_installed("promtool") {
+        return;
+    }
+    for (is_full, is_selling) in [("0x6", 1), ("1x6", 0)] {
+        let series = [
+            (r#"qiang_shard_deciding{job="qiang",shard="0"}"#, "1x6"),
+            (r#"qiang_shard_has_quorum{job="qiang",shard="0"}"#, "1x6"),
+            (
+                r#"qiang_not_selling{job="qiang",cause="memory_full"}"#,
+                is_full,
+            ),
+        ];
+        assert_panel("Selling", &series, "{}", is_selling);
+    }
+}
+
+#[test]
+fn the_dashboard_keeps_the_refusals_of_a_node_that_dies_restarts_or_misses_a_scrape() {
+    if !is_installed("promtool") {
+        return;
+    }
+    let name = r#"qiang_promotion_refusals_total{job="qiang",reason="sold_out"}"#;
+    for (values, total) in [
+        ("7 9 stale", 9),
+        ("7 9 stale _ 2 3", 12),
+        ("7 9 stale 10", 10),
+    ] {
+        assert_panel(
+            "Refused so far",
+            &[(name, values)],
+            r#"{reason="sold_out"}"#,
+            total,
+        );
     }
 }
 
