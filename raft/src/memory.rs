@@ -205,7 +205,7 @@ impl MemoryBudget {
         match (was_full, is_full) {
             (false, true) => tracing::error!(
                 ?nodes,
-                "memory is full, so new grabs are refused: give these nodes more memory, or lower order_retention_ms"
+                "memory is full, so new grabs are refused: `qiang status` says what helps"
             ),
             (true, false) => tracing::info!("memory is no longer full, so new grabs are accepted"),
             _ => {}

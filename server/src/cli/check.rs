@@ -7,6 +7,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 
 use super::Session;
+use super::raft::with_server;
 
 #[derive(Debug, Args)]
 #[command(
@@ -47,10 +48,8 @@ pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result
             };
             let remedy = check.remedy.as_ref().map(|remedy| format!(". {remedy}"));
             let text = format!("{}{}", check.detail, remedy.unwrap_or_default());
-            out.text(&printable(&format!(
-                "{status:<8} {:<13} {text}",
-                check.name
-            )))?;
+            let line = format!("{status:<8} {:<13} {text}", check.name);
+            out.text(&printable(&with_server(&line, client.server())))?;
         }
     }
     let failed = checks.iter().filter(|it| it.status == CheckStatus::Failed);

@@ -119,7 +119,7 @@ pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
 }
 
 /// Fails if the responding node has lost to another generation, or if a loser is still running.
-pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
+pub(super) fn check_split_brain(view: &ClusterView, server: &str) -> Result<(), Failure> {
     let Some(other) = &view.second_life else {
         return Ok(());
     };
@@ -135,5 +135,12 @@ pub(super) fn check_split_brain(view: &ClusterView) -> Result<(), Failure> {
         // An older binary reports the other side, but decides nothing.
         (None, _) => format!("node {node} at {address} has the same units. Stop one side"),
     };
-    Err(Failure::Check(format!("split brain: {advice}")))
+    let message = format!("split brain: {advice}");
+    Err(Failure::Check(with_server(&message, server)))
+}
+
+/// Makes the advice to take over safe to paste. The command needs one node, and `QIANG_SERVER`
+/// usually names all. A node cannot add the flag, because it does not know how clients reach it.
+pub(in crate::cli) fn with_server(text: &str, server: &str) -> String {
+    text.replace("take-over`", &format!("take-over --server {server}`"))
 }

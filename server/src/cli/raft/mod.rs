@@ -26,6 +26,7 @@ use clap::{Args, Subcommand};
 use qiang_api::reply::cluster_view::RevisionJson;
 use serde_json::json;
 
+pub(super) use self::generations::with_server;
 pub(super) use self::snapshot::{
     SaveArgs, SnapshotCommand, describe_backup, header_json, unusable,
 };

@@ -1,6 +1,6 @@
 //! What `qiang status` says about sick nodes, and about sales that have stopped.
 
-use qiang_api::reply::cluster_view::{ClusterView, NodeView, NotSellingView};
+use qiang_api::reply::cluster_view::{ClusterView, NodeView};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 use qiang_raft::{Cause, divergence_in};
@@ -15,7 +15,7 @@ pub(super) fn lines(view: &ClusterView) -> Vec<String> {
         format!("node {from}: node {to} does not respond to it: repair the network between them")
     });
     // The other causes are in the error, or have their own lines.
-    let stop = stop_for(view, &[Cause::NoLeader]).map(message);
+    let stop = stop_for(view, &[Cause::NoLeader]);
     nodes.chain(links).chain(stop).collect()
 }
 
@@ -37,26 +37,13 @@ fn stopped_shards(view: &ClusterView, node: &NodeView) -> Option<String> {
     (!is_explained).then(|| format!("its shards have stopped ({}): restart it", printable(why)))
 }
 
-/// Fails if hanging disks have stopped sales. They can cost the quorum too, and the advice for a
-/// lost quorum would then mislead.
-pub(super) fn check_disks(view: &ClusterView) -> Result<(), Failure> {
-    fail_for(view, &[Cause::DiskStalled])
+/// Fails if sales have stopped for one of these causes.
+pub(super) fn fail_for(view: &ClusterView, causes: &[Cause]) -> Result<(), Failure> {
+    stop_for(view, causes).map_or(Ok(()), |message| Err(Failure::Check(message)))
 }
 
-/// Fails if a leader with a quorum acknowledges nothing.
-pub(super) fn check_selling(view: &ClusterView) -> Result<(), Failure> {
-    fail_for(view, &[Cause::OtherDc, Cause::NoCommit])
-}
-
-fn fail_for(view: &ClusterView, causes: &[Cause]) -> Result<(), Failure> {
-    stop_for(view, causes).map_or(Ok(()), |stop| Err(Failure::Check(message(stop))))
-}
-
-fn stop_for<'a>(view: &'a ClusterView, causes: &[Cause]) -> Option<&'a NotSellingView> {
-    let stop = view.not_selling.as_ref();
-    stop.filter(|stop| causes.iter().any(|cause| cause.as_str() == stop.cause))
-}
-
-fn message(stop: &NotSellingView) -> String {
-    format!("sales have stopped: {}", printable(&stop.detail))
+fn stop_for(view: &ClusterView, causes: &[Cause]) -> Option<String> {
+    let stop = view.not_selling.as_ref()?;
+    let is_listed = causes.iter().any(|cause| cause.as_str() == stop.cause);
+    is_listed.then(|| format!("sales have stopped: {}", printable(&stop.detail)))
 }

@@ -7,9 +7,9 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_programs::client::cluster_view::{check_not_diverged, outsider_warning};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
-use qiang_raft::WITNESS_DC;
+use qiang_raft::{Cause, WITNESS_DC};
 
-use super::generations::{check_split_brain, notices};
+use super::generations::{check_split_brain, notices, with_server};
 use super::{primary, redundancy, sales, upgrade};
 use crate::cli::Session;
 use crate::cli::cells::local_time;
@@ -58,7 +58,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         let lines = lines.chain(degraded_notice(&view));
         let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
         for line in lines.chain(upgrade::rollback_notice(&view)) {
-            print_stderr(&line);
+            print_stderr(with_server(&line, client.server()));
         }
         if args.stale {
             print_stderr(format_args!(
@@ -72,12 +72,13 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     }
     // Check for split brain first. Nodes that fenced themselves after a split brain have no quorum
     // either, and the quorum error would hide the real cause.
-    check_split_brain(&view)?;
+    check_split_brain(&view, client.server())?;
     check_not_diverged(&view)?;
-    sales::check_disks(&view)?;
+    // Hanging disks can cost the quorum too, and the advice for a lost quorum would then mislead.
+    sales::fail_for(&view, &[Cause::DiskStalled])?;
     check_quorum(&view)?;
     primary::check_not_waiting(&view)?;
-    sales::check_selling(&view)
+    sales::fail_for(&view, &[Cause::OtherDc, Cause::NoCommit])
 }
 
 /// Formats the table of nodes.
@@ -137,47 +138,39 @@ fn size(bytes: u64) -> String {
 /// One line for each node that is faulted or fenced, has a full memory or disk, or has too much
 /// clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
-    let reasons = view.nodes.iter().filter_map(|node| {
-        let why = node.fenced.as_ref().or(node.fault.as_ref())?;
-        Some(format!("node {}: {}", node.id, printable(why)))
-    });
-    let memories = view
-        .nodes
-        .iter()
-        .filter(|node| node.memory_full == Some(true));
-    let memories = memories.map(|node| {
-        format!(
-            "node {}: its memory is full, so new grabs are refused: give it more memory, or lower order_retention_ms",
-            node.id
-        )
-    });
-    let clocks = view.nodes.iter().filter_map(|node| {
-        let is_off = |ms: &i64| ms.unsigned_abs() > CLOCK_TOLERANCE_MS;
-        let ms = node.clock_offset_ms.filter(is_off)?;
-        Some(format!(
-            "node {}: its clock is {:.1} s {} the cluster time of node {}",
-            node.id,
-            ms.unsigned_abs() as f64 / 1e3,
-            if ms > 0 { "ahead of" } else { "behind" },
-            view.told_by
-        ))
-    });
-    let disks = view
-        .nodes
-        .iter()
-        .filter(|node| node.disk_full == Some(true));
-    let disks = disks.map(|node| {
-        let effect = if view.disk_full {
-            ", and new grabs are refused"
-        } else {
-            ""
-        };
-        format!(
-            "node {}: its disk is full{effect}: enlarge it, or lower flow_retention_ms",
-            node.id
-        )
-    });
-    reasons.chain(memories).chain(disks).chain(clocks).collect()
+    let mut lines = Vec::new();
+    for node in &view.nodes {
+        let mut add = |text: &str| lines.push(format!("node {}: {text}", node.id));
+        if let Some(why) = node.fenced.as_ref().or(node.fault.as_ref()) {
+            add(&printable(why));
+        }
+        if node.memory_full == Some(true) {
+            // A node with a stalled disk applies no purge of orders.
+            let remedy = match node.disk_stalled {
+                Some(true) => "repair its stalled disk, or stop the node",
+                _ => "give it more memory, or lower order_retention_ms",
+            };
+            add(&format!(
+                "its memory is full, so new grabs are refused: {remedy}"
+            ));
+        }
+        match (node.disk_full, view.disk_full) {
+            (Some(true), true) => add(
+                "its disk is full, and new grabs are refused: enlarge it, or lower flow_retention_ms",
+            ),
+            (Some(true), false) => add("its disk is full: enlarge it, or lower flow_retention_ms"),
+            _ => {}
+        }
+        let offset_ms = node.clock_offset_ms.unwrap_or(0);
+        if offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS {
+            let (seconds, own) = (offset_ms.unsigned_abs() as f64 / 1e3, view.told_by);
+            let side = if offset_ms > 0 { "ahead of" } else { "behind" };
+            add(&format!(
+                "its clock is {seconds:.1} s {side} the cluster time of node {own}"
+            ));
+        }
+    }
+    lines
 }
 
 /// Says that the limits are lowered, if they are.
@@ -213,9 +206,14 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     if let Some(outside) = outsider_warning(view) {
         return Err(Failure::Check(outside));
     }
+    let responds = |node: &NodeView| node.version.is_some() && !node.is_absent();
+    let remedy = if view.nodes.iter().all(responds) {
+        "All nodes respond, so check the speed of their disks and the network between them"
+    } else {
+        "Restore the unreachable nodes; if a data centre is permanently lost, see `qiang raft recover --help`"
+    };
     Err(Failure::Check(format!(
-        "{} of {} groups have no leader with a quorum: {}. Restore the unreachable \
-         nodes; if a data centre is permanently lost, see `qiang raft recover --help`",
+        "{} of {} groups have no leader with a quorum: {}. {remedy}",
         lost.len(),
         view.groups_count(),
         lost.join(", ")

@@ -239,6 +239,10 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
     cluster["shards"][1]["has_quorum"] = json!(false);
     cluster["meta"]["has_quorum"] = json!(false);
     let failure = status::check_quorum(&view(&cluster)).unwrap_err();
+    let advice = "meta. All nodes respond, so check the speed of their disks";
+    assert!(failure.to_string().contains(advice), "{failure}");
+    cluster["nodes"][2]["state"] = json!("unreachable");
+    let failure = status::check_quorum(&view(&cluster)).unwrap_err();
     assert_eq!(failure.exit_code(), 6);
     assert_eq!(
         failure.to_string(),
@@ -296,6 +300,16 @@ fn the_reason_of_a_fault_is_printed() {
             "node 3: incarnation 2 has begun"
         ]
     );
+}
+
+#[test]
+fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
+    let mut cluster = cluster();
+    cluster["nodes"][0]["memory_full"] = json!(true);
+    let advice = |cluster: &Value| status::node_problems(&view(cluster)).concat();
+    assert!(advice(&cluster).ends_with("or lower order_retention_ms"));
+    cluster["nodes"][0]["disk_stalled"] = json!(true);
+    assert!(advice(&cluster).ends_with("refused: repair its stalled disk, or stop the node"));
 }
 
 /// The cluster while node 5 replaces node 2 in shard 0.

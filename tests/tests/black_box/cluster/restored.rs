@@ -78,6 +78,7 @@ fn a_source_that_returns_after_a_restore_sells_nothing_until_an_operator_reverse
     let address = new.peer_address();
     let advice = [&address, "flows export --data-dir", "qiang raft take-over"];
     assert!(advice.iter().all(|it| reason.contains(it)), "{reason}");
+    let advice = [&address, "flows export --data-dir", "take-over --server "];
     source.cli(&["raft", "status"]).fails_naming(6, &advice);
     assert!(source.log().contains(&address));
     let checked = source.cli(&["check"]).stdout;
@@ -200,7 +201,10 @@ fn warns_of_old_side(node: &Node) -> bool {
     status.ok();
     let warns = |text: &str| {
         let mut lines = text.lines();
-        lines.any(|line| line.starts_with("warning") && line.contains("can still win"))
+        let warning = lines.find(|it| it.starts_with("warning") && it.contains("can still win"));
+        let advice = format!("`qiang raft take-over --server {}`", node.http_address());
+        assert!(warning.is_none_or(|it| it.contains(&advice)), "{text}");
+        warning.is_some()
     };
     assert_eq!(warns(&status.stderr), warns(&check.stdout), "{check}");
     warns(&status.stderr)

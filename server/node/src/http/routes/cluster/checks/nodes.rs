@@ -161,9 +161,12 @@ pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
         return found.into_check("leader", "");
     };
     let detail = format!("node {} leads, in data centre {}", leader.id, leader.dc);
-    if !view.nodes.iter().any(|node| node.dc == dc) {
+    let mut nodes = view.nodes.iter().filter(|node| node.dc == dc).peekable();
+    if nodes.peek().is_none() {
         let remedy = "Name a data centre that `qiang status` lists";
         found.fail(format!("no node is in data centre {dc}"), remedy);
+    } else if leader.dc != dc && nodes.all(|node| view.absence_of_leader(node.id).is_some()) {
+        found.fail(&detail, format!("First repair a node in data centre {dc}"));
     } else if leader.dc != dc {
         found.fail(&detail, format!("Run `qiang raft move-leaders --dc {dc}`"));
     }
@@ -199,7 +202,10 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
         let bytes = node.memory_needed_bytes.zip(node.memory_budget_bytes);
         let percent =
             bytes.map(|(needed, budget)| needed.saturating_mul(100).div_ceil(budget.max(1)));
-        let remedy = "Give it more memory, or lower order_retention_ms";
+        let remedy = match node.disk_stalled {
+            Some(true) => "Repair its stalled disk, or stop the node",
+            _ => "Give it more memory, or lower order_retention_ms",
+        };
         match percent {
             _ if node.memory_full == Some(true) => {
                 found.fail(format!("the memory of node {id} is full"), remedy);

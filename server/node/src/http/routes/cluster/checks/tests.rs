@@ -236,6 +236,29 @@ fn the_leader_is_sent_only_to_a_data_centre_that_exists() {
 }
 
 #[test]
+fn the_leader_is_not_sent_to_a_data_centre_whose_nodes_are_dead_or_stalled() {
+    let mut cluster = healthy();
+    let remedy = |cluster: &Value| {
+        let view: ClusterView = serde_json::from_value(cluster.clone()).unwrap();
+        nodes::leader(&view, "b").remedy.unwrap()
+    };
+    cluster["nodes"][2]["state"] = "unreachable".into();
+    assert_eq!(remedy(&cluster), "Run `qiang raft move-leaders --dc b`");
+    cluster["nodes"][3]["disk_stalled"] = true.into();
+    assert_eq!(remedy(&cluster), "First repair a node in data centre b");
+}
+
+#[test]
+fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
+    let mut cluster = healthy();
+    cluster["nodes"][0]["memory_full"] = true.into();
+    cluster["nodes"][0]["disk_stalled"] = true.into();
+    let view: ClusterView = serde_json::from_value(cluster).unwrap();
+    let remedy = nodes::memory(&view).remedy.unwrap();
+    assert_eq!(remedy, "Repair its stalled disk, or stop the node");
+}
+
+#[test]
 fn a_setting_that_differs_is_named_with_each_node_s_value() {
     let settings = |text: &str| -> BTreeMap<String, String> {
         toml::from_str::<NodeConfig>(text)
