@@ -29,7 +29,7 @@ use crate::cluster::member::{Duty, Member, NodeInfo};
 use crate::cluster::placement::Placement;
 use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
 use crate::discovery::{AcceptorState, Ballot, Founding};
-use crate::health::{Cause, CommitBlock, DiskHealth, NodeHealth, NotSelling, PeerHealth};
+use crate::health_state::{Cause, CommitBlock, DiskHealth, NodeHealth, NotSelling, PeerHealth};
 use crate::lease::liveness::{NodeHeartbeat, SourceMember};
 use crate::lineage::card::Card;
 use crate::lineage::knowledge::Knowledge;
@@ -386,7 +386,19 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
             detail: cause.as_str().to_owned(),
         }),
     };
-    golden_value("node_health", &Cause::ALL.map(health).to_vec());
+    let causes = [
+        (Cause::OutOfCluster, "out_of_cluster"),
+        (Cause::StorageFault, "storage_fault"),
+        (Cause::ShardsStopped, "shards_stopped"),
+        (Cause::NoLeader, "no_leader"),
+        (Cause::DiskStalled, "disk_stalled"),
+        (Cause::OtherDc, "other_dc"),
+        (Cause::NoCommit, "no_commit"),
+        (Cause::MemoryFull, "memory_full"),
+        (Cause::DiskFull, "disk_full"),
+    ];
+    assert_eq!(causes.map(|it| it.0.as_str()), causes.map(|it| it.1));
+    golden_value("node_health", &causes.map(|it| health(it.0)).to_vec());
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::disk::DiskStatus;
 use crate::flows::reader::FlowQuery;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
-use crate::health::NodeHealth;
+use crate::health_state::NodeHealth;
 use crate::log::types::LogId;
 use crate::memory::MemoryStatus;
 use crate::peer::Exclusion;

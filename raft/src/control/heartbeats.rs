@@ -13,7 +13,7 @@ use crate::clock::uptime::Uptime;
 use crate::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
 use crate::control::witness::{Leaderless, campaign_if_leaderless};
 use crate::group::groups::Groups;
-use crate::health::PeerHealth;
+use crate::health_state::PeerHealth;
 use crate::lease::liveness::NodeHeartbeat;
 use crate::peer::TrafficClass;
 use crate::peer::rpc::{self, MessageKind};

@@ -78,7 +78,7 @@ impl LeaderTransfer {
         let applied = shards.map_or(0, |shards| *shards.applied.borrow());
         let until = Instant::now() + APPLY_TIMEOUT;
         while let Some(report) = fetch_report(&self.groups.peers, node).await {
-            if report.draining || !report.can_commit() || report.has_failing_disk() {
+            if report.draining || !report.can_commit() || report.disk_health().is_failing() {
                 break;
             }
             // All shards share one log, so the first shard stands for all.

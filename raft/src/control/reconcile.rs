@@ -331,7 +331,7 @@ impl Reconciler {
         };
         let leaves = !cluster.voters().contains(&own);
         let goes = leaves || !leads(own);
-        let is_stalled = self.groups.disk_test.health().is_stalled;
+        let is_stalled = self.groups.health_of(own).disk.is_stalled;
         let stays = if is_stalled {
             !self.can_elect_successor(raft)
         } else {
@@ -386,8 +386,7 @@ impl Reconciler {
         });
         let can_vote = |id: &&u64| {
             let health = groups.health_of(**id);
-            let is_well = !health.disk.is_blocked && !health.disk.is_slow;
-            groups.reaches(**id) && is_well && !health.has_stopped_shards
+            groups.reaches(**id) && !health.disk.is_too_slow() && !health.has_stopped_shards
         };
         has_quorum && 2 * voters.iter().filter(can_vote).count() > voters.len()
     }

@@ -20,7 +20,6 @@ use crate::cluster::member::{NodeInfo, WITNESS_DC};
 use crate::cluster::state::MetaState;
 use crate::group::backup_slot::BackupSlot;
 use crate::group::catch_up::ReplicationLags;
-use crate::group::disk_test::DiskTest;
 use crate::group::divergence_state::DivergenceState;
 use crate::group::meta_machine::MetaMachine;
 use crate::group::network::Network;
@@ -52,7 +51,6 @@ pub struct Groups {
     pub backups: BackupSlot,
     pub snapshot_progress: SnapshotProgress,
     pub sync_progress: SyncProgress,
-    pub disk_test: DiskTest,
     pub(super) lags: ReplicationLags,
     sales_divergence: DivergenceState,
     meta_divergence: DivergenceState,
@@ -128,7 +126,6 @@ impl Groups {
             backups: BackupSlot::default(),
             snapshot_progress: SnapshotProgress::default(),
             sync_progress: SyncProgress::default(),
-            disk_test: DiskTest::new(timing),
             lags: ReplicationLags::default(),
             sales_divergence: DivergenceState::default(),
             meta_divergence: DivergenceState::default(),

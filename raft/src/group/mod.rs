@@ -3,9 +3,7 @@
 
 pub mod backup_slot;
 pub mod catch_up;
-pub mod commit_watch;
 pub mod deleted_flows;
-mod disk_test;
 pub mod divergence;
 pub mod divergence_state;
 pub mod flow_notifier;

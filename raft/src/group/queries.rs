@@ -7,7 +7,7 @@ use qiang_storage::GroupId;
 use super::groups::Groups;
 use crate::cluster::desired_state::Cluster;
 use crate::group::raft::GroupRaft;
-use crate::health::PeerHealth;
+use crate::health_state::PeerHealth;
 use crate::lease::leadership::Leadership;
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
 
@@ -58,10 +58,11 @@ impl Groups {
         if node != self.node_id {
             return self.liveness.health_of(node, self.lost_after());
         }
+        let own = *self.shards.health();
         PeerHealth {
-            disk: self.disk_test.health(),
+            disk: own.disk,
             has_stopped_shards: self.shards.stopped().is_some(),
-            commit_block: self.shards.commit_block().map(|(block, _)| block),
+            commit_block: own.reported_block,
         }
     }
 

@@ -23,7 +23,7 @@ use crate::group::raft::GroupRaft;
 use crate::group::sales_permit::SalesPermit;
 use crate::group::site_gate::SiteGate;
 use crate::group::status::{GroupStatus, raft_status};
-use crate::health::CommitBlock;
+use crate::health_state::OwnHealth;
 use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 use crate::mailbox::command_list::ReplySender;
@@ -88,12 +88,7 @@ pub struct ShardGroup {
     /// When the sequencer last stopped accepting writes.
     write_session_ended_at: Mutex<Option<Instant>>,
     pub pending: AtomicUsize,
-    /// Set when an entry commits in time for its grabs. `commit_watch` clears it.
-    pub has_timely_commit: AtomicBool,
-    /// On the leader: whether slow disks delay commits, or just did, without causing an outage.
-    pub has_slow_commits: AtomicBool,
-    /// On the leader: why no grab can be acknowledged, and since when that is known.
-    commit_block: Mutex<Option<(CommitBlock, Instant)>>,
+    health: Mutex<OwnHealth>,
     /// The term in which the sequencer accepts writes, or 0 if it accepts none. On a new leader, it
     /// stays 0 until the read view has all earlier commits.
     leader_term: AtomicU64,
@@ -162,9 +157,7 @@ impl ShardGroup {
             deciding: AtomicBool::new(false),
             write_session_ended_at: Mutex::default(),
             pending: AtomicUsize::new(0),
-            has_timely_commit: AtomicBool::new(false),
-            has_slow_commits: AtomicBool::new(false),
-            commit_block: Mutex::default(),
+            health: Mutex::default(),
             leader_term: AtomicU64::new(0),
             decided_at: AtomicU64::new(0),
             next_due_at: AtomicU64::new(u64::MAX),
@@ -280,18 +273,9 @@ impl ShardGroup {
         };
     }
 
-    /// On the leader: why no grab can be acknowledged, and since when that is known.
-    pub fn commit_block(&self) -> Option<(CommitBlock, Instant)> {
-        let block = self.commit_block.lock();
-        *block.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn set_commit_block(&self, block: Option<CommitBlock>) {
-        let known = self.commit_block.lock();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
-        if known.map(|(known, _)| known) != block {
-            *known = block.map(|block| (block, Instant::now()));
-        }
+    /// The health of this node's disk and, on the leader, of its commits.
+    pub fn health(&self) -> MutexGuard<'_, OwnHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records which shards a log event affects, so that their flow readers can be notified later.
@@ -440,7 +424,7 @@ impl ShardGroup {
     /// The status of each shard, in order, from one reading of the Raft metrics.
     pub fn statuses(&self, lease: Duration) -> impl Iterator<Item = GroupStatus> {
         let status = self.with_metrics(|metrics| raft_status(metrics, lease));
-        let mut status = status.unwrap_or_else(GroupStatus::unknown);
+        let mut status = status.unwrap_or_default();
         status.applied_index = *self.applied.borrow();
         status.deciding = self.deciding.load(Ordering::Relaxed);
         status.pending_entries = self.pending.load(Ordering::Relaxed);

@@ -8,8 +8,9 @@ use crate::lease::leadership::Leadership;
 use crate::log::types::TypeConfig;
 
 /// The status of one shard or of the meta group. All shards share one log and one sequencer, so the
-/// fields about the log and the sequencer are the same for every shard.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+/// fields about the log and the sequencer are the same for every shard. The default is a group
+/// that has not started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "a report of independent facts, not a state machine"
@@ -58,33 +59,6 @@ pub struct GroupStatus {
     pub stopped: Option<String>,
 }
 
-impl GroupStatus {
-    /// A group that has not started.
-    pub fn unknown() -> Self {
-        GroupStatus {
-            group: String::new(),
-            hosted: false,
-            voters: Vec::new(),
-            learners: Vec::new(),
-            changing: false,
-            leader: None,
-            term: 0,
-            last_index: 0,
-            committed_index: 0,
-            applied_index: 0,
-            has_quorum: false,
-            deciding: false,
-            lacking_entries: 0,
-            pending_entries: 0,
-            mailbox_depth: 0,
-            orders: 0,
-            digest: None,
-            leads: false,
-            stopped: None,
-        }
-    }
-}
-
 /// The voters and the learners of a group, each ascending.
 pub fn members(metrics: &RaftMetrics<TypeConfig>) -> (Vec<u64>, Vec<u64>) {
     let config = &metrics.membership_config;
@@ -125,7 +99,7 @@ pub fn raft_status(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> GroupS
             .as_ref()
             .err()
             .map(ToString::to_string),
-        ..GroupStatus::unknown()
+        ..GroupStatus::default()
     }
 }
 

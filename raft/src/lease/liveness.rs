@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::clock::uptime::UptimeRecord;
-use crate::health::PeerHealth;
+use crate::health_state::PeerHealth;
 use crate::options::Timing;
 use crate::peer::PeerIdentity;
 
@@ -93,17 +93,9 @@ pub struct Liveness {
     began: Instant,
     timing: Timing,
     lease: Lease,
-    last_seen: Mutex<BTreeMap<u64, LastHeartbeat>>,
+    last_seen: Mutex<BTreeMap<u64, (NodeHeartbeat, Instant)>>,
     /// For each node, when this node sent its first request after the last response.
     unanswered_since: Mutex<BTreeMap<u64, Instant>>,
-}
-
-struct LastHeartbeat {
-    lease_ms: u64,
-    is_memory_full: bool,
-    is_disk_full: bool,
-    health: PeerHealth,
-    at: Instant,
 }
 
 impl Liveness {
@@ -130,16 +122,9 @@ impl Liveness {
 
     /// Records a heartbeat that shows that `node` was alive at `at` or later.
     pub fn record(&self, node: u64, heartbeat: &NodeHeartbeat, at: Instant) {
-        let last = LastHeartbeat {
-            lease_ms: heartbeat.lease_ms,
-            is_memory_full: heartbeat.is_memory_full.0 == Some(true),
-            is_disk_full: heartbeat.is_disk_full.0 == Some(true),
-            health: heartbeat.health.0.unwrap_or_default(),
-            at,
-        };
         let mut last_seen = self.lock();
-        last_seen.insert(node, last);
-        let others = last_seen.values().map(|last_seen| last_seen.lease_ms);
+        last_seen.insert(node, (heartbeat.clone(), at));
+        let others = last_seen.values().map(|(last, _)| last.lease_ms);
         let least = others.fold(self.timing.election_ms_min, u64::min);
         self.lease.set(least);
     }
@@ -168,8 +153,8 @@ impl Liveness {
     /// The health in the node's last heartbeat, if that is younger than `age_max`.
     pub fn health_of(&self, node: u64, age_max: Duration) -> PeerHealth {
         let last_seen = self.lock();
-        let last = last_seen.get(&node).filter(|it| it.at.elapsed() < age_max);
-        last.map(|last| last.health).unwrap_or_default()
+        let last = last_seen.get(&node).filter(|it| it.1.elapsed() < age_max);
+        last.and_then(|(last, _)| last.health.0).unwrap_or_default()
     }
 
     /// Whether the node's last heartbeat is within the liveness timeout.
@@ -189,19 +174,22 @@ impl Liveness {
 
     /// For each other node with a recent heartbeat, whether it reported a full memory.
     pub fn memory_reports(&self) -> BTreeMap<u64, bool> {
-        self.recent_reports(|last| last.is_memory_full)
+        self.recent_reports(|last| last.is_memory_full.0 == Some(true))
     }
 
     /// For each other node with a recent heartbeat, whether it reported a full disk.
     pub fn disk_reports(&self) -> BTreeMap<u64, bool> {
-        self.recent_reports(|last| last.is_disk_full)
+        self.recent_reports(|last| last.is_disk_full.0 == Some(true))
     }
 
-    fn recent_reports(&self, read: impl Fn(&LastHeartbeat) -> bool) -> BTreeMap<u64, bool> {
-        let is_recent = |last: &LastHeartbeat| last.at.elapsed() < REPORT_VALID_FOR;
-        let last_seen = self.lock();
-        let recent = last_seen.iter().filter(|(_, last)| is_recent(last));
-        recent.map(|(node, last)| (*node, read(last))).collect()
+    fn recent_reports(&self, read: impl Fn(&NodeHeartbeat) -> bool) -> BTreeMap<u64, bool> {
+        let all = self.lock();
+        let recent = all
+            .iter()
+            .filter(|(_, (_, at))| at.elapsed() < REPORT_VALID_FOR);
+        recent
+            .map(|(node, (last, _))| (*node, read(last)))
+            .collect()
     }
 
     /// The other nodes that have recently reported a full memory, ascending.
@@ -225,10 +213,10 @@ impl Liveness {
     }
 
     fn last_seen_at(&self, node: u64) -> Option<Instant> {
-        self.lock().get(&node).map(|last| last.at)
+        self.lock().get(&node).map(|(_, at)| *at)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, LastHeartbeat>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (NodeHeartbeat, Instant)>> {
         self.last_seen
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

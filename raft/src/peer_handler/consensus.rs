@@ -11,7 +11,7 @@ use qiang_storage::GroupId;
 use super::{decode, error_text};
 use crate::group::groups::Groups;
 use crate::group::messages::{Append, AppendResponse, RequestVote};
-use crate::health::GRAB_TIMEOUT;
+use crate::health_state::GRAB_TIMEOUT;
 use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::peer::rpc::GroupMessage;

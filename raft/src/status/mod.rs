@@ -1,7 +1,6 @@
 //! A node's status: what it reports about itself, and what it learns from the reports of others.
 
 pub mod event_log;
-pub mod health;
 pub mod readers;
 pub mod redundancy;
 mod report;
@@ -11,11 +10,10 @@ pub mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use qiang_engine::UnixMs;
 use qiang_storage::GroupLog;
-use tokio::time::Instant;
 
 use self::readers::KnownReaders;
 use self::redundancy::CertificateSource;
@@ -28,7 +26,7 @@ use crate::peer::Exclusion;
 
 /// Reports the status of a node.
 pub struct Reporter {
-    groups: Arc<Groups>,
+    pub(crate) groups: Arc<Groups>,
     clock: AgreedTime,
     lineage: Arc<Lineage>,
     confirmation: Arc<Confirmation>,
@@ -37,8 +35,6 @@ pub struct Reporter {
     version: String,
     started_at: UnixMs,
     draining: AtomicBool,
-    /// When the leader last answered a probe of this node.
-    leader_probed_at: Mutex<Option<Instant>>,
     certificates: OnceLock<CertificateSource>,
     sinks: KnownReaders,
     archivers: KnownReaders,
@@ -65,7 +61,6 @@ impl Reporter {
             sales_log,
             version,
             draining: AtomicBool::new(false),
-            leader_probed_at: Mutex::default(),
             certificates: OnceLock::new(),
             sinks: KnownReaders::default(),
             archivers: KnownReaders::default(),
@@ -112,7 +107,7 @@ impl Reporter {
 
     /// If a peer's handshake has excluded this node: the peer's reason. When three generations
     /// meet, a recovered one can exclude this one without any verdict, and then neither sells.
-    fn excluded(&self) -> Option<String> {
+    pub(crate) fn excluded(&self) -> Option<String> {
         let credentials = self.groups.peers.credentials();
         let why = credentials.fenced()?;
         let is_superseded = matches!(credentials.exclusion(), Some(Exclusion::SupersededBy(_)));

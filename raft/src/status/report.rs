@@ -8,9 +8,9 @@ use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
 use super::Reporter;
-use super::health::{DISK_FAILS, DISK_WAITS};
 use crate::group::raft::GroupRaft;
 use crate::group::status::{GroupStatus, raft_status};
+use crate::health_state::{DISK_FAILS, DISK_WAITS};
 use crate::lease::leadership::Leadership;
 use crate::legacy::old_logs::gaps_of;
 use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
@@ -54,7 +54,7 @@ impl Reporter {
             ..status
         });
         let mut statuses: Vec<GroupStatus> = statuses.collect();
-        let mut meta = GroupStatus::unknown();
+        let mut meta = GroupStatus::default();
         if let Some(raft) = groups.raft(META_GROUP) {
             meta = raft.with_metrics(|metrics| raft_status(metrics, lease));
             meta.deciding = raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
@@ -118,9 +118,9 @@ impl Reporter {
     pub(crate) fn report_in(&self, protocol: u16) -> NodeReport {
         let mut report = self.report();
         if protocol < protocol::NODE_HEALTH {
-            if report.has_stalled_disk() == Some(true) {
+            if report.disk_health().is_stalled {
                 report.catching_up = Since(Some(DISK_FAILS.to_owned()));
-            } else if report.has_failing_disk() {
+            } else if report.disk_health().is_blocked {
                 report.catching_up = Since(Some(DISK_WAITS.to_owned()));
             }
             report.health = Since(None);
@@ -155,7 +155,7 @@ impl Reporter {
     }
 
     /// Why this node cannot yet replace another voter in a quorum. `None` if it can.
-    pub(super) fn catching_up(&self) -> Option<String> {
+    pub(crate) fn catching_up(&self) -> Option<String> {
         let (groups, own) = (&self.groups, self.groups.node_id);
         if let Some(behind) = GROUPS.into_iter().find(|id| !groups.has_caught_up(*id)) {
             let group = name(behind);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::SequencerTask;
 use crate::clock::uptime::Serving;
 use crate::group::status::members;
-use crate::health::GRAB_TIMEOUT;
+use crate::health_state::GRAB_TIMEOUT;
 use crate::lease::leadership::Leadership;
 use crate::mailbox::command_list::ReplySender;
 use crate::options::ExpiryPolicy;
@@ -130,36 +130,39 @@ impl SequencerTask {
     ) -> Option<u64> {
         // An outage lasts while nothing could commit, even if no entry is pending. Slow disks
         // still commit a payment, unless it must wait behind a backlog.
-        let is_slow = self.group.has_slow_commits.load(Ordering::Relaxed);
-        let is_blocked = self.group.commit_block().is_some();
-        if is_slow && self.has_backlog() || !is_slow && is_blocked {
-            return None;
-        }
-        let acked_at = self
-            .group
-            .with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
-        let began_at = self.leadership_began_at;
-        let quorum_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
-        // The wait for a required data centre stops sales just as the loss of the quorum does.
-        let quorum_at = quorum_at.min(self.group.sites.held_since().unwrap_or(quorum_at));
-        // So does its silence, because a primary without an uplink gets no request that could wait.
-        let silent_since = self.group.with_metrics(|metrics| {
-            let silence = self.group.sites.other_site_silence(metrics, began_at)?;
+        let health = *self.group.health();
+        let commit_time = match (health.has_slow_commits, health.commit_block) {
+            (true, _) if self.has_backlog() => return None,
+            // A hold after each slow commit would never end. Instead, orders expire so late that a
+            // payment from before the deadline has had its whole timeout.
+            (true, _) => GRAB_TIMEOUT,
+            (false, Some(_)) => return None,
+            (false, None) => Duration::ZERO,
+        };
+        let (group, began_at) = (&self.group, self.leadership_began_at);
+        let acked_at = group.with_metrics(|metrics| Leadership(metrics).quorum_acked_at());
+        let acked_at = acked_at.flatten().map_or(began_at, |at| at.max(began_at));
+        // The wait for a required data centre stops sales just as the loss of the quorum does. So
+        // does its silence, because a primary without an uplink gets no request that could wait.
+        let silent_since = group.with_metrics(|metrics| {
+            let silence = group.sites.other_site_silence(metrics, began_at)?;
             Instant::now().checked_sub(silence)
         });
-        let quorum_at = quorum_at.min(silent_since.flatten().unwrap_or(quorum_at));
         // Hanging disks stop commits without ending the quorum. So while an entry is pending, only
         // a commit shows that the leader still serves.
         let applied = sequencer.applied_index();
-        let quorum_at = match self.last_served {
-            Some((index, at)) if index == applied && sequencer.pending() > 0 => quorum_at.min(at),
-            _ => quorum_at,
+        let stuck_since = match self.last_served {
+            Some((index, at)) if index == applied && sequencer.pending() > 0 => Some(at),
+            _ => None,
         };
+        let stops = [
+            group.sites.held_since(),
+            silent_since.flatten(),
+            stuck_since,
+        ];
+        let quorum_at = stops.into_iter().flatten().fold(acked_at, Instant::min);
         self.last_served = Some((applied, quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);
-        // A hold after each slow commit would never end. Instead, orders expire so late that a
-        // payment from before the deadline has had its whole timeout.
-        let commit_time = u32::from(is_slow) * GRAB_TIMEOUT;
         let may_expire = self.context.uptime.record_serving(Serving {
             now: sequencer.context().now,
             quorum_at,

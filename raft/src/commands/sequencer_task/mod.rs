@@ -64,9 +64,6 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the size of the shards is estimated for the memory budget.
 const SIZE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// An entry that commits within this time leaves its grabs half a second of their default timeout.
-const TIMELY_WITHIN: Duration = Duration::from_millis(4_500);
-
 /// The parts of the node that the sequencer's task uses, besides its group.
 #[derive(Clone)]
 pub struct SequencerContext {
@@ -216,10 +213,8 @@ impl SequencerTask {
         sequencer: &mut Sequencer<ReplySender>,
     ) -> Result<bool, StopReason> {
         let had_events = self.handle_log_events(sequencer).await?;
-        let commit_time = self.pacer.track(sequencer.pending());
-        // With a backlog, even the newest grab of an entry has first waited for earlier commits.
-        if commit_time.is_some_and(|time| time < TIMELY_WITHIN) && !self.has_backlog() {
-            self.group.has_timely_commit.store(true, Ordering::Relaxed);
+        if let Some(took) = self.pacer.track(sequencer.pending()) {
+            self.group.health().last_commit = Some((took, self.has_backlog()));
         }
         if sequencer.is_unloaded() {
             // The empty shards must not be published. Loading the snapshot may fail and stop Raft.

@@ -115,7 +115,7 @@ async fn slow_commits_delay_expiry_and_hold_it_while_a_payment_may_wait_in_a_bac
     let mut task = task();
     let sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.group.has_current_config.store(true, Ordering::Release);
-    task.group.has_slow_commits.store(true, Ordering::Relaxed);
+    task.group.health().has_slow_commits = true;
     let policy = Some(ExpiryPolicy {
         held_until: None,
         outage_hold_ms_max: 1,

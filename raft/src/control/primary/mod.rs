@@ -32,7 +32,7 @@ use crate::control::group_changes::GroupChanges;
 use crate::group::groups::Groups;
 use crate::group::raft::GroupRaft;
 use crate::group::status::is_changing;
-use crate::health::CommitBlock;
+use crate::health_state::CommitBlock;
 use crate::lease::leadership::Leadership;
 use crate::lease::liveness::LivenessReport;
 use crate::log::group_id::{META_GROUP, SALES_GROUP};
@@ -247,7 +247,7 @@ impl SiteSwitcher {
         let kept_up_for = self.keeps_up.observe(far.iter().any(keeps_up));
         // In an idle cluster, no entry waits for a site whose disks hang or whose shards have
         // stopped.
-        let block = groups.shards.commit_block();
+        let block = groups.shards.health().commit_block;
         let block = block.filter(|(block, _)| *block == CommitBlock::OtherDc);
         let waits = [groups.shards.sites.held_since(), block.map(|(_, at)| at)];
         let has_waited = waits.iter().flatten().any(|at| at.elapsed() >= timeout);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::throttle::{Line, Throttle, spell};
 use crate::clock::uptime::ExpiryHold;
-use crate::health::{Cause, DiskHealth, NotSelling};
+use crate::health_state::{Cause, DiskHealth, NotSelling};
 use crate::peer::ConnectFailure;
 
 /// A shorter stop of sales is a failover, which only delays requests. The new leader gets a line.
@@ -24,9 +24,6 @@ const STOP_MIN: Duration = Duration::from_secs(1);
 /// A stop of this length is logged regardless of the rate limit. A node that has not sold since its
 /// start also gets this long before it warns.
 pub(super) const LONG_STOP: Duration = Duration::from_secs(5);
-
-/// A disk is fast again after this long without a sign of slowness. That is enough for three tests.
-const FAST_AFTER: Duration = Duration::from_secs(12);
 
 /// The most connect errors that are logged during one absence of a peer.
 const ERRORS_MAX: usize = 4;
@@ -104,8 +101,7 @@ pub(super) struct Changes {
     /// The time of the latest observation.
     now: Instant,
     throttles: BTreeMap<Subject, Throttle>,
-    /// When the disk was first and last seen to be slow.
-    slow_disk: Option<(Instant, Instant)>,
+    slow_disk_since: Option<Instant>,
     leader: Option<u64>,
     has_sold: bool,
     stop: Option<Stop>,
@@ -122,7 +118,7 @@ impl Changes {
             lost_after,
             now,
             throttles: BTreeMap::new(),
-            slow_disk: None,
+            slow_disk_since: None,
             leader: None,
             has_sold: false,
             stop: None,
@@ -178,23 +174,17 @@ impl Changes {
 
     /// A slow disk need not stop sales, but a shop may give up before a late grant reaches it.
     fn compare_disk(&mut self, disk: DiskHealth) {
-        match (self.slow_disk, disk.is_slow || disk.is_blocked) {
-            (None, true) => {
-                self.slow_disk = Some((self.now, self.now));
-                let text = "syncs on this node's disk are slow: requests and elections that need it can time out";
-                self.push(Subject::Disk, Line::warning("disk_slow", text.to_owned()));
-            }
-            (Some((first, _)), true) => self.slow_disk = Some((first, self.now)),
-            (Some((first, last)), false) if self.now - last >= FAST_AFTER && !disk.is_stalled => {
-                self.slow_disk = None;
-                let text = format!(
-                    "this node's disk no longer counts as slow: it last did {} ago, {} after the warning",
-                    spell(self.now - last),
-                    spell(last - first)
-                );
-                self.push(Subject::Disk, Line::info("disk_fast", text));
-            }
-            (_, false) => {}
+        if disk.is_slow && self.slow_disk_since.is_none() {
+            self.slow_disk_since = Some(self.now);
+            let text = "syncs on this node's disk are slow: requests and elections that need it can time out";
+            self.push(Subject::Disk, Line::warning("disk_slow", text.to_owned()));
+        } else if !disk.is_slow
+            && !disk.is_stalled
+            && let Some(since) = self.slow_disk_since.take()
+        {
+            let lasted = spell(self.now - since);
+            let text = format!("this node's disk no longer counts as slow, after {lasted}");
+            self.push(Subject::Disk, Line::info("disk_fast", text));
         }
     }
 
@@ -240,12 +230,10 @@ impl Changes {
         let is_outdated = becomes_long && stop.logged.last() != Some(why);
         if stop.logged.is_empty() || is_new_cause || is_outdated {
             stop.logged.push(why.clone());
+            let (why, lasted) = (&why.detail, spell(lasted));
             let text = match (stop.logged.len(), self.has_sold) {
-                (1, true) => format!("this node stopped selling {} ago: {why}", spell(lasted)),
-                (_, true) => format!(
-                    "this node is still not selling after {}: {why}",
-                    spell(lasted)
-                ),
+                (1, true) => format!("this node stopped selling {lasted} ago: {why}"),
+                (_, true) => format!("this node is still not selling after {lasted}: {why}"),
                 (_, false) => format!("this node is not selling yet: {why}"),
             };
             throttle.push(Line::warning("sales_stopped", text), self.now);

@@ -63,7 +63,7 @@ impl EventLog {
         let expiry = self.policy.get().expiry;
         Observation {
             now,
-            disk: self.status.disk_health(),
+            disk: groups.health_of(groups.node_id).disk,
             leader: self.leader(&cluster),
             not_selling: self.status.why_not_selling(),
             peers: self.peers(&cluster),

@@ -10,7 +10,7 @@ use super::changes::{Changes, LONG_STOP, Leader, Observation, Peer};
 use super::throttle::{BURST, INTERVAL, spell};
 use super::{LOST_AFTER_MIN, OBSERVE_INTERVAL};
 use crate::clock::uptime::ExpiryHold;
-use crate::health::{Cause, NotSelling};
+use crate::health_state::{Cause, NotSelling};
 use crate::peer::ConnectFailure;
 
 const NOTHING: [&str; 0] = [];
@@ -185,33 +185,23 @@ fn a_peer_that_this_node_cannot_dial_is_lost_and_each_error_is_logged_once() {
 }
 
 #[test]
-fn a_slow_disk_has_one_line_when_it_is_noticed_and_one_when_it_stays_fast() {
+fn a_slow_disk_has_one_line_when_it_is_noticed_and_one_when_it_is_fast_again() {
     let mut node = Observer::new();
-    node.seen.disk.is_blocked = true;
-    assert!(
-        node.run(2)
-            .concat()
-            .starts_with("WARN syncs on this node's disk are slow")
-    );
-    node.seen.disk.is_blocked = false;
-    assert_eq!(node.run(8), NOTHING);
     node.seen.disk.is_slow = true;
-    assert_eq!(node.run(61), NOTHING);
+    let lines = node.run(70);
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(lines[0].starts_with("WARN syncs on this node's disk are slow"));
     node.seen.disk.is_slow = false;
-    assert_eq!(
-        node.run(60),
-        [
-            "INFO this node's disk no longer counts as slow: it last did 12.0 s ago, 1 min 10 s after the warning"
-        ]
-    );
+    let fast = "INFO this node's disk no longer counts as slow, after 1 min 10 s";
+    assert_eq!(node.run(60), [fast]);
 }
 
 #[test]
 fn a_disk_is_not_called_fast_while_it_counts_as_stalled() {
     let mut node = Observer::new();
-    (node.seen.disk.is_blocked, node.seen.disk.is_stalled) = (true, true);
+    (node.seen.disk.is_slow, node.seen.disk.is_stalled) = (true, true);
     assert_eq!(node.run(20).len(), 1);
-    node.seen.disk.is_blocked = false;
+    node.seen.disk.is_slow = false;
     assert_eq!(node.run(30), NOTHING);
     node.seen.disk.is_stalled = false;
     assert!(node.run(1).concat().contains("no longer counts as slow"));

@@ -189,7 +189,7 @@ pub struct NodeView {
     /// What is wrong with the node, other than that it is catching up.
     pub problem: Option<String>,
     pub disk_stalled: Option<bool>,
-    /// Whether its syncs take too long for an election.
+    /// Whether its syncs took too long for an election in the last 12 s.
     pub disk_slow: Option<bool>,
     /// The members that do not respond to this node.
     pub silent_nodes: Vec<u64>,

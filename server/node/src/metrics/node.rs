@@ -125,9 +125,9 @@ impl NodeCollector {
         page.gauge("catching_up", help, status.catching_up.0.is_some())?;
         let health = status.health.0.unwrap_or_default();
         let help = "1 for the cause for which this node grants no new grabs";
-        let found = health.not_selling.map(|stop| stop.cause);
-        let sample = |cause: Cause| ([("cause", cause.as_str())], u64::from(Some(cause) == found));
-        page.gauges("not_selling", help, Cause::ALL.into_iter().map(sample))?;
+        let found = health.not_selling.map(|stop| stop.cause.as_str());
+        let sample = |cause| ([("cause", cause)], u64::from(Some(cause) == found));
+        page.gauges("not_selling", help, Cause::NAMES.into_iter().map(sample))?;
         let help = "1 once a sync has waited 10 seconds, until none has for 30 seconds";
         page.gauge("storage_stalled", help, health.disk.is_stalled)?;
         let help = "1 if a storage fault has stopped all writes";

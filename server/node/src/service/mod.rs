@@ -139,6 +139,7 @@ impl Service {
     /// Creates the service of a running node. Every call returns within `request_timeout`, with an
     /// error if it has not completed.
     pub fn new(node: Node, request_timeout: Duration) -> Self {
+        node.status().set_request_timeout(request_timeout);
         let config = newest_config(&node);
         let shared = Shared {
             grabs_max: AtomicU64::new(config.document.effective_grab_concurrency()),

@@ -15,6 +15,8 @@ mod journal;
 mod operator;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod verdict_tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +74,14 @@ pub async fn play(seed: u64) -> Trace {
 }
 
 async fn play_case(seed: u64, case: Case) -> Trace {
+    play_script(seed, case, Run::play).await
+}
+
+async fn play_script(
+    seed: u64,
+    case: Case,
+    script: impl AsyncFnOnce(&Run) -> Result<(), String>,
+) -> Trace {
     let home = home();
     let trace = Trace::new(seed, home.path());
     let sim = Sim::new(trace, home.path(), Retention::long(), |_| any_speed());
@@ -81,7 +91,7 @@ async fn play_case(seed: u64, case: Case) -> Trace {
         sim: sim.clone(),
         case,
     };
-    if let Err(why) = run.play().await {
+    if let Err(why) = script(&run).await {
         sim.trace.violate(why);
     }
     sim.crash_all();

@@ -10,7 +10,7 @@ use crate::{run_health, seeds, simulated};
 
 const PRIMARY: Layout = Layout::Primary { timeout_ms: 2_000 };
 
-fn idle(layout: Layout, faults: &[Fault]) -> Case {
+pub(super) fn idle(layout: Layout, faults: &[Fault]) -> Case {
     Case {
         layout,
         is_loaded: false,

@@ -183,17 +183,13 @@ impl ClusterReport {
         let is_relayed = report.health.0.is_some() && report.groups.first().is_some_and(is_cut_off);
         let health = report.health.0.as_ref();
         let stop = health.and_then(|it| it.not_selling.as_ref());
-        match stop.or_else(|| self.stop_seen_by_followers().filter(|_| is_relayed)) {
-            Some(stop) => Some(NotSellingView {
-                cause: stop.cause.as_str().to_owned(),
-                detail: stop.detail.clone(),
-            }),
-            None if is_relayed => None,
-            None => (sales.has_quorum == Some(false)).then(|| NotSellingView {
-                cause: Cause::NoLeader.as_str().to_owned(),
-                detail: "no leader with a quorum responds".to_owned(),
-            }),
-        }
+        let (cause, detail) = match stop.or(self.stop_seen_by_followers().filter(|_| is_relayed)) {
+            Some(stop) => (stop.cause, stop.detail.as_str()),
+            None if is_relayed || sales.has_quorum != Some(false) => return None,
+            None => (Cause::NoLeader, "no leader with a quorum responds"),
+        };
+        let (cause, detail) = (cause.as_str().to_owned(), detail.to_owned());
+        Some(NotSellingView { cause, detail })
     }
 
     /// Why the leader commits nothing, according to a node in contact with it. Such a leader still
@@ -239,7 +235,9 @@ impl ClusterReport {
         };
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
         let disk = report.and_then(|report| report.disk.0);
-        let health = report.and_then(|report| report.health.0.as_ref());
+        let obstacles = report
+            .map(NodeReport::restart_obstacles)
+            .unwrap_or_default();
         NodeView {
             id,
             name: info.name.clone(),
@@ -276,10 +274,10 @@ impl ClusterReport {
                 name: certificate.name.clone(),
                 expires_at: Time(certificate.at),
             }),
-            problem: report.and_then(NodeReport::problem),
-            disk_stalled: report.and_then(NodeReport::has_stalled_disk),
-            disk_slow: health.map(|it| it.disk.is_slow || it.disk.is_blocked),
-            silent_nodes: health.map_or(Vec::new(), |it| it.silent_nodes.clone()),
+            problem: obstacles.problem,
+            disk_stalled: obstacles.has_stalled_disk,
+            disk_slow: obstacles.has_slow_disk,
+            silent_nodes: obstacles.silent_nodes,
         }
     }
 
@@ -317,7 +315,7 @@ impl ClusterReport {
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
             _ if !hears(META) => "joining",
-            _ if lacks_quorum || report.problem().is_some() => "degraded",
+            _ if lacks_quorum || report.restart_obstacles().problem.is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ if report.catching_up.0.is_some() => "catching_up",
             _ => "ready",

@@ -1,9 +1,11 @@
 //! The verdict on a node of four, for each kind of fault.
 
+use qiang_engine::routing::SHARDS;
+
 use super::*;
 
 const STALLED: DiskHealth = DiskHealth {
-    is_slow: false,
+    is_slow: true,
     is_blocked: true,
     is_hanging: true,
     is_stalled: true,
@@ -20,7 +22,7 @@ fn groups() -> Vec<GroupStatus> {
         has_quorum: true,
         deciding: true,
         leads: true,
-        ..GroupStatus::unknown()
+        ..GroupStatus::default()
     };
     names.chain([META.to_owned()]).map(group).collect()
 }
@@ -34,7 +36,7 @@ fn without_quorum() -> Vec<GroupStatus> {
 }
 
 /// The facts of node 1, if the disks of `stalled` are stalled and the nodes `down` are down.
-fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Facts<'a> {
+fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Observations<'a> {
     let disk = |id| {
         if stalled.contains(&id) {
             STALLED
@@ -42,31 +44,28 @@ fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Facts<
             DiskHealth::default()
         }
     };
-    let member = |id| MemberFacts {
+    let member = |id| Member {
         id,
+        takes_traffic: true,
         is_reached: !down.contains(&id),
         health: PeerHealth {
             disk: disk(id),
             ..PeerHealth::default()
         },
     };
-    let is_alone = stalled.len() + down.len() == 4;
-    Facts {
+    Observations {
         node_id: 1,
         groups,
         disk: disk(1),
         members: (1..=4).map(member).collect(),
-        others: if is_alone {
-            Others::Failing
-        } else {
-            Others::Healthy
-        },
-        ..Facts::default()
+        has_data: true,
+        knows_peer_health: true,
+        ..Observations::default()
     }
 }
 
 /// The cause for not selling, and the reason for not being ready or an empty string.
-fn judge(facts: &Facts<'_>) -> (Option<Cause>, String) {
+fn judge(facts: &Observations<'_>) -> (Option<Cause>, String) {
     let verdict = facts.verdict();
     let not_ready = verdict.not_ready.map(|it| it.detail).unwrap_or_default();
     (verdict.not_selling.map(|it| it.cause), not_ready)
@@ -84,22 +83,26 @@ fn a_leader_and_a_follower_sell_and_are_ready_while_another_node_fails() {
 
 #[test]
 fn a_node_outside_its_cluster_says_why() {
-    let check = |facts: Facts<'_>, cause, part: &str| {
+    let check = |facts: Observations<'_>, cause, part: &str| {
         let (found, reason) = judge(&facts);
         assert!(found == Some(cause) && reason.contains(part), "{reason}");
     };
     let mut groups = groups();
     let well = || facts(&groups, &[], &[]);
     let (fault, fenced) = (Some("no space".to_owned()), Some("lost".to_owned()));
-    check(Facts { fault, ..well() }, Cause::StorageFault, "no space");
     check(
-        Facts { fenced, ..well() },
+        Observations { fault, ..well() },
+        Cause::StorageFault,
+        "no space",
+    );
+    check(
+        Observations { fenced, ..well() },
         Cause::OutOfCluster,
         "out of the cluster",
     );
     let is_removed = true;
     check(
-        Facts {
+        Observations {
             is_removed,
             ..well()
         },
@@ -125,19 +128,16 @@ fn a_node_that_drains_or_catches_up_sells_but_is_not_ready() {
 #[test]
 fn shards_are_summarised_and_listed() {
     let mut groups = groups();
-    groups[3].stopped = Some("digest differs".to_owned());
-    groups[5].deciding = false;
+    for shard in &mut groups[..usize::from(SHARDS)] {
+        shard.stopped = Some("digest differs".to_owned());
+    }
     let not_ready = facts(&groups, &[], &[]).verdict().not_ready.unwrap();
     assert_eq!(
         not_ready.detail,
-        "1 of 2 groups do not serve; sales, shard 3: stopped: digest differs"
+        "1 of 2 groups do not serve; sales: stopped: digest differs"
     );
-    let reasons = [
-        ("3", "stopped: digest differs"),
-        ("5", "its new leader has not applied everything yet"),
-    ];
-    let reasons = reasons.map(|(shard, reason)| (shard.to_owned(), reason.to_owned()));
-    assert_eq!(not_ready.groups, reasons);
+    let last = ("15".to_owned(), "stopped: digest differs".to_owned());
+    assert_eq!(not_ready.groups.last(), Some(&last));
 
     let verdict = facts(&without_quorum(), &[], &[3, 4]).verdict();
     let not_ready = verdict.not_ready.unwrap();
@@ -205,8 +205,64 @@ fn disks_that_are_slow_but_not_stalled_leave_a_node_with_a_quorum_ready() {
 fn a_waiting_primary_and_a_full_cluster_do_not_sell_but_stay_ready() {
     let groups = groups();
     let mut facts = facts(&groups, &[], &[]);
-    facts.full = Some(Cause::MemoryFull);
+    facts.is_memory_full = true;
     assert_eq!(judge(&facts), (Some(Cause::MemoryFull), String::new()));
     facts.commit_block = Some(CommitBlock::OtherDc);
     assert_eq!(judge(&facts), (Some(Cause::OtherDc), String::new()));
+}
+
+#[test]
+fn a_new_leader_is_not_ready_before_it_accepts_writes() {
+    let mut groups = groups();
+    for group in &mut groups {
+        group.deciding = false;
+    }
+    let (cause, reason) = judge(&facts(&groups, &[], &[]));
+    assert_eq!(cause, Some(Cause::NoLeader));
+    assert!(reason.contains("sales: its new leader has not"), "{reason}");
+}
+
+#[test]
+fn a_follower_whose_leader_does_not_respond_is_ready_only_if_its_requests_arrive_anyway() {
+    let mut groups = groups();
+    for group in &mut groups {
+        (group.leader, group.leads, group.deciding) = (Some(2), false, false);
+    }
+    let mut facts = facts(&groups, &[], &[]);
+    facts.silent_nodes = vec![3];
+    assert_eq!(judge(&facts), (None, String::new()));
+    facts.silent_nodes = vec![2];
+    let reason = "the leader does not respond to this node".to_owned();
+    assert_eq!(judge(&facts), (Some(Cause::NoLeader), reason));
+    facts.is_relayed = true;
+    assert_eq!(judge(&facts), (None, String::new()));
+    assert!(!facts.verdict().commits, "the probes must go on");
+}
+
+#[test]
+fn disks_that_are_too_slow_for_a_short_request_timeout_leave_a_node_ready() {
+    let groups = groups();
+    let mut facts = facts(&groups, &[], &[]);
+    facts.commit_block = Some(CommitBlock::Disks);
+    for member in &mut facts.members {
+        member.health.disk.is_slow = true;
+    }
+    assert_eq!(judge(&facts), (Some(Cause::DiskStalled), String::new()));
+}
+
+#[test]
+fn a_sick_disk_is_an_obstacle_to_restarts_even_if_its_node_is_ready() {
+    let groups = without_quorum();
+    let verdict = facts(&groups, &[1, 2, 3, 4], &[]).verdict();
+    assert_eq!(verdict.not_ready, None);
+    assert_eq!(verdict.restart.problem.as_deref(), Some(DISK_FAILS));
+
+    let groups = self::groups();
+    let mut facts = facts(&groups, &[], &[]);
+    assert_eq!(facts.verdict().restart.has_slow_disk, Some(false));
+    facts.disk.is_slow = true;
+    assert_eq!(facts.verdict().restart.has_slow_disk, Some(true));
+    // A node of 0.5.0 reports a blocked disk like this.
+    (facts.disk.is_slow, facts.disk.is_blocked) = (false, true);
+    assert_eq!(facts.verdict().restart.has_slow_disk, Some(true));
 }

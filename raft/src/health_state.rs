@@ -1,19 +1,27 @@
-//! What nodes report about their health. `group::disk_test` and `group::commit_watch` observe it,
-//! and `status::health` decides what follows from it.
+//! The data that `health` publishes for the other parts of this node, and that nodes report to each
+//! other. It is apart from `health`, because the lower layers read it.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-/// A request's default timeout. If a commit takes longer, its grabs fail.
+/// A request's default timeout. The rules for the quorum and for expiry use it, whatever the
+/// setting is. Only the status follows the setting.
 pub const GRAB_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The result of a node's disk tests. The default is a healthy disk.
+/// The reason of a node whose disk is stalled. Before their protocol has a field for it, reports
+/// give it as the reason for catching up, which older nodes understand.
+pub const DISK_FAILS: &str = "its disk is stalled";
+
+/// The same for a disk that is blocked, but not stalled.
+pub const DISK_WAITS: &str = "a sync on its disk has waited for seconds";
+
+/// The result of a node's disk probes. The default is a healthy disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each ends at its own time")]
 pub struct DiskHealth {
-    /// Its syncs take too long for an election that needs this node's vote.
+    /// In the last 12 s, its syncs took too long for an election that needs this node's vote.
     pub is_slow: bool,
     /// Its current or last sync has waited for seconds, so a commit cannot rely on it now.
     pub is_blocked: bool,
@@ -28,6 +36,11 @@ impl DiskHealth {
     pub fn is_failing(self) -> bool {
         self.is_blocked || self.is_stalled
     }
+
+    /// Whether a failover cannot rely on it. A node of 0.5.0 does not call a blocked disk slow.
+    pub fn is_too_slow(self) -> bool {
+        self.is_slow || self.is_blocked
+    }
 }
 
 /// Why the sales leader cannot acknowledge a grab.
@@ -39,6 +52,23 @@ pub enum CommitBlock {
     OtherDc,
     /// Nothing has been committed for seconds, and neither of the above is known.
     Unexplained,
+}
+
+/// What `health` shares with the rest of this node.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct OwnHealth {
+    pub disk: DiskHealth,
+    /// For expiry and for a primary: why the leader cannot commit, and since when that is known.
+    pub commit_block: Option<(CommitBlock, Instant)>,
+    /// Whether slow disks delay commits, or just did, without causing an outage.
+    pub has_slow_commits: bool,
+    /// For the status: why the leader cannot commit within `request_timeout`.
+    pub reported_block: Option<CommitBlock>,
+    pub request_timeout: Option<Duration>,
+    /// When the leader last answered a probe of this node.
+    pub leader_probed_at: Option<Instant>,
+    /// How long the newest commit took, and whether it left a backlog. The monitor takes it.
+    pub last_commit: Option<(Duration, bool)>,
 }
 
 /// The health that a heartbeat carries. A healthy node omits it.
@@ -67,12 +97,6 @@ pub struct NotSelling {
     pub detail: String,
 }
 
-impl fmt::Display for NotSelling {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.detail)
-    }
-}
-
 /// The kinds of [`NotSelling`]. Reports encode the position, so add new ones at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
@@ -89,30 +113,20 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Cause; 9] = [
-        Cause::OutOfCluster,
-        Cause::StorageFault,
-        Cause::ShardsStopped,
-        Cause::NoLeader,
-        Cause::DiskStalled,
-        Cause::OtherDc,
-        Cause::NoCommit,
-        Cause::MemoryFull,
-        Cause::DiskFull,
+    /// The names in the API and in the metrics, in the order of the variants.
+    pub const NAMES: [&str; 9] = [
+        "out_of_cluster",
+        "storage_fault",
+        "shards_stopped",
+        "no_leader",
+        "disk_stalled",
+        "other_dc",
+        "no_commit",
+        "memory_full",
+        "disk_full",
     ];
 
-    /// The name in the API and in the metrics.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Cause::OutOfCluster => "out_of_cluster",
-            Cause::StorageFault => "storage_fault",
-            Cause::ShardsStopped => "shards_stopped",
-            Cause::NoLeader => "no_leader",
-            Cause::DiskStalled => "disk_stalled",
-            Cause::OtherDc => "other_dc",
-            Cause::NoCommit => "no_commit",
-            Cause::MemoryFull => "memory_full",
-            Cause::DiskFull => "disk_full",
-        }
+        Self::NAMES[self as usize]
     }
 }

@@ -1,0 +1,128 @@
+//! Collects the observations for a verdict, from this node or from the report of another.
+
+use std::time::Duration;
+
+use qiang_engine::protocol;
+use qiang_storage::node_number;
+use tokio::time::Instant;
+
+use super::verdict::{Member, NotReady, Observations, RestartObstacles, Verdict};
+use crate::cluster::member::Duty;
+use crate::health_state::{DISK_FAILS, DISK_WAITS, DiskHealth, NodeHealth, NotSelling};
+use crate::log::group_id::SALES_GROUP;
+use crate::messages::{NodeReport, SiteStatus};
+use crate::status::Reporter;
+
+/// How long a successful probe shows that requests reach the leader. Probes are a second apart.
+const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
+
+impl Reporter {
+    /// Why this node grants no new grabs now. It is also set during a failover.
+    pub fn why_not_selling(&self) -> Option<NotSelling> {
+        self.verdict(None).not_selling
+    }
+
+    /// Why this node should get no traffic.
+    pub fn why_not_ready(&self) -> Option<NotReady> {
+        self.verdict(self.catching_up()).not_ready
+    }
+
+    /// Whether this node leads, or directly reaches a leader, that commits writes.
+    pub fn is_ready_for_sales(&self) -> bool {
+        self.verdict(None).commits
+    }
+
+    /// Records that the leader has answered a read. So a node without direct contact with the
+    /// leader still sells, through another node.
+    pub fn record_leader_probe(&self) {
+        self.groups.shards.health().leader_probed_at = Some(Instant::now());
+    }
+
+    /// Sets the timeout by which the status judges slow commits.
+    pub fn set_request_timeout(&self, timeout: Duration) {
+        self.groups.shards.health().request_timeout = Some(timeout);
+    }
+
+    /// Whether the disk of this node, or of a node that it reaches, is stalled.
+    pub fn is_any_disk_stalled(&self) -> bool {
+        self.groups.is_any_disk_stalled()
+    }
+
+    pub(crate) fn health(&self) -> NodeHealth {
+        let verdict = self.verdict(None);
+        NodeHealth {
+            disk: self.groups.shards.health().disk,
+            silent_nodes: verdict.restart.silent_nodes,
+            not_selling: verdict.not_selling,
+        }
+    }
+
+    fn verdict(&self, catching_up: Option<String>) -> Verdict {
+        let (groups, shards) = (&self.groups, &self.groups.shards);
+        let cluster = groups.meta_state.borrow().cluster.clone();
+        let members = cluster.nodes.iter().map(|(id, member)| Member {
+            id: *id,
+            is_reached: groups.reaches(*id),
+            takes_traffic: !member.is_witness() && member.duty != Duty::Leaving,
+            health: groups.health_of(*id),
+        });
+        let silent = cluster.nodes.keys().filter(|id| groups.is_silent(**id));
+        let own = *shards.health();
+        let (probed_at, leader) = (own.leader_probed_at, shards.leader());
+        let observations = Observations {
+            node_id: groups.node_id,
+            is_removed: cluster.removed.contains(&groups.node_id),
+            fault: groups.store.fault(),
+            fenced: self.superseded().or_else(|| self.excluded()),
+            awaits_other_dc: self.site_status().is_some_and(|it| it.awaits_other_dc()),
+            is_draining: self.is_draining(),
+            catching_up,
+            has_data: groups.caught_up_index(SALES_GROUP).is_some(),
+            disk: own.disk,
+            silent_nodes: silent.copied().map(node_number).collect(),
+            is_relayed: probed_at.is_some_and(|at| at.elapsed() < PROBE_VALID_FOR),
+            commit_block: leader.and_then(|id| groups.health_of(id).commit_block),
+            members: members.collect(),
+            knows_peer_health: groups.protocol_version() >= protocol::NODE_HEALTH,
+            is_memory_full: shards.memory.is_any_node_full(),
+            are_disks_full: shards.disk.refuses_grabs(),
+            groups: &self.readiness_statuses(),
+            ..Observations::default()
+        };
+        observations.verdict()
+    }
+}
+
+impl NodeReport {
+    /// The health of the node's disk, as far as the report has it.
+    pub(crate) fn disk_health(&self) -> DiskHealth {
+        let reason = self.catching_up.0.as_deref();
+        let inferred = DiskHealth {
+            is_blocked: reason == Some(DISK_WAITS),
+            is_stalled: reason == Some(DISK_FAILS),
+            ..DiskHealth::default()
+        };
+        self.health.0.as_ref().map_or(inferred, |it| it.disk)
+    }
+
+    /// What is wrong with the node, other than that it is catching up.
+    pub fn restart_obstacles(&self) -> RestartObstacles {
+        let (health, sites) = (self.health.0.as_ref(), self.sites.0.as_ref());
+        let reported_stop = health.and_then(|it| it.not_selling.as_ref());
+        let observations = Observations {
+            node_id: self.node_id,
+            fault: self.fault.clone(),
+            fenced: self.fenced.clone(),
+            awaits_other_dc: sites.is_some_and(SiteStatus::awaits_other_dc),
+            is_draining: self.draining,
+            disk: self.disk_health(),
+            is_disk_inferred: health.is_none(),
+            silent_nodes: health.map_or(Vec::new(), |it| it.silent_nodes.clone()),
+            is_relayed: reported_stop.is_none(),
+            reported_stop,
+            groups: &self.groups,
+            ..Observations::default()
+        };
+        observations.verdict().restart
+    }
+}
