@@ -41,7 +41,7 @@ const RELEASED_BREAKS: [(&str, &[&str]); 3] = [
 const CLOSED: [&str; 2] = ["enum", "const"];
 const CLOSED_OR_OPEN: [&str; 3] = ["enum", "const", "x-extensible-enum"];
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Direction {
     Request,
     Response,
@@ -54,12 +54,18 @@ struct Comparison<'a> {
     old: &'a Value,
     new: &'a Value,
     breaks: BTreeSet<String>,
+    /// The addresses of the schemas that were compared. Hundreds of responses share `Problem`.
+    compared: BTreeSet<([Vec<*const Value>; 2], Direction)>,
 }
 
 /// What a client of the `old` document cannot rely on in the `new` one.
 fn breaks(old: &Value, new: &Value) -> Vec<String> {
-    let breaks = BTreeSet::new();
-    let mut comparison = Comparison { old, new, breaks };
+    let mut comparison = Comparison {
+        old,
+        new,
+        breaks: BTreeSet::new(),
+        compared: BTreeSet::new(),
+    };
     for (path, operations) in members(&old["paths"]) {
         for (method, operation) in members(operations) {
             let route = format!("{} {path}", method.to_uppercase());
@@ -131,6 +137,11 @@ impl<'a> Comparison<'a> {
     /// Compares what may stand at one place. The variants of a union count as one schema.
     fn schemas(&mut self, old: Vec<Named<'a>>, new: Vec<Named<'a>>, direction: Direction) {
         let (old, new) = (variants(self.old, old), variants(self.new, new));
+        let address = |(_, schema): &Named| std::ptr::from_ref::<Value>(schema);
+        let addresses = [&old, &new].map(|all| all.iter().map(address).collect());
+        if !self.compared.insert((addresses, direction)) {
+            return;
+        }
         self.lists(&old, &new, direction);
         let properties = old
             .iter()
