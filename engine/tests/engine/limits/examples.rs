@@ -235,6 +235,8 @@ fn the_table_of_a_limit_is_freed_when_its_removal_is_committed() {
         sale.propose(Some(&sale::set_limits("A", limits)));
     }
     assert_eq!(sale.driver.proposed.len(), 2);
+    assert_eq!(freed(&mut sale), 0);
+    // A later batch is always pending, as it is under load.
     sale.propose(Some(&sale::confirm("o-1")));
     for _ in 0..2 {
         sale.driver.commit_oldest();

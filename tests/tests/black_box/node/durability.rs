@@ -88,6 +88,7 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
     let settles = all.iter().filter(|one| one.settlement.is_some()).count();
     let grabs = all.len();
     assert!(grabs + settles >= 20 * 20, "{grabs} and {settles} in all");
+    assert!(settles > 0, "none of {grabs} orders was settled");
     assert_carts_atomic(&node, &retried);
     eprintln!("{grabs} acknowledged grabs and {settles} settles survived {KILLS} kills");
 }
