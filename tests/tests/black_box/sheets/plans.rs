@@ -1,7 +1,7 @@
 //! A sheet as a plan: adoption, other plans, moved sales, shared slots and backups. `plan_model.rs`
 //! tests the rule itself.
 
-use qiang_tests::Node;
+use qiang_tests::{Node, rfc3339};
 use serde_json::{Value, json};
 
 use super::weekly::{ids, import};
@@ -251,7 +251,11 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
         let body = json!({"action": action, "promotion_ids": [id]});
         node.post("/v1/plans/weekly", &body).expect(200)["skipped"].clone()
     };
-    let (sheet, flags) = (format!("{SHEET}R,5,9,6月2日\n"), format!("{PLAN} --keep"));
+    // A fixed day would be a coming, a running or a past sale, depending on today's date.
+    let past = rfc3339(-212 * 86_400_000);
+    let [month, day] = [&past[5..7], &past[8..10]].map(|part| part.trim_start_matches('0'));
+    let sheet = format!("{SHEET}R,5,9,{month}月{day}日\n");
+    let flags = format!("{PLAN} --keep");
     import(&node, &sheet, &flags).ok();
     let mark = marks().pop().expect("a year mark");
     let older = format!("{}2020", &mark[..mark.len() - 4]);
