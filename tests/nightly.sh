@@ -391,9 +391,9 @@ on_stand_ins() {
         '10.0.0.1 10.0.0.2 10.1.0.1 10.1.0.2 10.1.0.3 10.1.0.4 10.2.0.1 10.8.0.1 10.8.0.2' || die "the runbook '$1' has failed"
 }
 
-# Runs the directed schedules and the test of determinism with more seeds than the gate.
+# Runs the directed schedules, the cases of sick nodes and the test of determinism with more seeds than the gate.
 test_schedules() {
-    SIMULATION_THOROUGH=1 run_cargo test --workspace --lib -- schedule::tests:: seeds_tests::the_same_seed
+    SIMULATION_THOROUGH=1 run_cargo test --workspace --lib -- schedule::tests:: health::tests:: seeds_tests::the_same_seed
     echo "all seeds passed"
 }
 
