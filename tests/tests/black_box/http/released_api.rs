@@ -143,6 +143,7 @@ impl<'a> Comparison<'a> {
             return;
         }
         self.lists(&old, &new, direction);
+        self.types_and_demands(&old, &new, direction);
         let properties = old
             .iter()
             .flat_map(|(_, schema)| members(&schema["properties"]));
@@ -185,6 +186,27 @@ impl<'a> Comparison<'a> {
         let Some((name, _)) = old.last() else { return };
         if !self.is_gone(name, new.first().map_or(&Value::Null, |(_, schema)| schema)) {
             self.schemas(old, new, direction);
+        }
+    }
+
+    /// A response may gain no type, such as null. A request may lose none, and need no new field.
+    fn types_and_demands(&mut self, old: &[Named], new: &[Named], direction: Direction) {
+        let Some((name, _)) = old.first() else { return };
+        let (before, after) = (values(old, &["type"]), values(new, &["type"]));
+        if !before.is_empty() && !after.is_empty() {
+            let (verb, types) = match direction {
+                Direction::Response => ("may be", &after - &before),
+                Direction::Request => ("may no longer be", &before - &after),
+            };
+            for kind in types {
+                self.breaks.insert(format!("{name} {verb} {kind}"));
+            }
+        }
+        if direction == Direction::Request {
+            let (before, after) = (values(old, &["required"]), values(new, &["required"]));
+            for field in after.difference(&before) {
+                self.breaks.insert(format!("{name}.{field} is required"));
+            }
         }
     }
 
@@ -362,6 +384,16 @@ fn each_planted_break_is_found() {
             "#ExpiryHold/required",
             json!(["until"]),
             "ExpiryHold.reason may be absent",
+        ),
+        (
+            "#Refund/properties/currency/type",
+            json!(["string", "null"]),
+            "Refund.currency may be null",
+        ),
+        (
+            "#Cancel/required",
+            json!(["reason", "refund"]),
+            "Cancel.refund is required",
         ),
         (
             "#Cancel/properties/reason/enum",
