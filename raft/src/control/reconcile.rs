@@ -356,8 +356,10 @@ impl Reconciler {
         // this node leaves the group, any voter may take over.
         let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
         let is_slow = |id: u64| self.groups.health_of(id).disk.is_slow;
-        let relieves =
-            |id: u64| leads(id) && !is_slow(id) && primary.is_none_or(|it| dc(id) == Some(it));
+        // A slow disk is still better than a stalled one.
+        let relieves = |id: u64| {
+            leads(id) && self.can_store_vote(id) && primary.is_none_or(|it| dc(id) == Some(it))
+        };
         let takes = |id: &u64| {
             if is_stalled && !goes {
                 return relieves(*id);
@@ -369,12 +371,20 @@ impl Reconciler {
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
         let is_away = |id: u64| dc(id) != Some(&cluster.preferred_dc);
-        found.sort_by_key(|id| (!is_planned(*id), !leads(*id), is_away(*id), *id));
+        found.sort_by_key(|id| {
+            (
+                is_slow(*id),
+                !is_planned(*id),
+                !leads(*id),
+                is_away(*id),
+                *id,
+            )
+        });
         found
     }
 
-    /// Whether this leader has a quorum, and a majority of the voters can sync a vote promptly.
-    /// Otherwise a transfer would leave the group without any leader, for seconds or for good.
+    /// Whether this leader has a quorum, and a majority of the voters can sync a vote. Otherwise a
+    /// transfer would leave the group without any leader.
     fn can_elect_successor(&self, raft: &GroupRaft) -> bool {
         let groups = &self.groups;
         let (has_quorum, (voters, _)) = raft.with_metrics(|metrics| {
@@ -385,10 +395,15 @@ impl Reconciler {
             )
         });
         let can_vote = |id: &&u64| {
-            let health = groups.health_of(**id);
-            groups.reaches(**id) && !health.disk.is_too_slow() && !health.has_stopped_shards
+            let has_stopped_shards = groups.health_of(**id).has_stopped_shards;
+            groups.reaches(**id) && self.can_store_vote(**id) && !has_stopped_shards
         };
         has_quorum && 2 * voters.iter().filter(can_vote).count() > voters.len()
+    }
+
+    fn can_store_vote(&self, id: u64) -> bool {
+        let disk = self.groups.health_of(id).disk;
+        !disk.is_blocked && !disk.is_stalled
     }
 
     /// Announces this node's addresses if they differ from those in the desired state.

@@ -99,3 +99,21 @@ impl OneAtATime {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_is_dropped_while_the_one_before_it_waits() {
+        let (tasks, held) = (OneAtATime::new(), Arc::new(()));
+        for _ in 0..3 {
+            let held = held.clone();
+            tasks.spawn(async move {
+                std::future::pending::<()>().await;
+                drop(held);
+            });
+        }
+        assert_eq!(Arc::strong_count(&held), 2);
+    }
+}

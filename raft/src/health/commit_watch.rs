@@ -103,6 +103,7 @@ struct LateCommits {
     late_for: Option<Duration>,
     /// For how much longer the last commit decides whether sales have stopped.
     decides_for: Duration,
+    since_commit: Duration,
 }
 
 impl LateCommits {
@@ -110,7 +111,13 @@ impl LateCommits {
     fn observe(&mut self, commit: Option<Duration>, timeout: Duration) -> Option<bool> {
         self.late_for = self.late_for.map(|time| time + ROUND_INTERVAL);
         self.decides_for = self.decides_for.saturating_sub(ROUND_INTERVAL);
+        self.since_commit += ROUND_INTERVAL;
+        // Late commits with idle time between them are separate pauses.
+        if self.since_commit > COMMIT_COUNTS_FOR {
+            self.late_for = None;
+        }
         if let Some(took) = commit {
+            self.since_commit = Duration::ZERO;
             let decides = if is_timely(took, timeout) {
                 self.late_for = None;
                 !is_timely(took, GRAB_TIMEOUT)
@@ -266,6 +273,15 @@ mod tests {
         // The rules for the default timeout are right about these.
         assert_eq!(are_late(500, 1_000), [None].into());
         assert_eq!(are_late(1_300, 5_000), [None].into());
+    }
+
+    #[test]
+    fn late_commits_far_apart_are_no_stop() {
+        let (mut commits, timeout) = (LateCommits::default(), Duration::from_secs(1));
+        for round in 0..300 {
+            let commit = (round % 100 == 0).then_some(3 * timeout);
+            assert_eq!(commits.observe(commit, timeout), None);
+        }
     }
 
     #[test]

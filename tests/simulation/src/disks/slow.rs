@@ -1,5 +1,5 @@
-//! Disks take up to a second for each sync. Then the leader dies or all disks pause, again and
-//! again.
+//! Disks take up to a second for each sync. Then the leader dies, its disk hangs, or all disks
+//! pause, again and again.
 //!
 //! Invariant: each time, both groups get a leader and sales resume. With syncs of up to 500 ms,
 //! that takes at most 15 s.
@@ -19,8 +19,13 @@ const RESUMED_WITHIN: [Duration; 2] = [Duration::from_secs(15), Duration::from_s
 /// The time between two faults. In it, a restarted node catches up, and the leadership may move.
 const CALM: Duration = Duration::from_secs(20);
 
+/// The time until a node calls its hanging disk stalled, and its repaired disk healthy.
+const STALLED_WITHIN: Duration = Duration::from_secs(13);
+const HEALTHY_WITHIN: Duration = Duration::from_secs(32);
+
 #[derive(Debug, Clone, Copy)]
 enum Fault {
+    /// The leader dies. Later, the disk of its successor hangs.
     LeaderDies,
     /// All disks pause for up to 12 s, so before or after the leader has lost its quorum.
     DisksPause,
@@ -140,7 +145,25 @@ impl Run {
         self.slow_down(case);
         self.expect_sales(case, "the leader's death").await?;
         self.sim.start(leader, false).await;
-        Ok(())
+        self.pass(CALM).await?;
+        self.survive_hanging_leader(case).await
+    }
+
+    /// The leader must hand over, although every other disk may be slow.
+    async fn survive_hanging_leader(&mut self, case: Case) -> Result<(), String> {
+        self.expect_sales(case, "the calm").await?;
+        let leader = self.leader_of("0").expect("sales have just resumed");
+        self.sim.stall_disk(leader, Duration::MAX);
+        let began = Instant::now();
+        while self.leader_of("0").is_none_or(|id| id == leader) {
+            if began.elapsed() > STALLED_WITHIN + case.resumed_within() {
+                return Err(format!("no node has replaced the stalled leader {leader}"));
+            }
+            self.step().await?;
+        }
+        self.expect_sales(case, "the hand-over").await?;
+        self.slow_down(case);
+        self.pass(HEALTHY_WITHIN).await
     }
 
     /// Waits until both groups have a leader, and an order that is sent from now on is granted.
