@@ -298,6 +298,7 @@ test_properties() {
     run_cargo test --workspace --no-fail-fast --lib --test engine --test store -- --skip seeds_tests:: \
         --skip schedule::tests::
     PROPTEST_CASES=10000 run_cargo test --workspace --test engine -- against_model:: early_refusal:: legacy_orders::
+    PROPTEST_CASES=1000 run_cargo test --workspace --test engine -- retention:: multi_shard_orders:: replay:: fair_sales::
     echo "TEST_SEED=$1"
 }
 
@@ -306,7 +307,7 @@ test_properties() {
 test_features() {
     use_seed "$1"
     build_binary
-    AGREEMENT_STRETCHES=40 TEST_EXPIRING_ORDERS=200000 \
+    AGREEMENT_STRETCHES=40 AGREEMENT_WRITES=200 TEST_EXPIRING_ORDERS=200000 \
         run_cargo test --workspace --test black_box -- --include-ignored agreement:: expiry_in_bulk:: a_generated_python
     echo "TEST_SEED=$1"
 }

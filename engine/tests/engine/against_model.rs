@@ -155,7 +155,7 @@ fn same_usage(shard: &Shard, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
     fn responses_and_counters_match_the_reference_model(

@@ -75,7 +75,7 @@ impl Listener for EarlyRefusalChecker {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
 
     #[test]
     fn an_early_refusal_has_the_same_code_as_the_shards_decision(

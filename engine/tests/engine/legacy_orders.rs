@@ -277,7 +277,7 @@ fn an_order_that_was_paid_at_different_times_on_its_shards_can_be_changed() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 250, ..ProptestConfig::default() })]
 
     #[test]
     fn in_doubt_orders_are_settled_before_any_command(left in left()) {

@@ -571,7 +571,7 @@ fn id(order: usize) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
     fn a_multi_shard_order_behaves_like_a_single_shard_order(steps in steps()) {

@@ -130,7 +130,7 @@ impl Listener for Follower {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
     fn every_record_is_undone_exactly(steps in scenario::steps()) {

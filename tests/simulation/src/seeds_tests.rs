@@ -1,4 +1,5 @@
-//! Runs 10 seeds, and checks that the same seed gives the same trace.
+//! Runs five seeds, or ten in the nightly run, and checks that the same seed gives the same
+//! trace.
 //!
 //! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FROM` the first one. Use `./dev
 //! simulate` for longer runs.
@@ -9,6 +10,9 @@ use std::time::Duration;
 use crate::{DrawCounts, RunConfig, run, seeds};
 
 const SEEDS: u64 = 10;
+
+/// Every fifth seed has three zones.
+const QUICK_SEEDS: u64 = 5;
 
 /// These are added if the first seeds happen to have too few draws.
 const EXTRA_SEEDS: u64 = 6;
@@ -70,7 +74,7 @@ fn has_enough_draws(draws: &[DrawCounts]) -> bool {
 fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
     let (from, count) = (
         variable("SIMULATION_FROM", 1),
-        variable("SIMULATION_SEEDS", SEEDS),
+        variable("SIMULATION_SEEDS", seeds(QUICK_SEEDS, SEEDS)),
     );
     let mut draws = play(from, count);
     // A run that starts with the older binary may have no draw, so only many seeds are judged.

@@ -263,7 +263,7 @@ impl Scenario<'_> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(80))]
 
     #[test]
     fn every_batch_matches_the_reference_model(batches in steps::batches(), seed in any::<u64>()) {

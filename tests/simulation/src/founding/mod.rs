@@ -343,7 +343,7 @@ mod tests {
     use crate::run_founding;
 
     /// The number of seeds. `simulate --founding` runs more.
-    const SEEDS: u64 = 16;
+    const SEEDS: u64 = 8;
 
     #[test]
     fn no_schedule_of_faults_founds_two_clusters() {

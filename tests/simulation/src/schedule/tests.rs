@@ -83,7 +83,7 @@ fn a_leader_with_a_full_disk_is_replaced_quickly() {
 
 #[test]
 fn a_grab_that_was_forwarded_to_a_frozen_leader_follows_its_successor() {
-    for seed in 1..=SEEDS_FROZEN_LEADER {
+    for seed in 1..=seeds(2, SEEDS_FROZEN_LEADER) {
         run_frozen_leader(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
@@ -103,7 +103,7 @@ fn removed_voters_do_not_reelect_a_removed_leader() {
 #[test]
 fn a_new_leader_continues_a_draw_in_the_order_of_its_seed() {
     assert!(
-        play(SEEDS_LARGE_DRAW, run_large_draw) > 0,
+        play_until(seeds(1, usize::MAX), SEEDS_LARGE_DRAW, run_large_draw) > 0,
         "one leader served all winners in every seed, so nothing was proved"
     );
 }
@@ -115,21 +115,23 @@ fn a_learner_replaces_a_voter_that_stays_unreachable() {
 
 #[test]
 fn an_outage_holds_expiry_and_an_election_does_not() {
-    for seed in 1..=SEEDS_OUTAGE {
+    // Five consecutive seeds have each kind of outage.
+    for seed in 1..=seeds(5, SEEDS_OUTAGE) {
         run_outage(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
 
 #[test]
 fn one_wrong_clock_starts_ends_and_expires_nothing() {
-    for seed in 1..=SEEDS_WRONG_CLOCK {
+    // The clock of every fourth seed is behind.
+    for seed in 1..=seeds(4, SEEDS_WRONG_CLOCK) {
         run_wrong_clock(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
 
 #[test]
 fn packet_loss_between_data_centres_causes_no_election_and_no_failed_probe() {
-    for seed in 1..=SEEDS_DISTANT_CENTRES {
+    for seed in 1..=seeds(1, SEEDS_DISTANT_CENTRES) {
         run_distant_centres(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }

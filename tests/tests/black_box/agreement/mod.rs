@@ -11,9 +11,9 @@
 //! | `report` | the comparison |
 //!
 //! `TEST_SEED=N` selects other writes, and an even seed uses MariaDB instead of PostgreSQL.
-//! `AGREEMENT_STRETCHES=N` runs longer. The node chooses the seeds of its draws itself, so two runs
-//! with one seed can differ after a draw. The test therefore demands nothing of the random writes.
-//! It prepares each kind of write and of timed change itself.
+//! `AGREEMENT_STRETCHES=N` and `AGREEMENT_WRITES=N` run longer. The node chooses the seeds of its
+//! draws itself, so two runs with one seed can differ after a draw. The test therefore prepares
+//! each kind of write and of timed change itself, and demands none of them of the random writes.
 
 mod copies;
 mod readers;
@@ -34,7 +34,7 @@ const SEED: u64 = 1;
 
 /// Enough for every kind of timed change, in about a minute.
 const STRETCHES: u64 = 5;
-const WRITES_PER_STRETCH: u64 = 200;
+const WRITES_PER_STRETCH: u64 = 80;
 
 fn setting(name: &str, default: u64) -> u64 {
     let parse = |text: String| text.parse().expect("the setting is a whole number");
@@ -53,9 +53,9 @@ fn every_reader_agrees_after_random_writes_of_every_kind() {
     let mut writer = Writer::new(Random::from_seed(seed));
     writer.write_every_kind(&mut sale);
     for stretch in 1..=stretches {
-        for _ in 0..WRITES_PER_STRETCH {
-            writer.write(&mut sale);
-        }
+        let writes = 0..setting("AGREEMENT_WRITES", WRITES_PER_STRETCH);
+        let succeeded = writes.filter(|_| writer.write(&mut sale)).count();
+        assert!(succeeded > 0, "stretch {stretch} has changed nothing");
         if stretch == 1 {
             writer.prepare_timed_changes(&mut sale);
         }

@@ -102,13 +102,14 @@ impl Writer {
         }
     }
 
-    pub fn write(&mut self, sale: &mut Sale) {
+    /// Sends a random write, and returns whether it has succeeded.
+    pub fn write(&mut self, sale: &mut Sale) -> bool {
         let mut step = self.next_step(sale);
         let weighted = WRITES
             .iter()
             .flat_map(|write| (0..write.1).map(move |_| write));
         let (name, _, write) = *step.random.pick(&weighted.collect::<Vec<_>>());
-        step.run(name, *write);
+        step.run(name, *write)
     }
 
     /// Makes every kind of timed change certain. Call it once, after the last write of a stretch.
