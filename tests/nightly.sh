@@ -394,7 +394,7 @@ on_stand_ins() {
 
 # Runs the directed schedules, the cases of sick nodes and the test of determinism with more seeds than the gate.
 test_schedules() {
-    SIMULATION_THOROUGH=1 run_cargo test --workspace --lib -- schedule::tests:: health::tests:: seeds_tests::the_same_seed
+    SIMULATION_THOROUGH=1 run_cargo test --workspace --lib -- schedule::tests:: health:: seeds_tests::
     echo "all seeds passed"
 }
 
