@@ -292,6 +292,12 @@ fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
         ),
         ("grab o ann ::1 A:1", late, late),
         (
+            "grab rival bob ::2 A:1; grab o ann ::1 A:1 wait; cancel rival user; \
+             grab o ann ::1 A:1 revision=1",
+            late,
+            late,
+        ),
+        (
             "grab rival bob ::2 A:1; confirm rival; grab o ann ::1 A:1 wait",
             "A:order_waiting",
             "",

@@ -104,7 +104,7 @@ fn reason_of_order(order: &Order) -> Option<UnsoldReason> {
     match order.state {
         OrderState::Returned { reason, .. } => match reason {
             ReturnReason::Downstream if was_open => None,
-            ReturnReason::Expired if has_reuse("never") => None,
+            ReturnReason::Expired if has_reuse("never") && order.extras().listing.is_none() => None,
             ReturnReason::Expired => Some(UnsoldReason::PaymentTooLate),
             _ => Some(UnsoldReason::OrderCancelled),
         },

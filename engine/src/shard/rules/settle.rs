@@ -162,8 +162,10 @@ fn reason_of_unpayable(order: &Order) -> Option<UnsoldReason> {
         return Some(UnsoldReason::OrderWaiting);
     };
     if reason == ReturnReason::Expired {
-        // The cancel of an expired order only ends its reuse.
-        let is_closed = (order.extras().checkout).is_some_and(|it| it.reuse == Reuse::Never);
+        // The cancel of an expired order only ends its reuse. An order that has waited had none.
+        let extras = order.extras();
+        let is_final = extras.checkout.is_some_and(|it| it.reuse == Reuse::Never);
+        let is_closed = is_final && extras.listing.is_none();
         return (!is_closed).then_some(UnsoldReason::PaymentTooLate);
     }
     // A settle never cancels a paid order, and never leaves a tombstone.
