@@ -14,7 +14,7 @@ const GROUPED = /^(?<whole>[1-9]\d{0,2}(?<mark>[., '’])\d{3}(?:\k<mark>\d{3})*
 
 /** One separator that may also group digits: `1,299`, `1.299`, or `10,0000` as in Chinese. */
 const AMBIGUOUS_COMMA = /^[1-9]\d*,\d{3,}$/;
-const AMBIGUOUS_POINT = /^[1-9]\d{0,2}\.\d{3}$/;
+const AMBIGUOUS_POINT = /^[1-9]\d*\.\d{3}$/;
 
 /**
  * Replaces what a Chinese keyboard or a spreadsheet writes with ASCII. Normalizing the whole text
@@ -57,7 +57,8 @@ export function centsIn(name, typed, currency) {
   const [whole, fraction] = parse(name, typed, decimals, t("mistake.digits", { currency, digits: decimals }));
   const cents = Number(whole + fraction.padEnd(decimals, "0"));
   if (cents < 0) throw mistake(name, t("mistake.too_low", { min: 0 }));
-  return cents;
+  // `-0` would be shown with its sign.
+  return Math.abs(cents);
 }
 
 /** @type {(field: Field, typed: string) => number} */

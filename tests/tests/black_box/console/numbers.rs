@@ -53,6 +53,7 @@ fn amounts_are_read_in_their_currency(page: &Browser, node: &Node) {
         ("CNY", "1,299", "Sale price: “1,299” could mean 1299 or"),
         ("KWD", "2,500", "“2,500” could mean 2500 or 2.500"),
         ("CNY", "1.000", "“1.000” could mean 1000 or 1.000"),
+        ("VND", "1500.000", "“1500.000” could mean 1500000 or"),
         ("CNY", "10,0000", "“10,0000” could mean 100000 or"),
         ("CNY", "9 90", "“9 90” is not a number"),
         ("CNY", "1e3", "“1e3” is not a number"),
