@@ -143,7 +143,7 @@ pub enum ClusterRefusal {
     CannotLead { node_id: u64, why: &'static str },
     /// The remaining reachable voters would not form a quorum.
     #[error(
-        "removing node {} would leave the cluster without a quorum of reachable nodes; start the nodes that are down first, or use --force",
+        "removing node {} would leave the cluster without a quorum of reachable nodes; start the nodes that are down first, repair any stalled disk, or use --force",
         node_number(*.0)
     )]
     LosesQuorum(u64),

@@ -207,11 +207,10 @@ impl MetaLeader {
             MetaRequest::Change(change) => {
                 let incarnation = self.groups.incarnation();
                 let alive = match &change {
-                    ClusterChange::Replace { .. } => {
+                    ClusterChange::Replace { .. } | ClusterChange::Remove { .. } => {
                         with_working_disks(&self.groups, self.status.alive().await)
                     }
                     ClusterChange::Add { .. }
-                    | ClusterChange::Remove { .. }
                     | ClusterChange::Drain { .. }
                     | ClusterChange::PreferDc { .. }
                     | ClusterChange::SetPrimary { .. }

@@ -357,9 +357,9 @@ impl Reconciler {
         let primary = cluster.primary_dc().filter(|it| dc(own) == Some(*it));
         let is_slow = |id: u64| self.groups.health_of(id).disk.is_slow;
         // A slow disk is still better than a stalled one.
-        let relieves = |id: u64| {
-            leads(id) && self.can_store_vote(id) && primary.is_none_or(|it| dc(id) == Some(it))
-        };
+        let works = |id: u64| !self.groups.health_of(id).disk.is_failing();
+        let relieves =
+            |id: u64| leads(id) && works(id) && primary.is_none_or(|it| dc(id) == Some(it));
         let takes = |id: &u64| {
             if is_stalled && !goes {
                 return relieves(*id);
@@ -395,15 +395,10 @@ impl Reconciler {
             )
         });
         let can_vote = |id: &&u64| {
-            let has_stopped_shards = groups.health_of(**id).has_stopped_shards;
-            groups.reaches(**id) && self.can_store_vote(**id) && !has_stopped_shards
+            let health = groups.health_of(**id);
+            groups.reaches(**id) && !health.disk.is_failing() && !health.has_stopped_shards
         };
         has_quorum && 2 * voters.iter().filter(can_vote).count() > voters.len()
-    }
-
-    fn can_store_vote(&self, id: u64) -> bool {
-        let disk = self.groups.health_of(id).disk;
-        !disk.is_blocked && !disk.is_stalled
     }
 
     /// Announces this node's addresses if they differ from those in the desired state.

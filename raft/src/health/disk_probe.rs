@@ -51,9 +51,11 @@ pub struct DiskProbe {
     slow_at: Option<Instant>,
     /// When a wait of [`STALLED_AFTER`] was last observed. `None` once the disk is healthy again.
     stalled_at: Option<Instant>,
-    /// When each submitted probe ended, and whether it passed.
-    results: (Sender<(Instant, bool)>, Receiver<(Instant, bool)>),
+    results: (Sender<ProbeResult>, Receiver<ProbeResult>),
 }
+
+/// When a submitted probe ended, and whether it passed.
+type ProbeResult = (Instant, bool);
 
 struct RunningProbe {
     /// The wait up to `observed_at`.

@@ -131,10 +131,10 @@ impl Handler for PeerHandler {
                 arrival.respond_with(to, async move { reply(&meta(&node, from, &payload).await) });
             }
             MessageKind::Shard => {
-                arrival.respond_with(to, async move { shard(&node, &payload).await })
+                arrival.respond_with(to, async move { shard(&node, &payload).await });
             }
             MessageKind::Recover => {
-                arrival.respond_with(to, async move { recover(&node, &payload).await })
+                arrival.respond_with(to, async move { recover(&node, &payload).await });
             }
         }
     }

@@ -146,7 +146,7 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
     let advice = if is_diverged(&before, node) {
         "keep its data, which has acknowledged writes that the cluster lacks"
     } else {
-        "delete its data"
+        "delete its data directory, but keep any archive on that machine"
     };
     let message = format!("node {node} has left the cluster; stop it and {advice}");
     done(out, revision, &message)

@@ -7,11 +7,13 @@
 
 use std::time::Duration;
 
+use qiang_raft::ClusterChange;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
 use super::Layout::{Five, Four, Primary, Spare, Three};
 use super::{Layout, Run, WITNESS};
+use crate::environment::machine::Process;
 use crate::trace::Trace;
 
 /// The longest pause in sales. It allows for a failover with a slow sync, and for the turn of the
@@ -104,6 +106,9 @@ impl Run {
         }
         let note = format_args!("the sick node had up to {tasks_max} tasks");
         self.sim.trace.note(note);
+        if case.layout == Three {
+            self.check_removal_is_refused(case.sick).await?;
+        }
         if lasts >= REPLACED_WITHIN {
             self.check_replacement(case)?;
         }
@@ -111,6 +116,20 @@ impl Run {
             self.check_compaction(case.sick)?;
         }
         Ok(())
+    }
+
+    /// Without a healthy one of three nodes, every quorum would need the hanging disk.
+    async fn check_removal_is_refused(&self, sick: u64) -> Result<(), String> {
+        let node_id = if sick == WITNESS { 3 } else { WITNESS };
+        let Process { life, node, .. } = self.sim.process(node_id).ok_or("it does not run")?;
+        let force = false;
+        let change = ClusterChange::Remove { node_id, force };
+        let change = async move { node.admin().change_cluster(change).await };
+        let result = format!("{:?}", life.spawn(change).await.expect("it is not killed"));
+        if result.contains("without a quorum") {
+            return Ok(());
+        }
+        Err(format!("the removal of node {node_id} gave {result}"))
     }
 
     fn check_replacement(&self, case: Case) -> Result<(), String> {

@@ -16,7 +16,7 @@ use crate::{seeds, simulated};
 
 /// Runs `script` on a healthy cluster of three nodes, which node 1 leads.
 #[track_caller]
-fn check(script: impl AsyncFn(&Run) -> Result<(), String>) {
+fn check(script: &impl AsyncFn(&Run) -> Result<(), String>) {
     for seed in 1..=seeds(1, 10) {
         let script = async |run: &Run| {
             run.set_up().await?;
@@ -33,7 +33,7 @@ fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
 
 #[test]
 fn a_restart_is_not_safe_between_two_hangs_of_a_disk() {
-    check(async |run| {
+    check(&async |run| {
         for _ in 0..2 {
             run.sim.stall_disk(3, Duration::MAX);
             sleep(Duration::from_secs(6)).await;
@@ -50,7 +50,7 @@ fn a_restart_is_not_safe_between_two_hangs_of_a_disk() {
 
 #[test]
 fn a_follower_is_ready_only_while_its_grabs_reach_the_leader() {
-    check(async |run| {
+    check(&async |run| {
         let sim = &run.sim;
         let process = |id| sim.process(id).expect("it runs");
         // The closed port refuses only new connections, so node 3 must lose its old ones.
@@ -90,7 +90,7 @@ async fn slow_down(run: &Run, timeout: Duration, sync: Duration) {
 
 #[test]
 fn commits_that_outlast_a_shorter_request_timeout_stop_sales_but_hold_no_expiry() {
-    check(async |run| {
+    check(&async |run| {
         slow_down(run, Duration::from_secs(1), Duration::from_millis(1_300)).await;
         let sight = run.look().await;
         sight.check_reports_stop(&run.case)?;
