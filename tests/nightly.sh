@@ -333,7 +333,8 @@ test_benchmarks() {
     echo "every comparison has results"
 }
 
-# Runs the Rust tests five years ahead, to find those that depend on the date.
+# Runs the Rust tests five years ahead, to find those that depend on the date. Chromium and Redis do not work
+# under libfaketime, so the browser's tests and those of the Lua scripts are left out.
 test_future() {
     want_libfaketime
     local library=(/usr/lib/*/faketime/libfaketimeMT.so.1)
@@ -341,7 +342,8 @@ test_future() {
     build_binary
     echo "+$((5 * 365 * 24 * 3600))" >"$results/ahead"
     run_cargo test --workspace --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['env', 'LD_PRELOAD=${library[0]}',
-        'FAKETIME_TIMESTAMP_FILE=$results/ahead', 'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']"
+        'FAKETIME_TIMESTAMP_FILE=$results/ahead', 'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']" \
+        -- --skip redis_data::
     echo "no test depends on the date"
 }
 

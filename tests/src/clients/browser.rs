@@ -3,7 +3,7 @@
 //! Invariant: elements are found by their visible text, and each step waits until its element
 //! exists. A JavaScript exception in the page fails the test.
 
-use crate::{Node, comes_true, skip_missing, succeeds, wait_until};
+use crate::{Node, comes_true, skip, skip_missing, succeeds, wait_until};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -53,6 +53,10 @@ impl Browser {
     /// Starts a browser that prefers `language`. If Chromium is not installed, marks the test as
     /// skipped and returns `None`.
     pub fn with_language(language: &str) -> Option<Self> {
+        if std::env::var("LD_PRELOAD").is_ok_and(|libraries| libraries.contains("faketime")) {
+            skip("Chromium is too slow under libfaketime");
+            return None;
+        }
         let guard = BROWSER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let is_installed = |program: &&str| succeeds(program, &["--version"]);
         let Some(program) = PROGRAMS.into_iter().find(is_installed) else {

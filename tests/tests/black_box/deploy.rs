@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use qiang_tests::{Node, free_port, run, skip_missing, url_encode, wait_until};
+use qiang_tests::{Node, free_port, run, run_within, skip_missing, url_encode, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -116,7 +116,10 @@ fn promtool_accepts_the_rules_and_their_test_cases_pass() {
     for arguments in ["check config prometheus.yml", "test rules alerts_test.yml"] {
         let mut promtool = Command::new("promtool");
         promtool.current_dir(path("deploy/prometheus"));
-        run(promtool.args(arguments.split(' '))).ok();
+        // It evaluates every rule for hours of samples, and would spend most of that collecting
+        // garbage.
+        promtool.env("GOGC", "1000").args(arguments.split(' '));
+        run_within(&mut promtool, Duration::from_mins(10)).ok();
     }
 }
 

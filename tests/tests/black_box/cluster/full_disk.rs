@@ -7,13 +7,17 @@ use qiang_tests::{
 };
 use serde_json::{Value, json};
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The id of the node on the small disk.
 const FULL: u64 = 2;
 
 /// The batch size.
 const BATCH_SIZE: usize = 1000;
+
+/// Several times as many batches as a node can store after its disk is full. A limit in seconds
+/// would depend on the machine's speed.
+const FILLING_BATCHES_MAX: usize = 150;
 
 /// Builds a batch of orders, each for one of `promotions`. Their long ids fill the disk sooner.
 fn orders(name: &str, promotions: &[String]) -> Vec<Value> {
@@ -92,23 +96,13 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
     let filler = disk.fill();
 
     // The reserve and the storage's preallocated space last for a while.
-    let mut round = 0;
-    let ready = wait_until(
-        Duration::from_mins(1),
-        "the disk is full for the node too",
-        || {
-            round += 1;
-            sales.extend(grab_batch(
-                cluster.node(1),
-                &format!("full-{round}"),
-                &promotions,
-            ));
-            let ready = cluster.node(FULL).get("/readyz");
-            mentions_full_disk(&ready.text)
-                .then_some(ready)
-                .ok_or_else(|| format!("after batch {round}"))
-        },
-    );
+    let ready = (1..=FILLING_BATCHES_MAX).find_map(|round| {
+        let name = format!("full-{round}");
+        sales.extend(grab_batch(cluster.node(1), &name, &promotions));
+        let ready = cluster.node(FULL).get("/readyz");
+        mentions_full_disk(&ready.text).then_some(ready)
+    });
+    let ready = ready.expect("the disk is full for the node too");
     assert_eq!(ready.status, 503, "{ready}");
     assert!(
         mentions_full_disk(&cluster.node(FULL).log()),

@@ -8,7 +8,7 @@ use qiang_tests::{Cluster, Node, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// How far the times in the file `quorum-times` may be behind the time of writing.
 const QUORUM_TIMES_LAG: Duration = Duration::from_secs(1);
@@ -165,7 +165,9 @@ fn a_source_that_was_running_when_its_restore_first_sold_wins_even_after_a_resta
     assert_eq!(local_view(&staging)["generation"]["has_changes"], false);
     sell(&staging, "staging");
     assert_eq!(local_view(&staging)["generation"]["has_changes"], true);
-    let after_sale = SystemTime::now() + QUORUM_TIMES_LAG;
+    // The file system has its own clock, which libfaketime does not shift.
+    let now = fs::File::create(source.scratch("now")).and_then(|file| file.metadata()?.modified());
+    let after_sale = now.expect("a file in the test's directory") + QUORUM_TIMES_LAG;
     wait_until(FAILS_OVER_WITHIN, "the source has saved its times", || {
         let file = fs::metadata(source.data_dir().join("quorum-times"));
         let written = file.and_then(|file| file.modified()).ok();
