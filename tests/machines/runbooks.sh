@@ -713,7 +713,7 @@ upgrade() {
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
     page 'upgrade#Rolling upgrade' 's/$/ --overwrite/' 2
     page 'production#Start monitoring'
-    prints 'warning +settings +unknown for node' qiang check
+    prints 'a rollback is possible until' qiang status
     sell
 
     # Without a package, a rollback replaces only the binary.

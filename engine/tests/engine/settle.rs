@@ -273,6 +273,16 @@ fn a_late_payment_names_its_obstacle_and_a_retry_has_none() {
 }
 
 #[test]
+fn a_served_order_that_was_reserved_and_has_expired_is_paid_too_late() {
+    let mut sale = SaleScript::of("create A quantity=1 pay_ms=100 list=9");
+    sale.accepts("grab rival bob ::2 A:1; grab o ann ::1 A:1 wait; cancel rival user");
+    sale.pass(1);
+    sale.accepts("grab o ann ::1 A:1 revision=1");
+    sale.pass(200);
+    assert_eq!(sale.reasons("paid=A:1"), "A:payment_too_late");
+}
+
+#[test]
 fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
     let (cancelled, late) = ("A:order_cancelled", "A:payment_too_late");
     for (steps, first, retry) in [
@@ -291,12 +301,6 @@ fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
             cancelled,
         ),
         ("grab o ann ::1 A:1", late, late),
-        (
-            "grab rival bob ::2 A:1; grab o ann ::1 A:1 wait; cancel rival user; \
-             grab o ann ::1 A:1 revision=1",
-            late,
-            late,
-        ),
         (
             "grab rival bob ::2 A:1; confirm rival; grab o ann ::1 A:1 wait",
             "A:order_waiting",

@@ -34,6 +34,10 @@ const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for all proposed entries to commit and reach the target.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Replaces both timeouts for the log if this node's disk is stalled. It must then hand over even
+/// to a target whose syncs take a second, and its death would pause the clients for longer.
+const STALLED_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Time for the target to become leader.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -117,7 +121,7 @@ impl LeaderTransfer {
             return Err(format!("node {} is not a voter", node_number(to)));
         }
         let last = raft.with_metrics(|metrics| metrics.last_log_index);
-        let until = Instant::now() + CATCH_UP_TIMEOUT;
+        let until = self.deadline(CATCH_UP_TIMEOUT);
         while matched(&raft, to) < last {
             if Instant::now() >= until {
                 return Err(format!("node {} did not catch up in time", node_number(to)));
@@ -143,7 +147,7 @@ impl LeaderTransfer {
         raft: &GroupRaft,
         to: u64,
     ) -> Result<(), String> {
-        let until = Instant::now() + DRAIN_TIMEOUT;
+        let until = self.deadline(DRAIN_TIMEOUT);
         while !self.is_settled(group, raft, to) {
             if Instant::now() >= until {
                 return Err(format!(
@@ -176,6 +180,13 @@ impl LeaderTransfer {
         let to = node_number(to);
         tracing::info!(group = name(group), to, "transferred leadership");
         Ok(())
+    }
+
+    fn deadline(&self, timeout: Duration) -> Instant {
+        if self.groups.health_of(self.groups.node_id).disk.is_stalled {
+            return Instant::now() + STALLED_TIMEOUT;
+        }
+        Instant::now() + timeout
     }
 
     /// Whether nothing is pending and the target has the whole log.

@@ -22,7 +22,7 @@ pub const VOTE_STORED_WITHIN: Duration = Duration::from_secs(3);
 /// a slower voter may need one more sync and the winner two. The fourth is a margin.
 const HOLD_FACTOR: u32 = 4;
 
-/// The longest hold. It limits the cost of a failed election after the disks have paused.
+/// The longest hold. It limits the cost of a failed election after a short pause of the disks.
 const HOLD_MAX: Duration = Duration::from_secs(4);
 
 /// Whether this node waits for the result of an election in one group. Clones share the state.
@@ -53,10 +53,12 @@ impl ElectionHold {
         let began = Instant::now();
         *self.lock() = State::StoringVote;
         let stored = store.await;
-        *self.lock() = if is_for_leader {
+        let took = began.elapsed();
+        // After a longer wait, the disk has paused, and the election has been given up.
+        *self.lock() = if is_for_leader || took > VOTE_STORED_WITHIN {
             State::Released
         } else {
-            State::Until(Instant::now() + HOLD_MAX.min(HOLD_FACTOR * began.elapsed()))
+            State::Until(Instant::now() + HOLD_MAX.min(HOLD_FACTOR * took))
         };
         stored
     }
@@ -96,7 +98,12 @@ mod tests {
     async fn a_hold_follows_the_speed_of_the_disk_up_to_a_limit() {
         assert_eq!(held_ms(false, 2).await, 8);
         assert_eq!(held_ms(false, 500).await, 2_000);
-        assert_eq!(held_ms(false, 60_000).await, 4_000);
+        assert_eq!(held_ms(false, 2_000).await, 4_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_hold_follows_a_long_pause_of_the_disk() {
+        assert_eq!(held_ms(false, 10_000).await, 0);
     }
 
     #[tokio::test(start_paused = true)]

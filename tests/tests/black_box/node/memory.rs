@@ -4,7 +4,7 @@
 //! within its budget.
 
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use qiang_tests::{Cluster, Node, RedisClient, free_port, millis_since_epoch, wait_until};
 use serde_json::{Value, json};
@@ -180,8 +180,10 @@ fn the_process_metrics_agree_with_the_system() {
     let size = ratio("process_virtual_memory_bytes", "VmSize:");
     assert!((0.5..2.0).contains(&size), "{size}");
     assert!(node.metric("process_cpu_seconds_total") > 0.0);
-    let age = millis_since_epoch(SystemTime::now()) as f64 / 1e3
-        - node.metric("process_start_time_seconds");
+    // Both times come from the kernel, whose clock libfaketime does not shift.
+    let created = fs::metadata(node.data_dir()).and_then(|folder| folder.modified());
+    let created_ms = millis_since_epoch(created.expect("the data directory"));
+    let age = created_ms as f64 / 1e3 - node.metric("process_start_time_seconds");
     assert!(age.abs() < 3_600.0, "started {age} s ago");
     let open = node.metric("process_open_fds");
     assert!((3.0..node.metric("process_max_fds")).contains(&open));
