@@ -149,7 +149,8 @@ impl Run {
         self.survive_hanging_leader(case).await
     }
 
-    /// The leader must hand over, although every other disk may be slow.
+    /// The leader must hand over, although every other disk may be slow. If their syncs take over
+    /// 500 ms, no successor may count as current. Sales must then continue through their disks.
     async fn survive_hanging_leader(&mut self, case: Case) -> Result<(), String> {
         self.expect_sales(case, "the calm").await?;
         let leader = self.leader_of("0").expect("sales have just resumed");
@@ -157,11 +158,14 @@ impl Run {
         let began = Instant::now();
         while self.leader_of("0").is_none_or(|id| id == leader) {
             if began.elapsed() > STALLED_WITHIN + case.resumed_within() {
+                if case.resumed_within() == RESUMED_WITHIN[1] {
+                    break;
+                }
                 return Err(format!("no node has replaced the stalled leader {leader}"));
             }
             self.step().await?;
         }
-        self.expect_sales(case, "the hand-over").await?;
+        self.expect_sales(case, "the stall of the leader").await?;
         self.slow_down(case);
         self.pass(HEALTHY_WITHIN).await
     }
