@@ -125,7 +125,7 @@ fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
 }
 
 /// The total length of the pauses in which no buyer in any zone got a reservation. A pause that is
-/// under way when buyers stop arriving, at `sale_ends`, lasts until a waiting buyer is served.
+/// active when buyers stop arriving, at `sale_ends`, lasts until a waiting buyer is served.
 pub fn time_without_sales(histories: &[History], sale_ends: Duration) -> Duration {
     let calls = histories.iter().flat_map(|history| &history.calls);
     let served = calls.filter(|call| match call.action {

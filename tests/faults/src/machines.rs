@@ -127,7 +127,7 @@ impl Machines {
 
     pub fn assert_all_run(&mut self) {
         for process in &mut self.processes {
-            let child = process.child.as_mut().expect("no fault is under way");
+            let child = process.child.as_mut().expect("no fault is active");
             if let Some(status) = child.try_wait().expect("a child has a status") {
                 process.child = None;
                 panic!("a process has ended ({status}): {}", process.log.display());
