@@ -73,7 +73,8 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     times.map(|ticks| ticks.parse::<u64>().ok()).sum()
 }
 
-fn field(text: &str, name: &str) -> Option<u64> {
+/// The number that follows `name` at the start of a line.
+pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }

@@ -87,7 +87,7 @@ pub enum Difference {
         /// The acknowledged units, plus those with an unknown outcome.
         most: i64,
     },
-    /// The order that Redis or Valkey stores does not match the responses.
+    /// The order that a peer stores does not match the responses.
     #[error("order {order} is stored as {stored}, but the responses were: {responses}")]
     WrongRecord {
         /// The order id.
@@ -97,7 +97,7 @@ pub enum Difference {
         /// The results of the grab, the confirm and the cancel.
         responses: String,
     },
-    /// The stock that Redis or Valkey stores is negative or does not match its orders.
+    /// The stock that a peer stores is negative or does not match its orders.
     #[error("promotion {promotion} has {reported} units, and its stored orders leave {expected}")]
     WrongStock {
         /// The promotion id.

@@ -15,13 +15,21 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::run::runtime;
 use super::{OutputFormat, print};
 use crate::compare::{
-    BenchEnv, CompareObserver, ComparisonPlan, ComparisonRow, Effort, compare, rows, tables,
+    BenchEnv, CompareObserver, ComparisonPlan, ComparisonRow, Effort, TigerBeetleSetup, compare,
+    rows, tables,
 };
 use crate::drive::RunLimit;
 use crate::error::LoadTestError;
 
 /// The values of `--only` that select all rows with this prefix.
-const ROW_GROUPS: [&str; 5] = ["cluster", "cpu", "sale", "sql", "instructions"];
+const ROW_GROUPS: [&str; 6] = [
+    "cluster",
+    "cpu",
+    "sale",
+    "sql",
+    "instructions",
+    "tigerbeetle",
+];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -33,12 +41,14 @@ const ROW_GROUPS: [&str; 5] = ["cluster", "cpu", "sale", "sql", "instructions"];
   qiang-load compare --only cpu --skip Redis
   qiang-load compare --only sale           the rows with TLS, confirms and reads
   qiang-load compare --only sale --only opening --preload 2000000
+  qiang-load compare --only tigerbeetle --tigerbeetle ./tigerbeetle --tigerbeetle-client ./libtb_client.so
   qiang-load compare --qiang new/qiang --baseline old/qiang --qiang-only
   qiang-load compare --qiang new/qiang --baseline old/qiang --only instructions --rounds 1
   qiang-load compare --qiang target/release/qiang --data-dir /mnt/disk -o json
 
 The command starts and stops the servers itself, one contender at a time, on free ports and in a subdirectory of
---data-dir. Redis, Valkey, PostgreSQL and the instruction counts, which need Valgrind, are skipped if not installed.")]
+--data-dir. Redis, Valkey, PostgreSQL and the instruction counts, which need Valgrind, are skipped if not installed.
+The rows with TigerBeetle are skipped unless you name its two files.")]
 pub(super) struct CompareArgs {
     /// Path of the qiang binary. Default: $QIANG_BINARY, then target/release/qiang, then the
     /// directory of qiang-load, then PATH
@@ -48,11 +58,17 @@ pub(super) struct CompareArgs {
     /// reported
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
-    /// Skip Redis, Valkey, PostgreSQL and the bare server
+    /// Path of TigerBeetle's binary, version 0.17
+    #[arg(long, value_name = "PATH", requires = "tigerbeetle_client")]
+    tigerbeetle: Option<PathBuf>,
+    /// Path of TigerBeetle's C client library, libtb_client.so, of the same version
+    #[arg(long, value_name = "PATH", requires = "tigerbeetle")]
+    tigerbeetle_client: Option<PathBuf>,
+    /// Skip Redis, Valkey, PostgreSQL, TigerBeetle and the bare server
     #[arg(long)]
     qiang_only: bool,
-    /// Measure only this row; may be repeated. `cluster`, `cpu`, `sale`, `sql` and `instructions`
-    /// select all rows whose names start with them
+    /// Measure only this row; may be repeated. `cluster`, `cpu`, `sale`, `sql`, `instructions` and
+    /// `tigerbeetle` select all rows whose names start with them
     #[arg(long, value_name = "ROW", value_parser = row_names())]
     only: Vec<String>,
     /// Skip the systems whose label in the results contains this text; may be repeated
@@ -107,6 +123,10 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
             "{directory} is not a directory: create it, or pass another with --profile-dir"
         )));
     }
+    let tigerbeetle = match (&args.tigerbeetle, &args.tigerbeetle_client) {
+        (Some(binary), Some(library)) => Some(TigerBeetleSetup::new(binary, library)?),
+        _ => None,
+    };
     let plan = ComparisonPlan {
         rows: chosen(args),
         effort: effort(args),
@@ -121,6 +141,7 @@ pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
         directory: args.data_dir.clone().unwrap_or_else(default_directory),
         runtime: runtime()?,
         stop: Arc::default(),
+        tigerbeetle,
     };
     stop_on_signals(&env.runtime, &env.stop)?;
     let mut progress = CompareProgress::new(plan.effort.rounds);

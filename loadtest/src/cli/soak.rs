@@ -36,6 +36,7 @@ pub(super) fn run(args: &SoakArgs) -> Result<(), LoadTestError> {
         directory: default_directory(),
         runtime: runtime()?,
         stop: Arc::default(),
+        tigerbeetle: None,
     };
     stop_on_signals(&env.runtime, &env.stop)?;
     let soak = Soak {

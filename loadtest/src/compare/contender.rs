@@ -10,13 +10,14 @@ use std::sync::atomic::AtomicBool;
 
 use tokio::runtime::Runtime;
 
-use super::node::{redis_of_demo, start_four, start_in_two_sites, start_one};
+use super::node::{redis_of_demo, start_demo, start_in_two_sites, start_one};
 use super::peer::PeerProgram;
 use super::postgres::{Postgres, SqlDesign};
 use super::process::{Servers, first_output_line};
 use super::redis::RedisSettings;
 use super::running::RunningContender;
 use super::security::{Protection, ServerSecrets};
+use super::tigerbeetle::TigerBeetleSetup;
 use super::{callgrind, redis};
 use crate::client::{AdminClient, Credentials, TargetAddress};
 use crate::error::LoadTestError;
@@ -28,6 +29,8 @@ pub enum Contender {
     OneNode,
     /// qiang on one node, in Valgrind's callgrind.
     OneNodeInCallgrind,
+    /// qiang on three nodes. The leader gets all connections.
+    ThreeNodes,
     /// qiang on four nodes.
     FourNodes {
         /// How many of the nodes get connections. The first node is the leader at startup.
@@ -45,6 +48,11 @@ pub enum Contender {
     Redis(RedisSettings),
     /// PostgreSQL.
     Postgres(SqlDesign),
+    /// TigerBeetle on three replicas.
+    TigerBeetle {
+        /// The number of client sessions that the callers share.
+        sessions: usize,
+    },
     /// A bare HTTP server.
     Bare,
 }
@@ -59,6 +67,8 @@ pub struct BenchEnv {
     pub runtime: Runtime,
     /// Set to stop early.
     pub stop: Arc<AtomicBool>,
+    /// TigerBeetle, if the user has named it.
+    pub tigerbeetle: Option<TigerBeetleSetup>,
 }
 
 impl Contender {
@@ -71,9 +81,19 @@ impl Contender {
         }
     }
 
+    /// Whether the contender is TigerBeetle.
+    pub fn is_tigerbeetle(self) -> bool {
+        matches!(self, Contender::TigerBeetle { .. })
+    }
+
+    /// Whether the contender is another system that sells.
+    pub fn is_peer(self) -> bool {
+        self.peer().is_some() || self.is_tigerbeetle()
+    }
+
     /// Whether the contender is qiang.
     pub fn is_qiang(self) -> bool {
-        self.peer().is_none() && self != Contender::Bare
+        !self.is_peer() && self != Contender::Bare
     }
 
     /// Starts the contender's servers. `qiang` is the binary to use if the contender is qiang.
@@ -93,7 +113,7 @@ impl Contender {
             vec![target.with_tls(secrets.tls.is_some())]
         };
         let (mut nodes, mut scripts_at, mut demo_pids) = (Vec::new(), None, None);
-        let mut postgres = None;
+        let (mut postgres, mut tigerbeetle) = (None, None);
         let mut replicas = Vec::new();
         let targets = match self {
             Contender::OneNodeInCallgrind => {
@@ -110,20 +130,18 @@ impl Contender {
                     _ => redis_at(redis),
                 }
             }
-            Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
-                let (addresses, pids) = start_four(&mut servers, env, qiang, None, &[])?;
+            Contender::ThreeNodes | Contender::FourNodes { .. } | Contender::FourNodesViaScript => {
+                let count = if self == Contender::ThreeNodes { 3 } else { 4 };
+                let (addresses, pids) = start_demo(&mut servers, env, qiang, count, None, &[])?;
                 let node =
                     |at: &SocketAddr| AdminClient::new((*at).into(), &Credentials::default());
                 nodes.extend(addresses.iter().map(node));
                 demo_pids = Some(pids);
-                if let Contender::FourNodes { target_count } = self {
-                    addresses
-                        .into_iter()
-                        .take(target_count)
-                        .map(Into::into)
-                        .collect()
-                } else {
-                    redis_at(*scripts_at.insert(redis_of_demo(&servers)?))
+                let http = addresses.into_iter().map(Into::into);
+                match self {
+                    Contender::ThreeNodes => http.take(1).collect(),
+                    Contender::FourNodes { target_count } => http.take(target_count).collect(),
+                    _ => redis_at(*scripts_at.insert(redis_of_demo(&servers)?)),
                 }
             }
             Contender::TwoSites => {
@@ -140,6 +158,12 @@ impl Contender {
                 let server = postgres.insert(Postgres::start(&mut servers, design)?);
                 vec![server.address.into()]
             }
+            Contender::TigerBeetle { sessions } => {
+                let setup = env.tigerbeetle.as_ref();
+                let setup = setup.expect("without TigerBeetle, its rows are skipped");
+                tigerbeetle = Some(setup.start(&mut servers, env, sessions)?);
+                Vec::new()
+            }
             Contender::Bare => vec![start_bare(&mut servers)?.into()],
         };
         Ok(RunningContender {
@@ -152,6 +176,7 @@ impl Contender {
             replicas,
             scripts_at,
             postgres,
+            tigerbeetle,
         })
     }
 }

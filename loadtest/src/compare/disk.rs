@@ -37,6 +37,15 @@ pub fn probe(directory: &Path) -> Result<DiskLatency, LoadTestError> {
     })
 }
 
+/// Waits until the file system of `directory` has written all its changes, including deletions.
+pub fn sync(directory: &Path) -> Result<(), LoadTestError> {
+    let synced = File::open(directory).and_then(|opened| Ok(rustix::fs::syncfs(opened)?));
+    synced.map_err(|error| {
+        let directory = directory.display();
+        LoadTestError::Server(format!("cannot sync the disk of {directory}: {error}"))
+    })
+}
+
 fn measure_latency(directory: &Path) -> io::Result<DiskLatency> {
     let block = [0x71; WRITE_BYTES];
     let mut growing = tempfile::tempfile_in(directory)?;

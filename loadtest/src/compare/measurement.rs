@@ -10,7 +10,7 @@ use super::figures::Figures;
 use super::rows::{Case, ComparisonRow, MeasureMethod};
 use super::running::{RunningContender, Sample};
 use super::snapshots::SnapshotWatch;
-use super::{ComparisonPlan, Effort, postgres};
+use super::{ComparisonPlan, Effort, disk, postgres};
 use crate::drive::{LoadPlan, Pace, RunLimit};
 use crate::error::LoadTestError;
 use crate::opening;
@@ -42,9 +42,16 @@ pub(super) fn take(
         Some(running) => running.resume(env)?,
         None => start(env, comparison, case, server_cores)?,
     };
-    let figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
+    let mut figures = generator_cores.run(|| measure(env, comparison, row, case, &running))?;
     if comparison.preload.is_some() && row.method.is_timed() {
         *paused = running.pause();
+    } else {
+        drop(running);
+    }
+    if let Contender::TigerBeetle { sessions } = case.contender {
+        figures.connections = sessions;
+        // Deleting its files, which have gigabytes, must not delay the next contender's syncs.
+        disk::sync(&env.directory)?;
     }
     Ok(figures)
 }

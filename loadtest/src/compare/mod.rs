@@ -30,6 +30,8 @@ mod security;
 mod shop_rows;
 mod sites;
 mod snapshots;
+mod tigerbeetle;
+mod tigerbeetle_rows;
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -39,6 +41,7 @@ pub use bare::serve as serve_bare;
 pub use contender::BenchEnv;
 pub use print::{ComparedRow, tables};
 pub use rows::{ComparisonRow, rows};
+pub use tigerbeetle::TigerBeetleSetup;
 
 use contender::Contender;
 use peer::PeerProgram;
@@ -139,6 +142,7 @@ pub fn compare(
         observer.on_note(sites::HOW_TO_INSTALL);
         plan.rows.retain(|row| !has_sites(row));
     }
+    check_tigerbeetle(env, &mut plan, observer)?;
     let is_measured = |case: &Case| {
         let peer = case.contender.peer();
         plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
@@ -204,6 +208,26 @@ fn compare_row(
     Ok(ComparedRow::new(row, samples))
 }
 
+/// Tries TigerBeetle out if the plan needs it, or removes its rows if the user has not named it.
+fn check_tigerbeetle(
+    env: &BenchEnv,
+    plan: &mut ComparisonPlan,
+    observer: &mut impl CompareObserver,
+) -> Result<(), LoadTestError> {
+    let mut cases = plan.rows.iter().flat_map(|row| &row.cases);
+    if !cases.any(|case| plan.includes(case) && case.contender.is_tigerbeetle()) {
+        return Ok(());
+    }
+    if let Some(setup) = &env.tigerbeetle {
+        observer.on_note(&setup.try_out(env)?);
+    } else {
+        observer.on_note(tigerbeetle::HOW_TO_NAME);
+        plan.rows
+            .retain(|row| !row.cases.iter().any(|case| case.contender.is_tigerbeetle()));
+    }
+    Ok(())
+}
+
 /// The peers that the plan needs and that are installed. Reports each one's version or absence.
 fn installed_peers(plan: &ComparisonPlan, observer: &mut impl CompareObserver) -> Vec<PeerProgram> {
     let mut installed = Vec::new();
@@ -239,7 +263,10 @@ mod tests {
                     Contender::OneNode | Contender::OneNodeInCallgrind => true,
                     Contender::Postgres(_) => case.workload == Hot && is_plain,
                     Contender::OneNodeViaCommands => is_sale,
-                    Contender::FourNodes { .. } => is_plain,
+                    Contender::ThreeNodes | Contender::FourNodes { .. } => is_plain,
+                    Contender::TigerBeetle { .. } => {
+                        case.workload == Purchase && is_plain && row.method == MeasureMethod::Rate
+                    }
                     Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
                         is_sale && peer.replicas == 0
                     }

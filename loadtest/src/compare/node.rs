@@ -1,4 +1,4 @@
-//! Starts qiang on one node or on four, and waits until it is ready.
+//! Starts qiang on one node or as a cluster, and waits until it is ready.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -57,23 +57,23 @@ fn admin_client(http: SocketAddr, secrets: &ServerSecrets) -> Result<AdminClient
 /// The offset of a demo's peer ports from its HTTP ports.
 const PEER_PORT_OFFSET: u16 = 100;
 
-/// Starts a four-node demo on `port` or on any free port, with `settings` as environment variables.
+/// Starts a demo cluster on `port` or on any free port, with `settings` as environment variables.
 /// Returns the nodes' HTTP addresses and pids.
-pub fn start_four(
+pub fn start_demo(
     servers: &mut Servers,
     env: &BenchEnv,
     binary: &Path,
+    node_count: u16,
     port: Option<u16>,
     settings: &[(&str, &str)],
 ) -> Result<(Vec<SocketAddr>, Vec<u32>), LoadTestError> {
-    const NODES: u16 = 4;
-    let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + NODES));
+    let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + node_count));
     let mut command = Command::new(binary);
     command
         .args([
             "demo",
             "--nodes",
-            &NODES.to_string(),
+            &node_count.to_string(),
             "-o",
             "json",
             "--data-dir",

@@ -76,7 +76,7 @@ impl ComparedRow {
             let label = row.cases[number].name();
             cases.iter().find(|case| case.label == label)
         };
-        let peers = (0..row.cases.len()).filter(|case| row.cases[*case].contender.peer().is_some());
+        let peers = (0..row.cases.len()).filter(|case| row.cases[*case].contender.is_peer());
         let fastest = peers
             .filter_map(find)
             .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))

@@ -73,6 +73,17 @@ fn qiang_is_compared_with_the_fastest_peer() {
 }
 
 #[test]
+fn the_target_is_missed_if_either_case_of_tigerbeetle_is_too_close() {
+    let samples = [300.0, 100.0, 250.0].map(|value| vec![figures(value)]);
+    let compared = ComparedRow::new(&row("tigerbeetle-x32"), samples.to_vec());
+    let reached: Vec<bool> = compared.goals.iter().map(|goal| goal.is_reached).collect();
+    assert_eq!(reached, [true, false]);
+    let text = tables(&[compared]);
+    let line = "Fastest peer, TigerBeetle, eight sessions: 250. Ratio: 1.20";
+    assert!(text.contains(line), "{text}");
+}
+
+#[test]
 fn a_loss_against_the_baseline_is_a_missed_goal() {
     let is_reached = |name, current, baseline| {
         let mut row = row(name);

@@ -143,9 +143,19 @@ impl Servers {
     pub fn wait<T>(
         &mut self,
         what: &str,
+        up: impl FnMut() -> Option<T>,
+    ) -> Result<T, LoadTestError> {
+        self.wait_up_to(START_TIMEOUT, what, up)
+    }
+
+    /// Like [`Self::wait`], with another timeout.
+    pub fn wait_up_to<T>(
+        &mut self,
+        timeout: Duration,
+        what: &str,
         mut up: impl FnMut() -> Option<T>,
     ) -> Result<T, LoadTestError> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(up) = up() {
                 return Ok(up);
@@ -159,7 +169,7 @@ impl Servers {
             } else if ended {
                 "the process exited".to_owned()
             } else if Instant::now() > deadline {
-                format!("not ready after {} s", START_TIMEOUT.as_secs())
+                format!("not ready after {} s", timeout.as_secs())
             } else {
                 thread::sleep(POLL_INTERVAL);
                 continue;

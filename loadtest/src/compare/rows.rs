@@ -1,7 +1,8 @@
 //! The benchmarks of the comparison. Each is called a row, and lists the servers to compare and the
 //! performance goals.
 //!
-//! Invariant: all servers in a row get the same load from the same generator, one at a time.
+//! Invariant: all servers in a row get the same load, one at a time. It comes from the same
+//! generator, except for TigerBeetle, which only its own client library can call.
 
 use super::contender::Contender;
 use super::figures::Figures;
@@ -199,6 +200,7 @@ pub fn rows() -> Vec<ComparisonRow> {
     rows.extend(super::rush_rows::rows());
     rows.extend(super::cpu_rows::rows());
     rows.extend(super::purchase_rows::rows());
+    rows.extend(super::tigerbeetle_rows::rows());
     rows
 }
 

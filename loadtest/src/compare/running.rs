@@ -15,6 +15,7 @@ use super::process::{Servers, interrupted};
 use super::redis::{RedisSettings, WAIT_REPLICAS};
 use super::redis_data::SetupConnection;
 use super::security::ServerSecrets;
+use super::tigerbeetle::TigerBeetle;
 use crate::audit::ClientView;
 use crate::client::{AdminClient, Endpoint, HttpCodec, ScriptCodec, TargetAddress};
 use crate::drive::{DriveResult, LoadPlan, ProgressObserver, RunLimit, drive};
@@ -41,6 +42,8 @@ pub struct RunningContender {
     pub(super) scripts_at: Option<SocketAddr>,
     /// The database, if the contender is one.
     pub(super) postgres: Option<Postgres>,
+    /// The cluster, if the contender is TigerBeetle.
+    pub(super) tigerbeetle: Option<TigerBeetle>,
     /// The server processes whose resource usage is measured.
     pub(super) pids: Vec<u32>,
 }
@@ -73,6 +76,7 @@ impl RunningContender {
     ) -> Result<(), LoadTestError> {
         match (self.contender, self.postgres) {
             (Contender::Bare, _) => Ok(()),
+            _ if let Some(cluster) = &self.tigerbeetle => cluster.preload(plan, orders),
             (_, Some(postgres)) => postgres.preload(orders),
             (Contender::Redis(_), _) => {
                 let sample = self.sample(env, &preload::plan_of_grabs(plan, orders))?;
@@ -162,6 +166,7 @@ impl RunningContender {
         let disk = disk::probe(self.servers.dir())?;
         let (load, client_cpu_seconds, server) = match (self.contender, self.postgres) {
             (_, Some(postgres)) => postgres.drive(plan, self.monitored())?,
+            _ if let Some(cluster) = &self.tigerbeetle => cluster.drive(plan, self.monitored())?,
             (Contender::Redis(settings), _) => self.drive_peer(settings, plan, progress)?,
             (Contender::Bare, _) => {
                 let (run, host) = (RunId::now(), self.targets[0].as_str());

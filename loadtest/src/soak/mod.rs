@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::client::{AdminClient, Credentials};
 use crate::compare::BenchEnv;
-use crate::compare::node::start_four;
+use crate::compare::node::start_demo;
 use crate::compare::process::{Servers, interrupted};
 use crate::error::LoadTestError;
 use crate::usage::ProcessUsage;
@@ -75,7 +75,8 @@ impl Soak {
         print: impl Fn(&str) -> Result<(), LoadTestError>,
     ) -> Result<(), LoadTestError> {
         let mut servers = Servers::new(&env.directory, Arc::clone(&env.stop))?;
-        let (targets, pids) = start_four(&mut servers, env, &env.qiang, self.base_port, &SETTINGS)?;
+        let (targets, pids) =
+            start_demo(&mut servers, env, &env.qiang, 4, self.base_port, &SETTINGS)?;
         let nodes: Vec<AdminClient> = targets
             .iter()
             .map(|at| AdminClient::new((*at).into(), &Credentials::default()))

@@ -68,6 +68,55 @@ fn one_node_is_measured_and_audited() {
 }
 
 #[test]
+fn the_rows_with_tigerbeetle_are_skipped_unless_it_is_named() {
+    let qiang = qiang();
+    let qiang = qiang.to_str().unwrap();
+    let output = qiang_load(&[
+        "compare",
+        "--only",
+        "tigerbeetle",
+        "-o",
+        "json",
+        "--qiang",
+        qiang,
+    ]);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{errors}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "[]");
+    assert!(
+        errors.contains("skipped. To run them, pass --tigerbeetle"),
+        "{errors}"
+    );
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
+fn tigerbeetle_is_measured_and_audited_with_one_session_and_with_eight() {
+    let files = ["TEST_TIGERBEETLE", "TEST_TIGERBEETLE_CLIENT"].map(std::env::var);
+    let [Ok(binary), Ok(library)] = &files else {
+        return qiang_testkit::skip(
+            "TEST_TIGERBEETLE and TEST_TIGERBEETLE_CLIENT do not name TigerBeetle's files",
+        );
+    };
+    let files = ["--tigerbeetle", binary, "--tigerbeetle-client", library];
+    // The audit reads several pages of transfers, and the last batch is not full.
+    let effort = ["--count", "10001", "--preload", "100"];
+    let (row, errors) = compare("tigerbeetle-x32", &[files, effort].concat());
+    let expected = [
+        "qiang, three nodes",
+        "TigerBeetle, one session",
+        "TigerBeetle, eight sessions",
+    ];
+    assert_eq!(labels(&row), expected);
+    assert!(errors.contains("--cache-grid="), "{errors}");
+    for case in row["cases"].as_array().unwrap() {
+        let figure = |name: &str| case["samples"][0][name].as_f64().expect("a number");
+        let purchases = figure("rate") * figure("measured_s");
+        assert!((purchases - 10_001.0).abs() < 0.5, "{case}");
+    }
+}
+
+#[test]
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
 #[cfg(target_os = "linux")]
 fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {

@@ -50,6 +50,46 @@ fn usage_errors_name_the_argument() {
 }
 
 #[test]
+fn tigerbeetle_needs_both_its_files() {
+    let (server, client, file) = ("--tigerbeetle", "--tigerbeetle-client", "Cargo.toml");
+    assert_refused(&["compare", server, file], 2, "--tigerbeetle-client <PATH>");
+    assert_refused(&["compare", client, file], 2, "--tigerbeetle <PATH>");
+    for [binary, library] in [["/nowhere/tb", file], [file, "/nowhere/tb"]] {
+        let arguments = ["compare", server, binary, client, library];
+        assert_refused(&arguments, 2, "/nowhere/tb is not a file");
+    }
+}
+
+#[test]
+fn a_wrong_client_library_is_refused_before_any_measurement() {
+    let home = tempfile::tempdir().unwrap();
+    let (source, library) = (home.path().join("wrong.c"), home.path().join("wrong.so"));
+    let path = library.to_str().unwrap();
+    // No server may be started, so any file serves as a binary.
+    let binaries = ["compare", "--qiang", path, "--tigerbeetle", path];
+    let arguments = [
+        &binaries[..],
+        &["--only", "tigerbeetle", "--tigerbeetle-client", path],
+    ]
+    .concat();
+    std::fs::write(&library, "text").unwrap();
+    assert_refused(&arguments, 2, &format!("cannot use {path}"));
+    for (code, reason) in [
+        ("void other(void) {}", "is not TigerBeetle's client library"),
+        (
+            "void tb_client_init(void) {} void tb_client_submit(void) {}",
+            "is older than 0.17",
+        ),
+    ] {
+        std::fs::write(&source, code).unwrap();
+        let mut compiler = std::process::Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o", path]).arg(&source);
+        assert!(compiler.status().unwrap().success());
+        assert_refused(&arguments, 2, reason);
+    }
+}
+
+#[test]
 fn the_error_names_an_unreachable_node() {
     assert_refused(
         &["run", "spread", "--target", "127.0.0.1:1"],
