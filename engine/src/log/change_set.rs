@@ -366,14 +366,22 @@ pub(crate) fn details_of(
     shard: ShardIndex,
     bytes: &[u8],
 ) -> Result<Vec<(usize, OrderDetails)>, DecodeError> {
-    let mut details = Vec::new();
-    for section in all_sections_in(bytes) {
-        let (found, mut bytes) = section?;
-        while found.0 == shard.0 | DETAILS_BIT && !bytes.is_empty() {
-            details.push(codec::take(&mut bytes)?);
-        }
+    let (mut bytes, mut details) = (encoded_details_of(shard, bytes)?, Vec::new());
+    while !bytes.is_empty() {
+        details.push(codec::take(&mut bytes)?);
     }
     Ok(details)
+}
+
+/// The same, still encoded.
+pub(crate) fn encoded_details_of(shard: ShardIndex, bytes: &[u8]) -> Result<&[u8], DecodeError> {
+    for section in all_sections_in(bytes) {
+        let (found, bytes) = section?;
+        if found.0 == shard.0 | DETAILS_BIT {
+            return Ok(bytes);
+        }
+    }
+    Ok(&[])
 }
 
 /// The audit marks of a change set, shard by shard. The change set's header must be intact.

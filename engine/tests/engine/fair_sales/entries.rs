@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use qiang_engine::change::{
     ChangeEvent, OrderEvent, OrderEventKind, change_set_until, events_in, request_starts,
 };
+use qiang_engine::change_set_scan::{ScannedRecord, scan_change_set};
+use qiang_engine::order::OrderState;
 use qiang_engine::promotion::CloseReason;
 use qiang_engine::record::FlowRecord;
 use qiang_engine::{ChangeSet, OrderId, PromotionId, Replica, Shard};
@@ -30,6 +32,45 @@ pub fn check_events(entry: &[u8], expected: &[OrderUpdate]) {
         _ => None,
     });
     assert_eq!(by_order(found.collect()), by_order(expected.to_vec()));
+}
+
+/// The timeline's scan must agree with the decoded records, and with the events about pools.
+pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
+    let mut records = decoded.records().map(|(_, record)| record);
+    let has_pools = scan_change_set(entry, |scanned| {
+        let record = records.next().unwrap();
+        let expected = match record {
+            FlowRecord::Granted(grant) if grant.items.len() == 1 => ScannedRecord::Grant {
+                promotion_id: grant.items[0].promotion_id.as_str(),
+                quantity: grant.items[0].quantity,
+                at: grant.at,
+            },
+            FlowRecord::Confirmed {
+                lines,
+                from: OrderState::Held,
+                at,
+                ..
+            } if lines.len() == 1 => ScannedRecord::Payment {
+                promotion_id: lines[0].promotion_id.as_str(),
+                quantity: lines[0].quantity,
+                at: *at,
+            },
+            FlowRecord::Booked(booking)
+                if booking.amounts.len() == 1
+                    && booking.refund.is_none()
+                    && booking.amounts[0].moved == 0 =>
+            {
+                ScannedRecord::Booking
+            }
+            other => ScannedRecord::Record(other),
+        };
+        assert_eq!(scanned, expected);
+    });
+    assert_eq!(records.next(), None);
+    let takes_from_pools =
+        |event: &ChangeEvent| matches!(event, ChangeEvent::Order(order) if !order.pools.is_empty());
+    let expected = events_in(entry).unwrap().iter().any(takes_from_pools);
+    assert_eq!(has_pools.unwrap(), expected, "{decoded:?}");
 }
 
 fn update_of(event: &OrderEvent, type_name: &'static str) -> OrderUpdate {

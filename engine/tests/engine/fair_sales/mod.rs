@@ -7,6 +7,7 @@
 //! - The availability of each promotion predicts the decision on a grab.
 //! - A refused entry is reverted completely.
 //! - The change events describe the model's changes, and the entry can be cut after each of them.
+//! - The timeline's scan of the entry agrees with its records.
 
 mod availability;
 mod commands;
@@ -137,6 +138,7 @@ impl Scenario<'_> {
         }
         if let Some((entry, decoded)) = entry.zip(decoded) {
             entries::check_events(&entry, &self.model.updates);
+            entries::check_scan(&entry, &decoded);
             entries::check_cuts(&entry, &mut self.follower);
             entries::check_replay(&entry, &mut self.follower, self.parallel.replica());
             self.coverage.note_entry(&decoded, &self.model);

@@ -94,6 +94,12 @@ impl TimelineStore {
                 quantity,
                 at,
             } => self.grant_item(promotion_id, quantity.into(), 1, at),
+            ScannedRecord::Payment {
+                promotion_id,
+                quantity,
+                at,
+            } => self.count(promotion_id, CountKind::Confirmed, quantity.into(), at),
+            ScannedRecord::Booking => {}
             ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
     }
@@ -122,7 +128,12 @@ impl TimelineStore {
                 } else {
                     CountKind::Offered
                 };
-                self.count(&changed.promotion_id, kind, units.unsigned_abs(), at);
+                self.count(
+                    changed.promotion_id.as_str(),
+                    kind,
+                    units.unsigned_abs(),
+                    at,
+                );
             }
             FlowRecord::OrderReplaced(replaced) => self.exchange(replaced, at),
             FlowRecord::Confirmed { lines, .. } => {
@@ -145,7 +156,7 @@ impl TimelineStore {
             FlowRecord::Undone { order, .. } => {
                 for item in order.iter().flat_map(|order| &order.items) {
                     self.count(
-                        &item.promotion_id,
+                        item.promotion_id.as_str(),
                         CountKind::Cancelled,
                         item.quantity.into(),
                         at,
@@ -165,7 +176,7 @@ impl TimelineStore {
             sale.flows.is_whole = true;
             0
         });
-        self.count(id, CountKind::Offered, units, at);
+        self.count(id.as_str(), CountKind::Offered, units, at);
     }
 
     fn grant(&mut self, grant: &Grant<'_>) {
@@ -232,6 +243,7 @@ impl TimelineStore {
             CountKind::of_release(is_paid, false)
         };
         for (id, before, after) in replaced.units() {
+            let id = id.as_str();
             let taken = u64::from(after.saturating_sub(before));
             let released = u64::from(before.saturating_sub(after));
             self.count(id, CountKind::Granted, taken, at);
@@ -244,18 +256,18 @@ impl TimelineStore {
 
     fn count_items(&mut self, items: &[Item], kind: CountKind, at: UnixMs) {
         for item in items {
-            self.count(&item.promotion_id, kind, item.quantity.into(), at);
+            self.count(item.promotion_id.as_str(), kind, item.quantity.into(), at);
         }
     }
 
-    fn count(&mut self, id: &PromotionId, kind: CountKind, units: u64, at: UnixMs) {
+    fn count(&mut self, id: &str, kind: CountKind, units: u64, at: UnixMs) {
         if units > 0 {
             if kind.is_buyer_activity() {
                 self.entry_totals.push((kind, units, at));
             } else {
                 self.weight += self.all.flows.add(kind, units, at);
             }
-            self.change(id.as_str(), |sale| sale.flows.add(kind, units, at));
+            self.change(id, |sale| sale.flows.add(kind, units, at));
         }
     }
 
