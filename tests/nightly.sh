@@ -333,17 +333,24 @@ test_benchmarks() {
     echo "every comparison has results"
 }
 
-# Runs the Rust tests five years ahead, to find those that depend on the date. Chromium and Redis do not work
-# under libfaketime, so the browser's tests and those of the Lua scripts are left out.
+# Runs the Rust tests five years ahead, to find those that depend on the date. The browser's tests skip themselves, because
+# Chromium is too slow under libfaketime. Those of the benchmarks' Lua scripts are left out, because Redis keeps today's date.
 test_future() {
     want_libfaketime
-    local library=(/usr/lib/*/faketime/libfaketimeMT.so.1)
+    local library=(/usr/lib/*/faketime/libfaketimeMT.so.1) program path
     [[ -e ${library[0]} ]] || die "the test needs libfaketime"
     build_binary
     echo "+$((5 * 365 * 24 * 3600))" >"$results/ahead"
-    run_cargo test --workspace --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['env', 'LD_PRELOAD=${library[0]}',
-        'FAKETIME_TIMESTAMP_FILE=$results/ahead', 'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']" \
-        -- --skip redis_data::
+    # These programs use jemalloc, which hangs under libfaketime.
+    mkdir -p "$results/today"
+    for program in redis-benchmark redis-cli redis-server rustc; do
+        path=$(command -v "$program") || continue
+        printf '#!/bin/sh\nexec env -u LD_PRELOAD %q "$@"\n' "$path" >"$results/today/$program"
+        chmod +x "$results/today/$program"
+    done
+    RUST_TEST_THREADS=$(($(nproc) * 3)) run_cargo test --workspace --tests --no-fail-fast --config "target.'cfg(unix)'.runner = [
+        'env', 'PATH=$results/today:$PATH', 'LD_PRELOAD=${library[0]}', 'FAKETIME_TIMESTAMP_FILE=$results/ahead',
+        'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']" -- --skip redis_data::
     echo "no test depends on the date"
 }
 

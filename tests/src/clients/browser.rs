@@ -3,14 +3,14 @@
 //! Invariant: elements are found by their visible text, and each step waits until its element
 //! exists. A JavaScript exception in the page fails the test.
 
-use crate::{Node, comes_true, skip, skip_missing, succeeds, wait_until};
+use crate::{Node, comes_true, millis_since_epoch, skip, skip_missing, succeeds, wait_until};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 
 /// Long enough for a browser to start on a busy machine.
@@ -98,6 +98,17 @@ impl Browser {
         browser.session = Some(browser.call("Target.attachToTarget", &tab)["sessionId"].take());
         browser.call("Runtime.enable", &json!({}));
         Some(browser)
+    }
+
+    /// Moves the browser to the time zone in which it is noon now, so that a test's day cannot end.
+    pub fn move_to_noon(&self) {
+        let hour = millis_since_epoch(SystemTime::now()) / 3_600_000 % 24;
+        // In these names, a positive number is west of Greenwich.
+        let zone = format!("Etc/GMT{:+}", hour - 12);
+        self.call(
+            "Emulation.setTimezoneOverride",
+            &json!({"timezoneId": zone}),
+        );
     }
 
     /// Opens a view of a node's console, such as `orders?pin=alice`.

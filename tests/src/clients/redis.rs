@@ -130,9 +130,7 @@ impl RedisServer {
     #[track_caller]
     pub fn start() -> Option<Self> {
         let port = free_port().to_string();
-        // Redis hangs under libfaketime.
         let child = Command::new("redis-server")
-            .env_remove("LD_PRELOAD")
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", ""])
             .stdin(Stdio::null())
             .stdout(Stdio::null())

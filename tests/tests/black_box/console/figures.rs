@@ -1,8 +1,8 @@
 //! The figures that the console computes itself: revenue, activity, selling hours and latency.
 
-use qiang_tests::{Browser, Node, millis_since_epoch, skip, wait_until};
+use qiang_tests::{Browser, Node, wait_until};
 use serde_json::json;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 const WITHIN: Duration = Duration::from_mins(2);
 
@@ -15,6 +15,7 @@ fn a_sale_is_shown_with_its_revenue_activity_hours_and_latency() {
     let Some(page) = Browser::with_language("en") else {
         return;
     };
+    page.move_to_noon();
     let node = Node::start();
     node.promotion("apple").quantity(10_000).create();
     let tea = node.promotion("tea").with("title", "Green tea");
@@ -55,13 +56,6 @@ fn the_list_shows_titles_and_sorts_by_activity(page: &Browser, node: &Node) {
 }
 
 fn the_day_opens_on_its_selling_hours(page: &Browser) {
-    // The browser's time zone is UTC+8.
-    let minute_of_day = (millis_since_epoch(SystemTime::now()) / 60_000 + 8 * 60) % (24 * 60);
-    if !(5..24 * 60 - 5).contains(&minute_of_day) {
-        return skip(
-            "the Calendar page is not checked around midnight, when a sale spans two days",
-        );
-    }
     page.press("Calendar")
         .sees("Revenue CN¥78.00 CN¥78.00 paid, CN¥0.00 refunded")
         .sees("Paid 4 Expired 0")
