@@ -1,4 +1,5 @@
-//! A real node notices by itself that its disk hangs. The simulation covers clusters.
+//! A real node waits for its syncs, and notices by itself that its disk hangs. The simulation
+//! covers clusters.
 
 use std::fs;
 use std::path::Path;
@@ -35,6 +36,24 @@ fn start_node(home: &Path, hangs_ms: &str) -> (Node, String) {
     let builder = Node::builder().env("LD_PRELOAD", &library);
     let builder = builder.env("HANGS_WHILE", &hangs).env("HANGS_MS", hangs_ms);
     (builder.start(), hangs)
+}
+
+/// A killed process loses no unsynced write, so the tests that kill nodes would pass without syncs.
+#[test]
+fn a_grab_is_not_acknowledged_before_its_sync_has_returned() {
+    if !succeeds("cc", &["--version"]) {
+        return skip_missing("gcc");
+    }
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let (node, hangs) = start_node(home.path(), "1000000");
+    node.promotion("A").create();
+    let grab = node.grab("o-1", "alice").of("A", 1);
+
+    fs::write(&hangs, "").expect("a file");
+    let response = grab.response();
+    assert!(matches!(response.status, 503 | 504), "{response}");
+    fs::remove_file(&hangs).expect("a file");
+    grab.granted_within(NOTICED_WITHIN);
 }
 
 #[test]
