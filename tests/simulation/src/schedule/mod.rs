@@ -4,6 +4,7 @@
 //! - a reachable leader that cannot commit;
 //! - a leader that crashes while it serves the winners of a draw;
 //! - a leader that returns after its removal;
+//! - a transfer of the leadership to a follower that lags;
 //! - a slow network that loses packets between the data centres;
 //! - a pipeline whose first request is delayed;
 //! - a voter that never returns;
@@ -20,6 +21,8 @@ mod delayed_submission;
 pub mod distant_centres;
 pub mod frozen_leader;
 pub mod full_disk;
+#[cfg(test)]
+mod lagging_successor;
 pub mod large_draw;
 pub mod leader_transfer;
 pub mod lost_voter;
