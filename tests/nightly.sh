@@ -155,6 +155,7 @@ caught_by_simulation() {
 # Usage: caught_by_test MUTANT TEST. The test must fail with the mutant, and pass without it.
 caught_by_test() {
     local run=(patched_cargo test --workspace --lib --test cluster --test engine "$2") output
+    export SIMULATION_THOROUGH=1
     "${run[@]}" || die "$2 fails without the mutant"
     output=$(MUTANT=$1 "${run[@]}" 2>&1) || true
     if ! grep -q "^test .*$2.* FAILED$" <<<"$output" || grep -q 'nothing was proved' <<<"$output"; then
@@ -273,7 +274,10 @@ run_nightly() {
                 check "shop-$from" test_shop shop --seed "$from" --rounds 5
                 check "oscar-$from" test_shop oscar --seed "$from"
                 ;;
-            site) check site test_site ;;
+            site)
+                check site test_site
+                check rustdoc check_rustdoc
+                ;;
             benchmarks) check benchmarks test_benchmarks ;;
             future) check future test_future ;;
             containers) check containers test_containers ;;
@@ -326,6 +330,11 @@ test_site() {
     SITE=$CARGO_TARGET_DIR/site CHROMIUM=$chromium npm_script docs/site test
 }
 
+check_rustdoc() {
+    RUSTDOCFLAGS="-D warnings" run_cargo doc --no-deps --workspace
+    echo "every link in the comments resolves"
+}
+
 # Runs a short round of several comparisons, one after the other.
 test_benchmarks() {
     build_binary
@@ -334,7 +343,8 @@ test_benchmarks() {
 }
 
 # Runs the Rust tests five years ahead, to find those that depend on the date. The browser's tests skip themselves, because
-# Chromium is too slow under libfaketime. Those of the benchmarks' Lua scripts are left out, because Redis keeps today's date.
+# Chromium is too slow under libfaketime. Those of the benchmarks' Lua scripts are left out, because Redis keeps today's
+# date. So are three tests whose Python code sleeps, which fails under libfaketime.
 test_future() {
     want_libfaketime
     local library=(/usr/lib/*/faketime/libfaketimeMT.so.1) program path
@@ -350,7 +360,8 @@ test_future() {
     done
     RUST_TEST_THREADS=$(($(nproc) * 3)) run_cargo test --workspace --tests --no-fail-fast --config "target.'cfg(unix)'.runner = [
         'env', 'PATH=$results/today:$PATH', 'LD_PRELOAD=${library[0]}', 'FAKETIME_TIMESTAMP_FILE=$results/ahead',
-        'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']" -- --skip redis_data::
+        'FAKETIME_DONT_FAKE_MONOTONIC=1', 'FAKETIME_DISABLE_SHM=1']" -- --skip redis_data:: --skip the_script_repairs_lost \
+        --skip the_price_hooks_print --skip clients_with_the_documented_options
     echo "no test depends on the date"
 }
 

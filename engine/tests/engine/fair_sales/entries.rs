@@ -69,7 +69,13 @@ pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
     assert_eq!(records.next(), None);
     let takes_from_pools =
         |event: &ChangeEvent| matches!(event, ChangeEvent::Order(order) if !order.pools.is_empty());
-    let expected = events_in(entry).unwrap().iter().any(takes_from_pools);
+    // A replaced order has no event if only its revision changes.
+    let names_pools = |(_, record): (_, &FlowRecord)| match record {
+        FlowRecord::OrderReplaced(replaced) => !replaced.after.extras().pools.is_empty(),
+        _ => false,
+    };
+    let expected = events_in(entry).unwrap().iter().any(takes_from_pools)
+        || decoded.records().any(names_pools);
     assert_eq!(has_pools.unwrap(), expected, "{decoded:?}");
 }
 

@@ -1,5 +1,6 @@
 //! The rule of `qiang raft wait`: whether one node may be stopped. It combines the verdicts on the
 //! nodes, which the status has, with the cluster's membership. The simulation checks this rule.
+//! It runs in the command, because an upgrade needs it while the nodes are of an earlier release.
 //!
 //! Invariant: if there is no obstacle, stopping any one node costs at most a failover, or the
 //! primary's timeout. This needs at least three voters, and faults that are 15 s old.

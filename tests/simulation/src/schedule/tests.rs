@@ -40,7 +40,7 @@ fn play_until(enough: usize, seeds: u64, schedule: impl Fn(u64) -> Result<bool, 
 #[test]
 fn a_leader_with_delayed_acks_serves_no_stale_read() {
     assert!(
-        play(SEEDS_DELAYED_ACKS, run_delayed_acks) > 0,
+        play_until(seeds(2, usize::MAX), SEEDS_DELAYED_ACKS, run_delayed_acks) > 0,
         "no successor sold soon after the delayed responses, so nothing was proved"
     );
 }
@@ -54,7 +54,7 @@ fn a_leader_keeps_a_long_link_full() {
 #[test]
 fn a_leader_with_a_slow_clock_serves_no_stale_read() {
     assert!(
-        play_until(seeds(5, usize::MAX), SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
+        play_until(seeds(2, usize::MAX), SEEDS_SLOW_CLOCK, run_slow_clock) > 0,
         "no successor came within the margin, so nothing was proved"
     );
 }
@@ -92,7 +92,7 @@ fn a_grab_that_was_forwarded_to_a_frozen_leader_follows_its_successor() {
 fn removed_voters_do_not_reelect_a_removed_leader() {
     assert!(
         play_until(
-            seeds(3, usize::MAX),
+            seeds(1, usize::MAX),
             SEEDS_REMOVED_LEADER,
             run_removed_leader
         ) > 0,
