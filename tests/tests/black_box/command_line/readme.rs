@@ -58,7 +58,7 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
     let (demo, steps) = blocks.split_first().expect("a block that starts the demo");
     assert!(demo.serving && steps.len() >= 5, "{blocks:?}");
     let tour = DocExamples::parse(&read("README.md")).blocks;
-    assert_eq!(tour.iter().flat_map(|block| &block.steps).count(), 3);
+    assert_eq!(tour.iter().flat_map(|block| &block.steps).count(), 5);
 
     let mut reader = Reader::new();
     reader.walk(tutorial, std::slice::from_ref(demo));
