@@ -67,8 +67,13 @@ pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
         assert_eq!(scanned, expected);
     });
     assert_eq!(records.next(), None);
-    let takes_from_pools =
-        |event: &ChangeEvent| matches!(event, ChangeEvent::Order(order) if !order.pools.is_empty());
+    let takes_from_pools = |event: &ChangeEvent| match event {
+        ChangeEvent::Order(order) => {
+            // An event leaves out an item without units, but its order keeps the item's pools.
+            !order.pools.is_empty() || order.extras.iter().any(|it| !it.pools.is_empty())
+        }
+        _ => false,
+    };
     // A replaced order has no event if only its revision changes.
     let names_pools = |(_, record): (_, &FlowRecord)| match record {
         FlowRecord::OrderReplaced(replaced) => !replaced.after.extras().pools.is_empty(),

@@ -90,9 +90,14 @@ fn resolves(page: &Path, link: &str) -> bool {
 
 /// The paths of pages under `docs/` that a text mentions, each with its anchor if it has one.
 fn mentioned_pages(text: &str) -> Vec<&str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-#:".contains(c))
+    text.split(|c: char| !c.is_alphanumeric() && !"/._-#:".contains(c))
         .filter(|word| !word.contains("://"))
         .filter_map(|word| word.find("docs/").map(|start| &word[start..]))
+        // A heading can be Chinese. After a file's name, Chinese is the next word.
+        .filter_map(|path| {
+            path.split(|c: char| !c.is_ascii() && !path.contains('#'))
+                .next()
+        })
         .map(|path| path.trim_end_matches(['.', ':']))
         .filter(|path| is_markdown(Path::new(path)) || path.contains(".md#"))
         .collect()
