@@ -1,6 +1,7 @@
 //! The language of the golden transcripts: parses commands and formats responses. `+N` means N
 //! milliseconds after the start of the script.
 
+use std::cell::RefCell;
 use std::str::FromStr;
 
 use qiang_engine::codec::Since;
@@ -30,6 +31,16 @@ pub struct ScriptLine<'l> {
     pub verb: &'l str,
     plain: Vec<&'l str>,
     pairs: Vec<(&'l str, &'l str)>,
+    unread_keys: RefCell<Vec<&'l str>>,
+}
+
+/// A misspelt key would silently test something else.
+impl Drop for ScriptLine<'_> {
+    fn drop(&mut self) {
+        let unread = self.unread_keys.get_mut();
+        let is_read = unread.is_empty() || std::thread::panicking();
+        assert!(is_read, "`{}` has no use for {unread:?}", self.verb);
+    }
 }
 
 impl<'l> ScriptLine<'l> {
@@ -41,6 +52,7 @@ impl<'l> ScriptLine<'l> {
         ScriptLine {
             verb,
             plain,
+            unread_keys: RefCell::new(pairs.clone().map(|(key, _)| key).collect()),
             pairs: pairs.collect(),
         }
     }
@@ -57,6 +69,7 @@ impl<'l> ScriptLine<'l> {
     }
 
     pub fn text(&self, key: &str) -> Option<&'l str> {
+        self.unread_keys.borrow_mut().retain(|it| *it != key);
         self.pairs
             .iter()
             .find(|(name, _)| *name == key)

@@ -122,7 +122,11 @@ impl SequencerScript {
 
 impl Script for SequencerScript {
     fn play(&mut self, line: &str) -> Vec<String> {
-        let words = ScriptLine::of(line);
+        // After these verbs, the line has commands with their own keys.
+        let verb = ["turn", "foreign", "snapshot"]
+            .into_iter()
+            .find(|verb| line.starts_with(verb));
+        let words = ScriptLine::of(verb.unwrap_or(line));
         let mut said = Vec::new();
         match words.verb {
             "turn" => self.batch(line["turn".len()..].trim()),

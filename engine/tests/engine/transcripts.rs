@@ -5,6 +5,7 @@
 //! For a new transcript or an intended change of behaviour, write the commands and run the test
 //! with `QIANG_REGENERATE=1`. Review the diff before you commit it.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use qiang_testkit::assert_generated;
@@ -32,24 +33,37 @@ fn play_all<S: Script>(kind: &str, new: fn() -> S) {
     assert!(!names.is_empty(), "no transcripts of {kind}");
     for name in names {
         let golden = std::fs::read_to_string(&name).unwrap();
-        assert_generated(&name, &play(&golden, &mut new()));
+        assert_generated(&name, &play(&name, &golden, &mut new()));
     }
 }
 
 /// Runs the commands of `golden` and returns the new transcript. Comments and blank lines are kept.
-fn play(golden: &str, script: &mut impl Script) -> String {
-    let mut played = String::new();
-    for line in golden.lines() {
+fn play(file: &Path, golden: &str, script: &mut impl Script) -> String {
+    let (file, mut played) = (file.display(), String::new());
+    assert!(
+        golden.lines().any(|line| line.starts_with('>')),
+        "{file} has no command"
+    );
+    for (number, line) in (1..).zip(golden.lines()) {
         if line.is_empty() || line.starts_with('#') {
             played.extend([line, "\n"]);
-        } else if let Some(command) = line.strip_prefix("> ") {
+        } else if let Some(command) = line.strip_prefix('>') {
             played.extend([line, "\n"]);
-            for said in script.play(command) {
+            let output = catch_unwind(AssertUnwindSafe(|| script.play(command.trim_start())));
+            for said in output.unwrap_or_else(|_| panic!("{file}:{number}: {line}")) {
                 played.extend([said.as_str(), "\n"]);
             }
         }
     }
     played
+}
+
+#[test]
+fn every_transcript_is_in_a_folder_that_is_played() {
+    let entries = std::fs::read_dir(folder()).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, ["actor", "sale", "shard"]);
 }
 
 #[test]

@@ -97,6 +97,17 @@ impl<'a> Comparison<'a> {
             let place = format!("{route}: parameter {}", text(&parameter["name"]));
             self.content(&place, parameter, same, Direction::Request);
         }
+        let required = |document: &'a Value, operation: &'a Value| {
+            let all = elements(&operation["parameters"]).map(|it| resolved(document, it));
+            let required = all.filter(|it| it["required"] == true);
+            required
+                .map(|it| text(&it["name"]))
+                .collect::<BTreeSet<_>>()
+        };
+        for name in &required(self.new, new) - &required(self.old, old) {
+            self.breaks
+                .insert(format!("{route}: parameter {name} is required"));
+        }
         let (old_body, new_body) = (&old["requestBody"], &new["requestBody"]);
         if !old_body.is_null() {
             let place = format!("{route}: body");
@@ -368,6 +379,11 @@ fn each_planted_break_is_found() {
             "/paths/~1v1~1audit/get/parameters/0",
             gone.clone(),
             "GET /v1/audit: parameter promotion_id is gone",
+        ),
+        (
+            "/paths/~1v1~1audit/get/parameters/0/required",
+            json!(true),
+            "GET /v1/audit: parameter promotion_id is required",
         ),
         ("#Grab/properties/pin", gone.clone(), "Grab.pin is gone"),
         (

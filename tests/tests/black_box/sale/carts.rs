@@ -335,7 +335,7 @@ fn batches_of_large_carts_do_not_starve_single_grabs() {
     const CONNECTIONS: usize = 4;
     const BATCHES: usize = 3;
     const CARTS: usize = 1_150;
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let ids: Vec<String> = (0..16).map(|shard| id_on_shard("F", shard)).collect();
     for id in &ids {
         node.promotion(id).quantity(1_000_000).create();

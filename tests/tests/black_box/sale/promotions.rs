@@ -323,7 +323,7 @@ fn promotions_are_listed_in_pages_and_by_state() {
 
 #[test]
 fn pagination_continues_when_a_shard_has_more_than_one_page() {
-    let node = Node::start();
+    let node = Node::builder().patient().start();
     let ids: Vec<String> = (0..3_000).map(|number| format!("p-{number:04}")).collect();
     let line = |id: &String| json!({"promotion_id": id, "quantity": 1}).to_string();
     let lines: Vec<String> = ids.iter().map(line).collect();
