@@ -74,6 +74,7 @@ pub use flows::reader::{FlowQuery, ScanLimit};
 pub use group::divergence_state::divergence_in;
 pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
+pub use health::restart::{ClusterHealth, MemberHealth};
 pub use health::verdict::{NotReady, RestartObstacles};
 pub use health_state::{Cause, DiskHealth, NodeHealth, NotSelling};
 pub use lineage::{LineageStatus, OtherGeneration, Replacement, Standing};

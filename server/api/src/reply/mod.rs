@@ -28,7 +28,6 @@ pub mod problem;
 pub mod promotion_view;
 mod refusals;
 pub mod response;
-pub mod restart_safety;
 pub mod settlement_view;
 pub mod snapshot_lines;
 pub mod streamed;

@@ -15,6 +15,7 @@ mod connections;
 mod download;
 mod failover;
 pub mod flow_reader;
+pub mod health;
 mod nodes;
 mod retry;
 mod token;

@@ -9,7 +9,6 @@ mod generations;
 mod leaders;
 mod node_choice;
 mod nodes;
-mod one_node;
 mod primary;
 mod readiness;
 mod recovery;

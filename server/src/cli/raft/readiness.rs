@@ -1,4 +1,4 @@
-//! `qiang raft wait`: waits until it is safe to restart the next node.
+//! `qiang raft wait`: waits until it is safe to restart the next node, or until one node is ready.
 //!
 //! Invariant: without `--node` or `--host`, it looks at all members of the cluster, whichever nodes
 //! `--server` names.
@@ -6,18 +6,20 @@
 use std::time::Duration;
 
 use clap::Args;
-use qiang_api::reply::restart_safety::obstacle;
+use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::units;
 use qiang_programs::client::Client;
+use qiang_programs::client::health::health_of;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
-use tokio::time::{sleep, timeout};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::node_choice::NodeChoice;
 use crate::cli::Session;
 use crate::init::Host;
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Args)]
 pub(crate) struct ReadinessArgs {
@@ -36,47 +38,76 @@ pub(crate) struct ReadinessArgs {
 }
 
 pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(), Failure> {
-    if let Some(node) = NodeChoice::of(args.node, args.host.as_ref()) {
-        return super::one_node::wait(&node, args.timeout, session).await;
-    }
     let Session { client, out, .. } = session;
-    let seconds = args.timeout;
-    let mut missing = "no node has responded".to_owned();
-    let within = Duration::from_secs(seconds.into());
-    let Ok(nodes) = timeout(within, poll(client, args.nodes, &mut missing)).await else {
-        return Err(Failure::Check(format!(
-            "after {seconds} s, it is not safe to restart a node: {}",
-            printable(&missing)
-        )));
+    let (json, text) = if let Some(node) = NodeChoice::of(args.node, args.host.as_ref()) {
+        let failed = format!("{node} is not ready");
+        let id = poll(client, args.timeout, &failed, |view, _| {
+            ready_id(view, &node)
+        })
+        .await?;
+        (
+            json!({"ready": 1, "node": id}),
+            format!("node {id} is ready"),
+        )
+    } else {
+        let failed = "it is not safe to restart a node";
+        let count = |view: &_, earlier: &_| ready_count(view, earlier, args.nodes);
+        let nodes = poll(client, args.timeout, failed, count).await?;
+        (json!({"ready": nodes}), format!("{nodes} of {nodes} ready"))
     };
-    let nodes = nodes?;
     if out.is_json() {
-        return out.json(&serde_json::json!({ "ready": nodes }).to_string());
+        return out.json(&json.to_string());
     }
-    out.text(&format!("{nodes} of {nodes} ready"))
+    out.text(&text)
 }
 
-/// Returns the number of nodes once all are ready. Until then, `missing` says why they are not.
-async fn poll(client: &Client, nodes_min: usize, missing: &mut String) -> Result<usize, Failure> {
-    let mut earlier = None;
-    loop {
-        match client.cluster(false).await {
-            Ok(view) if view.nodes.len() < nodes_min => {
-                *missing = format!("the cluster has {} of {nodes_min} nodes", view.nodes.len());
-            }
-            Ok(view) => {
-                match obstacle(&view, earlier.as_ref().unwrap_or(&view)) {
-                    Some(obstacle) => *missing = obstacle,
-                    None => return Ok(view.nodes.len()),
-                }
-                earlier = Some(view);
-            }
+/// Reads the status until `check` accepts it, or for `seconds`. `check` also gets the previous one.
+async fn poll<T>(
+    client: &Client,
+    seconds: u32,
+    failed: &str,
+    check: impl Fn(&ClusterView, &ClusterView) -> Result<T, String>,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + Duration::from_secs(seconds.into());
+    let (mut missing, mut earlier) = ("no node has responded".to_owned(), None);
+    while let Ok(response) = timeout_at(deadline, client.cluster(false)).await {
+        (missing, earlier) = match response {
+            Ok(view) => match check(&view, earlier.as_ref().unwrap_or(&view)) {
+                Ok(result) => return Ok(result),
+                Err(obstacle) => (obstacle, Some(view)),
+            },
             Err(failure @ (Failure::Connect(_) | Failure::Server(_))) => {
-                *missing = failure.to_string();
-                earlier = None;
+                (failure.to_string(), None)
             }
             Err(failure) => return Err(failure),
+        };
+        if timeout_at(deadline, sleep(POLL_INTERVAL)).await.is_err() {
+            break;
         }
-        sleep(POLL_INTERVAL).await;
     }
+    let why = printable(&missing);
+    Err(Failure::Check(format!(
+        "after {seconds} s, {failed}: {why}"
+    )))
+}
+
+/// The number of nodes, if any one of them may be restarted.
+fn ready_count(view: &ClusterView, earlier: &ClusterView, wanted: usize) -> Result<usize, String> {
+    let count = view.nodes.len();
+    if count < wanted {
+        return Err(format!("the cluster has {count} of {wanted} nodes"));
+    }
+    let obstacle = health_of(view, earlier).restart_obstacle();
+    obstacle.map_or(Ok(count), Err)
+}
+
+/// The node's id, if it is ready. The others do not count, so a restart may still be unsafe.
+fn ready_id(view: &ClusterView, node: &NodeChoice) -> Result<u64, String> {
+    let Some(node) = node.find(view)? else {
+        return Err("it has not joined the cluster. Its log says why".to_owned());
+    };
+    if node.state != "ready" {
+        return Err(format!("it is {} ({})", node.state, node.http_address));
+    }
+    Ok(node.id)
 }

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use qiang_api::reply::checks_view::{CheckStatus, CheckView};
 use qiang_api::reply::cluster_view::ClusterView;
-use qiang_api::reply::restart_safety::obstacle;
+use qiang_programs::client::health::health_of;
 use qiang_raft::{Cause, NotSelling};
 use qiang_server::cluster_health;
 
@@ -51,7 +51,7 @@ impl Sight {
     /// Whether `qiang raft wait` would succeed at once, against any node.
     pub fn is_restart_safe(&self) -> bool {
         let mut views = self.0.iter().map(|answer| &answer.view);
-        views.any(|view| obstacle(view, view).is_none())
+        views.any(|view| health_of(view, view).restart_obstacle().is_none())
     }
 
     pub fn selling_leader(&self) -> Option<u64> {

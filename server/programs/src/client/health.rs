@@ -1,42 +1,30 @@
-//! The rule of `qiang raft wait`: whether one node may be stopped. It combines the verdicts on the
-//! nodes, which the status has, with the cluster's membership. The simulation checks this rule.
-//! It runs in the command, because an upgrade needs it while the nodes are of an earlier release.
-//!
-//! Invariant: if there is no obstacle, stopping any one node costs at most a failover, or the
-//! primary's timeout. This needs at least three voters, and faults that are 15 s old.
+//! Reads a cluster's health from its status, which a node of any release may have sent.
 
-use super::cluster_view::{ClusterView, GroupView, NodeView, PrimaryState};
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView, PrimaryState};
+use qiang_raft::{ClusterHealth, MemberHealth};
 
-/// With fewer voters, stopping one stops sales however healthy the others are.
-const VOTERS_MIN: usize = 3;
-
-/// Why no node should be stopped now. `earlier` is the view of the previous poll.
-pub fn obstacle(view: &ClusterView, earlier: &ClusterView) -> Option<String> {
-    // A stalled disk comes first, because it can make all other nodes unready.
-    if let Some(node) = view.nodes.iter().find(|it| it.disk_stalled == Some(true)) {
-        return Some(format!("the disk of {} is stalled", name(node)));
+/// `earlier` is the view of the previous poll.
+pub fn health_of(view: &ClusterView, earlier: &ClusterView) -> ClusterHealth {
+    let member = |node: &NodeView| MemberHealth {
+        name: format!("node {} ({})", node.id, node.http_address),
+        not_ready: (!is_ready(node, view, earlier)).then(|| match &node.problem {
+            Some(problem) => format!("{}: {problem}", node.state),
+            None => node.state.clone(),
+        }),
+        has_stalled_disk: node.disk_stalled == Some(true),
+        has_slow_disk: node.disk_slow == Some(true),
+        has_full_disk: node.disk_full == Some(true) && !view.disk_full,
+    };
+    let primary = view.primary.as_ref().map(|primary| primary.state);
+    let stop = view.not_selling.as_ref().filter(|stop| !stop.is_full());
+    ClusterHealth {
+        members: view.nodes.iter().map(member).collect(),
+        voters: view.meta.voters.len(),
+        has_planned_voters: view.groups().all(GroupView::votes_as_planned),
+        lacks_other_dc: matches!(primary, Some(PrimaryState::Alone | PrimaryState::Waiting)),
+        stop: stop.map(|stop| stop.detail.clone()),
+        broken_link: view.broken_links().next(),
     }
-    if let Some(node) = view.nodes.iter().find(|it| !is_ready(it, view, earlier)) {
-        let problem = node.problem.as_ref();
-        let problem = problem.map(|it| format!(": {it}")).unwrap_or_default();
-        return Some(format!("{} is {}{problem}", name(node), node.state));
-    }
-    if !view.groups().all(GroupView::votes_as_planned) {
-        return Some("the voters are not the planned ones".to_owned());
-    }
-    let state = view.primary.as_ref().map(|primary| primary.state);
-    if matches!(state, Some(PrimaryState::Alone | PrimaryState::Waiting)) {
-        return Some("grabs are not stored in both data centres".to_owned());
-    }
-    // A restart is how a full cluster gets more room.
-    if let Some(stop) = view.not_selling.as_ref().filter(|stop| !stop.is_full()) {
-        return Some(format!("sales have stopped: {}", stop.detail));
-    }
-    hidden_fault(view).filter(|_| view.meta.voters.len() >= VOTERS_MIN)
-}
-
-fn name(node: &NodeView) -> String {
-    format!("node {} ({})", node.id, node.http_address)
 }
 
 fn is_ready(node: &NodeView, view: &ClusterView, earlier: &ClusterView) -> bool {
@@ -49,26 +37,11 @@ fn is_ready(node: &NodeView, view: &ClusterView, earlier: &ClusterView) -> bool 
         || node.is_only_drained() && view.groups().zip(earlier.groups()).all(has_caught_up)
 }
 
-/// A fault that leaves every node ready, and stops sales once one more node is missing.
-fn hidden_fault(view: &ClusterView) -> Option<String> {
-    if let Some(node) = view.nodes.iter().find(|it| it.disk_slow == Some(true)) {
-        return Some(format!(
-            "the disk of {} is too slow for a failover: repair it, or raise peer.election_timeout_ms",
-            name(node)
-        ));
-    }
-    if let Some((from, to)) = view.broken_links().next() {
-        return Some(format!("node {to} does not respond to node {from}"));
-    }
-    let mut nodes = view.nodes.iter().filter(|_| !view.disk_full);
-    let full = nodes.find(|it| it.disk_full == Some(true))?;
-    Some(format!("the disk of {} is full", name(full)))
-}
-
 #[cfg(test)]
 mod tests {
+    use qiang_api::reply::cluster_view::{NotSellingView, ReplicaView};
+
     use super::*;
-    use crate::reply::cluster_view::{NotSellingView, ReplicaView};
 
     /// The obstacle in a healthy cluster of `count` voters after `change`, or an empty string.
     fn after(count: u64, change: fn(&mut ClusterView)) -> String {
@@ -97,7 +70,8 @@ mod tests {
             ..ClusterView::default()
         };
         change(&mut view);
-        obstacle(&view, &view).unwrap_or_default()
+        let health = health_of(&view, &view);
+        health.restart_obstacle().unwrap_or_default()
     }
 
     #[test]
