@@ -6,12 +6,14 @@
 //! Invariant: a witness never deposes a leader, because it uses pre-vote.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
 use crate::cluster::member::WITNESS_DC;
 use crate::group::groups::Groups;
+use crate::group::raft::GroupRaft;
 use crate::log::group_id::GROUPS;
 
 /// Time for the other voters to elect a leader, in multiples of the liveness timeout. It allows for
@@ -22,7 +24,16 @@ const ELECTION_GRACE_FACTOR: u32 = 4;
 /// started an election.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
 
-/// On a witness: starts an election in each group that has had no leader for too long.
+/// Whether a candidate has recently failed for lack of this node's entries, and no other voter can
+/// elect it. With more than three voters, another candidate may still win.
+fn is_only_choice(raft: &GroupRaft, recently: Duration) -> bool {
+    let met_at = raft.shorter_log_met_at().take();
+    let voters = raft.with_metrics(|it| it.membership_config.membership().voter_ids().count());
+    voters <= 3 && met_at.is_some_and(|at| at.elapsed() < recently)
+}
+
+/// On a witness: starts an election in each group that has had no leader for too long, or in which
+/// only the witness can be elected.
 pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderless) {
     if groups.info.dc != WITNESS_DC {
         return;
@@ -37,7 +48,8 @@ pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderles
             continue;
         };
         let since = leaderless.entry(group).or_insert_with(Instant::now);
-        if since.elapsed() < ELECTION_GRACE_FACTOR * liveness_timeout {
+        let grace = ELECTION_GRACE_FACTOR * liveness_timeout;
+        if since.elapsed() < grace && !is_only_choice(&raft, grace) {
             continue;
         }
         *since = Instant::now();

@@ -4,10 +4,11 @@
 //! for as long as the disk hangs, and its metrics then stay as they were.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::{Raft, RaftMetrics};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::group::state_machine::StateMachine;
 use crate::log::election_hold::ElectionHold;
@@ -20,6 +21,7 @@ pub struct GroupRaft {
     raft: Raft<TypeConfig, StateMachine>,
     metrics: watch::Receiver<RaftMetrics<TypeConfig>>,
     pub election_hold: ElectionHold,
+    shorter_log_met_at: Arc<Mutex<Option<Instant>>>,
     blanks: OneAtATime,
     campaigns: OneAtATime,
 }
@@ -38,6 +40,7 @@ impl GroupRaft {
             metrics: raft.metrics(),
             raft,
             election_hold,
+            shorter_log_met_at: Arc::default(),
             blanks: OneAtATime::new(),
             campaigns: OneAtATime::new(),
         }
@@ -62,6 +65,13 @@ impl GroupRaft {
             // The trigger is only queued. This request returns once Raft has taken it.
             let _ = raft.is_initialized().await;
         });
+    }
+
+    /// When a candidate with a shorter log last asked for this node's pre-vote.
+    pub fn shorter_log_met_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.shorter_log_met_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Calls `inspect` with the current metrics. The call holds their lock, so keep it short.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::raft::TransferLeaderRequest;
 use qiang_engine::protocol;
 use qiang_storage::GroupId;
+use tokio::time::Instant;
 
 use super::{decode, error_text};
 use crate::group::groups::Groups;
@@ -64,6 +65,10 @@ pub(super) async fn vote(
         .raft(GroupId(group))
         .ok_or("the group does not run here")?;
     let what = what.into_request(raft.with_metrics(|metrics| metrics.vote));
+    let candidate_index = what.last_log_id.map(|id| id.index);
+    if pre && candidate_index < raft.with_metrics(|metrics| metrics.last_log_index) {
+        *raft.shorter_log_met_at() = Some(Instant::now());
+    }
     let had_longer_log = node
         .groups()
         .had_longer_log(GroupId(group), what.last_log_id);

@@ -11,6 +11,8 @@
 
 mod buyers;
 mod case;
+#[cfg(test)]
+mod failover_tests;
 mod journal;
 mod operator;
 #[cfg(test)]
