@@ -110,8 +110,8 @@ impl Soak {
             .ok_or_else(node_exited)?
             .cpu_seconds;
         print(&format!(
-            "{} orders; the nodes used {cpu_seconds:.0} s of CPU time",
-            shop.granted
+            "{} orders; the nodes used {cpu_seconds:.0} s of CPU time; {} orders were settled",
+            shop.granted, shop.settled
         ))?;
         verify(env, &nodes[0])?;
         check_growth(&curves)?;

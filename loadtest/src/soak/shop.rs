@@ -36,9 +36,10 @@ pub struct SoakShop<'a> {
     orders_per_round: u64,
     /// The number of completed rounds.
     rounds: u64,
-    /// The numbers of orders sent and granted.
+    /// The numbers of orders sent, granted and settled.
     orders: u64,
     pub granted: u64,
+    pub settled: u64,
 }
 
 impl<'a> SoakShop<'a> {
@@ -50,6 +51,7 @@ impl<'a> SoakShop<'a> {
             rounds: 0,
             orders: 0,
             granted: 0,
+            settled: 0,
         }
     }
 
@@ -88,6 +90,7 @@ impl<'a> SoakShop<'a> {
         let sale = json!({
             "promotion_id": format!("sale-{}", self.rounds),
             "quantity": 1_000_000,
+            "price": {"original_cents": 1_290, "promotion_cents": 990, "currency": "CNY"},
             "limits": {"per_pin": 1, "per_ip": 5},
             "payment_timeout_ms": PAY_WITHIN_MS,
         });
@@ -101,7 +104,8 @@ impl<'a> SoakShop<'a> {
         node.post("/v1/promotions", &unsold).await.map(drop)
     }
 
-    /// Sends one round's orders. One is confirmed, one is cancelled, and the rest expire.
+    /// Sends one round's orders. One is confirmed and one is cancelled. Half are reserves, as a
+    /// checkout sends them, and a third of those are settled. The rest expire.
     async fn sell(&mut self, node: &AdminClient) -> Result<(), LoadTestError> {
         for (verb, body) in [
             ("confirm", json!({})),
@@ -112,20 +116,21 @@ impl<'a> SoakShop<'a> {
             let path = format!("/v1/orders/order-{}/{verb}", self.orders);
             node.post(&path, &body).await?;
         }
-        let grabs: Vec<Value> = (2..self.orders_per_round)
+        let mut grabs: Vec<Value> = (2..self.orders_per_round)
             .map(|_| self.next_grab())
             .collect();
-        let response = node
-            .post("/v1/grabs/batch", &json!({"grabs": grabs}))
-            .await?;
-        let granted = memchr::memmem::find_iter(&response, br#""outcome":"granted""#).count();
-        self.granted += granted as u64;
-        if granted < grabs.len() {
-            let (address, requested) = (node.address(), grabs.len());
-            return Err(LoadTestError::Server(format!(
-                "{address} granted {granted} of {requested} orders"
-            )));
+        let (reserves, _) = grabs.split_at_mut(self.orders_per_round as usize / 2);
+        for reserve in &mut *reserves {
+            (reserve["replace"], reserve["revision"]) = (json!(true), json!(1));
         }
+        let settle =
+            |it: &Value| json!({"settle": {"order_id": it["order_id"], "items": it["items"]}});
+        // The step shares no factor with `CARTS_ONE_IN`, so some carts are paid and some expire.
+        let settles = reserves.iter().step_by(3).map(settle).collect();
+        let granted = br#""outcome":"granted""#;
+        self.granted += send_batch(node, "/v1/grabs/batch", "grabs", grabs, granted).await?;
+        let sold = br#""unsold":[]"#;
+        self.settled += send_batch(node, "/v1/batch", "requests", settles, sold).await?;
         Ok(())
     }
 
@@ -159,6 +164,25 @@ impl<'a> SoakShop<'a> {
             .await
             .map(drop)
     }
+}
+
+/// Sends the `elements` of a batch, and returns their number. Each result must contain `success`.
+async fn send_batch(
+    node: &AdminClient,
+    path: &str,
+    field: &str,
+    elements: Vec<Value>,
+    success: &[u8],
+) -> Result<u64, LoadTestError> {
+    let response = node.post(path, &json!({field: elements})).await?;
+    let succeeded = memchr::memmem::find_iter(&response, success).count();
+    if succeeded < elements.len() {
+        let (address, sent) = (node.address(), elements.len());
+        return Err(LoadTestError::Server(format!(
+            "{succeeded} of {sent} {field} succeeded on {address}"
+        )));
+    }
+    Ok(succeeded as u64)
 }
 
 /// Stores a new version of the cluster configuration, with the shortest retention.
