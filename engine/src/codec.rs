@@ -107,10 +107,6 @@ fn with_version<T>(version: u8, work: impl FnOnce() -> T) -> (T, u8) {
     (done, CURRENT_VERSION.replace(outer).unwrap_or(version))
 }
 
-fn config() -> impl bincode::config::Config {
-    bincode::config::standard()
-}
-
 /// Appends encoded bytes to a vector.
 struct VecWriter<'a>(&'a mut Vec<u8>);
 
@@ -124,14 +120,15 @@ impl Writer for VecWriter<'_> {
 
 /// Appends `value` to `out` without a version byte. Use it inside an encoding that has one.
 pub fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-    bincode::serde::encode_into_writer(value, VecWriter(out), config()).expect(
+    bincode::serde::encode_into_writer(value, VecWriter(out), bincode::config::standard()).expect(
         "writing to memory cannot fail, all lengths are known, and `Since` fields are versioned",
     );
 }
 
 /// Takes one value off the front of `bytes`: the inverse of [`put`].
 pub fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, DecodeError> {
-    let (value, used) = bincode::serde::decode_from_slice(bytes, config())?;
+    let limited = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
+    let (value, used) = bincode::serde::decode_from_slice(bytes, limited)?;
     *bytes = &bytes[used..];
     Ok(value)
 }
@@ -207,6 +204,13 @@ mod tests {
         assert_eq!(bytes, [13, 7, 2, 1, b'a', 0, 1, b'a', 1, 5, 9]);
         assert_eq!(decode::<Later>(&bytes).unwrap(), value);
         assert_eq!(encode(&7_u8), [VERSION, 7], "the next value is as ever");
+    }
+
+    #[test]
+    fn a_string_that_claims_a_huge_length_is_rejected() {
+        let mut length = Vec::new();
+        put(&u64::MAX, &mut length);
+        assert!(take::<String>(&mut &length[..]).is_err());
     }
 
     #[test]

@@ -39,7 +39,9 @@ impl Append {
 
     /// Converts the message to openraft's request.
     pub fn into_request(self) -> std::io::Result<AppendEntriesRequest<TypeConfig>> {
-        let entries = self.entries.iter().zip(self.first_index..);
+        let end = self.first_index.checked_add(self.entries.len() as u64);
+        let end = end.ok_or_else(|| std::io::Error::other("an entry's index is too large"))?;
+        let entries = self.entries.iter().zip(self.first_index..end);
         let entries: std::io::Result<Vec<_>> = entries
             .map(|(bytes, index)| decode_entry(index, bytes))
             .collect();

@@ -143,3 +143,19 @@ fn snapshot_transfers_keep_their_encoding() {
     let installed = SnapshotResponse::<TypeConfig>::new(leader());
     golden_value("snapshot_response", &responses([installed]));
 }
+
+#[test]
+fn an_append_whose_indexes_overflow_is_rejected() {
+    let entry = Entry {
+        log_id: log_id(1),
+        payload: EntryPayload::Blank,
+    };
+    let append = Append {
+        vote: Vote::new(1, 1),
+        prev_log_id: None,
+        leader_commit: None,
+        first_index: u64::MAX,
+        entries: vec![encode_entry(&entry)],
+    };
+    assert!(append.into_request().is_err());
+}
