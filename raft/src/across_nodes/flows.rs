@@ -22,6 +22,10 @@ use crate::peer::rpc::MessageKind;
 /// The timeout of a request to another node. The query's long-poll time is added to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How often a read without a cursor follows the start of the flows. Retention moves it only every
+/// few seconds, but a request to a sick node can take that long too.
+const MOVES_MAX: usize = 4;
+
 /// Flows of one shard, for a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FlowPage {
@@ -92,15 +96,9 @@ impl FlowReads {
             };
             self.stored_flows(query, scan_limit, &stop)
         };
-        let mut page = match read_after(query.after.max(before(FIRST_ENTRY))).await {
-            Err(
-                FlowError::Forgotten { oldest }
-                | FlowError::NodeUnreachable {
-                    oldest: Some(oldest),
-                    ..
-                },
-            ) if query.after == 0 => read_after(oldest).await?,
-            page => page?,
+        let mut page = match query.after {
+            0 => from_oldest(read_after).await?,
+            after => read_after(after.max(before(FIRST_ENTRY))).await?,
         };
         redact(&mut page.flows, &self.groups.shards.erased_pins());
         Ok(page)
@@ -216,5 +214,46 @@ impl FlowReads {
             };
         }
         Err(failure)
+    }
+}
+
+/// Reads from the oldest flow that a reachable node has. Retention may move that start meanwhile.
+async fn from_oldest<T, F: Future<Output = Result<T, FlowError>>>(
+    read_after: impl Fn(u64) -> F,
+) -> Result<T, FlowError> {
+    let mut page = read_after(before(FIRST_ENTRY)).await;
+    for _ in 0..MOVES_MAX {
+        match page {
+            Err(
+                FlowError::Forgotten { oldest }
+                | FlowError::NodeUnreachable {
+                    oldest: Some(oldest),
+                    ..
+                },
+            ) => page = read_after(oldest).await,
+            _ => break,
+        }
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_read_without_a_cursor_follows_retention() {
+        let starts = [5, 7, 9].map(before);
+        let read_after = async |after| match starts.iter().find(|start| **start > after) {
+            Some(&oldest) => Err(FlowError::Forgotten { oldest }),
+            None => Ok(after),
+        };
+        assert_eq!(from_oldest(|after| read_after(after)).await, Ok(before(9)));
+    }
+
+    #[tokio::test]
+    async fn a_read_without_a_cursor_ends_if_retention_is_always_faster() {
+        let moved = |after| async move { Err::<(), _>(FlowError::Forgotten { oldest: after + 1 }) };
+        assert!(from_oldest(moved).await.is_err());
     }
 }

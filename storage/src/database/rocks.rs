@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRawIterator, DBRecoveryMode, FlushOptions, InfoLogger, LogLevel, ReadOptions, WriteBatch,
-    WriteOptions,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompactionStyle,
+    DBCompressionType, DBRawIterator, DBRecoveryMode, FlushOptions, InfoLogger, LogLevel,
+    ReadOptions, WriteBatch, WriteOptions,
 };
 
 use crate::database::encoding::log_key;
@@ -257,8 +257,15 @@ fn log_names() -> impl Iterator<Item = String> {
 
 fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let logs =
-        log_names().map(|name| ColumnFamilyDescriptor::new(name, log_options(options, &cache)));
+    let logs = log_names().zip(0..).map(|(name, group)| {
+        let mut log = log_options(options, &cache);
+        // The meta group's log is small, and is never deleted. The default would keep one tiny file
+        // for each flush, and this style merges them.
+        if group == GROUPS_MAX - 1 {
+            log.set_compaction_style(DBCompactionStyle::Universal);
+        }
+        ColumnFamilyDescriptor::new(name, log)
+    });
     let meta = ColumnFamilyDescriptor::new(META, meta_options(options, &cache));
     logs.chain([meta]).collect()
 }

@@ -355,6 +355,33 @@ fn a_new_replica_may_begin_at_a_snapshot() {
 }
 
 #[test]
+fn the_meta_log_does_not_keep_a_file_for_each_flush() {
+    const RESTARTS: u64 = 30;
+    let dir = tempfile::tempdir().unwrap();
+    // Each start flushes the entries of the previous run.
+    for index in 0..RESTARTS {
+        let store = open(dir.path());
+        append(&log(&store, 16), index..index + 1).unwrap();
+        store.close();
+    }
+    let store = open(dir.path());
+    let tables = || {
+        let files = std::fs::read_dir(dir.path().join("db")).unwrap();
+        let paths = files.map(|entry| entry.unwrap().path());
+        paths
+            .filter(|path| path.extension().is_some_and(|it| it == "sst"))
+            .count()
+    };
+    let deadline = Instant::now() + crate::common::DEADLINE;
+    while tables() > RESTARTS as usize / 2 {
+        assert!(Instant::now() < deadline, "{} table files", tables());
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let entries = log(&store, 16).read(0, RESTARTS, usize::MAX).unwrap();
+    assert_eq!(entries, values(16, 0..RESTARTS));
+}
+
+#[test]
 fn retention_deletes_flows_and_gives_their_space_back() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
