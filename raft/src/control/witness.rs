@@ -24,12 +24,18 @@ const ELECTION_GRACE_FACTOR: u32 = 4;
 /// started an election.
 pub type Leaderless = BTreeMap<GroupId, Instant>;
 
-/// Whether a candidate has recently failed for lack of this node's entries, and no other voter can
-/// elect it. With more than three voters, another candidate may still win.
-fn is_only_choice(raft: &GroupRaft, recently: Duration) -> bool {
-    let met_at = raft.shorter_log_met_at().take();
-    let voters = raft.with_metrics(|it| it.membership_config.membership().voter_ids().count());
-    voters <= 3 && met_at.is_some_and(|at| at.elapsed() < recently)
+/// Whether a candidate has recently failed for lack of this node's entries, and is the only other
+/// voter that is alive.
+fn is_only_choice(groups: &Groups, raft: &GroupRaft, recently: Duration) -> bool {
+    let voters: Vec<u64> =
+        raft.with_metrics(|it| it.membership_config.membership().voter_ids().collect());
+    let is_alive = |id: &&u64| {
+        **id != groups.node_id
+            && groups.liveness.silent_for(**id) < groups.timing.liveness_timeout()
+    };
+    let is_recent = |at: Instant| at.elapsed() < recently;
+    voters.iter().filter(is_alive).count() == 1
+        && raft.shorter_log_met_at().take().is_some_and(is_recent)
 }
 
 /// On a witness: starts an election in each group that has had no leader for too long, or in which
@@ -49,7 +55,7 @@ pub(crate) fn campaign_if_leaderless(groups: &Groups, leaderless: &mut Leaderles
         };
         let since = leaderless.entry(group).or_insert_with(Instant::now);
         let grace = ELECTION_GRACE_FACTOR * liveness_timeout;
-        if since.elapsed() < grace && !is_only_choice(&raft, grace) {
+        if since.elapsed() < grace && !is_only_choice(groups, &raft, grace) {
             continue;
         }
         *since = Instant::now();
