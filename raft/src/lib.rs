@@ -47,6 +47,8 @@ pub use across_nodes::leader_reads::{LeaderContact, LeaderReads, SkuMatches};
 pub use across_nodes::redis_addresses::RedisAddresses;
 pub use across_nodes::stale_reads::{ReplicaReads, StaleRead};
 pub use across_nodes::timeline::{LogChunk, Timelines};
+#[cfg(fuzzing)]
+pub use backup::fuzz_tests::check_backup;
 pub use clock::agreed_time::CLOCK_JUMP_ACCEPTED_AFTER;
 pub use clock::uptime::ExpiryHold;
 pub use cluster::audit::MetaChange;
@@ -87,6 +89,8 @@ pub use node::Node;
 pub use options::{
     DiscoveryOptions, Environment, ExpiryPolicy, NodeOptions, Policy, StartError, StartMode, Timing,
 };
+#[cfg(fuzzing)]
+pub use peer::fuzz_tests::check_peer_frame;
 pub use qiang_engine::Flow;
 pub use status::Reporter;
 pub use status::readers::KnownReaders;

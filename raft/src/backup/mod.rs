@@ -16,6 +16,8 @@
 //!   names the same lineage, so only one of the two may sell.
 
 mod format;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_tests;
 mod read_segment;
 mod restore;
 mod roll_forward;

@@ -18,6 +18,8 @@ mod address_book;
 mod any_name;
 mod dialler;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_tests;
 mod handshake;
 mod link;
 mod listener;

@@ -13,4 +13,6 @@ pub mod tokens;
 pub mod units;
 
 pub use reply::problem::Problem;
+#[cfg(fuzzing)]
+pub use request::grab_body::fuzz_tests::check_sale_request;
 pub use request::route::Route;

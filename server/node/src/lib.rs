@@ -30,6 +30,10 @@ pub mod settings;
 mod striped;
 mod timeline;
 
+#[cfg(fuzzing)]
+pub use fast_path::fuzz_tests::check_http;
 pub use frontend::Workers;
 pub use http::cluster_health;
 pub use process::stderr;
+#[cfg(fuzzing)]
+pub use redis::fuzz_tests::check_redis;

@@ -13,6 +13,8 @@
 pub mod cell;
 mod error;
 pub mod file;
+#[cfg(any(test, fuzzing))]
+mod fuzz_tests;
 mod headings;
 pub mod plan;
 mod preview;
@@ -33,6 +35,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 pub use error::SheetError;
+#[cfg(fuzzing)]
+pub use fuzz_tests::check_sheet;
 pub use headings::{Assignment, Layout, Mapping, SlotQuantity};
 pub use preview::{Outcome, Row, Unread};
 pub use row::is_pool_of_slots;

@@ -23,6 +23,26 @@ pub fn golden(folder: GoldenFolder, name: &str, current: &[u8]) -> Vec<u8> {
     read_or_add(folder, name, current, is_regenerating())
 }
 
+/// The bytes of each file in a folder and its subfolders, if `is_wanted` accepts its name. A file
+/// `NAME.hex` is decoded.
+pub fn golden_files(folder: impl AsRef<Path>, is_wanted: fn(&str) -> bool) -> Vec<Vec<u8>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(in_repository(folder)).expect("the folder exists") {
+        let path = entry.expect("the folder is readable").path();
+        if path.is_dir() {
+            files.extend(golden_files(path, is_wanted));
+        } else if path
+            .file_name()
+            .is_some_and(|name| is_wanted(&name.to_string_lossy()))
+        {
+            let stored = fs::read(&path).expect("the file is readable");
+            let is_hex = path.extension().is_some_and(|it| it == "hex");
+            files.push(if is_hex { unhex(&stored) } else { stored });
+        }
+    }
+    files
+}
+
 /// Asserts that a generated text file, such as a transcript, holds `current`. With the switch, the
 /// file is rewritten instead. A relative `path` starts at the repository's root.
 pub fn assert_generated(path: impl AsRef<Path>, current: &str) {

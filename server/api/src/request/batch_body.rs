@@ -50,7 +50,7 @@ pub fn parse_requests(
 }
 
 /// Parses a batch with the full JSON parser, which also reports the errors of the batch itself.
-fn parse_any_requests(
+pub(super) fn parse_any_requests(
     body: &[u8],
     declared: &dyn DeclaredChannels,
 ) -> Result<Vec<SaleRequest>, Problem> {
@@ -102,6 +102,7 @@ mod tests {
     fn one_pass_gives_the_full_parsers_result_whichever_byte_is_wrong() {
         let declared = Vec::new();
         let batch = BATCH.as_bytes();
+        qiang_testkit::keep_for_fuzzer("sale_request", batch);
         let other = |_: &RawValue| SaleRequest {
             operation: Operation::Other,
             command: Err(Problem::unavailable()),

@@ -4,6 +4,8 @@
 //! converted to its canonical form.
 
 mod args;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_tests;
 mod plain;
 
 use std::net::IpAddr;

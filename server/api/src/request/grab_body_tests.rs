@@ -7,10 +7,12 @@ use serde_json::{Value, json};
 use super::*;
 
 fn parse_grab(body: &[u8]) -> Result<Grab, Problem> {
+    qiang_testkit::keep_for_fuzzer("sale_request", body);
     super::parse_grab(body, &Vec::<Channel>::new())
 }
 
 fn parse_batch(body: &[u8]) -> Result<Vec<SaleRequest>, Problem> {
+    qiang_testkit::keep_for_fuzzer("sale_request", body);
     super::parse_batch(body, &Vec::<Channel>::new())
 }
 

@@ -173,6 +173,9 @@ mod tests {
     const HEAD: &str = "POST /v1/grabs HTTP/1.1\r\nhost: test\r\n";
 
     fn parse(input: &[u8]) -> HttpParse<'_> {
+        if input.ends_with(b"\r\n\r\n") || input.ends_with(b"}") {
+            qiang_testkit::keep_for_fuzzer("http", input);
+        }
         super::parse(input, &mut HostCache::default())
     }
 

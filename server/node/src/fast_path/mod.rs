@@ -20,6 +20,8 @@
 mod batch;
 mod connection;
 mod event_loop;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_tests;
 mod http;
 mod http_request;
 mod inbox;

@@ -21,7 +21,7 @@ use crate::frontend::ServerContext;
 
 /// The supported commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CommandName {
+pub(super) enum CommandName {
     Sale(SaleName),
     EvalSha,
     Eval,
@@ -44,7 +44,7 @@ enum CommandName {
 
 /// The commands with which cluster and Sentinel clients find the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TopologyName {
+pub(super) enum TopologyName {
     Cluster,
     Sentinel,
     Role,
@@ -155,7 +155,7 @@ pub(crate) fn parse_pipelined(
 
 /// Identifies a command. Returns `None` if it is unknown or has a wrong number of arguments. A call
 /// of a published script counts as a sale command.
-fn name_of(args: &[&[u8]]) -> Option<CommandName> {
+pub(super) fn name_of(args: &[&[u8]]) -> Option<CommandName> {
     let known = find(args.first()?).filter(|known| known.takes(args.len()))?;
     let script = match known.name {
         CommandName::EvalSha => Script::of_sha(args[1]),

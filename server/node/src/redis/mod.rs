@@ -16,6 +16,8 @@
 
 mod commands;
 mod counters;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_tests;
 mod listener;
 mod options;
 mod orders;

@@ -3,14 +3,14 @@
 //! The parser is stateless, so the result does not depend on how the input was fragmented.
 //!
 //! Invariant: a command longer than [`COMMAND_BYTES_MAX`] is rejected without waiting for the rest
-//! of it, whatever lengths it declares.
+//! of it, whatever lengths it declares. Only an inline command that has arrived whole may be longer.
 
 use memchr::memchr;
 use smallvec::SmallVec;
 
 /// Maximum size of a command. The largest useful one, a grab of 32 items with the longest ids, has
 /// 10 KB. The published script has a few KB.
-const COMMAND_BYTES_MAX: usize = 64 << 10;
+pub(super) const COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of arguments. A grab of 32 items has 69.
 const ARGS_MAX: usize = 1024;

@@ -4,21 +4,13 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::redis::fuzz_tests::array;
 
 fn args_of(input: &[u8]) -> Vec<Vec<u8>> {
+    qiang_testkit::keep_for_fuzzer("redis", input);
     let read = read_command(input).unwrap().expect("a whole command");
     assert_eq!(read.bytes, input.len());
     read.args.iter().map(|arg| arg.to_vec()).collect()
-}
-
-fn array(args: &[Vec<u8>]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        out.extend(format!("${}\r\n", arg.len()).into_bytes());
-        out.extend(arg);
-        out.extend(b"\r\n");
-    }
-    out
 }
 
 #[test]

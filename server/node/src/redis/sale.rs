@@ -82,7 +82,9 @@ pub(super) fn parse(
     context: &ServerContext,
 ) -> SaleCommand {
     session.with_identity(context, |identity| {
-        let mut sale = parse_as(context, identity, name, args, session.protocol);
+        let (service, protocol) = (&context.service, session.protocol);
+        let has_order_options = service.has_order_options();
+        let mut sale = parse_as(service, identity, name, args, protocol, has_order_options);
         let (format, order_id) = match &mut sale {
             SaleCommand::Single(command, format) => {
                 (format, command.as_ref().ok().and_then(Command::order_id))
@@ -101,12 +103,13 @@ pub(super) fn parse(
     })
 }
 
-fn parse_as(
-    context: &ServerContext,
+pub(super) fn parse_as(
+    declared: &dyn DeclaredChannels,
     identity: &ClientIdentity,
     name: SaleName,
     args: &[&[u8]],
     protocol: Protocol,
+    has_order_options: bool,
 ) -> SaleCommand {
     let (route, method) = match name {
         SaleName::Grab | SaleName::GrabScript => (Route::Grabs, Method::POST),
@@ -142,29 +145,27 @@ fn parse_as(
         Err(problem) => json(Err(problem)),
     };
     match name {
-        SaleName::Grab => json(parse_grab(args, &context.service)),
+        SaleName::Grab => json(parse_grab(args, declared)),
         SaleName::Order => json(orders::parse_read(args)),
         SaleName::Confirm => json(orders::parse_confirm(args)),
         SaleName::Cancel => json(orders::parse_cancel(args).map(CancelOrder::into_command)),
         SaleName::Take => json(orders::parse_take(args).map(|it| Command::ChangeOrder(it.into()))),
         SaleName::GrabScript => {
             let as_text = script::wants_text(args);
-            let grab = script::parse_grab(args, &context.service).map(|mut grab| {
-                if context.service.has_order_options() {
+            let grab = script::parse_grab(args, declared).map(|mut grab| {
+                if has_order_options {
                     grab.flags.0.get_or_insert_default().is_cart_item = true;
                 }
                 Command::Grab(grab)
             });
             SaleCommand::Single(grab, format(ReplyShape::Number { as_text }))
         }
-        SaleName::RollbackScript => {
-            match Rollback::parse(args, context.service.has_order_options()) {
-                Ok((rollback, as_text)) => {
-                    SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
-                }
-                Err(problem) => json(Err(problem)),
+        SaleName::RollbackScript => match Rollback::parse(args, has_order_options) {
+            Ok((rollback, as_text)) => {
+                SaleCommand::Rollback(rollback, format(ReplyShape::Number { as_text }))
             }
-        }
+            Err(problem) => json(Err(problem)),
+        },
         SaleName::HGetAll => hash(Fields::All),
         SaleName::HGet => hash(Fields::one(args[2])),
         SaleName::HMGet => hash(Fields::list(&args[2..])),

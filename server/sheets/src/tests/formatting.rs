@@ -56,6 +56,9 @@ fn merged(table: &str, ranges: &[&str]) -> String {
 }
 
 fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
+    let fields: Vec<&str> = parts.iter().flat_map(|it| [it.0, it.1]).collect();
+    let unpacked = [crate::fuzz_tests::PARTS, &fields.join("\0")].concat();
+    qiang_testkit::keep_for_fuzzer("sheet", unpacked.as_bytes());
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, content) in parts {
         archive

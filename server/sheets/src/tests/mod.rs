@@ -46,26 +46,14 @@ fn options(flags: &[&str]) -> SheetOptions {
         }
     }
     SheetOptions {
-        time_zone: Some(cell::time::zone("Asia/Shanghai").unwrap()),
-        currency: None,
         sheet,
         mapping,
-        saved: Mapping::default(),
-        accept_suggestions: false,
-        strict: false,
-        update: false,
-        now: "2127-06-01T04:00:00Z".parse().unwrap(),
-        existing: HashMap::new(),
-        planned: Planned::new(),
-        channels: Some(Vec::new()),
-        bounds: FileBounds {
-            rows: 100_000,
-            bytes: 64 << 20,
-        },
+        ..fuzz_tests::options_in("Asia/Shanghai")
     }
 }
 
 fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {
+    qiang_testkit::keep_for_fuzzer("sheet", file.as_ref());
     match read(file.as_ref(), options)? {
         Content::Sheet(sheet) => Ok(*sheet),
         Content::Lines(_) => panic!("the file was read as JSON"),

@@ -1,7 +1,7 @@
 //! Finds the modules of a crate, and which others each of them imports.
 //!
 //! Every path counts as an import, whether it is in a `use` or in the code. A path is followed
-//! through all re-exports. Code under `#[cfg(test)]` is skipped.
+//! through all re-exports. Code for tests and fuzz targets is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,6 +16,15 @@ pub type Segments = Vec<String>;
 
 /// How many re-exports are followed. The limit ends the search among globs that import each other.
 const HOPS_MAX: usize = 6;
+
+/// How the attributes of code for tests and for fuzz targets begin.
+const TEST_ATTRIBUTES: [&[&str]; 3] = [
+    &["#", "[", "cfg", "(", "test", ")"],
+    &["#", "[", "cfg", "(", "fuzzing", ")"],
+    &[
+        "#", "[", "cfg", "(", "any", "(", "test", ",", "fuzzing", ")",
+    ],
+];
 
 const ITEM_KEYWORDS: [&str; 7] = ["const", "enum", "fn", "static", "struct", "trait", "type"];
 
@@ -139,7 +148,7 @@ impl Crate {
         let mut module = Module::default();
         while let Some(first) = tokens.first() {
             let mut paths = Vec::new();
-            let len = if starts_with(tokens, &["#", "[", "cfg", "(", "test", ")", "]"]) {
+            let len = if TEST_ATTRIBUTES.iter().any(|it| starts_with(tokens, it)) {
                 item_len(tokens)
             } else if first.text == "mod" {
                 let len = item_len(tokens);
