@@ -333,6 +333,18 @@ mod tests {
     }
 
     #[test]
+    fn a_saved_order_without_items_is_rejected() {
+        let mut order = shard_with(1).orders().next().unwrap();
+        order.items.clear();
+        let block = SavedBlock::Orders(codec::encode(&vec![order]));
+        let error = shard_with(0).load_block(&block).unwrap_err();
+        assert!(
+            error.to_string().contains("order-0 has no items"),
+            "{error}"
+        );
+    }
+
+    #[test]
     fn shards_that_take_several_waves_are_saved_and_loaded_whole() {
         let mut replica = Replica::from_shards([10, 5_000, 0, 2_500, 1_024].map(shard_with));
         let mut expected = Vec::new();

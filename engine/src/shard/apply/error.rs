@@ -19,6 +19,8 @@ pub enum ApplyError {
     NoOrder(OrderId),
     #[error("order {0} already exists")]
     OrderThere(OrderId),
+    #[error("order {0} has no items")]
+    NoItems(OrderId),
     /// The order is in another state.
     #[error("order {0} is not in the state that the record expects")]
     WrongState(OrderId),

@@ -72,7 +72,7 @@ impl Shard {
             extras: order.extras.as_deref(),
             checkout: order.extras().checkout,
         };
-        let slot = self.put_order(new, &mut lines);
+        let slot = self.put_order(new, &mut lines)?;
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
         if let Some(as_granted) = &order.as_granted {
             self.orders
@@ -94,7 +94,14 @@ impl Shard {
 
     /// Inserts an order and updates the usage of its pin and IP address, the deadlines and the
     /// digest. Returns its slot.
-    pub(crate) fn put_order(&mut self, new: NewOrder<'_>, lines: &mut [Line]) -> OrderSlot {
+    pub(crate) fn put_order(
+        &mut self,
+        new: NewOrder<'_>,
+        lines: &mut [Line],
+    ) -> Result<OrderSlot, ApplyError> {
+        if lines.is_empty() {
+            return Err(ApplyError::NoItems(new.order_id.clone()));
+        }
         let (slot, state) = (self.orders.next_slot(), new.state);
         for line in lines.iter_mut() {
             self.promotions.index_order(line.promotion, slot, true);
@@ -112,7 +119,7 @@ impl Shard {
         self.orders.insert(new, lines);
         self.count_state(slot, state, true);
         self.buyers.index_open_order(slot, &self.orders);
-        slot
+        Ok(slot)
     }
 
     /// Removes an order. This is the inverse of [`Shard::put_order`].

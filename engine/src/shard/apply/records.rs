@@ -409,7 +409,7 @@ impl Shard {
             extras,
             checkout: granted.checkout(),
         };
-        self.put_order(order, &mut lines);
+        self.put_order(order, &mut lines)?;
         Ok(())
     }
 
@@ -467,7 +467,7 @@ impl Shard {
                     extras: None,
                     checkout: None,
                 };
-                self.put_order(tombstone, &mut [line]);
+                self.put_order(tombstone, &mut [line])?;
                 return Ok(());
             }
         };
