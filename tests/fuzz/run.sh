@@ -22,6 +22,7 @@ run_fuzz() {
     cargo fuzz --version >/dev/null 2>&1 || die "cargo-fuzz is needed: cargo install --locked cargo-fuzz"
     step "collecting the tests' inputs" collect_corpus
     step "building the targets" cargo fuzz build "${fuzz_options[@]}"
+    # shellcheck disable=SC2034 # tests/nightly.sh reads it.
     results=$CARGO_TARGET_DIR/fuzz/results
     open_results ''
     for target in "${targets[@]}"; do check "$target" fuzz_target "$target" "$minutes"; done

@@ -248,7 +248,7 @@ mod tests {
             Some(&oldest) => Err(FlowError::Forgotten { oldest }),
             None => Ok(after),
         };
-        assert_eq!(from_oldest(|after| read_after(after)).await, Ok(before(9)));
+        assert_eq!(from_oldest(read_after).await, Ok(before(9)));
     }
 
     #[tokio::test]

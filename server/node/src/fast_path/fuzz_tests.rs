@@ -80,7 +80,7 @@ fn read_with_hyper(input: &[u8]) -> Vec<(Parts, Bytes)> {
         let client = TokioIo::new(tokio::io::join(input, Vec::<u8>::new()));
         let mut server = http1::Builder::new();
         let server = server.header_read_timeout(None).half_close(true);
-        let mut connection = pin!(server.serve_connection(client, service_fn(|it| record(it))));
+        let mut connection = pin!(server.serve_connection(client, service_fn(record)));
         let context = &mut Context::from_waker(Waker::noop());
         let has_ended = (0..POLLS_MAX).any(|_| connection.as_mut().poll(context).is_ready());
         assert!(has_ended, "hyper waits for more input");

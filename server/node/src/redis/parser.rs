@@ -3,7 +3,7 @@
 //! The parser is stateless, so the result does not depend on how the input was fragmented.
 //!
 //! Invariant: a command longer than [`COMMAND_BYTES_MAX`] is rejected without waiting for the rest
-//! of it, whatever lengths it declares. Only an inline command that has arrived whole may be longer.
+//! of it, whatever lengths it declares. Only a complete inline command may be longer.
 
 use memchr::memchr;
 use smallvec::SmallVec;
