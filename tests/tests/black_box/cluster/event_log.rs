@@ -32,6 +32,8 @@ fn the_log_tells_of_a_failover_a_lost_data_centre_and_its_return() {
 
     let from = cluster.node(4).log().len();
     let logged = |cluster: &Cluster, parts: &[&str]| wait_for_line(cluster.node(4), from, parts);
+    // A busy machine may have caused an election, and the test must kill the leader.
+    cluster.settle();
     cluster.node_mut(1).kill();
     logged(&cluster, &["leader_changed", "it was node 1"]);
     logged(&cluster, &["WARN", "node 1 in data centre a is lost"]);

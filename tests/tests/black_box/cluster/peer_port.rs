@@ -183,6 +183,8 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
     let identity = cluster.node(4).data_dir().join("identity.json");
     let identity = fs::read_to_string(identity).expect("a string");
     let identity: Value = serde_json::from_str(&identity).expect("JSON");
+    // A repeated rejection is logged only once a minute, so the real node must not cause the first.
+    cluster.node_mut(4).kill();
     cluster.remove(4);
     let promotions = cluster.promotions();
     let buyers = buyers(&cluster, "q", &promotions, &random);
