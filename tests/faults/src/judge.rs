@@ -4,6 +4,7 @@
 //! holds an attempt with an unknown outcome against a system.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::history::{Action, Call, History, Outcome};
@@ -18,8 +19,8 @@ pub struct Findings {
     pub acknowledged: u64,
     /// Promotions that refused a buyer.
     pub sold_out: u64,
-    /// The units beyond the stock that buyers were told they had paid for, or that orders still
-    /// hold. A lost order that was never paid is not oversold.
+    /// The most units beyond the stock that buyers held or had paid for at one time. A lost order
+    /// that was never paid is not oversold.
     pub oversold: u64,
     /// Acknowledged orders that were later missing, or had lost their payment or cancellation.
     pub lost: u64,
@@ -57,18 +58,16 @@ fn judge_promotion(history: &History, findings: &mut Findings) {
     for call in &history.calls {
         orders.entry(&call.order.id).or_default().push(call);
     }
-    let (mut stored, mut promised) = (0, 0);
+    let (mut stored, mut promises) = (0, Vec::new());
     for calls in orders.values() {
         let order = judge_order(calls, findings);
         let quantity = calls[0].order.quantity;
         if order.is_stored {
             stored += quantity;
         }
-        if order.is_stored || order.was_paid {
-            promised += quantity;
-        }
+        promises.extend(order.promised_us.map(|span| (span, quantity)));
     }
-    findings.oversold += promised.saturating_sub(history.stock);
+    findings.oversold += peak_units(&promises).saturating_sub(history.stock);
 
     let refuses = |call: &Call| call.outcome == Outcome::SoldOut;
     findings.sold_out += u64::from(history.calls.iter().any(refuses));
@@ -83,12 +82,22 @@ fn judge_promotion(history: &History, findings: &mut Findings) {
     }
 }
 
+/// The most units that were promised at one time. A later cancel must not hide them.
+fn peak_units(promises: &[(Range<u64>, u64)]) -> u64 {
+    let units_at = |time_us| {
+        let active = promises.iter().filter(|(span, _)| span.contains(&time_us));
+        active.map(|(_, units)| units).sum()
+    };
+    let at_starts = promises.iter().map(|(span, _)| units_at(span.start));
+    at_starts.max().unwrap_or(0)
+}
+
 /// Why an order counts against the stock.
 struct Claim {
     /// The last read shows that it has its units.
     is_stored: bool,
-    /// Its payment was acknowledged.
-    was_paid: bool,
+    /// When its units were certainly promised to its buyer.
+    promised_us: Option<Range<u64>>,
 }
 
 fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
@@ -118,9 +127,21 @@ fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
             reserve.order.id
         )),
     }
+    let is_stored = matches!(read.outcome, Outcome::Held | Outcome::Paid);
+    let from_us = match reserve.outcome {
+        Outcome::Held => reserve.answered_us,
+        // Only the last read shows the order.
+        _ => u64::MAX - 1,
+    };
+    let until_us = if is_stored || was_paid {
+        Some(u64::MAX)
+    } else {
+        let cancel = payment.filter(|_| read.outcome == Outcome::Cancelled);
+        cancel.map(|call| call.sent_us)
+    };
     Claim {
-        is_stored: matches!(read.outcome, Outcome::Held | Outcome::Paid),
-        was_paid,
+        is_stored,
+        promised_us: until_us.map(|until_us| from_us..until_us),
     }
 }
 
@@ -201,6 +222,15 @@ mod tests {
     #[test]
     fn orders_beyond_the_stock_are_oversold() {
         assert_eq!(counts(history(&[PAID, PAID, PAID], -2)), (2, 0, 0, 0));
+    }
+
+    #[test]
+    fn units_that_are_sold_again_before_their_cancel_are_oversold() {
+        let mut history = history(&[CANCELLED, PAID, PAID], 0);
+        history.calls[1].answered_us = 2;
+        assert_eq!(counts(history.clone()), (0, 0, 0, 0));
+        history.calls[1].sent_us = 1;
+        assert_eq!(counts(history), (2, 0, 0, 0));
     }
 
     #[test]
