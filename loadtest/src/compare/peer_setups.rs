@@ -4,7 +4,7 @@
 
 use super::contender::Contender;
 use super::peer::PeerProgram::{self, Redis, Valkey};
-use super::redis::Persistence::{self, Always, Memory};
+use super::redis::Persistence::{self, Always, EverySecond, Memory};
 use super::redis::RedisSettings;
 use super::rows::Case;
 use crate::client::RedisScript::{self, Full, Hold, Minimal, ThreeCommands};
@@ -50,6 +50,14 @@ pub const VALKEY_HOLD_REPLICATED: PeerSetup = PeerSetup::new(
     Valkey,
     Hold,
     Always,
+)
+.replicated();
+/// The classic design, which can lose acknowledged orders.
+pub const VALKEY_HOLD_ASYNCHRONOUS: PeerSetup = PeerSetup::new(
+    "Valkey hold.lua, 1 + 3, everysec",
+    Valkey,
+    Hold,
+    EverySecond,
 )
 .replicated();
 pub const VALKEY_HOLD_TWO_SITES: PeerSetup = PeerSetup::new(

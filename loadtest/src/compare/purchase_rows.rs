@@ -1,11 +1,11 @@
 //! The rows for purchases of one hot promotion on four nodes, which include the README's headline.
 //!
 //! Invariant: both systems get the same batches. A batch's settles are sent after its reserves have
-//! been acknowledged by three servers.
+//! been acknowledged by three servers. Only asynchronous Valkey acknowledges them from one.
 
 use super::Effort;
 use super::contender::Contender;
-use super::peer_setups::{VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES};
+use super::peer_setups::{VALKEY_HOLD_ASYNCHRONOUS, VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES};
 use super::print::ComparedRow;
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
 use super::security::Protection;
@@ -30,7 +30,11 @@ pub fn rows() -> [ComparisonRow; 2] {
             name: "cluster-purchase",
             title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes on this machine",
             method: MeasureMethod::Rate,
-            cases: vec![near, VALKEY_HOLD_REPLICATED.beside(near)],
+            cases: vec![
+                near,
+                VALKEY_HOLD_REPLICATED.beside(near),
+                VALKEY_HOLD_ASYNCHRONOUS.beside(near),
+            ],
             goals: vec![Goal::MinRatio {
                 of: 0,
                 to: 1,

@@ -36,6 +36,8 @@ const HOLD_TUNING: [&str; 4] = [
 pub enum Persistence {
     /// Nothing.
     Memory,
+    /// Nothing, but it syncs its log once a second.
+    EverySecond,
     /// `appendfsync always`.
     Always,
 }
@@ -49,8 +51,8 @@ pub struct RedisSettings {
     pub script: RedisScript,
     /// The persistence mode.
     pub persistence: Persistence,
-    /// The number of replicas besides the master. If there are any, a grab waits for two of them,
-    /// except in a rush.
+    /// The number of replicas besides the master. With [`Persistence::Always`], a grab waits for
+    /// two of them, except in a rush.
     pub replicas: u16,
     /// The setting `io-threads`, which includes the main thread.
     pub io_threads: u16,
@@ -86,15 +88,16 @@ pub fn start(
     for number in 0..=settings.replicas {
         let mut command = settings.program.command();
         let directory = servers.directory(&format!("redis-{number}"))?;
-        let appendonly = match settings.persistence {
-            Persistence::Memory => "no",
-            Persistence::Always => "yes",
+        let (appendonly, appendfsync) = match settings.persistence {
+            Persistence::Memory => ("no", "no"),
+            Persistence::EverySecond => ("yes", "everysec"),
+            Persistence::Always => ("yes", "always"),
         };
         command
             .current_dir(directory)
             .args(["--bind", "127.0.0.1", "--save", ""])
             .args(["--port", &(first + number).to_string()])
-            .args(["--appendonly", appendonly, "--appendfsync", "always"])
+            .args(["--appendonly", appendonly, "--appendfsync", appendfsync])
             .args(["--io-threads", &settings.io_threads.to_string()])
             .args(TUNING)
             // This only shortens the setup. The measurement starts after the replicas are online.

@@ -12,7 +12,7 @@ use super::contender::{BenchEnv, Contender};
 use super::disk::{self, DiskLatency};
 use super::postgres::Postgres;
 use super::process::{Servers, interrupted};
-use super::redis::{RedisSettings, WAIT_REPLICAS};
+use super::redis::{Persistence, RedisSettings, WAIT_REPLICAS};
 use super::redis_data::SetupConnection;
 use super::security::ServerSecrets;
 use super::tigerbeetle::TigerBeetle;
@@ -234,7 +234,9 @@ impl RunningContender {
         })?;
         // `WAIT` is sent before the grab's result is known. In a rush it would slow down refusals,
         // which need no replica.
-        let waits = settings.replicas > 0 && workload.name != WorkloadKind::Rush;
+        let waits = settings.replicas > 0
+            && settings.persistence == Persistence::Always
+            && workload.name != WorkloadKind::Rush;
         let replicas = waits.then_some(WAIT_REPLICAS);
         let codec = |_: &Endpoint| {
             ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
