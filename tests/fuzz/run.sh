@@ -32,7 +32,8 @@ run_fuzz() {
 # Runs the tests that call `keep_for_fuzzer`.
 collect_corpus() {
     FUZZ_CORPUS=$PWD/tests/fuzz/corpus run_cargo test --quiet --workspace --lib -- fuzz_tests:: fast_path::http_request:: \
-        redis::parser:: request::grab_body:: request::batch_body:: tests::{cells,formatting,notes,schedules,shop_exports}::
+        redis::parser:: request::grab_body:: request::batch_body:: \
+        tests::{cells,formatting,mappings,notes,plans,schedules,shop_exports,suggestions}::
 }
 
 # Usage: fuzz_target TARGET MINUTES

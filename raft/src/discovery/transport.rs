@@ -44,7 +44,7 @@ const UNDECODABLE: &str = "cannot decode a discovery message";
 
 /// A request or response with its authentication.
 #[derive(Serialize, Deserialize)]
-struct SignedMessage {
+pub(crate) struct SignedMessage {
     nonce: u64,
     body: Vec<u8>,
     /// The HMAC. Empty if the sender has no secret.

@@ -12,10 +12,14 @@ use super::frame::{FRAME_BYTES_MAX, FrameWriter, PeerMessage, read_frame};
 use super::handshake::{Credentials, HandshakeRequest, HandshakeResponse, receive_handshake};
 use super::rpc::{GroupMessage, decode_response};
 use crate::across_nodes::backfill::{EntryPage, LogRanges};
+use crate::across_nodes::leader_reads::SkuMatches;
+use crate::across_nodes::promotion_states::Page;
+use crate::across_nodes::stale_reads::StaleRead;
 use crate::cluster::state::MetaCommand;
 use crate::commands::messages::{ForwardResponse, Forwarded};
 use crate::control::upgrade::UpgradeReadiness;
 use crate::discovery::messages::{Admission, DiscoveryRequest, Greeting};
+use crate::discovery::transport::SignedMessage;
 use crate::flows::error::FlowError;
 use crate::group::messages::{Append, AppendResponse, RequestVote, SnapshotChunk, SnapshotInstall};
 use crate::lease::liveness::{LivenessReport, NodeHeartbeat};
@@ -27,7 +31,7 @@ use crate::messages::{
 };
 
 /// A response does not name its type, so here a message's kind is an index into this list.
-const DECODERS: [fn(&Bytes) -> bool; 29] = [
+const DECODERS: [fn(&Bytes) -> bool; 34] = [
     is_value::<HandshakeRequest>,
     is_value::<HandshakeResponse>,
     is_append,
@@ -42,6 +46,8 @@ const DECODERS: [fn(&Bytes) -> bool; 29] = [
     is_value::<RecoverRequest>,
     is_value::<NodeHeartbeat>,
     is_value::<DiscoveryRequest>,
+    is_value::<SignedMessage>,
+    is_value::<String>,
     is_response::<AppendResponse>,
     is_response::<VoteResponse<TypeConfig>>,
     is_response::<ForwardResponse>,
@@ -57,6 +63,9 @@ const DECODERS: [fn(&Bytes) -> bool; 29] = [
     is_response::<Members>,
     is_response::<LivenessReport>,
     is_response::<UpgradeReadiness>,
+    is_response::<Option<StaleRead>>,
+    is_response::<Option<Page>>,
+    is_response::<Option<SkuMatches>>,
 ];
 
 fn is_value<T: DeserializeOwned>(payload: &Bytes) -> bool {
@@ -115,6 +124,7 @@ fn the_golden_messages_are_read_from_frames() {
     use qiang_testkit::{golden_files, keep_for_fuzzer};
 
     use super::{PeerIdentity, TrafficClass};
+    use crate::mailbox::command_list::CommandResult;
 
     let identity = PeerIdentity {
         cluster_id: "cluster".to_owned(),
@@ -125,10 +135,18 @@ fn the_golden_messages_are_read_from_frames() {
     let mut values = vec![codec::encode(&handshake)];
     values.extend(golden_files("raft/tests/golden", |_| true));
     values.extend(golden_files("engine/tests/golden/records", |_| true));
+    let is_sale = |name: &str| ["checkout_messages.hex", "settle_messages.hex"].contains(&name);
+    let sales = golden_files("engine/tests/golden/records", is_sale);
+    assert_eq!(sales.len(), 2);
+    for sale in sales {
+        let (commands, results): (Vec<Command>, Vec<CommandResult>) = codec::decode(&sale).unwrap();
+        values.extend(commands.iter().map(codec::encode));
+        values.extend(results.iter().map(codec::encode));
+    }
     let mut decoded = std::collections::BTreeSet::new();
     for value in &values {
         // Each value is also tried as a response, as forwarded commands and as their results.
-        for wrapper in [&[][..], &[0], &[0, 1], &[0, 0, 1, 0]] {
+        for wrapper in [&[][..], &[0], &[0, 1], &[0, 0, 1], &[0, 0, 1, 0]] {
             let payload = [&value[..1], wrapper, &value[1..]].concat();
             for kind in (0..).take(DECODERS.len()) {
                 let mut frame = FrameWriter::default();

@@ -53,13 +53,29 @@ fn archive_of(parts: &[u8]) -> Vec<u8> {
     archive.finish().expect("it is in memory").into_inner()
 }
 
-/// Returns how many promotions the input has. Its length selects the options.
+/// Splits off the mapping, if the input starts with one as JSON.
+fn split_mapping(input: &[u8]) -> (Mapping, &[u8]) {
+    let mut values = serde_json::Deserializer::from_slice(input).into_iter();
+    match values.next() {
+        Some(Ok(mapping)) => (mapping, &input[values.byte_offset()..]),
+        _ => (Mapping::default(), input),
+    }
+}
+
+/// Returns how many promotions the input has. The file's length selects the options.
 pub fn check_sheet(input: &[u8]) -> usize {
+    let (mapping, input) = split_mapping(input);
     let archive = input.strip_prefix(PARTS.as_bytes()).map(archive_of);
     let file = archive.as_deref().unwrap_or(input);
     let mut options = options_in(["Asia/Shanghai", "Europe/Berlin"][input.len() % 2]);
     options.accept_suggestions = input.len().is_multiple_of(3);
     options.currency = input.len().is_multiple_of(5).then(|| "EUR".to_owned());
+    options.update = input.len().is_multiple_of(7);
+    options.strict = input.len().is_multiple_of(11);
+    options
+        .time_zone
+        .take_if(|_| input.len().is_multiple_of(13));
+    options.mapping = mapping;
     let mut content = read(file, &options);
     if let Err(SheetError::SeveralSheets(names)) = &content {
         options.sheet = names.first().cloned();

@@ -68,6 +68,7 @@ fn each_sale_command_is_read_inline_and_as_an_array() {
         "HGETALL C_{A}_S",
         "HMGET C_{A}_S remaining held",
         "EVALSHA sha 4 C_{A}_S C_{A}_P C_{A}_I C_{A}_R o-1 alice 203.0.113.9 1 100000 2 50",
+        "EVALSHA sha 4 C_{A}_S C_{A}_P C_{A}_I C_{A}_R o-1 text",
     ] {
         let args: Vec<&str> = line.split(' ').collect();
         for input in [format!("{line}\r\n").into_bytes(), array(&args)] {

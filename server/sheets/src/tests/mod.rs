@@ -53,7 +53,8 @@ fn options(flags: &[&str]) -> SheetOptions {
 }
 
 fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {
-    qiang_testkit::keep_for_fuzzer("sheet", file.as_ref());
+    let mapping = serde_json::to_vec(&options.mapping).unwrap();
+    qiang_testkit::keep_for_fuzzer("sheet", &[&mapping, file.as_ref()].concat());
     match read(file.as_ref(), options)? {
         Content::Sheet(sheet) => Ok(*sheet),
         Content::Lines(_) => panic!("the file was read as JSON"),

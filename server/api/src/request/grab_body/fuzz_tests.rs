@@ -1,8 +1,11 @@
 //! The fuzz target `sale_request`: serde must read every body that the fast parser accepts in the
 //! same way. The other bodies, paths and queries of a sale must not cause a panic.
 
+use std::collections::BTreeMap;
+
 use qiang_engine::OrderId;
 use qiang_engine::promotion::Channel;
+use serde_json::value::RawValue;
 
 use super::{BatchBody, GrabBody, parse_batch, parse_grab, plain};
 use crate::request::availability_query::AvailabilityQuery;
@@ -21,6 +24,11 @@ pub fn check_sale_request(input: &[u8]) -> bool {
     let mixed = parse_requests(input, &declared);
     let by_serde = parse_any_requests(input, &declared);
     assert_eq!(format!("{mixed:?}"), format!("{by_serde:?}"));
+    // `Debug` hides the values of keys.
+    for (fast, full) in mixed.iter().flatten().zip(by_serde.iter().flatten()) {
+        assert_eq!(fast.command.as_ref().ok(), full.command.as_ref().ok());
+    }
+    compare_elements_with_serde(input);
     let order = || OrderId::new("o").expect("an id");
     let query = str::from_utf8(input).unwrap_or_default();
     let (id, order_query) = query.split_once('?').unwrap_or_default();
@@ -37,6 +45,18 @@ pub fn check_sale_request(input: &[u8]) -> bool {
         AvailabilityQuery::parse_list(Some(query), &declared).is_ok(),
     ];
     is_valid.contains(&true)
+}
+
+/// The full parser of a batch also uses the fast parser for each grab.
+fn compare_elements_with_serde(input: &[u8]) {
+    type Fields<'a> = BTreeMap<&'a str, &'a RawValue>;
+    let batch: BTreeMap<&str, Vec<&RawValue>> = serde_json::from_slice(input).unwrap_or_default();
+    for element in batch.values().flatten() {
+        let fields: Fields<'_> = serde_json::from_str(element.get()).unwrap_or_default();
+        if let Some(grab) = fields.get("grab") {
+            compare_with_serde(grab.get().as_bytes());
+        }
+    }
 }
 
 fn compare_with_serde(input: &[u8]) {
