@@ -417,19 +417,23 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), BackupError> {
-        match self.input.read_exact(bytes) {
-            Ok(()) => {
-                self.position += bytes.len() as u64;
-                Ok(())
+    /// Like `read_exact`, but the error has the length of a truncated file.
+    fn fill(&mut self, mut bytes: &mut [u8]) -> Result<(), BackupError> {
+        while !bytes.is_empty() {
+            match self.input.read(bytes) {
+                Ok(0) => break,
+                Ok(count) => {
+                    self.position += count as u64;
+                    bytes = &mut bytes[count..];
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
+                Err(error) => return Err(error.into()),
             }
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(BackupError::CutShort {
-                    bytes: self.position,
-                })
-            }
-            Err(error) => Err(error.into()),
         }
+        bytes.is_empty().then_some(()).ok_or(BackupError::CutShort {
+            bytes: self.position,
+        })
     }
 }
 

@@ -100,7 +100,7 @@ fn a_file_truncated_anywhere_is_reported_as_truncated() {
         let BackupError::CutShort { bytes: told } = error else {
             panic!("cut at {end}: {error}");
         };
-        assert!(told <= end as u64, "cut at {end}, told {told}");
+        assert_eq!(told, end as u64);
     }
 }
 
