@@ -1,4 +1,4 @@
-//! Turns Ctrl-C and SIGTERM into an orderly end.
+//! Turns Ctrl-C, SIGTERM and a closed terminal into an orderly end.
 //!
 //! Invariant: every wait of a run is a [`sleep_until`], so the destructors soon remove the servers
 //! and the network namespaces.
@@ -19,15 +19,18 @@ pub fn watch() {
             .build();
         runtime.expect("a runtime").block_on(async {
             let mut terminate = signal(SignalKind::terminate()).expect("a signal handler");
+            let mut hangup = signal(SignalKind::hangup()).expect("a signal handler");
             tokio::select! {
                 _ = tokio::signal::ctrl_c() => {}
                 _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
             }
         });
         // The threads end by panicking, which needs no message now.
         std::panic::set_hook(Box::new(|_| {}));
-        eprintln!("interrupted; stopping the servers");
         INTERRUPTED.store(true, Ordering::Relaxed);
+        // This comes last, because it panics if the terminal is closed.
+        eprintln!("interrupted; stopping the servers");
     });
 }
 

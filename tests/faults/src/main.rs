@@ -41,7 +41,7 @@ use history::History;
 use plan::Sale;
 use report::Report;
 use run::Contender;
-use systems::Kind;
+use systems::{Kind, Valkey};
 
 /// Runs the same sales on qiang and on Valkey, under the same faults. Without options, it takes
 /// about five minutes. It fails if qiang oversells or loses anything.
@@ -105,6 +105,10 @@ fn main() -> ExitCode {
 }
 
 fn compare(options: &Options) -> Result<(), String> {
+    // A missing program must not cost the results of the last run.
+    if !options.systems.iter().all(|kind| kind.is_qiang()) {
+        Valkey::version()?;
+    }
     let mut contenders = Vec::new();
     for kind in &options.systems {
         let contender = Contender::start(*kind, &options.qiang, &options.folder_of(*kind))?;

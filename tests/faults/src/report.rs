@@ -147,7 +147,8 @@ impl fmt::Display for Report {
             "
 - Failovers: the faults during which another server became the leader.
 - Orders: acknowledged reservations. On all systems together, {sold_out} promotions sold out.
-- Oversold: units beyond a promotion's stock that were acknowledged as paid, or are still held.
+- Oversold: the most units beyond a promotion's stock that buyers held or had paid for at one time.
+  A lost order that was never paid does not count.
 - Lost: acknowledged orders that were later missing, or had lost their payment or cancellation.
 - Without sales: the gaps of more than {PAUSE_MIN:?} in which no buyer in any zone got a reservation,
   as a mean for each fault. A reservation that was later lost counts as a sale.

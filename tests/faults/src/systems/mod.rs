@@ -22,7 +22,7 @@ use qiang_tests::Host;
 use crate::history::{Action, Order, Outcome};
 use crate::machines::Machines;
 use qiang::Qiang;
-use valkey::Valkey;
+pub use valkey::Valkey;
 
 /// Valkey's Sentinel client specification advises "a few hundreds of milliseconds".
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);

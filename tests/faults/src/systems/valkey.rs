@@ -60,13 +60,17 @@ impl Valkey {
         Self::set_up(machines, &[SERVER, HARDENED].concat(), true)
     }
 
-    fn set_up(machines: &mut Machines, server: &str, is_hardened: bool) -> Result<Self, String> {
-        let version = output_of(Command::new(PROGRAM).arg("--version")).map_err(|why| {
+    pub fn version() -> Result<String, String> {
+        output_of(Command::new(PROGRAM).arg("--version")).map_err(|why| {
             format!(
                 "{why}. Add {PROGRAM} 7.2 or newer to PATH (conda-forge has it), or pass \
                  --systems qiang"
             )
-        })?;
+        })
+    }
+
+    fn set_up(machines: &mut Machines, server: &str, is_hardened: bool) -> Result<Self, String> {
+        let version = Self::version()?;
         let hosts = machines.hosts.clone();
         let primary = format!("{} {SERVER_PORT}", hosts[0].address());
         let replica = format!("{server}replicaof {primary}\n");
