@@ -22,6 +22,21 @@ fn a_node_serves_its_openapi_document() {
 }
 
 #[test]
+fn the_examples_of_the_document_make_a_sale() {
+    let node = Node::start();
+    let document = node.get("/openapi.json").expect(200);
+    let send = |route: &str| {
+        let body = &document["paths"][route]["post"]["requestBody"]["content"]["application/json"];
+        node.post(&route.replace("{order_id}", "o-1001"), &body["example"])
+    };
+    send("/v1/promotions").expect(201);
+    for route in ["/v1/grabs", "/v1/orders/{order_id}/settle", "/v1/batch"] {
+        send(route).expect(200);
+    }
+    assert_eq!(node.promotion_by_id("A").view()["confirmed"], 2);
+}
+
+#[test]
 #[ignore = "installs a large generator; run ./dev nightly features"]
 fn a_generated_python_client_runs_a_sale() {
     if !has_python_venv() {
