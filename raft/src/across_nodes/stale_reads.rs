@@ -24,7 +24,7 @@ use crate::status::survey::REPORT_TIMEOUT;
 pub struct StaleRead {
     /// The promotion as of the last applied entry. `None` if the replica does not know it.
     pub promotion: Option<Promotion>,
-    /// Index of the last applied entry.
+    /// Index of the last entry that is applied to the read view.
     pub applied_index: u64,
     /// Entries that the replica knows to be committed but has not applied.
     pub lag_entries: u64,
@@ -93,7 +93,7 @@ impl ReplicaReads {
     pub(crate) fn local_stale_read(&self, promotion_id: &PromotionId) -> Option<StaleRead> {
         let group = &self.groups.shards;
         let raft = group.raft().filter(|_| self.has_usable_replica())?;
-        let applied_index = *group.applied.borrow();
+        let applied_index = group.read_view_index.load(Ordering::Acquire);
         let committed = raft.with_metrics(|metrics| {
             metrics
                 .local_committed

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
+use openraft::async_runtime::watch::WatchSender;
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_engine::command::{OrderFilter, OrderSearch};
 use qiang_engine::executor::{Executor, Job, SingleThread};
@@ -263,6 +264,23 @@ async fn no_read_is_answered_early_while_the_read_view_lacks_a_revealed_entry() 
     assert!(!is_answered());
     run_until_answered().await;
     assert!(group.read_view_index.load(Ordering::Acquire) > before);
+}
+
+#[tokio::test]
+async fn a_stale_read_reports_no_entry_that_the_read_view_lacks() {
+    let (_dir, groups) = crate::testing::groups();
+    groups.start(SALES_GROUP).await.expect("it starts");
+    groups.shards.read_view_index.store(4, Ordering::Release);
+    let applied = &groups.shards.applied;
+    applied.send_if_modified(|index| std::mem::replace(index, 5) != 5);
+    let context = task().context;
+    let reads = crate::across_nodes::stale_reads::ReplicaReads {
+        groups,
+        read_view: context.read_view,
+        clock: context.clock,
+    };
+    let read = reads.local_stale_read(&PromotionId::new("A").expect("an id"));
+    assert_eq!(read.expect("a replica").applied_index, 4);
 }
 
 #[tokio::test]
