@@ -14,6 +14,10 @@ use crate::sim::Sim;
 /// The pause between two grabs.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The sequencer reports an entry as applied before it updates the read view. This exceeds the
+/// longest delay that the simulation injects in between.
+const READ_VIEW_LAG_MAX: Duration = Duration::from_millis(250);
+
 /// Neither the stock nor an order's payment timeout runs out in any run.
 const QUANTITY: u64 = 10_000_000;
 const PAYMENT_TIMEOUT_MS: u64 = 24 * 3_600_000;
@@ -75,8 +79,9 @@ impl Buyers {
     }
 
     /// Checks that every node holds at least the units that were granted.
-    pub fn check_none_is_lost(&self) -> Result<(), String> {
+    pub async fn check_none_is_lost(&self) -> Result<(), String> {
         let granted = self.results().granted;
+        sleep(READ_VIEW_LAG_MAX).await;
         for (id, process) in self.sim.processes() {
             let promotion = process.node.read_view().get(&self.promotion);
             let held = promotion.map_or(0, |promotion| promotion.counters.held);

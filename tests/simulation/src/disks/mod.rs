@@ -139,6 +139,6 @@ impl Run {
         }
         self.sim.set_stopping(true);
         settle(&self.sim, &mut self.checker).await?;
-        self.buyers.check_none_is_lost()
+        self.buyers.check_none_is_lost().await
     }
 }

@@ -14,6 +14,11 @@ fn a_hanging_disk_costs_no_more_than_a_dead_node_in_every_layout() {
 }
 
 #[test]
+fn a_learner_with_a_delayed_read_view_has_every_order_after_the_repair() {
+    run_hanging_disk(2_000_021, Duration::from_mins(2)).unwrap_or_else(|trace| panic!("{trace}"));
+}
+
+#[test]
 fn slow_disks_elect_a_leader_in_every_layout() {
     for seed in 1..=5 {
         run_slow_disks(seed, Duration::from_secs(10)).unwrap_or_else(|trace| panic!("{trace}"));
