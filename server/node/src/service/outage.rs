@@ -1,6 +1,6 @@
 //! Detects a known outage, in which new grabs fail at once instead of waiting for their timeout.
 //!
-//! Invariant: a node whose requests still reach a leader reports an outage only for a stalled disk.
+//! Invariant: a node whose reads a leader still answers reports an outage only for a stalled disk.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -109,10 +109,8 @@ impl Service {
         let promotion_id = PromotionId::new("qiang-probe").expect("a valid id");
         let probe = Command::GetPromotion { promotion_id };
         let result = self.execute(own_shard(&probe), probe, Instant::now() + PROBE_TIMEOUT);
-        if matches!(
-            result.await,
-            Err(Refusal::Unavailable | Refusal::OutcomeUnknown)
-        ) {
+        // `Overloaded` is no answer, because the queue of a leader without a quorum also fills up.
+        if !matches!(result.await, Ok(_) | Err(Refusal::Rejected(_))) {
             return Sales::NoLeader;
         }
         status.record_leader_probe();

@@ -106,6 +106,11 @@ fn a_node_that_is_cut_off_from_the_leader_reports_that_the_leader_cannot_commit(
 }
 
 #[test]
+fn a_leader_without_a_quorum_reports_the_outage_although_its_queue_is_full() {
+    run_health(4_000_143).unwrap_or_else(|trace| panic!("{trace}"));
+}
+
+#[test]
 fn sales_continue_while_the_syncs_of_a_data_centre_outlast_an_election_timeout() {
     let faults = [3, 4].map(|id| Slow(id, Duration::from_millis(1_300)));
     check(&idle(Layout::Four, &faults), false);
