@@ -81,14 +81,12 @@ production() {
 }
 
 three_zones() {
-    local init older=
+    local init
     second=10.2.0.1 second_id=3 other_ids='2, 3' voters='1 in a, 1 in b, 1 in witness'
     init=$(sed -n 's/^    qiang init/qiang init/p' "${repository%/old}/docs/operations/production.md")
-    if [[ $repository == */old ]]; then
-        # Up to 0.5.0, the archiver's default machine is the witness. The page of 0.4.0 also lists the machines.
-        init+=' --archiver 10.1.0.1' older='s/10.0.0.2 10.1.0.1 10.1.0.2/10.1.0.1 10.2.0.1/; s/@10.1.0.2/@10.1.0.1/'
-    fi
-    production "s/^qiang init .*/$init/; $older"
+    # Up to 0.5.0, the archiver's default machine is the witness.
+    [[ $repository != */old ]] || init+=' --archiver 10.1.0.1'
+    production "s/^qiang init .*/$init/"
 }
 
 has_witness() { grep -q '^dc = "witness"' cluster/*/node.toml; }
@@ -709,9 +707,10 @@ upgrade() {
     cp new/* .
     process=$(ssh root@10.0.0.1 systemctl show --property MainPID qiang)
     page 'upgrade#Rolling upgrade' '' 1
-    prints "not installed on: $machines" page 'upgrade#Rolling upgrade' '' 2
+    # The new package's unit must be able to reload the old process.
+    page 'upgrade#Rolling upgrade' 's/ --restart//' 2
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
-    page 'upgrade#Rolling upgrade' 's/$/ --overwrite/' 2
+    page 'upgrade#Rolling upgrade' '' 2
     page 'production#Start monitoring'
     prints 'a rollback is possible until' qiang status
     sell
