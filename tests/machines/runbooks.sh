@@ -707,8 +707,8 @@ upgrade() {
     cp new/* .
     process=$(ssh root@10.0.0.1 systemctl show --property MainPID qiang)
     page 'upgrade#Rolling upgrade' '' 1
-    # The new package's unit must be able to reload the old process.
     page 'upgrade#Rolling upgrade' 's/ --restart//' 2
+    # The new package's unit must be able to reload the old process.
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
     page 'upgrade#Rolling upgrade' '' 2
     page 'production#Start monitoring'

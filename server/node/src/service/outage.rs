@@ -110,6 +110,7 @@ impl Service {
         let probe = Command::GetPromotion { promotion_id };
         let result = self.execute(own_shard(&probe), probe, Instant::now() + PROBE_TIMEOUT);
         // `Overloaded` is no answer, because the queue of a leader without a quorum also fills up.
+        // A leader with a lease answers from its read view, even if its queue is full.
         if !matches!(result.await, Ok(_) | Err(Refusal::Rejected(_))) {
             return Sales::NoLeader;
         }
