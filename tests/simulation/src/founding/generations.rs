@@ -603,4 +603,9 @@ mod tests {
             run_generations(seed).unwrap_or_else(|trace| panic!("{trace}"));
         }
     }
+
+    #[test]
+    fn a_generation_sells_after_a_take_over_although_its_queue_was_full() {
+        run_generations(4_000_498).unwrap_or_else(|trace| panic!("{trace}"));
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use qiang_engine::codec::Since;
 use qiang_engine::command::{CallerLimits, Grab, sum_items};
 use qiang_engine::promotion::Channel;
-use qiang_engine::{Pin, PromotionId};
+use qiang_engine::{Pin, PromotionId, Refusal};
 use qiang_raft::backup::RestorePurpose;
 use qiang_raft::runtime::Random;
 use qiang_storage::node_number;
@@ -27,6 +27,9 @@ const STRAY_RUNS_FOR: Duration = Duration::from_secs(13);
 
 /// How long buyers try a restored node after each start. It outlasts the node's wait for calls.
 const RESTORED_RUNS_FOR: Duration = Duration::from_secs(4);
+
+/// The pause before a grab is sent again, after it has met a full queue.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// A restored node crashes within this time of its first start, so some crash while they wait.
 const RESTORED_CRASHES_WITHIN_MS: u64 = 3_000;
@@ -147,6 +150,9 @@ async fn sells_within(host: &mut Host, promotion: &PromotionId, duration: Durati
 }
 
 /// Sends a grab at once. The future says whether it was granted.
+///
+/// A few commands fill a simulated queue. That does not show whether the cluster sells, so the grab
+/// is then retried once.
 pub(super) fn grab(
     process: Process,
     promotion: &PromotionId,
@@ -162,6 +168,13 @@ pub(super) fn grab(
         options: Since(None),
         flags: Since(None),
     };
-    let response = process.life.clone().spawn(process.grab(grab));
+    let response = process.life.clone().spawn(async move {
+        let result = process.clone().grab(grab.clone()).await;
+        if !matches!(result, Err(Refusal::Overloaded)) {
+            return result;
+        }
+        sleep(RETRY_AFTER).await;
+        process.grab(grab).await
+    });
     async { matches!(response.await, Ok(Ok(_))) }
 }
