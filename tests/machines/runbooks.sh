@@ -266,6 +266,8 @@ recovery() {
         eventually page 'disaster-recovery#Loss of a data centre' 's/$/ --yes/'
         sell
         page 'damaged-disk#Verify the counters'
+        # The page's last step applies only to a cluster that has been restored before.
+        if prints 'can still win' qiang status 2>/dev/null; then page 'disaster-recovery#Forced recovery' 's/$/ --yes/'; fi
     fi
     empty_node 10.0.0.1
     if has_witness; then page 'damaged-disk#Verify the counters'; else "${1:-empty_node}" 10.0.0.2; fi
