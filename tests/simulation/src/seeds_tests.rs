@@ -91,6 +91,11 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
 }
 
 #[test]
+fn a_repeated_recovery_resumes_a_survivor_that_an_interrupted_one_has_fenced() {
+    play(4_000_429, 1);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let config = RunConfig {
         faults_last: Duration::from_secs(5),

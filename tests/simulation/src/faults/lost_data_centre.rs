@@ -363,7 +363,9 @@ async fn recover(
         let nodes = sim.newest_cluster().map(|cluster| cluster.nodes);
         let nodes = nodes.unwrap_or_default();
         // A node that has just started knows no members yet.
-        if !nodes.is_empty() && nodes.values().all(|node| node.info.dc == dc) {
+        let is_recorded = !nodes.is_empty() && nodes.values().all(|node| node.info.dc == dc);
+        // A later attempt may have fenced a survivor, and died before it could resume that node.
+        if is_recorded && !nodes.keys().any(|id| runs_no_group(sim, *id)) {
             return Ok(LossResult::Alone);
         }
         if power == Power::Stays && sim.all_have_incarnation(before) {
@@ -377,6 +379,14 @@ async fn recover(
             return Err(format!("the recovery of {dc} timed out: {why}"));
         }
     }
+}
+
+/// Whether the node's process is up, but has no running Raft group.
+fn runs_no_group(sim: &Sim, id: u64) -> bool {
+    sim.process(id).is_some_and(|process| {
+        let groups = process.node.status().group_statuses();
+        groups.iter().all(|group| !group.hosted)
+    })
 }
 
 /// Makes one recovery attempt. Also returns the new power state of the lost machines. In half of
