@@ -17,6 +17,11 @@ pub const DISK_FAILS: &str = "its disk is stalled";
 /// The same for a disk that is blocked, but not stalled.
 pub const DISK_WAITS: &str = "a sync on its disk has waited for seconds";
 
+/// Why a survivor does not sell until a recovery has restarted its groups. Other nodes compare a
+/// report with this text, so it is part of the peer protocol.
+pub const IN_RECOVERY: &str =
+    "a recovery has stopped this node: if none is running now, run `qiang raft recover` again";
+
 /// The result of a node's disk probes. The default is a healthy disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each ends at its own time")]

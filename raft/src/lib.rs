@@ -78,7 +78,7 @@ pub use group::shard_group::ShardLoad;
 pub use group::status::GroupStatus;
 pub use health::restart::{ClusterHealth, MemberHealth};
 pub use health::verdict::{NotReady, RestartObstacles};
-pub use health_state::{Cause, DiskHealth, NodeHealth, NotSelling};
+pub use health_state::{Cause, DiskHealth, IN_RECOVERY, NodeHealth, NotSelling};
 pub use lineage::{LineageStatus, OtherGeneration, Replacement, Standing};
 pub use mailbox::command_list::{CommandResult, PerCommand, only_result, own_shard};
 pub use memory::{MEMORY_READING_INTERVAL, MemoryReading, MemoryStatus};

@@ -66,7 +66,7 @@ pub struct Groups {
     open: tokio::sync::Mutex<Lifecycle>,
     /// Set while a disaster recovery has stopped all groups on this node. Each step of the recovery
     /// holds this lock.
-    pub recovery_fence: tokio::sync::Mutex<Option<RecoveryFence>>,
+    pub recovery_fence: tokio::sync::RwLock<Option<RecoveryFence>>,
 }
 
 /// The voter sets of each group, by group number.
@@ -138,7 +138,7 @@ impl Groups {
                 is_open: true,
                 ends: BTreeMap::new(),
             }),
-            recovery_fence: tokio::sync::Mutex::default(),
+            recovery_fence: tokio::sync::RwLock::default(),
         }
     }
 
@@ -440,6 +440,12 @@ impl Groups {
         for group in GROUPS {
             self.stop_one(group, &mut open).await;
         }
+    }
+
+    /// Whether a disaster recovery has stopped the groups, or is stopping or restarting them now.
+    pub fn is_in_recovery(&self) -> bool {
+        let fence = self.recovery_fence.try_read();
+        !fence.is_ok_and(|fence| fence.is_none())
     }
 
     /// Lets groups start again.

@@ -8,7 +8,9 @@ use tokio::time::Instant;
 
 use super::verdict::{Member, NotReady, Observations, RestartObstacles, Verdict};
 use crate::cluster::member::Duty;
-use crate::health_state::{DISK_FAILS, DISK_WAITS, DiskHealth, NodeHealth, NotSelling};
+use crate::health_state::{
+    DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NodeHealth, NotSelling,
+};
 use crate::log::group_id::SALES_GROUP;
 use crate::messages::{NodeReport, SiteStatus};
 use crate::status::Reporter;
@@ -74,6 +76,7 @@ impl Reporter {
             is_removed: cluster.removed.contains(&groups.node_id),
             fault: groups.store.fault(),
             fenced: self.superseded().or_else(|| self.excluded()),
+            is_in_recovery: groups.is_in_recovery(),
             awaits_other_dc: self.site_status().is_some_and(|it| it.awaits_other_dc()),
             is_draining: self.is_draining(),
             catching_up,
@@ -105,14 +108,24 @@ impl NodeReport {
         self.health.0.as_ref().map_or(inferred, |it| it.disk)
     }
 
+    fn stop(&self) -> Option<&NotSelling> {
+        self.health.0.as_ref()?.not_selling.as_ref()
+    }
+
+    /// Whether a disaster recovery has stopped the node's groups.
+    pub fn is_in_recovery(&self) -> bool {
+        self.stop().is_some_and(|it| it.detail == IN_RECOVERY)
+    }
+
     /// What is wrong with the node, other than that it is catching up.
     pub fn restart_obstacles(&self) -> RestartObstacles {
         let (health, sites) = (self.health.0.as_ref(), self.sites.0.as_ref());
-        let reported_stop = health.and_then(|it| it.not_selling.as_ref());
+        let reported_stop = self.stop();
         let observations = Observations {
             node_id: self.node_id,
             fault: self.fault.clone(),
             fenced: self.fenced.clone(),
+            is_in_recovery: self.is_in_recovery(),
             awaits_other_dc: sites.is_some_and(SiteStatus::awaits_other_dc),
             is_draining: self.draining,
             disk: self.disk_health(),

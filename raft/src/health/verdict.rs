@@ -10,7 +10,7 @@ use qiang_storage::node_number;
 use crate::group::divergence_state::divergence_in;
 use crate::group::status::GroupStatus;
 use crate::health_state::{
-    Cause, CommitBlock, DISK_FAILS, DISK_WAITS, DiskHealth, NotSelling, PeerHealth,
+    Cause, CommitBlock, DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NotSelling, PeerHealth,
 };
 
 /// The name of the meta group in a [`GroupStatus`].
@@ -67,6 +67,7 @@ pub struct Observations<'a> {
     pub is_removed: bool,
     pub fault: Option<String>,
     pub fenced: Option<String>,
+    pub is_in_recovery: bool,
     /// The shards, which are all alike, and then the meta group.
     pub groups: &'a [GroupStatus],
     pub awaits_other_dc: bool,
@@ -132,6 +133,8 @@ impl Observations<'_> {
             format!("the store accepts no more writes: {fault}")
         } else if let Some(fenced) = &self.fenced {
             format!("this node is out of the cluster: {fenced}")
+        } else if self.is_in_recovery {
+            IN_RECOVERY.to_owned()
         } else if let Some(divergence) = stopped.find_map(divergence_in) {
             format!("this node's log has diverged: {divergence}")
         } else if !self.groups.iter().any(|it| it.hosted && it.group == META) {

@@ -42,7 +42,7 @@ impl Survivor {
     /// This node's state, for the coordinator of a recovery.
     pub(crate) async fn state(&self) -> Result<SurvivorState, String> {
         let cluster = self.desired_state_on_disk().await?;
-        let recovery_fence = self.groups.recovery_fence.lock().await;
+        let recovery_fence = self.groups.recovery_fence.read().await;
         let ends = match &*recovery_fence {
             Some(recovery_fence) => self.ends(&recovery_fence.voters)?,
             None => self.ends(&voters_of(&self.running()))?,
@@ -86,7 +86,7 @@ impl Survivor {
         history: Option<String>,
     ) -> Result<Fenced, String> {
         let groups = &self.groups;
-        let mut recovery_fence = groups.recovery_fence.lock().await;
+        let mut recovery_fence = groups.recovery_fence.write().await;
         // Another recovery has started since the coordinator collected the nodes' states.
         let own = groups.store.identity().incarnation;
         if incarnation <= own {
@@ -161,7 +161,7 @@ impl Survivor {
         resumed: Vec<ResumePlan>,
     ) -> Result<(), String> {
         let groups = &self.groups;
-        let mut recovery_fence = groups.recovery_fence.lock().await;
+        let mut recovery_fence = groups.recovery_fence.write().await;
         // Resume only if this attempt's fence still holds. Otherwise the logs may have changed
         // since their ends were reported.
         if recovery_fence
@@ -290,6 +290,27 @@ mod tests {
         }
         assert!(is_refused(7).await, "attempt 8 has replaced the fence");
         assert_eq!(survivor.resume(8, Vec::new()).await, Ok(()));
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_recovery_asks_for_another_recovery() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = start_node(&dir, protocol::NEWEST).await;
+        let (survivor, status) = (&node.inner.control.survivor, node.status());
+        let incarnation = node.groups().store.identity().incarnation;
+        let fenced = survivor.fence(incarnation + 1, 7, None).await;
+        fenced.expect("the incarnation is new");
+        for reason in [
+            status.why_not_ready().map(|it| it.detail),
+            status.why_not_selling().map(|it| it.detail),
+            status.report().restart_obstacles().problem,
+        ] {
+            let reason = reason.expect("the groups are stopped");
+            assert!(reason.contains("`qiang raft recover` again"), "{reason}");
+        }
+        assert_eq!(survivor.resume(7, Vec::new()).await, Ok(()));
+        assert!(!status.report().is_in_recovery());
         node.stop().await;
     }
 }

@@ -7,7 +7,7 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_programs::client::cluster_view::{check_not_diverged, outsider_warning};
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{print_stderr, printable};
-use qiang_raft::{Cause, WITNESS_DC};
+use qiang_raft::{Cause, IN_RECOVERY, WITNESS_DC};
 
 use super::generations::{check_split_brain, notices, with_server};
 use super::{primary, redundancy, sales, upgrade};
@@ -135,14 +135,21 @@ fn size(bytes: u64) -> String {
     }
 }
 
-/// One line for each node that is faulted or fenced, has a full memory or disk, or has too much
-/// clock skew.
+fn is_in_recovery(node: &NodeView) -> bool {
+    node.problem.as_deref() == Some(IN_RECOVERY)
+}
+
+/// One line for each node that is faulted, fenced or stopped by a recovery, has a full memory or
+/// disk, or has too much clock skew.
 pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &view.nodes {
         let mut add = |text: &str| lines.push(format!("node {}: {text}", node.id));
         if let Some(why) = node.fenced.as_ref().or(node.fault.as_ref()) {
             add(&printable(why));
+        }
+        if is_in_recovery(node) {
+            add(IN_RECOVERY);
         }
         if node.memory_full == Some(true) {
             // A node with a stalled disk applies no purge of orders.
@@ -207,7 +214,9 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
         return Err(Failure::Check(outside));
     }
     let responds = |node: &NodeView| node.version.is_some() && !node.is_absent();
-    let remedy = if view.nodes.iter().all(responds) {
+    let remedy = if view.nodes.iter().any(is_in_recovery) {
+        "A recovery has not finished: if none is running now, run `qiang raft recover` again"
+    } else if view.nodes.iter().all(responds) {
         "All nodes respond, so check the speed of their disks and the network between them"
     } else {
         "Restore the unreachable nodes; if a data centre is permanently lost, see `qiang raft recover --help`"

@@ -303,6 +303,18 @@ fn the_reason_of_a_fault_is_printed() {
 }
 
 #[test]
+fn the_remedy_for_an_interrupted_recovery_is_another_recovery() {
+    let mut cluster = cluster();
+    cluster["nodes"][2]["problem"] = json!(qiang_raft::IN_RECOVERY);
+    cluster["meta"]["has_quorum"] = json!(false);
+    let view = view(&cluster);
+    let error = status::check_quorum(&view).unwrap_err().to_string();
+    for text in [status::node_problems(&view).concat(), error] {
+        assert!(text.ends_with("run `qiang raft recover` again"), "{text}");
+    }
+}
+
+#[test]
 fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
     let mut cluster = cluster();
     cluster["nodes"][0]["memory_full"] = json!(true);

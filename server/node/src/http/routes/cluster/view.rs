@@ -314,7 +314,7 @@ impl ClusterReport {
             _ if report.divergence().is_some() => "diverged",
             _ if report.draining => "draining",
             _ if matches!(duty, Some(Duty::NoLeading | Duty::Leaving)) => "draining",
-            _ if !hears(META) => "joining",
+            _ if !hears(META) && !report.is_in_recovery() => "joining",
             _ if lacks_quorum || report.restart_obstacles().problem.is_some() => "degraded",
             _ if lacks_a_vote() => "joining",
             _ if report.catching_up.0.is_some() => "catching_up",

@@ -243,6 +243,27 @@ fn the_node_state_shows_the_most_important_condition() {
 }
 
 #[test]
+fn a_node_that_a_recovery_has_stopped_is_not_shown_as_joining() {
+    let detail =
+        "a recovery has stopped this node: if none is running now, run `qiang raft recover` again";
+    let mut stopped = report(4);
+    for group in &mut stopped.groups {
+        group.hosted = false;
+    }
+    stopped.health.0 = Some(qiang_raft::NodeHealth {
+        disk: qiang_raft::DiskHealth::default(),
+        silent_nodes: Vec::new(),
+        not_selling: Some(qiang_raft::NotSelling {
+            cause: qiang_raft::Cause::OutOfCluster,
+            detail: detail.to_owned(),
+        }),
+    });
+    let shown = view(&document(), [report(1), report(2), report(3), stopped]);
+    assert_eq!(states(&shown), ["ready", "ready", "ready", "degraded"]);
+    assert_eq!(shown["nodes"][3]["problem"], detail);
+}
+
+#[test]
 fn a_node_that_has_diverged_or_is_catching_up_is_not_shown_as_ready() {
     let mut diverged = report(3);
     // It still believes that it leads, in a higher term than the cluster's.
