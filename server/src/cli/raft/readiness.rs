@@ -107,7 +107,11 @@ fn ready_id(view: &ClusterView, node: &NodeChoice) -> Result<u64, String> {
         return Err("it has not joined the cluster. Its log says why".to_owned());
     };
     if node.state != "ready" {
-        return Err(format!("it is {} ({})", node.state, node.http_address));
+        let state = format!("it is {} ({})", node.state, node.http_address);
+        return Err(match &node.problem {
+            Some(problem) => format!("{state}: {problem}"),
+            None => state,
+        });
     }
     Ok(node.id)
 }
