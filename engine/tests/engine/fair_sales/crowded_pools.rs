@@ -85,6 +85,46 @@ prop_compose! {
     }
 }
 
+/// Pool D is sold out, and its total quantity decides which of the list's orders is the head. Grabs
+/// of every size then find out how many units of pool C are kept.
+#[test]
+fn a_strict_list_keeps_units_for_a_head_behind_many_orders_that_exceed_a_pool() {
+    let (member, pools) = (&members()[0], &pools()[1..]);
+    let create = |id: &PromotionId, quantity: u32, terms: Terms| {
+        Step::Promotion(Command::CreatePromotion {
+            promotion_id: id.clone(),
+            quantity: quantity.into(),
+            terms: Box::new(terms),
+        })
+    };
+    let strict = Terms {
+        waiting_list: Some(WaitingList {
+            strict: true,
+            ..WaitingList::of(99)
+        }),
+        pools: pools.to_vec(),
+        ..Terms::default()
+    };
+    for total in 1..=11 {
+        let set_up = vec![
+            create(&pools[0], 12, Terms::default()),
+            create(&pools[1], total, Terms::default()),
+            create(member, 20, strict.clone()),
+            grab_step(&pools[1], total, false),
+        ];
+        let waiting = (1..=11).rev().map(|units| grab_step(member, units, true));
+        let grabs = (1..=12)
+            .rev()
+            .map(|units| grab_step(&pools[0], units, false));
+        let batches = [set_up, waiting.collect(), grabs.collect()].map(|steps| Batch {
+            after_ms: 50,
+            steps,
+            ending: Ending::Commit,
+        });
+        super::run(&batches, 1, &mut Coverage::default());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
 use qiang_engine::command::{Basis, CallerLimits, Code};
 use qiang_engine::order::{OrderExtras, OrderState, ReturnReason, SubOrder};
@@ -124,15 +125,10 @@ impl Model {
 
     /// The first order that fits `free` units. For a strict list, the first that could ever fit.
     fn next_order(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
-        let total = |id| {
-            self.sales[&id]
-                .original
-                .saturating_add_signed(self.sales[&id].added)
-        };
         let totals = self
             .then_pools(std::slice::from_ref(list))
             .into_iter()
-            .map(total);
+            .map(|id| self.total_of(&id));
         let most = if self.is_strict(list) {
             totals.min()?
         } else {
@@ -141,6 +137,21 @@ impl Model {
         self.waiting_orders(list)
             .into_iter()
             .find(|waiting| size(waiting) <= most)
+    }
+
+    /// The pool units that a strict list withholds from grabs for its head. The engine indexes only
+    /// the list's first eight decreasing sizes. If all eight exceed a pool's total quantity, the
+    /// eighth stands for the smaller head.
+    fn kept_for(&self, list: &PromotionId, head: &SubOrder) -> u64 {
+        let sizes: Vec<u64> = self.waiting_orders(list).into_iter().map(size).collect();
+        let first_below = |limit: &u64| sizes.iter().copied().find(|size| size < limit);
+        let mut decreasing = successors(first_below(&(self.total_of(list) + 1)), first_below);
+        size(head).max(decreasing.nth(7).unwrap_or(0))
+    }
+
+    fn total_of(&self, id: &PromotionId) -> u64 {
+        let sale = &self.sales[id];
+        sale.original.saturating_add_signed(sale.added)
     }
 
     /// Checks that these units remain, besides those that waiting orders are going to get at the
@@ -167,7 +178,7 @@ impl Model {
                 let wanted = self.waiting_orders(list).into_iter().map(size).sum();
                 *served += self.available(list).min(wanted);
                 if self.is_strict(list) && list != id {
-                    *kept += size(next).min(self.remaining(list));
+                    *kept += self.kept_for(list, next).min(self.remaining(list));
                 }
             }
         }
