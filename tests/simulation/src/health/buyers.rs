@@ -38,9 +38,14 @@ impl Buyers {
 
     /// Sends grabs until the task is dropped.
     pub async fn run(self: Arc<Self>) {
+        self.run_with_pause(PAUSE).await;
+    }
+
+    /// Like [`Buyers::run`], with another pause between two grabs.
+    pub async fn run_with_pause(self: Arc<Self>, pause: Duration) {
         loop {
             self.send();
-            sleep(PAUSE).await;
+            sleep(pause).await;
         }
     }
 

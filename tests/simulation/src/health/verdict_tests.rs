@@ -84,7 +84,9 @@ async fn slow_down(run: &Run, timeout: Duration, sync: Duration) {
         serve.await.expect("it is not killed");
         run.sim.stall_disk(id, sync);
     }
-    tokio::spawn(run.buyers.clone().run());
+    // A backlog behind slow disks does hold expiry, and a simulated queue may have only three
+    // places. So at most two grabs arrive during a sync.
+    tokio::spawn(run.buyers.clone().run_with_pause(sync * 3 / 4));
     sleep(KNOWN_AFTER).await;
 }
 
