@@ -10,11 +10,19 @@ use std::time::Duration;
 /// The maximum batch size.
 const GRABS: usize = 8_192;
 
+/// A leader that pauses for longer than its lease refuses a part of a batch, without an election.
+/// These nodes have a longer lease, so such a pause also counts as a stall of the machine.
+fn two_nodes() -> Cluster {
+    let node = || Node::builder().patient().slow_to_elect();
+    let mut cluster = Cluster::of_one(node());
+    cluster.add_with(node().node_id(2, "a"));
+    cluster.settle();
+    cluster
+}
+
 #[test]
 fn the_largest_batch_is_executed_in_order_across_all_shards() {
-    let mut cluster = Cluster::of_one(Node::builder().patient());
-    cluster.add_with(Node::builder().node_id(2, "a").patient());
-    cluster.settle();
+    let cluster = two_nodes();
     let leader = cluster.leader_of(0);
     let follower = cluster.node(3 - leader);
     let (promotions, units) = (cluster.promotions(), 50);
@@ -134,9 +142,7 @@ fn assert_checked_out(node: &Node, promotions: &[String], batches: usize, orders
 
 #[test]
 fn a_follower_keeps_confirms_and_cancels_after_their_grabs() {
-    let mut cluster = Cluster::of_one(Node::builder());
-    cluster.add(2, "a");
-    cluster.settle();
+    let cluster = two_nodes();
     let follower = cluster.node(3 - cluster.leader_of(0));
     let (promotions, orders) = (cluster.promotions(), 4_000);
     let term = || follower.get("/v1/cluster").expect(200)["shards"][0]["term"].as_u64();

@@ -321,8 +321,8 @@ fn few_sold_out_grabs_of_a_batch_reach_the_shard_actors() {
 
 #[test]
 fn few_sold_out_grabs_of_a_forwarded_batch_reach_the_shard_actors() {
-    let mut cluster = Cluster::of_one(Node::builder());
-    cluster.add(2, "a");
+    let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
+    cluster.add_with(Node::builder().node_id(2, "a").slow_to_elect());
     cluster.settle();
     let follower = cluster.node(3 - cluster.leader_of(0));
     assert_few_grabs_are_decided(follower, &[cluster.node(1), cluster.node(2)]);
