@@ -335,11 +335,10 @@ check_rustdoc() {
     echo "every link in the comments resolves"
 }
 
-# Runs a short round of several comparisons, one after the other.
+# Runs a short round of several comparisons, one after the other. The totals count a missing peer's test as skipped.
 test_benchmarks() {
     build_binary
-    run_cargo test --workspace --test black_box -- --ignored --test-threads 1 compare::
-    echo "every comparison has results"
+    with_report run_cargo test --workspace --test black_box -- --ignored --test-threads 1 compare::
 }
 
 # Runs the Rust tests five years ahead, to find those that depend on the date. The browser's tests skip themselves, because
