@@ -349,6 +349,8 @@ test_future() {
     local library=(/usr/lib/*/faketime/libfaketimeMT.so.1) program path
     [[ -e ${library[0]} ]] || die "the test needs libfaketime"
     build_binary
+    # With the gate's seed, only the date can explain a failure.
+    use_seed 1
     echo "+$((5 * 365 * 24 * 3600))" >"$results/ahead"
     # These programs use jemalloc, which hangs under libfaketime.
     mkdir -p "$results/today"

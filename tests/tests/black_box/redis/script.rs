@@ -81,9 +81,10 @@ fn redis_and_a_node_give_the_same_replies_to_the_unpaid_carts_of_one_buyer() {
     };
     let (node, address) = serving(Node::builder());
     let mut both = [server.address(), &address].map(RedisClient::connect);
+    // With more stock, some seeds would sell out no promotion.
     for id in PROMOTIONS {
-        node.promotion(id).quantity(40).create();
-        both[0].call(&format!("HSET C_{{{id}}}_S o 40 b 40"));
+        node.promotion(id).quantity(20).create();
+        both[0].call(&format!("HSET C_{{{id}}}_S o 20 b 20"));
     }
     let [grab, rollback] = ["grab.lua", "rollback.lua"]
         .map(|name| both.each_mut().map(|redis| load(redis, name))[0].clone());
