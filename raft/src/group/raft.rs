@@ -6,6 +6,8 @@
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::ForwardReason;
 use openraft::{Raft, RaftMetrics};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -47,11 +49,27 @@ impl GroupRaft {
     }
 
     /// Proposes a no-op entry in the background, unless the last one has no result yet.
+    ///
+    /// After a pause, Raft refuses entries until a quorum has renewed the lease. The entry is then
+    /// proposed again at once, because a starved process may run only briefly until its next pause.
     pub fn propose_blank(&self) {
-        let raft = self.raft.clone();
+        let (raft, mut metrics) = (self.raft.clone(), self.metrics.clone());
+        let lease_of = |metrics: &RaftMetrics<_>| (metrics.vote, metrics.last_quorum_acked);
         self.blanks.spawn(async move {
-            if let Err(error) = raft.write_blank().await {
+            loop {
+                let lease = lease_of(&metrics.borrow());
+                let Err(error) = raft.write_blank().await else {
+                    return;
+                };
                 tracing::debug!(%error, "cannot write a no-op entry");
+                let reason = error.forward_to_leader().map(|refusal| refusal.reason);
+                if reason != Some(ForwardReason::LeaseExpired) {
+                    return;
+                }
+                let changed = metrics.wait_until(|metrics| lease_of(metrics) != lease);
+                if changed.await.is_err() {
+                    return;
+                }
             }
         });
     }

@@ -16,6 +16,8 @@ mod failover_tests;
 mod journal;
 mod operator;
 #[cfg(test)]
+mod pause_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod verdict_tests;
