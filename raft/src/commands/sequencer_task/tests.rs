@@ -16,6 +16,7 @@ use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
 use crate::commands::early_response::EarlyResponder;
+use crate::health_state::CommitBlock;
 use crate::log::group_id::SALES_GROUP;
 use crate::mailbox::Mailbox;
 use crate::mailbox::command_list::{CommandList, chunks_of};
@@ -125,6 +126,24 @@ async fn slow_commits_delay_expiry_and_hold_it_while_a_payment_may_wait_in_a_bac
 
     let backlog = CommandList::new(vec![create("B"); task.events_max + 1]);
     task.group.mailbox.put(ShardIndex(0), &backlog);
+    assert_eq!(task.record_serving(&sequencer, policy), None);
+}
+
+#[tokio::test]
+async fn expiry_is_held_by_blocked_commits_and_not_by_those_that_only_miss_a_short_timeout() {
+    let mut task = task();
+    let sequencer = sequencer_with_a_pending_change_set(&mut task);
+    task.group.has_current_config.store(true, Ordering::Release);
+    let policy = Some(ExpiryPolicy {
+        held_until: None,
+        outage_hold_ms_max: 1,
+    });
+    task.group.health().reported_block = Some(CommitBlock::Disks);
+    assert!(task.record_serving(&sequencer, policy).is_some());
+
+    // With a long request timeout, the status reports no block although commits are blocked.
+    task.group.health().reported_block = None;
+    task.group.health().commit_block = Some((CommitBlock::Disks, Instant::now()));
     assert_eq!(task.record_serving(&sequencer, policy), None);
 }
 
