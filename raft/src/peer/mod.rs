@@ -41,7 +41,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use any_name::AnyNameVerifier;
 pub(crate) use frame::{FRAME_BYTES_MAX, fits};
 pub use handshake::{Credentials, Exclusion, ForeignCall, PROTOCOLS, PeerIdentity};
-pub(crate) use handshake::{protocol_of, removal_message};
+pub(crate) use handshake::{HANDSHAKE_BYTES_MAX, protocol_of, removal_message};
 pub(crate) use link::{ConnectFailure, transfer_time};
 pub(crate) use listener::accept_peers;
 pub use peers::{Call, CallError, Peers};

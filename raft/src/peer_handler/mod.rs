@@ -34,7 +34,7 @@ use crate::lease::liveness::NodeHeartbeat;
 use crate::messages::{Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest};
 use crate::node::Node;
 use crate::peer::rpc::{MessageKind, encode_response};
-use crate::peer::{Handler, Incoming, Responder, TrafficClass};
+use crate::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};
 use crate::runtime::blocking;
 use crate::status::survey::local_members;
 
@@ -145,7 +145,11 @@ fn reply<T: Serialize>(answer: &Result<T, String>) -> Bytes {
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
-    codec::decode(payload).map_err(|error| format!("cannot decode the request: {error}"))
+    codec::decode(payload).map_err(|error| undecodable(&error))
+}
+
+fn undecodable(error: &codec::DecodeError) -> String {
+    format!("cannot decode the request: {error}")
 }
 
 fn error_text(error: impl std::fmt::Display) -> String {
@@ -188,8 +192,11 @@ async fn meta(node: &Node, from: u64, payload: &[u8]) -> Result<MetaResponse, St
     Ok(node.inner.control.meta.handle_from(from, request).await)
 }
 
+/// A non-member may send this request, so it gets no more memory than a handshake.
 async fn number(node: &Node, payload: &[u8]) -> Result<u64, String> {
-    node.inner.control.meta.number_for(decode(payload)?).await
+    let address = codec::decode_within::<HANDSHAKE_BYTES_MAX, _>(payload);
+    let address = address.map_err(|error| undecodable(&error))?;
+    node.inner.control.meta.number_for(address).await
 }
 
 async fn discover(node: &Node, payload: &[u8]) -> Bytes {

@@ -355,6 +355,29 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
     cluster.assert_has_sales(&sold);
 }
 
+#[test]
+fn a_request_for_a_node_number_gets_no_more_memory_than_a_handshake() {
+    const NUMBER: u8 = 15;
+    let cluster = Cluster::of_one(Node::builder());
+    let hello = Hello {
+        cluster_id: String::new(),
+        ..Hello::of(&cluster, STRANGER)
+    };
+    // The address claims a megabyte. Within the limit, the decoder would reserve that memory, and
+    // only then find that the bytes are missing.
+    let request = [&[1, 0xfd], &(1_u64 << 20).to_le_bytes()[..]].concat();
+    let mut peer = RawConnection::connect(&cluster.node(1).peer_address());
+    peer.send(hello.framed())
+        .send(frame(&message(1, NUMBER, &request)));
+    let response = wait_until(DROPPED_WITHIN, "the request is refused", || {
+        match peer.read(Duration::from_millis(50)) {
+            RawRead::Closed(text) | RawRead::Silent(text) if text.contains("decode") => Ok(text),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    assert!(response.contains("LimitExceeded"), "{response}");
+}
+
 /// A node that runs on an old copy of its data may know no peers, while they still treat it as
 /// their leader. If it executed their forwarded commands, no other replica would have the results.
 #[test]
