@@ -16,7 +16,7 @@
 
 #[expect(clippy::disallowed_methods, reason = "the pool measures time")]
 #[expect(dead_code, reason = "the benchmark does not read the busy times")]
-#[path = "../../raft/src/shard_threads/worker_pool.rs"]
+#[path = "../../raft/src/replication/shard_threads/worker_pool.rs"]
 mod worker_pool;
 
 use std::net::{IpAddr, Ipv4Addr};

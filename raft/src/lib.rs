@@ -6,38 +6,78 @@
 //! 2. The sequencer decides it and proposes its change set as a log entry.
 //! 3. `log_store` writes the entry to storage.
 //! 4. `state_machine` delivers the committed entry back to the sequencer.
+//!
+//! The folders are the layers, listed here from the top. They are not modules, because module paths
+//! are public: every log line has one, and the filters in `log.level` name them.
 
+// Wiring.
+#[path = "wiring/peer_handler/mod.rs"]
+mod peer_handler;
+#[path = "wiring/start/mod.rs"]
+mod start;
+
+// The cluster's operation.
+#[path = "operation/across_nodes/mod.rs"]
 mod across_nodes;
+#[path = "operation/backup/mod.rs"]
 pub mod backup;
-mod clock;
-mod cluster;
-mod commands;
+#[path = "operation/control/mod.rs"]
 mod control;
+#[path = "operation/discovery/mod.rs"]
 mod discovery;
-mod disk;
+#[path = "operation/health/mod.rs"]
+mod health;
+#[path = "operation/lineage/mod.rs"]
+mod lineage;
+#[path = "operation/messages.rs"]
+mod messages;
+#[path = "operation/node/mod.rs"]
+mod node;
+#[path = "operation/offline/mod.rs"]
+pub mod offline;
+#[path = "operation/status/mod.rs"]
+mod status;
+
+// Replication.
+#[path = "replication/clock/mod.rs"]
+mod clock;
+#[path = "replication/commands/mod.rs"]
+mod commands;
+#[path = "replication/flows/mod.rs"]
 mod flows;
+#[path = "replication/group/mod.rs"]
+mod group;
+#[path = "replication/lease/mod.rs"]
+mod lease;
+#[path = "replication/legacy/mod.rs"]
+mod legacy;
+#[path = "replication/log/mod.rs"]
+mod log;
+#[path = "replication/mailbox/mod.rs"]
+mod mailbox;
+#[path = "replication/shard_threads/mod.rs"]
+mod shard_threads;
+#[path = "replication/snapshot/mod.rs"]
+mod snapshot;
+
+// The shared base.
+#[path = "base/cluster/mod.rs"]
+mod cluster;
+#[path = "base/disk.rs"]
+mod disk;
+#[path = "base/health_state.rs"]
+mod health_state;
+#[path = "base/memory.rs"]
+mod memory;
+#[path = "base/options.rs"]
+mod options;
+#[path = "base/peer/mod.rs"]
+pub mod peer;
+#[path = "base/runtime/mod.rs"]
+pub mod runtime;
+
 #[cfg(test)]
 mod golden_tests;
-mod group;
-mod health;
-mod health_state;
-mod lease;
-mod legacy;
-mod lineage;
-mod log;
-mod mailbox;
-mod memory;
-mod messages;
-mod node;
-pub mod offline;
-mod options;
-pub mod peer;
-mod peer_handler;
-pub mod runtime;
-mod shard_threads;
-mod snapshot;
-mod start;
-mod status;
 #[cfg(test)]
 mod testing;
 
