@@ -63,6 +63,15 @@ fn the_modules_of_raft_import_downwards() {
 }
 
 #[test]
+fn the_folders_of_raft_are_its_layers() {
+    let table = table("raft");
+    assert_none(&rule::check_folders(&table, &source("raft")));
+    let rows = table.rows.into_iter();
+    let folders: Vec<String> = rows.filter_map(|row| row.starts_folder).collect();
+    assert_eq!(folders, ["wiring", "operation", "replication", "base"]);
+}
+
+#[test]
 fn the_crates_of_server_depend_downwards() {
     assert_none(&rule::check_crates(&table("server"), &read));
 }
@@ -155,6 +164,29 @@ In each of the following tables, a module imports only from the modules in its o
             "ARCHITECTURE.md lists `left` of `shop`, which does not exist",
         ];
         assert_eq!(check(&ROOT.replace("left", "new"), "", ""), expected);
+    }
+
+    #[test]
+    fn a_module_is_read_from_its_path_and_must_be_in_its_listed_folder() {
+        let document = "a module imports only from\n### `s/`\n| folder | module |\n|---|---|\n\
+            | **high/** | `a/` |\n| | `b.rs` |\n| **low/** | `c.rs` |";
+        let root = r#"
+            #[path = "high/a/mod.rs"] pub mod a;
+            #[path = "low/b.rs"] mod b;
+            #[path = "low/c.rs"] mod c;"#;
+        let sources = [
+            ("s/src/lib.rs", root),
+            ("s/src/high/a/mod.rs", "mod inner;"),
+            ("s/src/high/a/inner.rs", ""),
+            ("s/src/low/b.rs", ""),
+            ("s/src/low/c.rs", "use crate::a;"),
+        ];
+        let source = Crate::load(Path::new("s/src/lib.rs"), &files(&sources));
+        let table = &tables::parse(document)[0];
+        let misplaced = ["ARCHITECTURE.md lists s/src/low/b.rs under s/src/high"];
+        assert_eq!(rule::check_folders(table, &source), misplaced);
+        let upward = ["s/src/low/c.rs:1: `c` imports `a`, which is in a higher row"];
+        assert_eq!(rule::check_modules(table, &source), upward);
     }
 
     #[test]

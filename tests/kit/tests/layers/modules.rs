@@ -4,7 +4,7 @@
 //! through all re-exports. Code for tests and fuzz targets is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::tokens::{Token, tokenize};
 
@@ -26,6 +26,8 @@ const TEST_ATTRIBUTES: [&[&str]; 3] = [
     ],
 ];
 
+const PATH_ATTRIBUTE: [&str; 4] = ["#", "[", "path", "="];
+
 const ITEM_KEYWORDS: [&str; 7] = ["const", "enum", "fn", "static", "struct", "trait", "type"];
 
 #[derive(Default)]
@@ -35,6 +37,7 @@ pub struct Crate {
 
 #[derive(Default)]
 struct Module {
+    file: PathBuf,
     /// The names that it defines, apart from its modules.
     items: BTreeSet<String>,
     /// The path behind each name that a `use` binds.
@@ -68,6 +71,11 @@ impl Crate {
 
     pub fn module_names(&self) -> impl Iterator<Item = &Segments> {
         self.modules.keys()
+    }
+
+    /// The file of a top-level module, if the module exists.
+    pub fn file_of(&self, name: &str) -> Option<&Path> {
+        Some(&self.modules.get(&[name.to_owned()][..])?.file)
     }
 
     pub fn imports(&self) -> Vec<Import> {
@@ -145,14 +153,22 @@ impl Crate {
 
     /// Adds the module that consists of `tokens`, and the modules that it declares.
     fn add(&mut self, scope: &Scope, mut tokens: &[Token]) {
-        let mut module = Module::default();
+        let mut module = Module {
+            file: scope.file.to_owned(),
+            ..Module::default()
+        };
+        // The value of the last `#[path]`, until its module is declared.
+        let mut path_attribute = None;
         while let Some(first) = tokens.first() {
             let mut paths = Vec::new();
             let len = if TEST_ATTRIBUTES.iter().any(|it| starts_with(tokens, it)) {
                 item_len(tokens)
+            } else if starts_with(tokens, &PATH_ATTRIBUTE) {
+                path_attribute = Some(tokens[PATH_ATTRIBUTE.len()].text.trim_matches('"'));
+                PATH_ATTRIBUTE.len()
             } else if first.text == "mod" {
                 let len = item_len(tokens);
-                self.add_child(scope, &tokens[..len]);
+                self.add_child(scope, &tokens[..len], path_attribute.take());
                 len
             } else if first.text == "use" {
                 1 + module.add_use(Vec::new(), &tokens[1..], &mut paths)
@@ -179,10 +195,11 @@ impl Crate {
         self.modules.insert(scope.name.clone(), module);
     }
 
-    /// Adds the module of `mod name;` or of `mod name { … }`.
-    fn add_child(&mut self, parent: &Scope, declaration: &[Token]) {
+    /// Adds the module of `mod name;` or of `mod name { … }`. `path` is from its attribute.
+    fn add_child(&mut self, parent: &Scope, declaration: &[Token], path: Option<&str>) {
         let name = declaration[1].text;
-        let folder = parent.folder.join(name);
+        let stem = path.map(|path| path.trim_end_matches("/mod.rs").trim_end_matches(".rs"));
+        let folder = parent.folder.join(stem.unwrap_or(name));
         let scope = Scope {
             name: joined(&parent.name, name),
             folder: &folder,

@@ -27,6 +27,24 @@ pub fn check_modules(table: &Table, source: &Crate) -> Vec<String> {
     check_layers(table, &names.cloned().collect(), &edges(&[], source))
 }
 
+/// Checks that each module is in the subfolder under which the table lists it.
+pub fn check_folders(table: &Table, source: &Crate) -> Vec<String> {
+    let root = Path::new(&table.folder).join("src");
+    let (mut folder, mut violations) = (root.clone(), Vec::new());
+    for row in &table.rows {
+        if let Some(name) = &row.starts_folder {
+            folder = root.join(name);
+        }
+        let files = row.names.iter().filter_map(|name| source.file_of(name));
+        let misplaced = files.filter(|file| !file.starts_with(&folder));
+        violations.extend(misplaced.map(|file| {
+            let (file, folder) = (file.display(), folder.display());
+            format!("ARCHITECTURE.md lists {file} under {folder}")
+        }));
+    }
+    violations
+}
+
 /// Checks the crates of the workspace that are in the table's folder.
 pub fn check_crates(table: &Table, read: Reader) -> Vec<String> {
     let workspace = read(Path::new("Cargo.toml")).expect("the manifest exists");

@@ -17,6 +17,8 @@ pub struct Row {
     /// The names of its modules, or the folders of its crates.
     pub names: Vec<String>,
     pub is_independent: bool,
+    /// The subfolder that starts with this row. Its name is in bold, in the first cell.
+    pub starts_folder: Option<String>,
 }
 
 /// A table describes the folder that its header names, or else the one in its heading.
@@ -50,9 +52,13 @@ pub fn parse(document: &str) -> Vec<Table> {
 /// A row's modules are in the first cell that names any.
 fn row(line: &str) -> Row {
     let cell = line.split('|').find(|cell| cell.contains('`'));
+    let bold = line
+        .strip_prefix("| **")
+        .and_then(|it| it.split_once("/**"));
     Row {
         names: names(cell.unwrap_or_default()).collect(),
         is_independent: line.contains(INDEPENDENT),
+        starts_folder: bold.map(|(folder, _)| folder.to_owned()),
     }
 }
 
