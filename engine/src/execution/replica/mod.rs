@@ -1,31 +1,28 @@
 //! The replicated state: the shard actors, and how far they have applied the log.
 //!
-//! Invariant: a replica is a function of the log alone. Followers, start-up, the snapshot builder
-//! and `qiang flows rebuild` all replay the log through this module, so the recovery path is in
-//! constant use.
+//! Invariant: a replica is a function of the log alone. `replay` applies the log's entries, and
+//! `snapshot` saves and loads the result.
 
+mod replay;
 mod snapshot;
 
 use std::ops::Range;
 
-use bytes::Bytes;
-
+pub use replay::Applied;
 pub use snapshot::{Head, LoadError};
 
 use crate::actor::{Actors, ShardActor, for_each};
 use crate::audit::AuditTrail;
-use crate::change_set::{ChangeSet, ChangeSetId, decode_records, marks_in, sections_in};
+use crate::change_set::{ChangeSet, ChangeSetId};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
-use crate::limits::{
-    ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN, SHARDS,
-};
+use crate::limits::{ORDERS_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN};
 use crate::order::Order;
 use crate::routing::shard_of;
 use crate::shard::key_filter::Filters;
 use crate::shard::{ApplyError, KeptChange, KeptRules, RemovedLimit, Shard, ShardSet, ViewUpdate};
-use crate::sites::{SiteMode, SiteSwitch};
+use crate::sites::SiteMode;
 
 /// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;
@@ -51,14 +48,6 @@ pub struct Replica {
     pub(crate) filters: Option<Filters>,
     /// The result of [`Replica::note_kept_units`], until the updates are taken.
     kept_changes: Vec<KeptChange>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Applied {
-    /// Its records were applied.
-    Effective,
-    /// Its predecessor is not the last applied change set, so it was skipped.
-    Skipped,
 }
 
 /// An error that stops the shards: the log or the state is damaged, or there is a bug.
@@ -195,88 +184,6 @@ impl Replica {
         );
     }
 
-    /// Applies committed change sets, each with its log index. The actors work in parallel: each
-    /// decodes and applies its own shard's sections.
-    pub fn apply_entries(
-        &mut self,
-        entries: &[(u64, Bytes)],
-        executor: &dyn Executor,
-    ) -> Result<(), Fatal> {
-        if entries.is_empty() {
-            return Ok(());
-        }
-        let mut sections: [Vec<(u64, Bytes)>; SHARDS as usize] = Default::default();
-        let mut loads = [0; SHARDS as usize];
-        for (index, bytes) in entries {
-            let index = *index;
-            let undecodable = |source| Fatal::Decode { index, source };
-            let (change_set_id, previous) = ChangeSet::peek(bytes).map_err(undecodable)?;
-            if self.advance(index, change_set_id, previous) == Applied::Skipped {
-                continue;
-            }
-            self.audit.append(marks_in(bytes).map_err(undecodable)?);
-            for section in sections_in(bytes) {
-                let (shard, section) = section.map_err(undecodable)?;
-                let actor = self.actor_for(shard);
-                if actor
-                    .map_err(|source| Fatal::Apply { index, source })?
-                    .is_some()
-                {
-                    loads[shard.index()] += 1 + section.len();
-                    sections[shard.index()].push((index, bytes.slice_ref(section)));
-                }
-            }
-        }
-        let load = |actor: &ShardActor| loads[actor.index.index()];
-        let apply = move |actor: &mut ShardActor| {
-            for &(index, ref section) in &sections[actor.index.index()] {
-                let records = decode_records(section);
-                let records = records.map_err(|source| Fatal::Decode { index, source })?;
-                actor
-                    .apply(&records)
-                    .map_err(|source| Fatal::Apply { index, source })?;
-            }
-            Ok(())
-        };
-        let per_thread = ENTRY_BYTES_PER_THREAD_MIN;
-        let results = for_each(&mut self.actors, executor, load, per_thread, apply);
-        // Several shards may fail. The operator needs to know the first damaged entry.
-        let errors = results.into_iter().filter_map(Result::err);
-        errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
-    }
-
-    /// Applies a committed switch. All earlier change sets must have been applied, so that the
-    /// audit trail has the same order on every replica.
-    pub fn apply_switch(&mut self, switch: SiteSwitch) {
-        self.audit.append_switch(&self.sites, &switch);
-        self.sites = switch.mode;
-    }
-
-    /// Decodes the sections of a change set that concern this replica's shards.
-    pub fn decode(&self, bytes: &[u8]) -> Result<ChangeSet, DecodeError> {
-        ChangeSet::decode_sections(bytes, |shard| !self.skips(shard))
-    }
-
-    /// Applies one committed change set on the calling thread. This is for tools that inspect the
-    /// records, and so have already decoded them. The audit trail is not updated.
-    pub fn apply_change_set(
-        &mut self,
-        index: u64,
-        change_set: &ChangeSet,
-    ) -> Result<Applied, ApplyError> {
-        let applied = self.advance(index, change_set.change_set_id, change_set.prev_id);
-        for section in change_set
-            .sections
-            .iter()
-            .filter(|_| applied == Applied::Effective)
-        {
-            if let Some(actor) = self.actor_for(section.shard_index)? {
-                actor.apply(&section.records)?;
-            }
-        }
-        Ok(applied)
-    }
-
     /// Reverts the encoded change set that was applied last.
     pub(crate) fn revert(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
         let change_set =
@@ -288,40 +195,6 @@ impl Replica {
             }
         }
         Ok(())
-    }
-
-    /// Checks the chain. If `previous` is the last applied change set, `change_set_id` becomes the
-    /// last applied one. Otherwise the entry at `index` is recorded as skipped.
-    fn advance(
-        &mut self,
-        index: u64,
-        change_set_id: ChangeSetId,
-        previous: ChangeSetId,
-    ) -> Applied {
-        if previous != self.last_change_set {
-            self.skipped_entries.push(index);
-            return Applied::Skipped;
-        }
-        self.last_change_set = change_set_id;
-        Applied::Effective
-    }
-
-    /// The actor that applies a shard's records, or `None` if the shard is outside this replica's
-    /// range.
-    fn actor_for(&mut self, shard: ShardIndex) -> Result<Option<&mut ShardActor>, ApplyError> {
-        if self.skips(shard) {
-            return Ok(None);
-        }
-        let position = shard.index() - self.first_shard();
-        match self.actors.get_mut(position) {
-            Some(actor) => Ok(Some(actor)),
-            None => Err(ApplyError::NoShard(shard)),
-        }
-    }
-
-    fn skips(&self, shard: ShardIndex) -> bool {
-        let range = self.shard_range.as_ref();
-        range.is_some_and(|shards| !shards.contains(&shard.index()))
     }
 
     fn first_shard(&self) -> usize {

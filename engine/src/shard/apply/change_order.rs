@@ -3,7 +3,7 @@
 //! Invariant: if an order's pin or quantities have changed, the shard keeps its original grant. So
 //! a retry of the grab is still recognised.
 
-use super::moves::Units;
+use super::units::Units;
 use crate::order::{CartRole, Item};
 use crate::record::OrderChanged;
 use crate::shard::state::numbers::OrderSlot;

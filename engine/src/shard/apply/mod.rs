@@ -1,10 +1,15 @@
-//! Applies records to a shard and reverts them. No other code changes replicated state.
+//! Applies records to a shard and reverts them. No other code changes replicated state. Start at
+//! `records`.
 
 mod change_order;
 mod erasure;
 pub(super) mod error;
+mod grab;
 mod money;
-pub(super) mod moves;
+mod orders;
 mod plans;
-pub(super) mod records;
+mod promotions;
+mod records;
 mod replace_order;
+mod rollback;
+mod units;

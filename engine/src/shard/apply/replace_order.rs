@@ -1,7 +1,7 @@
 //! Applies and reverts the replacement of a sub-order. That happens in an exchange, and when an
 //! order of a waiting list is served or changed.
 
-use super::moves::Units;
+use super::units::Units;
 use crate::record::OrderReplaced;
 use crate::shard::{ApplyError, Shard};
 

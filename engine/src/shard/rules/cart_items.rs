@@ -9,10 +9,10 @@
 use smallvec::smallvec;
 
 use super::checks::{check_open, reject};
-use super::close_order::Cancel;
 use super::exchange::TargetLines;
 use super::grab::purchase_of;
 use super::purchase_limits::LimitRules;
+use super::rollback::Cancel;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;

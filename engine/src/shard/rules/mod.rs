@@ -23,6 +23,7 @@ pub(super) mod purchase_limits;
 mod replace;
 mod required_shards;
 pub(super) mod retention;
+mod rollback;
 pub(super) mod schedule;
 pub(super) mod settle;
 pub(super) mod shard_set;

@@ -6,7 +6,7 @@
 //! - A line is never sold for more than was paid for it.
 //! - A settle never reports the cancel of an earlier settle as the reason for an unsold line.
 
-use super::close_order::Cancel;
+use super::rollback::Cancel;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;

@@ -13,8 +13,8 @@
 
 use smallvec::SmallVec;
 
-use super::close_order::Cancel;
 use super::plans;
+use super::rollback::Cancel;
 use super::settle::RefusedLines;
 use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;

@@ -11,6 +11,7 @@
 //! [permit](crate::group::sales_permit).
 
 mod batch;
+mod expiry_delay;
 mod log_events;
 mod pacer;
 #[cfg(test)]

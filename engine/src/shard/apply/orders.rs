@@ -1,40 +1,16 @@
-//! The primitives of `apply` and `revert`: insert an order, remove it, or move it and its units to
-//! another state. Each changes all tables that are affected, and the digest.
+//! Inserts an order, removes it, or changes its state. Each function changes all tables that are
+//! affected, and the digest. None of them moves units.
 
 use crate::ids::OrderId;
 use crate::money::Refund;
-use crate::order::{CartRole, OrderState, ReturnReason, SubOrder, list_of};
+use crate::order::{CartRole, OrderState, ReturnReason, SubOrder};
 use crate::shard::read::digest;
 use crate::shard::state::index::Vacancy;
-use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
+use crate::shard::state::numbers::{OrderSlot, UsageSlot};
 use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::state::waiting_lists::WaitingOrder;
 use crate::shard::{ApplyError, Shard};
 use crate::waiting_list::Ticket;
-
-/// Where the units of an order are counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Units {
-    /// In stock, never granted.
-    Remaining,
-    /// In a tentative or held order.
-    Held,
-    /// In a paid order.
-    Confirmed,
-    /// Back in stock from a returned order.
-    Returned,
-}
-
-impl Units {
-    pub(crate) fn of(state: OrderState) -> Self {
-        match state {
-            OrderState::Tentative | OrderState::Held => Units::Held,
-            OrderState::Confirmed { .. } => Units::Confirmed,
-            OrderState::Returned { .. } => Units::Returned,
-            OrderState::Waiting { .. } => Units::Remaining,
-        }
-    }
-}
 
 impl Shard {
     /// Inserts a saved order without changing the counters of its promotions.
@@ -159,33 +135,6 @@ impl Shard {
         }
     }
 
-    /// Moves an order, its units and its usage to another state.
-    pub(crate) fn move_order(&mut self, slot: OrderSlot, to: OrderState) -> Result<(), ApplyError> {
-        let from = self.orders.get(slot).state();
-        let lines = list_of(self.orders.lines(slot));
-        // No units move when a waiting order is closed, because it never held any.
-        let moves_units = from.holds_units() || to.holds_units();
-        for line in lines.iter().filter(|_| moves_units) {
-            self.move_units(
-                line.promotion,
-                line.quantity,
-                Units::of(from),
-                Units::of(to),
-            )?;
-        }
-        if from.live() != to.live() {
-            self.buyers.count_usage(
-                slot,
-                if to.live() { to } else { from },
-                to.live(),
-                &self.orders,
-                &self.promotions,
-            );
-        }
-        self.change_state(slot, from, to);
-        Ok(())
-    }
-
     /// Changes an order's state without moving its units.
     pub(crate) fn change_state(&mut self, slot: OrderSlot, from: OrderState, to: OrderState) {
         self.count_state(slot, from, false);
@@ -245,47 +194,5 @@ impl Shard {
                     .index_pool_line(pool.promotion, &member, slot, add);
             }
         }
-    }
-
-    pub(crate) fn move_units(
-        &mut self,
-        number: PromotionNumber,
-        quantity: u32,
-        from: Units,
-        to: Units,
-    ) -> Result<(), ApplyError> {
-        let quantity = u64::from(quantity);
-        self.change_promotion_at(number, |promotion| {
-            let counters = &mut promotion.counters;
-            // Units count as granted when they leave the stock, and as returned when an order
-            // releases them. Reverting a grant lowers `granted`, and reverting a return lowers
-            // `returned`.
-            match (from, to) {
-                (Units::Remaining, Units::Held) => counters.granted += quantity,
-                (Units::Held, Units::Remaining) => {
-                    counters.granted = counters.granted.wrapping_sub(quantity);
-                }
-                (_, Units::Returned) => counters.returned += quantity,
-                (Units::Returned, _) => {
-                    counters.returned = counters.returned.wrapping_sub(quantity);
-                }
-                _ => {}
-            }
-            for (units, add) in [(from, false), (to, true)] {
-                let counter = match units {
-                    Units::Remaining | Units::Returned => &mut counters.remaining,
-                    Units::Held => &mut counters.held,
-                    Units::Confirmed => &mut counters.confirmed,
-                };
-                let moved = if add {
-                    counter.checked_add(quantity)
-                } else {
-                    counter.checked_sub(quantity)
-                };
-                let Some(moved) = moved else { return false };
-                *counter = moved;
-            }
-            true
-        })
     }
 }

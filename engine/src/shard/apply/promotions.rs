@@ -1,0 +1,210 @@
+//! Applies and reverts the records that create, change, close and purge a promotion.
+//!
+//! Invariant: every change of a counter goes through [`Shard::change_promotion_at`], which checks
+//! that the counters balance.
+
+use std::sync::Arc;
+
+use crate::ids::{PromotionId, UnixMs};
+use crate::promotion::{CloseReason, Limits, Promotion};
+use crate::record::{CallOff, PromotionChanged};
+use crate::shard::read::digest;
+use crate::shard::state::numbers::PromotionNumber;
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    /// Inserts a promotion. Loading a snapshot also uses this.
+    pub(crate) fn put_promotion(&mut self, promotion: &Promotion) -> Result<(), ApplyError> {
+        if self.promotions.number_of(&promotion.id).is_some() {
+            return Err(ApplyError::PromotionThere(promotion.id.clone()));
+        }
+        let number = self.promotions.insert(promotion.clone());
+        let term = digest::promotion_term(promotion);
+        let both = term.wrapping_add(digest::revenue_term(promotion));
+        self.digest = self.digest.wrapping_add(both);
+        self.promotions.derived_mut(number).digest = term;
+        self.promotions.update_price(number);
+        self.promotions.attempts(number).reset();
+        self.watch_refunds(number);
+        self.buyers.index_limits(
+            number,
+            &Limits::default(),
+            &self.orders,
+            &self.promotions,
+            &mut self.discards,
+        );
+        self.mark_dirty(number);
+        Ok(())
+    }
+
+    pub(super) fn take_promotion(&mut self, promotion_id: &PromotionId) -> Result<(), ApplyError> {
+        let number = self.number(promotion_id)?;
+        if self.promotions.has_orders(number) {
+            return Err(ApplyError::HasOrders(promotion_id.clone()));
+        }
+        self.mark_dirty(number);
+        let term = self.promotions.derived(number).digest;
+        let both = term.wrapping_add(digest::revenue_term(&self.promotions[number]));
+        self.digest = self.digest.wrapping_sub(both);
+        self.promotions.remove(number);
+        self.buyers.remove_promotion(number, &mut self.discards);
+        Ok(())
+    }
+
+    pub(crate) fn number(&self, promotion_id: &PromotionId) -> Result<PromotionNumber, ApplyError> {
+        self.promotions
+            .number_of(promotion_id)
+            .ok_or_else(|| ApplyError::NoPromotion(promotion_id.clone()))
+    }
+
+    /// Changes a promotion and updates the digest. `change` returns whether the change was valid.
+    pub(super) fn change_promotion(
+        &mut self,
+        promotion_id: &PromotionId,
+        change: impl FnOnce(&mut Promotion) -> bool,
+    ) -> Result<(), ApplyError> {
+        let number = self.number(promotion_id)?;
+        self.promotions.unlist(number);
+        let changed = self.change_promotion_at(number, change);
+        self.promotions.list(number);
+        changed
+    }
+
+    /// Like [`Shard::change_promotion`], but does not update the promotion's indexes. Call it
+    /// directly only to change counters.
+    pub(crate) fn change_promotion_at(
+        &mut self,
+        number: PromotionNumber,
+        change: impl FnOnce(&mut Promotion) -> bool,
+    ) -> Result<(), ApplyError> {
+        self.mark_dirty(number);
+        let promotion = &mut self.promotions[number];
+        let changed = change(promotion) && promotion.counters.balanced();
+        let term = digest::promotion_term(promotion);
+        let before = std::mem::replace(&mut self.promotions.derived_mut(number).digest, term);
+        self.digest = self.digest.wrapping_sub(before).wrapping_add(term);
+        if self.waiting.get(number).is_some() {
+            let promotion = &self.promotions[number];
+            self.waiting.index_member(number, promotion);
+        }
+        if changed {
+            Ok(())
+        } else {
+            Err(ApplyError::Unbalanced(self.promotions[number].id.clone()))
+        }
+    }
+
+    pub(super) fn call_off(
+        &mut self,
+        call_off: &CallOff,
+        is_applied: bool,
+    ) -> Result<(), ApplyError> {
+        self.change_promotion(&call_off.promotion_id, |promotion| {
+            if let Some(after_end) = call_off.after_end {
+                promotion.called_off_at = is_applied.then_some(call_off.at).or(after_end.previous);
+            }
+            if !call_off.ends {
+                return true;
+            }
+            promotion.closed = is_applied.then_some((CloseReason::Ended, call_off.at));
+            if is_applied {
+                promotion.version += 1;
+            } else {
+                promotion.version -= 1;
+            }
+            true
+        })
+    }
+
+    /// Marks a promotion as ended at `at`, or reopens it if `at` is `None`.
+    pub(super) fn set_ended(
+        &mut self,
+        id: &PromotionId,
+        at: Option<UnixMs>,
+    ) -> Result<(), ApplyError> {
+        self.change_promotion(id, |promotion| {
+            promotion.closed = at.map(|at| (CloseReason::Ended, at));
+            true
+        })
+    }
+
+    pub(super) fn change_terms(
+        &mut self,
+        changed: &PromotionChanged,
+        forward: bool,
+    ) -> Result<(), ApplyError> {
+        let number = self.number(&changed.promotion_id)?;
+        let before = self.promotions[number].terms.clone();
+        if let Some((old, new)) = changed
+            .terms_before
+            .as_ref()
+            .zip(changed.terms_after.as_ref())
+        {
+            self.recount_waiting(number, if forward { &new.limits } else { &old.limits });
+        }
+        self.change_promotion(&changed.promotion_id, |promotion| {
+            let (terms, stopped, add) = if forward {
+                (
+                    &changed.terms_after,
+                    changed.stopped_after,
+                    changed.add_quantity,
+                )
+            } else {
+                (
+                    &changed.terms_before,
+                    changed.stopped_before,
+                    -changed.add_quantity,
+                )
+            };
+            if let Some(terms) = terms {
+                promotion.terms = terms.clone();
+            }
+            promotion.stopped = stopped;
+            promotion.version = promotion
+                .version
+                .wrapping_add_signed(if forward { 1 } else { -1 });
+            let counters = &mut promotion.counters;
+            counters.added += add;
+            let remaining = counters.remaining.checked_add_signed(add);
+            counters.remaining = remaining.unwrap_or_default();
+            remaining.is_some()
+        })?;
+        self.promotions.update_price(number);
+        self.buyers.index_limits(
+            number,
+            &before.limits,
+            &self.orders,
+            &self.promotions,
+            &mut self.discards,
+        );
+        Ok(())
+    }
+
+    /// Recounts a promotion's waiting orders for `limits`, which are about to take effect.
+    fn recount_waiting(&mut self, number: PromotionNumber, limits: &Limits) {
+        if limits.ignores_waiting == self.promotions[number].terms.limits.ignores_waiting
+            || !self.waiting.depends_on(number)
+        {
+            return;
+        }
+
+        let count = |shard: &mut Self, add| {
+            for slot in shard.waiting.slots_with(number) {
+                shard.buyers.count_usage(
+                    slot,
+                    shard.orders.get(slot).state(),
+                    add,
+                    &shard.orders,
+                    &shard.promotions,
+                );
+                shard
+                    .buyers
+                    .count_for_limits(slot, add, &shard.orders, &shard.promotions);
+            }
+        };
+        count(self, false);
+        let terms = Arc::make_mut(&mut self.promotions[number].terms);
+        terms.limits.ignores_waiting = limits.ignores_waiting;
+        count(self, true);
+    }
+}

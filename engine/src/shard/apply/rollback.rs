@@ -1,0 +1,69 @@
+//! Applies and reverts the record of a rollback, which returns the units of an order to the stock.
+//! A cancel, a refund and an expiry all write this record.
+
+use crate::ids::{OrderId, PromotionId, UnixMs};
+use crate::order::{OrderState, ReturnReason};
+use crate::record::ReturnedFrom;
+use crate::shard::state::numbers::OrderSlot;
+use crate::shard::state::orders::{Line, NewOrder};
+use crate::shard::{ApplyError, Shard};
+
+impl Shard {
+    pub(super) fn return_order(
+        &mut self,
+        order_id: &OrderId,
+        reason: ReturnReason,
+        missing: &[PromotionId],
+        from: &ReturnedFrom,
+        at: UnixMs,
+    ) -> Result<(), ApplyError> {
+        let returned = OrderState::Returned { at, reason };
+        let from = match from {
+            ReturnedFrom::Held => OrderState::Held,
+            ReturnedFrom::Tentative => OrderState::Tentative,
+            ReturnedFrom::Confirmed { at } => OrderState::Confirmed { at: *at },
+            ReturnedFrom::Waiting { ticket } => OrderState::Waiting { ticket: *ticket },
+            ReturnedFrom::Unknown { promotion_id } => {
+                let vacancy = self.vacancy(order_id)?;
+                let line = Line {
+                    promotion: self.number(promotion_id)?,
+                    ..Line::default()
+                };
+                let tombstone = NewOrder {
+                    order_id,
+                    vacancy,
+                    buyer: None,
+                    granted_at: at,
+                    pay_within_ms: 0,
+                    state: returned,
+                    cart: None,
+                    extras: None,
+                    checkout: None,
+                };
+                self.put_order(tombstone, &mut [line])?;
+                return Ok(());
+            }
+        };
+        let slot = self.slot_in(order_id, from)?;
+        if from == OrderState::Held {
+            self.mark_abandoned(slot, reason);
+        }
+        self.orders
+            .mark(slot, |extras| &mut extras.missing, missing);
+        self.move_order(slot, returned)
+    }
+
+    /// Marks a held order that is about to be returned, if that abandons it. See `abandoned`.
+    fn mark_abandoned(&mut self, slot: OrderSlot, reason: ReturnReason) {
+        let abandoned = |line: Line| {
+            let promotion = &self.promotions[line.promotion];
+            let is_abandoned = promotion.is_abandoned_by(reason, line.quantity);
+            is_abandoned.then(|| promotion.id.clone())
+        };
+        let abandoned: Vec<PromotionId> = self.orders.lines(slot).filter_map(abandoned).collect();
+        if !self.orders.get(slot).is_offer() {
+            self.orders
+                .mark(slot, |extras| &mut extras.abandoned, &abandoned);
+        }
+    }
+}
