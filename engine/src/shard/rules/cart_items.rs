@@ -8,23 +8,34 @@
 
 use smallvec::smallvec;
 
-use super::checks::{check_open, reject};
+use super::checks::reject;
 use super::exchange::TargetLines;
 use super::grab::purchase_of;
 use super::purchase_limits::LimitRules;
+use super::rate_limit::check_open;
 use super::rollback::Cancel;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
 use crate::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
-use crate::ids::PromotionId;
+use crate::ids::{OrderId, PromotionId};
 use crate::limits::CART_ITEM_ITEMS_MAX;
 use crate::order::pool::with_pools;
 use crate::order::{GrantedItem, Item, Order, OrderLine, OrderState, Prices, line_of};
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {
+    /// The order with this id, if it is the only one and its grab was granted at once.
+    pub(super) fn granted_order(&self, order_id: &OrderId) -> Option<SubOrderRef> {
+        let mut orders = self.orders(order_id);
+        let (Some(first), None) = (orders.next(), orders.next()) else {
+            return None;
+        };
+        let order = self.order_at(first).stored();
+        (!order.tombstone() && order.listing().is_none()).then_some(first)
+    }
+
     /// Decides a cart item whose order exists and was granted.
     #[cold]
     pub(super) fn decide_cart_item(

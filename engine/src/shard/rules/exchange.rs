@@ -8,8 +8,6 @@
 use super::checks::{check_capacity, check_on_sale, known_promotion, reject};
 use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Records, ShardSet};
-use super::stock::view::ShardStock;
-use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
@@ -161,12 +159,7 @@ impl ShardSet<'_> {
             // Units that are withdrawn from sale cannot be reused for another member of the pool.
             let needed = (wanted.quantity).saturating_add(units_in(target.withdrawn, id));
             if needed > had {
-                WaitingRules::of(self).check_stock(
-                    ShardStock::of(shard),
-                    number,
-                    needed - had,
-                    now,
-                )?;
+                self.check_stock(shard, number, needed - had, now)?;
             }
             let before = LineUnits {
                 all: had,

@@ -8,8 +8,6 @@ use super::checks::{check_totals, known_promotion, reject};
 use super::close_order::Closing;
 use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Decision, ShardSet};
-use super::stock::view::ShardStock;
-use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
 use crate::command::{CallerLimits, Code, Payment, Rejection};
 use crate::ids::UnixMs;
@@ -158,12 +156,7 @@ impl ShardSet<'_> {
                 now,
             };
             LimitRules::of(shard).check_paid(number, &purchase, &order.extras().keys)?;
-            WaitingRules::of(self).check_stock(
-                ShardStock::of(shard),
-                number,
-                line.quantity,
-                now,
-            )?;
+            self.check_stock(shard, number, line.quantity, now)?;
         }
         Ok(())
     }

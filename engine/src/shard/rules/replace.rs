@@ -6,8 +6,9 @@
 //! - Stated totals are checked last, so an early refusal has the same code as for a plain grab.
 
 use super::cart_items::check_size;
-use super::checks::{check_open, check_room, check_totals, reject};
+use super::checks::{check_room, check_totals, reject};
 use super::exchange::TargetLines;
+use super::rate_limit::check_open;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;

@@ -82,28 +82,21 @@ impl<'a> WaitingRules<'a> {
         WaitingRules { stock }
     }
 
-    /// Checks that a promotion has `units` in stock, not counting units claimed by waiting orders.
-    #[inline]
-    pub(crate) fn check_stock(
+    /// The remaining units of a promotion that no waiting order claims. If they certainly cover
+    /// `wanted`, the claims of a pool's members are not subtracted, because they are slow to find.
+    pub(crate) fn unclaimed(
         self,
         shard: ShardStock<'_>,
         number: PromotionNumber,
-        units: u32,
+        wanted: u32,
         now: UnixMs,
-    ) -> Result<(), Rejection> {
-        let promotion = shard.promotion_at(number);
-        let mut remaining = promotion.counters.remaining;
-        if remaining >= u64::from(units) && shard.waiting.depends_on(number) {
-            remaining -= self.claimed_by(shard, number, Some(now));
-            if remaining < u64::from(units) + self.claimed_by_members_max(&promotion.id) {
-                remaining =
-                    remaining.saturating_sub(self.claimed_by_members(&promotion.id, Some(now)));
-            }
+    ) -> u64 {
+        let Promotion { id, counters, .. } = shard.promotion_at(number);
+        let unclaimed = counters.remaining - self.claimed_by(shard, number, Some(now));
+        if unclaimed >= u64::from(wanted) + self.claimed_by_members_max(id) {
+            return unclaimed;
         }
-        if remaining < u64::from(units) {
-            return reject(Code::SoldOut { remaining }, Some(&promotion.id));
-        }
-        Ok(())
+        unclaimed.saturating_sub(self.claimed_by_members(id, Some(now)))
     }
 
     /// The units that the orders of a promotion's own list could use now.
