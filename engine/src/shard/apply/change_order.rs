@@ -3,6 +3,7 @@
 //! Invariant: if an order's pin or quantities have changed, the shard keeps its original grant. So
 //! a retry of the grab is still recognised.
 
+use super::direction::Direction::{self, Apply, Revert};
 use super::units::Units;
 use crate::order::{CartRole, Item};
 use crate::record::OrderChanged;
@@ -10,20 +11,20 @@ use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Applies the change to this shard's sub-order, or reverts it if `forward` is false.
+    /// Applies the change to this shard's sub-order, or reverts it.
     pub(crate) fn change_order(
         &mut self,
         changed: &OrderChanged,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
-        let change = |shard: &mut Self| shard.change_sub_order(changed, forward);
-        self.noting_refunds(&changed.order_id, forward, change)
+        let change = |shard: &mut Self| shard.change_sub_order(changed, direction);
+        self.noting_refunds(&changed.order_id, direction, change)
     }
 
     fn change_sub_order(
         &mut self,
         changed: &OrderChanged,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
         let order_id = &changed.order_id;
         let state = changed.state;
@@ -34,26 +35,26 @@ impl Shard {
         self.buyers
             .count_for_limits(slot, false, &self.orders, &self.promotions);
         for item in changed.lines.iter().filter(|item| item.quantity > 0) {
-            self.return_units(slot, item, Units::of(state), forward)?;
+            self.return_units(slot, item, Units::of(state), direction)?;
         }
         if let Some(items) = self.orders.cart_items_mut(slot) {
             for back in &changed.order_lines {
                 let item = items.iter_mut();
                 let mut item = item.filter(|item| item.promotion_id == back.promotion_id);
                 let quantity = item.next().map(|item| &mut item.quantity);
-                adjust_quantity(quantity, back.quantity, forward)
+                adjust_quantity(quantity, back.quantity, direction)
                     .ok_or_else(|| ApplyError::WrongState(order_id.clone()))?;
             }
         }
         if let Some((before, after)) = &changed.pin {
-            let pin = if forward { after } else { before };
+            let pin = direction.target(before, after);
             self.buyers
                 .transfer(slot, pin, &mut self.orders, &self.promotions);
         }
         self.buyers
             .count_for_limits(slot, true, &self.orders, &self.promotions);
         if let Some((before, after)) = changed.pay_by {
-            let pay_by = if forward { after } else { before };
+            let pay_by = direction.target(before, after);
             self.orders.set_pay_by(slot, pay_by);
         }
         let is_other_shard = matches!(
@@ -66,42 +67,37 @@ impl Shard {
         Ok(())
     }
 
-    /// Returns units of an order to stock, or reverts that if `forward` is false.
+    /// Returns units of an order to stock, or reverts that.
     fn return_units(
         &mut self,
         slot: OrderSlot,
         item: &Item,
         held: Units,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
         let number = self.number(&item.promotion_id)?;
-        let (from, to) = if forward {
-            (held, Units::Returned)
-        } else {
-            (Units::Returned, held)
-        };
+        let (from, to) = direction.orient(held, Units::Returned);
         self.move_units(number, item.quantity, from, to)?;
         let quantity = self
             .orders
             .line_mut(slot, number)
             .map(|line| &mut line.quantity);
-        adjust_quantity(quantity, item.quantity, forward)
+        adjust_quantity(quantity, item.quantity, direction)
             .ok_or_else(|| ApplyError::WrongState(self.orders.id(slot)))?;
         let line = self.orders.line(slot, number);
         self.buyers
-            .count_units(line, item.quantity, !forward, &self.promotions);
+            .count_units(line, item.quantity, direction == Revert, &self.promotions);
         Ok(())
     }
 }
 
-/// Subtracts `units` from an item's quantity if `take` is true, and adds them otherwise. `None` if
-/// the item is missing or the result is out of range.
-fn adjust_quantity(quantity: Option<&mut u32>, units: u32, take: bool) -> Option<()> {
+/// Subtracts `units` from an item's quantity, or reverts that. `None` if the item is missing or the
+/// result is out of range.
+fn adjust_quantity(quantity: Option<&mut u32>, units: u32, direction: Direction) -> Option<()> {
     let quantity = quantity?;
-    *quantity = if take {
-        quantity.checked_sub(units)?
-    } else {
-        quantity.checked_add(units)?
+    *quantity = match direction {
+        Apply => quantity.checked_sub(units)?,
+        Revert => quantity.checked_add(units)?,
     };
     Some(())
 }

@@ -1,6 +1,7 @@
 //! Applies and reverts the records that erase a buyer's account. Each order is removed and then
 //! inserted again without the account. This updates every index that refers to the account.
 
+use super::direction::Direction;
 use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
 use crate::order::SubOrder;
 use crate::shard::read::digest;
@@ -28,17 +29,13 @@ impl Shard {
         self.restore_order(order)
     }
 
-    /// Adds an account to the erased accounts, or reverts that if `forward` is false.
+    /// Adds an account to the erased accounts, or reverts that.
     pub(crate) fn erase_pin(
         &mut self,
         erased: &PinErased,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
-        let (from, to) = if forward {
-            (erased.before, Some(erased.through))
-        } else {
-            (Some(erased.through), erased.before)
-        };
+        let (from, to) = direction.orient(erased.before, Some(erased.through));
         if self.set_erased_pin(erased.hash, to) == from {
             Ok(())
         } else {

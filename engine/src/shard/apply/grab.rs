@@ -8,6 +8,7 @@ use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
+    /// Moves the units of each item from remaining to held, and stores the order.
     pub(super) fn place(
         &mut self,
         granted: &GrantRecord,
@@ -49,6 +50,7 @@ impl Shard {
         Ok(())
     }
 
+    /// The inverse of [`Shard::place`].
     pub(super) fn unplace(
         &mut self,
         granted: &GrantRecord,

@@ -2,6 +2,7 @@
 //! `records`.
 
 mod change_order;
+pub(super) mod direction;
 mod erasure;
 pub(super) mod error;
 mod grab;

@@ -1,5 +1,6 @@
 //! Applies and reverts the records that change the revenue of promotions and the refunds of orders.
 
+use super::direction::Direction::{self, Apply, Revert};
 use crate::ids::PromotionId;
 use crate::money::{Booking, Refund, Revenue, RevenueCounted};
 use crate::shard::read::digest;
@@ -7,16 +8,19 @@ use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Applies a booking, or reverts it if `forward` is false.
-    pub(super) fn book(&mut self, booking: &Booking, forward: bool) -> Result<(), ApplyError> {
+    /// Applies a booking, or reverts it.
+    pub(super) fn book(
+        &mut self,
+        booking: &Booking,
+        direction: Direction,
+    ) -> Result<(), ApplyError> {
         for amount in &booking.amounts {
-            let add = |revenue: &mut Revenue| revenue.add(amount.revenue(), forward);
+            let add = |revenue: &mut Revenue| revenue.add(amount.revenue(), direction == Apply);
             self.change_revenue(&amount.promotion_id, add)?;
         }
-        let refund = if forward {
-            booking.refund.as_deref().cloned()
-        } else {
-            booking.refund_before()
+        let refund = match direction {
+            Apply => booking.refund.as_deref().cloned(),
+            Revert => booking.refund_before(),
         };
         if let Some(refund) = refund {
             let slot = self.orders.slot_of(&booking.order_id);
@@ -26,17 +30,13 @@ impl Shard {
         Ok(())
     }
 
-    /// Replaces the revenue of a promotion, or reverts that if `forward` is false.
+    /// Replaces the revenue of a promotion, or reverts that.
     pub(super) fn count_revenue(
         &mut self,
         counted: &RevenueCounted,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
-        let to = if forward {
-            &counted.after
-        } else {
-            &counted.before
-        };
+        let to = direction.target(&counted.before, &counted.after);
         let number = self.number(&counted.promotion_id)?;
         self.promotions.unlist(number);
         let changed = self.change_revenue(&counted.promotion_id, |revenue| revenue.clone_from(to));

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::direction::Direction;
 use crate::ids::{PromotionId, UnixMs};
 use crate::promotion::{CloseReason, Limits, Promotion};
 use crate::record::{CallOff, PromotionChanged};
@@ -58,7 +59,7 @@ impl Shard {
     }
 
     /// Changes a promotion and updates the digest. `change` returns whether the change was valid.
-    pub(super) fn change_promotion(
+    fn change_promotion(
         &mut self,
         promotion_id: &PromotionId,
         change: impl FnOnce(&mut Promotion) -> bool,
@@ -94,24 +95,33 @@ impl Shard {
         }
     }
 
+    pub(super) fn set_closed(
+        &mut self,
+        id: &PromotionId,
+        closed: Option<(CloseReason, UnixMs)>,
+        direction: Direction,
+    ) -> Result<(), ApplyError> {
+        self.change_promotion(id, |promotion| {
+            promotion.closed = closed;
+            promotion.version = promotion.version.strict_add_signed(direction.signed(1));
+            true
+        })
+    }
+
     pub(super) fn call_off(
         &mut self,
         call_off: &CallOff,
-        is_applied: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
         self.change_promotion(&call_off.promotion_id, |promotion| {
             if let Some(after_end) = call_off.after_end {
-                promotion.called_off_at = is_applied.then_some(call_off.at).or(after_end.previous);
+                promotion.called_off_at = direction.target(after_end.previous, Some(call_off.at));
             }
             if !call_off.ends {
                 return true;
             }
-            promotion.closed = is_applied.then_some((CloseReason::Ended, call_off.at));
-            if is_applied {
-                promotion.version += 1;
-            } else {
-                promotion.version -= 1;
-            }
+            promotion.closed = direction.target(None, Some((CloseReason::Ended, call_off.at)));
+            promotion.version = promotion.version.strict_add_signed(direction.signed(1));
             true
         })
     }
@@ -131,7 +141,7 @@ impl Shard {
     pub(super) fn change_terms(
         &mut self,
         changed: &PromotionChanged,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
         let number = self.number(&changed.promotion_id)?;
         let before = self.promotions[number].terms.clone();
@@ -140,29 +150,15 @@ impl Shard {
             .as_ref()
             .zip(changed.terms_after.as_ref())
         {
-            self.recount_waiting(number, if forward { &new.limits } else { &old.limits });
+            self.recount_waiting(number, direction.target(&old.limits, &new.limits));
         }
         self.change_promotion(&changed.promotion_id, |promotion| {
-            let (terms, stopped, add) = if forward {
-                (
-                    &changed.terms_after,
-                    changed.stopped_after,
-                    changed.add_quantity,
-                )
-            } else {
-                (
-                    &changed.terms_before,
-                    changed.stopped_before,
-                    -changed.add_quantity,
-                )
-            };
-            if let Some(terms) = terms {
+            if let Some(terms) = direction.target(&changed.terms_before, &changed.terms_after) {
                 promotion.terms = terms.clone();
             }
-            promotion.stopped = stopped;
-            promotion.version = promotion
-                .version
-                .wrapping_add_signed(if forward { 1 } else { -1 });
+            promotion.stopped = direction.target(changed.stopped_before, changed.stopped_after);
+            promotion.version = promotion.version.wrapping_add_signed(direction.signed(1));
+            let add = direction.signed(changed.add_quantity);
             let counters = &mut promotion.counters;
             counters.added += add;
             let remaining = counters.remaining.checked_add_signed(add);

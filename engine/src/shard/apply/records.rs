@@ -2,9 +2,10 @@
 //!
 //! Each has one match arm per kind of record. The other files of this folder do the work.
 
+use super::direction::Direction::{Apply, Revert};
 use super::grab::state_of;
 use crate::order::{OrderState, SubOrder};
-use crate::record::{FlowRecord, ReturnedFrom};
+use crate::record::FlowRecord;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
@@ -12,30 +13,26 @@ impl Shard {
     pub fn apply(&mut self, record: &FlowRecord) -> Result<(), ApplyError> {
         match record {
             FlowRecord::PromotionCreated { promotion } => self.put_promotion(promotion),
-            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, true),
+            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, Apply),
             FlowRecord::PromotionClosed {
                 promotion_id,
                 reason,
                 at,
                 ..
-            } => self.change_promotion(promotion_id, |promotion| {
-                promotion.closed = Some((*reason, *at));
-                promotion.version += 1;
-                true
-            }),
-            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, true),
+            } => self.set_closed(promotion_id, Some((*reason, *at)), Apply),
+            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, Apply),
             FlowRecord::Granted(granted) => self.place(granted, state_of(granted), None),
             FlowRecord::GrantedTogether(granted) => self.place(granted, OrderState::Held, None),
             FlowRecord::Placed(placed) => {
                 self.place(&placed.grant, placed.state(), Some(&placed.extras()))
             }
-            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, true),
+            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, Apply),
             FlowRecord::Sealed {
                 order_id,
                 pay_by,
                 items,
                 ..
-            } => self.seal(order_id, *pay_by, items, true),
+            } => self.seal(order_id, *pay_by, items, Apply),
             FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
@@ -49,7 +46,7 @@ impl Shard {
                 from,
                 at,
                 ..
-            } => self.noting_refunds(order_id, true, |shard| {
+            } => self.noting_refunds(order_id, Apply, |shard| {
                 shard.return_order(order_id, *reason, missing, from, *at)
             }),
             FlowRecord::Undone { order, .. } => self.undo(order.as_deref()),
@@ -61,17 +58,17 @@ impl Shard {
             } => self.set_told(order_id, *before, *after),
             FlowRecord::Forgotten { orders, .. } => self.purge_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
-            FlowRecord::OrderChanged(changed) => self.change_order(changed, true),
+            FlowRecord::OrderChanged(changed) => self.change_order(changed, Apply),
             FlowRecord::OrdersErased(erased) => self.erase_orders(erased),
-            FlowRecord::PinErased(erased) => self.erase_pin(erased, true),
-            FlowRecord::Booked(booking) => self.book(booking, true),
-            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, true),
+            FlowRecord::PinErased(erased) => self.erase_pin(erased, Apply),
+            FlowRecord::Booked(booking) => self.book(booking, Apply),
+            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Apply),
             FlowRecord::PromotionPlanned(own) => {
                 self.replace_statement(&own.promotion_id, own.before.as_ref(), own.after.as_ref())
             }
             FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
-                self.change_terms(changed, true)
+                self.change_terms(changed, Apply)
             }
             FlowRecord::Checkpoint { digest, .. } => self.check_digest(*digest),
         }
@@ -81,26 +78,22 @@ impl Shard {
     pub fn revert(&mut self, record: &FlowRecord) -> Result<(), ApplyError> {
         match record {
             FlowRecord::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
-            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, false),
+            FlowRecord::PromotionChanged(changed) => self.change_terms(changed, Revert),
             FlowRecord::PromotionClosed {
                 promotion_id,
                 before,
                 ..
-            } => self.change_promotion(promotion_id, |promotion| {
-                promotion.closed = *before;
-                promotion.version -= 1;
-                true
-            }),
-            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, false),
+            } => self.set_closed(promotion_id, *before, Revert),
+            FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, Revert),
             FlowRecord::Granted(granted) => self.unplace(granted, state_of(granted)),
             FlowRecord::GrantedTogether(granted) => self.unplace(granted, OrderState::Held),
             FlowRecord::Placed(placed) => self.unplace(&placed.grant, placed.state()),
-            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, false),
+            FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, Revert),
             FlowRecord::Sealed {
                 order_id,
                 pay_by_before,
                 ..
-            } => self.seal(order_id, *pay_by_before, &[], false),
+            } => self.seal(order_id, *pay_by_before, &[], Revert),
             FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
@@ -113,33 +106,7 @@ impl Shard {
                 from,
                 at,
                 ..
-            } => {
-                let returned = OrderState::Returned {
-                    at: *at,
-                    reason: *reason,
-                };
-                let slot = self.slot_in(order_id, returned)?;
-                self.orders.unmark(slot, |extras| &mut extras.missing);
-                match from {
-                    ReturnedFrom::Held => {
-                        self.move_order(slot, OrderState::Held)?;
-                        self.orders.unmark(slot, |extras| &mut extras.abandoned);
-                        Ok(())
-                    }
-                    ReturnedFrom::Tentative => self.move_order(slot, OrderState::Tentative),
-                    ReturnedFrom::Confirmed { at } => {
-                        let paid = OrderState::Confirmed { at: *at };
-                        self.noting_refunds(order_id, false, |shard| shard.move_order(slot, paid))
-                    }
-                    ReturnedFrom::Waiting { ticket } => {
-                        self.move_order(slot, OrderState::Waiting { ticket: *ticket })
-                    }
-                    ReturnedFrom::Unknown { .. } => {
-                        self.take_order(slot);
-                        Ok(())
-                    }
-                }
-            }
+            } => self.unreturn_order(order_id, *reason, from, *at),
             FlowRecord::Undone { order, .. } => self.redo(order.as_deref()),
             FlowRecord::Told {
                 order_id,
@@ -149,16 +116,16 @@ impl Shard {
             } => self.set_told(order_id, *after, *before),
             FlowRecord::Forgotten { orders, .. } => self.restore_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
-            FlowRecord::OrderChanged(changed) => self.change_order(changed, false),
+            FlowRecord::OrderChanged(changed) => self.change_order(changed, Revert),
             FlowRecord::OrdersErased(erased) => self.unerase_orders(erased),
-            FlowRecord::PinErased(erased) => self.erase_pin(erased, false),
-            FlowRecord::Booked(booking) => self.book(booking, false),
-            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, false),
+            FlowRecord::PinErased(erased) => self.erase_pin(erased, Revert),
+            FlowRecord::Booked(booking) => self.book(booking, Revert),
+            FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Revert),
             FlowRecord::PromotionPlanned(own) => {
                 self.replace_statement(&own.promotion_id, own.after.as_ref(), own.before.as_ref())
             }
             FlowRecord::PromotionReopened { changed, ended_at } => {
-                self.change_terms(changed, false)?;
+                self.change_terms(changed, Revert)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))
             }
             FlowRecord::Checkpoint { digest, .. } => self.check_digest(*digest),

@@ -1,33 +1,29 @@
 //! Applies and reverts the replacement of a sub-order. That happens in an exchange, and when an
 //! order of a waiting list is served or changed.
 
+use super::direction::Direction::{self, Apply, Revert};
 use super::units::Units;
 use crate::record::OrderReplaced;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Replaces the sub-order and moves the difference in units, or reverts that if `forward` is
-    /// false.
+    /// Replaces the sub-order and moves the difference in units, or reverts that.
     pub(crate) fn replace_order(
         &mut self,
         replaced: &OrderReplaced,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
-        let replace = |shard: &mut Self| shard.replace_sub_order(replaced, forward);
-        self.noting_refunds(&replaced.after.order_id, forward, replace)
+        let replace = |shard: &mut Self| shard.replace_sub_order(replaced, direction);
+        self.noting_refunds(&replaced.after.order_id, direction, replace)
     }
 
     fn replace_sub_order(
         &mut self,
         replaced: &OrderReplaced,
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
         let (before, after) = (replaced.before.as_ref(), Some(&replaced.after));
-        let (old, new) = if forward {
-            (before, after)
-        } else {
-            (after, before)
-        };
+        let (old, new) = direction.orient(before, after);
         if let Some(old) = old {
             let slot = self.slot_in(&old.order_id, old.state)?;
             self.take_order(slot);
@@ -42,11 +38,11 @@ impl Shard {
         for (promotion_id, before, after) in replaced.units() {
             let (number, units) = (self.number(promotion_id)?, before.abs_diff(after));
             // New units always pass through `Held`, even in a paid order, so they count as granted.
-            let steps = match (after > before, forward) {
-                (true, true) => [(Units::Remaining, Units::Held), (Units::Held, held)],
-                (true, false) => [(held, Units::Held), (Units::Held, Units::Remaining)],
-                (false, true) => [(held, held), (held, Units::Returned)],
-                (false, false) => [(Units::Returned, held), (held, held)],
+            let steps = match (after > before, direction) {
+                (true, Apply) => [(Units::Remaining, Units::Held), (Units::Held, held)],
+                (true, Revert) => [(held, Units::Held), (Units::Held, Units::Remaining)],
+                (false, Apply) => [(held, held), (held, Units::Returned)],
+                (false, Revert) => [(Units::Returned, held), (held, held)],
             };
             for (from, to) in steps.into_iter().filter(|(from, to)| from != to) {
                 self.move_units(number, units, from, to)?;

@@ -9,6 +9,7 @@
 use crate::ids::{OrderId, PromotionId};
 use crate::money::{Cents, Revenue, Total};
 use crate::order::{Order, OrderState, amounts_between};
+use crate::shard::apply::direction::Direction;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{ApplyError, Shard};
 
@@ -32,11 +33,11 @@ impl Shard {
     }
 
     /// Runs `change` and adds any resulting refund to the tracked totals. `change` applies a record
-    /// about an order, or reverts that record if `forward` is false.
+    /// about an order, or reverts that record.
     pub(crate) fn noting_refunds(
         &mut self,
         order_id: &OrderId,
-        forward: bool,
+        direction: Direction,
         change: impl FnOnce(&mut Self) -> Result<(), ApplyError>,
     ) -> Result<(), ApplyError> {
         if !self.has_uncounted_revenue() {
@@ -45,11 +46,7 @@ impl Shard {
         let first = self.paid_lines(order_id);
         change(self)?;
         let second = self.paid_lines(order_id);
-        let (before, after) = if forward {
-            (first, second)
-        } else {
-            (second, first)
-        };
+        let (before, after) = direction.orient(first, second);
         let Some(before) = before else { return Ok(()) };
         for lot in before.lots().filter(|lot| lot.price.is_none()) {
             self.forget_refunds(lot.promotion_id);
@@ -63,7 +60,7 @@ impl Shard {
                         paid,
                         ..amount.total
                     },
-                    forward,
+                    direction == Direction::Apply,
                 );
             }
         }

@@ -14,6 +14,7 @@ use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::order::legacy::Told;
 use crate::order::{GrantedItem, GrantedItems, OrderState, SubOrder};
 use crate::record::FlowRecord;
+use crate::shard::apply::direction::Direction;
 use crate::shard::read::order::OrderView;
 use crate::shard::rules::close_order::{Closing, closing_record};
 use crate::shard::rules::shard_set::{Records, ShardSet};
@@ -22,26 +23,22 @@ use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {
-    /// Commits a tentative sub-order, or reverts that if `forward` is false.
+    /// Commits a tentative sub-order, or reverts that.
     pub(crate) fn seal(
         &mut self,
         order_id: &OrderId,
         pay_by: UnixMs,
         items: &[GrantedItem],
-        forward: bool,
+        direction: Direction,
     ) -> Result<(), ApplyError> {
-        let (from, to) = if forward {
-            (OrderState::Tentative, OrderState::Held)
-        } else {
-            (OrderState::Held, OrderState::Tentative)
-        };
+        let (from, to) = direction.orient(OrderState::Tentative, OrderState::Held);
         let slot = self.slot_in(order_id, from)?;
         self.orders.set_pay_by(slot, pay_by);
         if let Some(whole) = self.orders.cart_items_mut(slot) {
             for (item, sealed) in whole.iter_mut().zip(items) {
                 item.remaining = sealed.remaining;
             }
-            if !forward {
+            if direction == Direction::Revert {
                 whole.iter_mut().for_each(|item| item.remaining = 0);
             }
         }
