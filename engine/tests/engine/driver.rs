@@ -151,7 +151,7 @@ impl Driver {
         retention: Retention,
     ) -> Option<Bytes> {
         self.begin_batch(context);
-        assert!(self.sequencer.resolve_legacy_orders().unwrap());
+        assert!(self.sequencer.resolve_two_phase_orders().unwrap());
         self.decide(commands);
         self.maintain(retention);
         self.sequencer.serve_waiting_lists().unwrap();

@@ -1,5 +1,5 @@
 //! Orders left by the former two-phase commit, in every state that it could produce. The first
-//! leader of the merged log settles them before it decides anything else.
+//! leader of the merged log resolves them before it decides anything else.
 
 use std::collections::BTreeMap;
 
@@ -194,11 +194,11 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
     shards
 }
 
-/// Starts a write session and its first batch, which settles the orders.
+/// Starts a write session and its first batch, which resolves the orders.
 fn settle_at(driver: &mut Driver, now: UnixMs) {
     driver.begin_write_session();
     driver.begin_batch(DecisionContext::at(now));
-    assert!(driver.sequencer.resolve_legacy_orders().unwrap());
+    assert!(driver.sequencer.resolve_two_phase_orders().unwrap());
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn later_leaders_do_not_settle_an_order_again() {
     };
     let left: Vec<LegacyOrder> = std::iter::repeat_n(held, CARTS.len()).collect();
     let mut driver = Driver::new(Replica::from_shards(shards(&left)), Schedule::Serial);
-    // The first leader settles the orders, the second confirms them, and the third has nothing to
+    // The first leader resolves the orders, the second confirms them, and the third has nothing to
     // do.
     for (confirms, decides) in [(false, true), (true, true), (false, false)] {
         let now = AT.plus_ms(driver.index + 1);

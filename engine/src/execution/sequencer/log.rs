@@ -76,7 +76,7 @@ impl<R> Sequencer<R> {
         self.abort_pending()?;
         self.free_removed_limits();
         self.write_session = write_session;
-        self.legacy_orders_from = Some((ShardIndex(0), 0));
+        self.two_phase_orders_from = Some((ShardIndex(0), 0));
         self.visit_all_lists();
         Ok(())
     }

@@ -27,24 +27,26 @@ const MANY_PURGED: usize = PURGE_BUDGET / 8;
 impl<R> Sequencer<R> {
     /// Resolves the orders that the former two-phase commit left in doubt. Returns whether all are
     /// resolved. No command may be decided until they are.
-    pub fn resolve_legacy_orders(&mut self) -> Result<bool, Fatal> {
-        while let Some(from) = self.legacy_orders_from
+    pub fn resolve_two_phase_orders(&mut self) -> Result<bool, Fatal> {
+        while let Some(from) = self.two_phase_orders_from
             && self.write_session.is_some()
             && !self.batch_full()
         {
-            let next = self.shard_set().settle(from, self.batch.context.now);
-            self.legacy_orders_from = next.as_ref().map(|(from, _)| *from);
+            let next = self
+                .shard_set()
+                .resolve_next_two_phase_order(from, self.batch.context.now);
+            self.two_phase_orders_from = next.as_ref().map(|(from, _)| *from);
             if let Some((_, records)) = next {
                 self.accept(&records)?;
             }
         }
-        Ok(self.legacy_orders_from.is_none())
+        Ok(self.two_phase_orders_from.is_none())
     }
 
     /// Expires unpaid orders, up to a budget. Each expiry is delayed by `delay_ms`, for example
     /// because the clock may be that far ahead.
     pub fn expire_orders(&mut self, delay_ms: u64) -> Result<(), Fatal> {
-        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
         // The budget grows with the batch's record count, so that expiry keeps up with sales.
@@ -69,7 +71,7 @@ impl<R> Sequencer<R> {
     /// Ends promotions and purges old data, up to a budget. Call it within a batch, a few times a
     /// second. Returns true if there is more to purge. The next call should then come sooner.
     pub fn run_maintenance(&mut self, retention: Retention) -> Result<bool, Fatal> {
-        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(false);
         }
         // Purging waits for the revenue count, which needs the old orders.
@@ -96,7 +98,7 @@ impl<R> Sequencer<R> {
     /// `latest` is the batch's time, or a later time that is known to have passed. It prevents a
     /// node whose clock is far behind from reopening a finished sale.
     pub fn undo_early_ends(&mut self, latest: UnixMs) -> Result<(), Fatal> {
-        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
         let now = self.batch.context.now;

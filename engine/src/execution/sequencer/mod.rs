@@ -138,7 +138,7 @@ pub struct Sequencer<R> {
     rebuild: Option<filters::Rebuild>,
     /// The former two-phase commit left some orders in doubt. This is the shard and order slot at
     /// which the search for them continues. `None` once all are resolved.
-    legacy_orders_from: Option<(ShardIndex, u32)>,
+    two_phase_orders_from: Option<(ShardIndex, u32)>,
     /// The shard whose expired orders come first in the next batch.
     first_to_expire: usize,
     lists_to_visit: waiting_lists::ListsToVisit,
@@ -185,7 +185,7 @@ impl<R> Sequencer<R> {
             actions: Vec::new(),
             known_keys,
             rebuild: None,
-            legacy_orders_from: None,
+            two_phase_orders_from: None,
             first_to_expire: 0,
             lists_to_visit: waiting_lists::ListsToVisit::default(),
             discarded: Discarded::new(),

@@ -140,7 +140,7 @@ impl<R> Sequencer<R> {
     /// dismisses the orders of closed lists. Call it last in every batch. Work that exceeds the
     /// budget is left to the next batch.
     pub fn serve_waiting_lists(&mut self) -> Result<(), Fatal> {
-        if self.write_session.is_none() || !self.resolve_legacy_orders()? {
+        if self.write_session.is_none() || !self.resolve_two_phase_orders()? {
             return Ok(());
         }
         self.perform_draws()?;

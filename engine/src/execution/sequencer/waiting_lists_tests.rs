@@ -37,7 +37,7 @@ fn reads_of(
 ) -> u64 {
     let (before, shard) = (PROMOTION_READS.get(), shard_of(&id).shard_index());
     sequencer.begin_batch(*sequencer.context());
-    assert!(sequencer.resolve_legacy_orders().unwrap());
+    assert!(sequencer.resolve_two_phase_orders().unwrap());
     let mut chunks = CommandChunk::split(Arc::new([command(id)]), Some(shard));
     sequencer.submit(chunks.next().unwrap(), ());
     sequencer.decide().unwrap();

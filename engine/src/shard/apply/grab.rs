@@ -79,7 +79,8 @@ impl Shard {
     }
 }
 
-/// The state in which a [`FlowRecord::Granted`] leaves its order.
+/// The state in which a [`FlowRecord::Granted`] leaves its order. Only the former two-phase commit
+/// wrote that record for an order over several shards.
 pub(super) fn state_of(granted: &GrantRecord) -> OrderState {
     match granted.cart {
         Some(_) => OrderState::Tentative,

@@ -32,7 +32,7 @@ impl Shard {
                 pay_by,
                 items,
                 ..
-            } => self.seal(order_id, *pay_by, items, Apply),
+            } => self.two_phase_commit(order_id, *pay_by, items, Apply),
             FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
@@ -49,13 +49,13 @@ impl Shard {
             } => self.noting_refunds(order_id, Apply, |shard| {
                 shard.return_order(order_id, *reason, missing, from, *at)
             }),
-            FlowRecord::Undone { order, .. } => self.undo(order.as_deref()),
+            FlowRecord::Undone { order, .. } => self.two_phase_abort(order.as_deref()),
             FlowRecord::Told {
                 order_id,
                 before,
                 after,
                 ..
-            } => self.set_told(order_id, *before, *after),
+            } => self.set_two_phase_ack(order_id, *before, *after),
             FlowRecord::Forgotten { orders, .. } => self.purge_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Apply),
@@ -93,7 +93,7 @@ impl Shard {
                 order_id,
                 pay_by_before,
                 ..
-            } => self.seal(order_id, *pay_by_before, &[], Revert),
+            } => self.two_phase_commit(order_id, *pay_by_before, &[], Revert),
             FlowRecord::Confirmed {
                 order_id, from, at, ..
             } => {
@@ -107,13 +107,13 @@ impl Shard {
                 at,
                 ..
             } => self.unreturn_order(order_id, *reason, from, *at),
-            FlowRecord::Undone { order, .. } => self.redo(order.as_deref()),
+            FlowRecord::Undone { order, .. } => self.revert_two_phase_abort(order.as_deref()),
             FlowRecord::Told {
                 order_id,
                 before,
                 after,
                 ..
-            } => self.set_told(order_id, *after, *before),
+            } => self.set_two_phase_ack(order_id, *after, *before),
             FlowRecord::Forgotten { orders, .. } => self.restore_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Revert),

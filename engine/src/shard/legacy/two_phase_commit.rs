@@ -24,7 +24,7 @@ use crate::shard::{ApplyError, Shard};
 
 impl Shard {
     /// Commits a tentative sub-order, or reverts that.
-    pub(crate) fn seal(
+    pub(crate) fn two_phase_commit(
         &mut self,
         order_id: &OrderId,
         pay_by: UnixMs,
@@ -47,7 +47,7 @@ impl Shard {
     }
 
     /// Aborts a tentative order: releases its units and frees its id.
-    pub(crate) fn undo(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
+    pub(crate) fn two_phase_abort(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         let slot = self.slot_in(&order.order_id, OrderState::Tentative)?;
         self.return_granted_units(slot)?;
@@ -55,8 +55,11 @@ impl Shard {
         Ok(())
     }
 
-    /// The inverse of [`Shard::undo`].
-    pub(crate) fn redo(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
+    /// The inverse of [`Shard::two_phase_abort`].
+    pub(crate) fn revert_two_phase_abort(
+        &mut self,
+        order: Option<&SubOrder>,
+    ) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         for item in &order.items {
             self.reserve_units(item)?;
@@ -65,7 +68,7 @@ impl Shard {
     }
 
     /// Records what all other shards of an order have acknowledged.
-    pub(crate) fn set_told(
+    pub(crate) fn set_two_phase_ack(
         &mut self,
         order_id: &OrderId,
         from: Told,
@@ -73,7 +76,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let slot = self.orders.slot_of(order_id);
         let slot = slot.ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
-        let changed = self.orders.set_told(slot, from, to);
+        let changed = self.orders.set_two_phase_ack(slot, from, to);
         changed.ok_or_else(|| ApplyError::WrongState(order_id.clone()))
     }
 }
@@ -84,7 +87,7 @@ impl ShardSet<'_> {
     ///
     /// The order's first shard determines the outcome. If it has not committed the order, all
     /// sub-orders are aborted. Otherwise the other sub-orders get the state of the first.
-    pub fn settle(
+    pub fn resolve_next_two_phase_order(
         &self,
         from: (ShardIndex, u32),
         now: UnixMs,
@@ -98,7 +101,7 @@ impl ShardSet<'_> {
                 let slot = self
                     .shard(shard_index)
                     .orders
-                    .next_unsettled(OrderSlot(from))?;
+                    .next_two_phase_in_doubt(OrderSlot(from))?;
                 Some(SubOrderRef { shard_index, slot })
             })?;
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
@@ -118,12 +121,12 @@ impl ShardSet<'_> {
         };
         let sub_orders = self.sub_orders_of(first);
         let mut records: Records = sub_orders.iter().filter_map(record).collect();
-        records.extend(self.told(first, Told::expected_in(order.state()), now));
+        records.extend(self.two_phase_ack(first, Told::expected_in(order.state()), now));
         Some(((sub_order.shard_index, sub_order.slot.0 + 1), records))
     }
 
     /// For a legacy order, the record that marks its outcome as acknowledged on the first shard.
-    pub(crate) fn note_told(
+    pub(crate) fn two_phase_ack_of_closing(
         &self,
         first: SubOrderRef,
         outcome: Closing,
@@ -133,11 +136,11 @@ impl ShardSet<'_> {
             Closing::Confirmed => Told::Confirmed,
             Closing::Returned(_) => Told::Returned,
         };
-        self.told(first, told, now)
+        self.two_phase_ack(first, told, now)
     }
 
     /// For a legacy order, the record that marks `after` as acknowledged on the first shard.
-    fn told(
+    fn two_phase_ack(
         &self,
         first: SubOrderRef,
         after: Told,

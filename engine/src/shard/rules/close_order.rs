@@ -54,8 +54,8 @@ impl ShardSet<'_> {
                 records.push((sub_order.shard_index, record));
             }
         }
-        if let Some(told) = self.note_told(sub_orders[0], outcome, now) {
-            records.push(told);
+        if let Some(ack) = self.two_phase_ack_of_closing(sub_orders[0], outcome, now) {
+            records.push(ack);
         }
         records
     }

@@ -6,7 +6,7 @@ use qiang_engine::protocol;
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
-use super::verdict::{Member, NotReady, Observations, RestartObstacles, Verdict};
+use super::verdict::{HealthVerdict, Member, NotReady, Observations, RestartObstacles};
 use crate::cluster::member::Duty;
 use crate::health_state::{
     DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NodeHealth, NotSelling,
@@ -59,7 +59,7 @@ impl Reporter {
         }
     }
 
-    fn verdict(&self, catching_up: Option<String>) -> Verdict {
+    fn verdict(&self, catching_up: Option<String>) -> HealthVerdict {
         let (groups, shards) = (&self.groups, &self.groups.shards);
         let cluster = groups.meta_state.borrow().cluster.clone();
         let members = cluster.nodes.iter().map(|(id, member)| Member {

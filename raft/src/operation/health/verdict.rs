@@ -22,7 +22,7 @@ const DISKS: (Cause, &str) = (Cause::DiskStalled, "too few disks complete their 
 
 /// What follows from the observations of one node.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct HealthVerdict {
     /// Why the node grants no new grabs. It is also set during a failover.
     pub not_selling: Option<NotSelling>,
     /// Whether the node leads, or directly reaches a leader, that commits writes.
@@ -101,7 +101,7 @@ pub struct Member {
 }
 
 impl Observations<'_> {
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> HealthVerdict {
         let outside = self.why_outside();
         let known = outside.as_ref().or(self.reported_stop).cloned();
         let mut not_selling = known.or_else(|| self.why_sales_stop());
@@ -113,7 +113,7 @@ impl Observations<'_> {
             Some(outside) => Some(outside.detail.into()),
             None => self.why_not_ready(not_selling.as_ref()),
         };
-        Verdict {
+        HealthVerdict {
             not_selling,
             commits: matches!(cause, None | Some(Cause::MemoryFull | Cause::DiskFull)),
             restart: self.restart_obstacles(not_ready.as_ref()),

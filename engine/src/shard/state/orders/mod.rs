@@ -74,7 +74,7 @@ pub(crate) struct Orders {
     grant_times: GrantTimes,
     closing_times: ClosingTimes,
     /// Orders that the former two-phase commit left in doubt. See `legacy`.
-    unsettled: BTreeSet<OrderSlot>,
+    two_phase_in_doubt: BTreeSet<OrderSlot>,
 }
 
 pub(crate) struct NewOrder<'a> {
@@ -110,7 +110,7 @@ impl Orders {
             deadlines: Deadlines::new(),
             grant_times: GrantTimes::new(),
             closing_times: ClosingTimes::default(),
-            unsettled: BTreeSet::new(),
+            two_phase_in_doubt: BTreeSet::new(),
         }
     }
 
@@ -192,8 +192,8 @@ impl Orders {
     }
 
     /// The first order in doubt at or after `from`.
-    pub(crate) fn next_unsettled(&self, from: OrderSlot) -> Option<OrderSlot> {
-        self.unsettled.range(from..).next().copied()
+    pub(crate) fn next_two_phase_in_doubt(&self, from: OrderSlot) -> Option<OrderSlot> {
+        self.two_phase_in_doubt.range(from..).next().copied()
     }
 }
 
@@ -356,7 +356,7 @@ impl Orders {
         if order.built_in_channel().is_none() {
             self.declared_channels.remove(&slot);
         }
-        self.unsettled.remove(&slot);
+        self.two_phase_in_doubt.remove(&slot);
     }
 
     pub(crate) fn set_state(&mut self, slot: OrderSlot, state: OrderState) {
@@ -389,7 +389,7 @@ impl Orders {
             self.closing_times.note(slot, closed_at);
         }
         if has_cart {
-            self.note_unsettled(slot);
+            self.index_two_phase_doubt(slot);
         }
     }
 
@@ -448,27 +448,32 @@ impl Orders {
     }
 
     /// Sets what the other shards of a legacy order have acknowledged, if that is `from` so far.
-    pub(crate) fn set_told(&mut self, slot: OrderSlot, from: Told, to: Told) -> Option<()> {
+    pub(crate) fn set_two_phase_ack(
+        &mut self,
+        slot: OrderSlot,
+        from: Told,
+        to: Told,
+    ) -> Option<()> {
         let first = self.carts.get_mut(slot).filter(|cart| cart.is_first())?;
         let commit = first.legacy.as_deref_mut();
         commit.filter(|commit| commit.told == from)?.told = to;
-        self.note_unsettled(slot);
+        self.index_two_phase_doubt(slot);
         Some(())
     }
 
-    /// Adds the order to `unsettled` or removes it, according to its state.
-    fn note_unsettled(&mut self, slot: OrderSlot) {
+    /// Adds the order to `two_phase_in_doubt` or removes it, according to its state.
+    fn index_two_phase_doubt(&mut self, slot: OrderSlot) {
         let Some(cart) = self.cart(slot) else { return };
         let Some(commit) = cart.two_phase_commit() else {
             return;
         };
         let state = self.get(slot).state();
         let is_told = !cart.is_first() || commit.told == Told::expected_in(state);
-        let is_settled = state != OrderState::Tentative && is_told;
-        if is_settled {
-            self.unsettled.remove(&slot);
+        let is_resolved = state != OrderState::Tentative && is_told;
+        if is_resolved {
+            self.two_phase_in_doubt.remove(&slot);
         } else {
-            self.unsettled.insert(slot);
+            self.two_phase_in_doubt.insert(slot);
         }
     }
 }
@@ -514,7 +519,7 @@ impl Orders {
     #[cfg(test)]
     pub(crate) fn assert_empty(&self) {
         assert_eq!((self.len(), self.ids.len(), self.bytes()), (0, 0, 0));
-        assert!(self.unsettled.is_empty() && self.declared_channels.is_empty());
+        assert!(self.two_phase_in_doubt.is_empty() && self.declared_channels.is_empty());
         assert!(self.deadlines.is_empty(), "deadlines");
         assert!(self.grant_times.is_empty(), "grant times");
     }

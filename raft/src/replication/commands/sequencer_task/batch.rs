@@ -98,7 +98,7 @@ impl SequencerTask {
         // This comes before the commands, whose new orders an earlier outage cannot have affected.
         let expiry_delay_ms = self.record_serving(sequencer, policy.expiry);
         let site_delay_ms = self.site_delay_ms(sequencer, policy.expiry);
-        let takes_commands = sequencer.resolve_legacy_orders()?;
+        let takes_commands = sequencer.resolve_two_phase_orders()?;
         let own_changes = sequencer.batch_changes();
         let had_commands = takes_commands && self.decide_queued(sequencer)?;
         self.has_client_change = sequencer.batch_changes() > own_changes;
