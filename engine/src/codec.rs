@@ -47,13 +47,14 @@ pub enum DecodeError {
     },
 }
 
-/// An optional field that was added in protocol `PROTOCOL`. While all such fields are `None`, the
-/// enclosing value keeps its earlier encoding. Set it only once the cluster uses that protocol.
+/// An optional field that was added in protocol `PROTOCOL`, a constant from [`protocol`]. While all
+/// such fields are `None`, the enclosing value keeps its earlier encoding. Set it only once the
+/// cluster uses that protocol.
 ///
 /// The field needs a version byte at the start of the encoding. [`put`] writes no such byte, so
 /// records and other values that it writes cannot have this field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Since<const PROTOCOL: u8, T>(pub Option<T>);
+pub struct Since<const PROTOCOL: u16, T>(pub Option<T>);
 
 thread_local! {
     /// The encoding version that this thread is writing or reading. It is a thread-local because
@@ -63,21 +64,29 @@ thread_local! {
 
 const NO_VERSION: &str = "a `Since` field needs an encoding with a version byte";
 
-impl<const PROTOCOL: u8, T> Default for Since<PROTOCOL, T> {
+impl<const PROTOCOL: u16, T> Since<PROTOCOL, T> {
+    /// The version byte of an encoding in which this field is the newest that is set.
+    const VERSION: u8 = {
+        let version = PROTOCOL as u8;
+        assert!(version as u16 == PROTOCOL && version != VERSION && is_known(version));
+        version
+    };
+}
+
+impl<const PROTOCOL: u16, T> Default for Since<PROTOCOL, T> {
     fn default() -> Self {
         Since(None)
     }
 }
 
-impl<const PROTOCOL: u8, T: Serialize> Serialize for Since<PROTOCOL, T> {
+impl<const PROTOCOL: u16, T: Serialize> Serialize for Since<PROTOCOL, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        const { assert!(PROTOCOL != VERSION && is_known(PROTOCOL)) };
         match CURRENT_VERSION.get() {
             None => Err(serde::ser::Error::custom(NO_VERSION)),
-            Some(version) if version >= PROTOCOL => self.0.serialize(serializer),
+            Some(version) if version >= Self::VERSION => self.0.serialize(serializer),
             Some(_) => {
                 if self.0.is_some() {
-                    CURRENT_VERSION.set(Some(PROTOCOL));
+                    CURRENT_VERSION.set(Some(Self::VERSION));
                 }
                 serializer.serialize_unit()
             }
@@ -85,11 +94,13 @@ impl<const PROTOCOL: u8, T: Serialize> Serialize for Since<PROTOCOL, T> {
     }
 }
 
-impl<'de, const PROTOCOL: u8, T: Deserialize<'de>> Deserialize<'de> for Since<PROTOCOL, T> {
+impl<'de, const PROTOCOL: u16, T: Deserialize<'de>> Deserialize<'de> for Since<PROTOCOL, T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match CURRENT_VERSION.get() {
             None => Err(serde::de::Error::custom(NO_VERSION)),
-            Some(version) if version >= PROTOCOL => Option::deserialize(deserializer).map(Since),
+            Some(version) if version >= Self::VERSION => {
+                Option::deserialize(deserializer).map(Since)
+            }
             Some(_) => Ok(Since(None)),
         }
     }

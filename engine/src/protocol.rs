@@ -57,8 +57,11 @@ pub const NEWEST_ORDERS: u16 = 18;
 /// A read of a promotion need not name its shard. The leader finds the shard.
 pub const READS_ON_ANY_SHARD: u16 = 14;
 
-/// A node's report has the field `certificate`.
+/// A node's report has the fields `certificate` and `sinks`.
 pub const CERTIFICATE_EXPIRY: u16 = 15;
+
+/// A restored cluster records its source, and heartbeats could name a node of that source.
+pub const RESTORE_SOURCES: u16 = 15;
 
 /// Times of payment, refunded amounts and revenue.
 pub const EXACT_MONEY: u16 = 15;
@@ -77,7 +80,7 @@ pub const LIST_OPTIONS: u16 = 15;
 /// limit.
 pub const SCAN_LIMITS: u16 = 15;
 
-/// A node's report has the fields `archivers` and `memory`.
+/// A node's report has the fields `archivers`, `memory` and `sink_lags_ms`.
 pub const READINESS_CHECKS: u16 = 16;
 
 /// A node's report has the field `self_check`.
@@ -153,6 +156,7 @@ pub const FORWARDED_BATCHES: u16 = 16;
 
 /// A vote request names the leader that transferred its leadership to the candidate.
 pub const TRANSFER_SOURCE: u16 = 17;
+
 /// Shards store what a plan last said about each of its promotions.
 pub const PLANS: u16 = 17;
 

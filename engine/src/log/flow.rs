@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::Since;
 use crate::ids::ShardId;
 use crate::money::Booking;
+use crate::protocol;
 use crate::record::FlowRecord;
 
 /// One committed change.
@@ -17,5 +18,5 @@ pub struct Flow {
     pub index: u64,
     pub record: FlowRecord,
     /// The payments and refunds that this change caused.
-    pub booking: Since<15, Box<Booking>>,
+    pub booking: Since<{ protocol::EXACT_MONEY }, Box<Booking>>,
 }

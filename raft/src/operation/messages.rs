@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use qiang_engine::UnixMs;
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use qiang_engine::sites::SiteMode;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
@@ -174,27 +175,27 @@ pub struct NodeReport {
     /// The status of every shard, in order, then of `meta`.
     pub groups: Vec<GroupStatus>,
     /// Why this node cannot count towards a quorum yet: it is behind, or is not a voter yet.
-    pub catching_up: Since<14, String>,
+    pub catching_up: Since<{ protocol::CATCHING_UP }, String>,
     /// While it catches up from a snapshot: the bytes that it has received, verified and loaded.
-    pub snapshot_progress: Since<18, u64>,
+    pub snapshot_progress: Since<{ protocol::SNAPSHOT_PROGRESS }, u64>,
     /// The certificate that expires first, if it uses any.
-    pub certificate: Since<15, CertificateExpiry>,
+    pub certificate: Since<{ protocol::CERTIFICATE_EXPIRY }, CertificateExpiry>,
     /// For each sink that reports to this node, the time of its last progress.
-    pub sinks: Since<15, BTreeMap<String, UnixMs>>,
+    pub sinks: Since<{ protocol::CERTIFICATE_EXPIRY }, BTreeMap<String, UnixMs>>,
     /// For each archiver that reports to this node, the time up to which its archive is complete.
-    pub archivers: Since<16, BTreeMap<String, UnixMs>>,
+    pub archivers: Since<{ protocol::READINESS_CHECKS }, BTreeMap<String, UnixMs>>,
     /// Its memory, if it has a budget.
-    pub memory: Since<16, MemoryStatus>,
+    pub memory: Since<{ protocol::READINESS_CHECKS }, MemoryStatus>,
     /// Its disk, once it has been measured.
-    pub disk: Since<16, DiskStatus>,
+    pub disk: Since<{ protocol::DISK_FULL }, DiskStatus>,
     /// Its view of the data centres, if the cluster has a primary.
-    pub sites: Since<16, SiteStatus>,
+    pub sites: Since<{ protocol::PRIMARY_DC }, SiteStatus>,
     /// The lag that each of its `sinks` reported last.
-    pub sink_lags_ms: Since<16, BTreeMap<String, u64>>,
-    pub self_check: Since<17, SelfCheck>,
-    pub health: Since<18, NodeHealth>,
+    pub sink_lags_ms: Since<{ protocol::READINESS_CHECKS }, BTreeMap<String, u64>>,
+    pub self_check: Since<{ protocol::SELF_CHECKS }, SelfCheck>,
+    pub health: Since<{ protocol::NODE_HEALTH }, NodeHealth>,
     /// The settings that all nodes should share, by name.
-    pub settings: Since<18, BTreeMap<String, String>>,
+    pub settings: Since<{ protocol::SHARED_SETTINGS }, BTreeMap<String, String>>,
 }
 
 /// Faults that leave a node ready, but would fail a sale, a restart or a restore.
@@ -303,7 +304,7 @@ pub struct SurvivorState {
     /// Why it is excluded from the cluster, if it is.
     pub exclusion: Option<Exclusion>,
     /// Describes a generation that may have replaced its own, if it knows one.
-    pub successor: Since<16, String>,
+    pub successor: Since<{ protocol::GENERATIONS }, String>,
 }
 
 impl SurvivorState {

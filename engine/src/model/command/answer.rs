@@ -11,6 +11,7 @@ use crate::money::LineTotal;
 use crate::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
 use crate::plan::PlannedPromotion;
 use crate::promotion::{Channel, PromotionView};
+use crate::protocol;
 
 /// The response to a successful grab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ pub struct Granted {
     pub items: GrantedItems,
     pub prices: Prices,
     /// Set if a grab with `replace` found an order, or if a replayed order has changed.
-    pub current: Since<17, Box<CurrentOrder>>,
+    pub current: Since<{ protocol::CHECKOUT }, Box<CurrentOrder>>,
 }
 
 /// The order of a grab as it is now.

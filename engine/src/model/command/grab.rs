@@ -12,6 +12,7 @@ use crate::ids::{OrderId, Pin, PromotionId};
 use crate::keys::RequestKey;
 use crate::order::Items;
 use crate::promotion::Channel;
+use crate::protocol;
 
 /// A request to reserve stock. Either all items are granted or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,9 +27,9 @@ pub struct Grab {
     /// Stricter limits that the caller sets for this grab.
     pub caller_limits: CallerLimits,
     /// Set only if the grab uses one of these options.
-    pub options: Since<14, Box<GrabOptions>>,
+    pub options: Since<{ protocol::FAIR_SALES }, Box<GrabOptions>>,
     /// Set only if one of the flags is.
-    pub flags: Since<16, GrabFlags>,
+    pub flags: Since<{ protocol::ORDER_OPTIONS }, GrabFlags>,
 }
 
 /// The options of a [`Grab`] that need [`crate::protocol::ORDER_OPTIONS`].
@@ -47,7 +48,7 @@ pub struct GrabOptions {
     /// The buyer's keys, each name once.
     pub keys: Vec<RequestKey>,
     /// Set if the grab states the whole order. It then does not wait, and may have no items.
-    pub replace: Since<17, Replace>,
+    pub replace: Since<{ protocol::CHECKOUT }, Replace>,
 }
 
 impl Grab {

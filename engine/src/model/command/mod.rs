@@ -51,7 +51,7 @@ pub enum Command {
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
         /// Set if the confirm names what was paid for.
-        payment: Since<17, Box<Payment>>,
+        payment: Since<{ protocol::CHECKOUT }, Box<Payment>>,
     },
     Cancel {
         order_id: OrderId,
@@ -64,7 +64,7 @@ pub enum Command {
         /// One of the order's promotions, to tell apart orders with the same id.
         promotion_hint: Option<PromotionId>,
         /// Set unless the cancel puts all units of the order back on sale.
-        scope: Since<16, CancelScope>,
+        scope: Since<{ protocol::ORDER_OPTIONS }, CancelScope>,
     },
     GetOrder {
         order_id: OrderId,
@@ -99,7 +99,7 @@ pub enum Command {
         after: Option<PromotionId>,
         /// The most promotions to return.
         limit: usize,
-        search: Since<17, Box<PromotionSearch>>,
+        search: Since<{ protocol::PROMOTION_SEARCH }, Box<PromotionSearch>>,
     },
     ChangeOrder(Box<OrderChange>),
     EndPromotion {

@@ -29,9 +29,9 @@ pub struct OrderChange {
     /// The new owner.
     pub pin: Option<Pin>,
     /// Set only if the order may get more units.
-    pub exchange: Since<14, Exchange>,
+    pub exchange: Since<{ protocol::FAIR_SALES }, Exchange>,
     /// Set only if the change uses one of these options.
-    pub options: Since<15, ChangeOptions>,
+    pub options: Since<{ protocol::LIST_OPTIONS }, ChangeOptions>,
 }
 
 /// The options of an [`OrderChange`] that need [`protocol::LIST_OPTIONS`].

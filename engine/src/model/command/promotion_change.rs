@@ -34,9 +34,9 @@ pub struct PromotionChange {
     /// New price; `Some(None)` removes it.
     pub price: Option<Option<Price>>,
     /// Set only if one of these terms changes.
-    pub extras: Since<14, ExtraTermsChange>,
+    pub extras: Since<{ protocol::FAIR_SALES }, ExtraTermsChange>,
     /// Set only if one of these terms changes.
-    pub revision: Since<15, Revision>,
+    pub revision: Since<{ protocol::REVISIONS }, Revision>,
 }
 
 /// A change of the terms that need [`protocol::REVISIONS`]. Fields that are `None` stay unchanged.
@@ -49,7 +49,7 @@ pub struct Revision {
     pub kind: Option<u32>,
     /// Set if `quantity` is the shop's current stock. A lower quantity then only caps the remaining
     /// units, because the shop has already subtracted the units that were sold here.
-    pub caps_remaining: Since<16, ()>,
+    pub caps_remaining: Since<{ protocol::CURRENT_STOCK }, ()>,
 }
 
 impl Revision {

@@ -15,6 +15,7 @@ use crate::ids::{OrderId, PromotionId};
 use crate::keys::RequestKey;
 use crate::money::LineTotal;
 use crate::order::{Item, Order, OrderState, line_of};
+use crate::protocol;
 
 /// Confirms as much of a payment as possible, and cancels the order if that is nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +35,7 @@ pub struct Settlement {
     /// It is paid, or returned and not reusable.
     pub order: Box<Order>,
     /// In the order of `unsold`, and never empty. They are not stored, so a retry may lack them.
-    pub unsold_reasons: Since<19, UnsoldReasons>,
+    pub unsold_reasons: Since<{ protocol::UNSOLD_REASONS }, UnsoldReasons>,
 }
 
 /// The reasons of unsold lines, by promotion.

@@ -378,12 +378,12 @@ pub struct PromotionView {
     /// Attempts in the current rate window.
     pub attempts: u64,
     /// The number of waiting orders, if the promotion has a waiting list.
-    pub waiting: Since<14, u32>,
+    pub waiting: Since<{ protocol::FAIR_SALES }, u32>,
     /// The lowest remaining stock among its pools, if it has any. A purged pool counts as 0.
-    pub pool_remaining: Since<14, u64>,
+    pub pool_remaining: Since<{ protocol::FAIR_SALES }, u64>,
     /// The units that are kept for waiting orders, if any are. Only reads report them, because the
     /// lists are served after the commands of a batch.
-    pub kept: Since<16, Kept>,
+    pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
 }
 
 impl PromotionView {

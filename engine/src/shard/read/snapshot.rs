@@ -14,6 +14,7 @@ use crate::limits::TERMS_BYTES_MAX;
 use crate::order::SubOrder;
 use crate::plan::Statement;
 use crate::promotion::Promotion;
+use crate::protocol;
 use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, Shard};
 
 /// The longest block in bytes. A longer length prefix means that the file is damaged.
@@ -30,7 +31,12 @@ const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as us
 
 /// The counts of promotions, orders and nonces; the digest; and the counts of erased accounts and
 /// of statements.
-type FirstBlock = ((u64, u64, u64), u64, Since<14, u64>, Since<17, u64>);
+type FirstBlock = (
+    (u64, u64, u64),
+    u64,
+    Since<{ protocol::ERASURE }, u64>,
+    Since<{ protocol::PLANS }, u64>,
+);
 
 /// Why a saved state could not be loaded.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
@@ -33,12 +34,12 @@ pub struct Cluster {
     pub placement: Placement,
     /// The latest history (change feed id), if the cluster has ever started a new one after losing
     /// committed entries.
-    pub history: Since<14, HistoryChange>,
+    pub history: Since<{ protocol::LOG_COMPARISON }, HistoryChange>,
     /// If this cluster was restored: the id of the source cluster. The id is empty after a rebuild
     /// from SQL tables. A copy with its own lineage has none.
-    pub restored_from: Since<15, String>,
+    pub restored_from: Since<{ protocol::RESTORE_SOURCES }, String>,
     /// The primary data centre, if the cluster has one.
-    pub primary: Since<16, Primary>,
+    pub primary: Since<{ protocol::PRIMARY_DC }, Primary>,
 }
 
 /// A change requested by an operator or by a node. Operators identify nodes by number.

@@ -8,6 +8,7 @@ use std::fmt;
 
 use qiang_engine::UnixMs;
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 
 /// A cluster id or a history id starts with this many characters that name its lineage. So every
@@ -216,10 +217,10 @@ pub struct LineageRecord {
     /// At most one for each other generation, oldest first.
     pub verdicts: Vec<Verdict>,
     /// Set if the generation is a replacement. After a restore, it already describes the child.
-    pub replaced: Since<17, Replaced>,
+    pub replaced: Since<{ protocol::REPLACEMENTS }, Replaced>,
     /// The generation's own id, once an operator has decided that it beats those that it replaces.
     /// A successor does not inherit this: the decision may have been reversed since its backup.
-    pub taken_over: Since<18, GenerationId>,
+    pub taken_over: Since<{ protocol::EARLY_TAKE_OVER }, GenerationId>,
 }
 
 impl LineageRecord {

@@ -32,11 +32,11 @@ pub struct StaleRead {
     /// contact, or if it is the leader.
     pub leader_heard_ms: Option<u64>,
     /// As in [`qiang_engine::promotion::PromotionView`].
-    pub waiting: Since<14, u32>,
+    pub waiting: Since<{ protocol::FAIR_SALES }, u32>,
     /// As in [`qiang_engine::promotion::PromotionView`].
-    pub pool_remaining: Since<14, u64>,
+    pub pool_remaining: Since<{ protocol::FAIR_SALES }, u64>,
     /// The units that are kept for waiting entries, if any are.
-    pub kept: Since<16, Kept>,
+    pub kept: Since<{ protocol::STOCK_DETAILS }, Kept>,
 }
 
 /// Reads promotions from the read view of a replica. The sequencer is not involved.

@@ -3,7 +3,7 @@
 //! Invariant: a card fits into the 4 KiB that a non-member may send.
 
 use qiang_engine::codec::Since;
-use qiang_engine::{UnixMs, codec};
+use qiang_engine::{UnixMs, codec, protocol};
 use serde::{Deserialize, Serialize};
 
 use super::quorum_times::QuorumTimes;
@@ -33,7 +33,7 @@ pub struct Card {
     /// Its verdicts, oldest first.
     pub verdicts: Vec<Verdict>,
     /// It counts only if both sides have one, so that both apply the same rule.
-    pub stake: Since<17, Stake>,
+    pub stake: Since<{ protocol::REPLACEMENTS }, Stake>,
 }
 
 impl Card {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ pub struct Knowledge {
     record: LineageRecord,
     rivals: Vec<Rival>,
     /// See [`Stake::changes_at`].
-    changes_at: Since<17, BTreeMap<u64, u64>>,
+    changes_at: Since<{ protocol::REPLACEMENTS }, BTreeMap<u64, u64>>,
 }
 
 /// Another generation of the lineage that this node has met.
@@ -43,7 +44,7 @@ pub struct Knowledge {
 struct Rival {
     side: Side,
     superseded_by: Vec<GenerationId>,
-    stake: Since<17, Stake>,
+    stake: Since<{ protocol::REPLACEMENTS }, Stake>,
     #[serde(skip)]
     contact: Contact,
 }

@@ -86,7 +86,7 @@ pub struct RequestVote {
     /// Whether a leader has transferred its leadership to the candidate.
     is_transfer: bool,
     /// That leader's vote. A voter disregards the lease of only this leader.
-    transfer_source: Since<17, VoteOf<TypeConfig>>,
+    transfer_source: Since<{ protocol::TRANSFER_SOURCE }, VoteOf<TypeConfig>>,
 }
 
 impl RequestVote {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use qiang_engine::codec::Since;
+use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -29,15 +30,15 @@ pub struct NodeHeartbeat {
     /// longer than this before it votes for a new leader.
     pub lease_ms: u64,
     /// Whether the sender has no memory for more orders.
-    pub is_memory_full: Since<14, bool>,
+    pub is_memory_full: Since<{ protocol::MEMORY_FULL }, bool>,
     /// Only binaries whose newest protocol is 15 set this field. It is decoded and ignored.
-    pub source_member: Since<15, SourceMember>,
+    pub source_member: Since<{ protocol::RESTORE_SOURCES }, SourceMember>,
     /// When the cluster last served, as far as the sender knows.
-    pub uptime: Since<16, UptimeRecord>,
+    pub uptime: Since<{ protocol::EXPIRY_HOLD }, UptimeRecord>,
     /// Whether the sender has no disk space for more orders.
-    pub is_disk_full: Since<16, bool>,
+    pub is_disk_full: Since<{ protocol::DISK_FULL }, bool>,
     /// What is wrong with the sender, if anything.
-    pub health: Since<18, PeerHealth>,
+    pub health: Since<{ protocol::NODE_HEALTH }, PeerHealth>,
 }
 
 /// A node of the cluster from which the sender's was restored.
