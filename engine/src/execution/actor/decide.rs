@@ -186,7 +186,9 @@ impl DecideJob {
         }
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;
-        accepted.cancels += usize::from(command.is_cancel());
+        if command.is_cancel() {
+            accepted.cancels += 1;
+        }
         accepted.first_chunk.get_or_insert(task.chunk as usize);
         let read_answer = || self.shard_set(actors, task).answer_to(records, context);
         let answer = match paid {

@@ -95,11 +95,10 @@ impl Replica {
         change_set: &ChangeSet,
     ) -> Result<Applied, ApplyError> {
         let applied = self.advance(index, change_set.change_set_id, change_set.prev_id);
-        for section in change_set
-            .sections
-            .iter()
-            .filter(|_| applied == Applied::Effective)
-        {
+        if applied == Applied::Skipped {
+            return Ok(applied);
+        }
+        for section in &change_set.sections {
             if let Some(actor) = self.actor_for(section.shard_index)? {
                 actor.apply(&section.records)?;
             }

@@ -79,19 +79,32 @@ impl<R> Sequencer<R> {
     pub fn end_batch(&mut self, has_lease: bool) {
         self.batch.changed_waiting.clear();
         self.release_awaiting_lease(has_lease);
-        let Some(write_session) = self.write_session.filter(|_| !self.batch.is_empty()) else {
-            debug_assert!(
-                self.batch.replies.is_empty(),
-                "replies wait only for a change set"
-            );
-            return;
-        };
+        if let Some(write_session) = self.write_session
+            && !self.batch.is_empty()
+        {
+            self.propose_batch(write_session);
+        }
+        debug_assert!(
+            self.batch.replies.is_empty(),
+            "replies wait only for a change set"
+        );
+    }
+
+    /// Joins the actors' records into one change set, and asks the caller to propose it.
+    fn propose_batch(&mut self, write_session: u64) {
         let at = self.batch.context.now;
         self.replica.note_kept_units();
         for_each(
             &mut self.replica.actors,
             &*self.executor,
-            |actor| actor.shard.dirty_count() + usize::from(!actor.records.is_empty()),
+            |actor| {
+                let changed = actor.shard.dirty_count();
+                if actor.records.is_empty() {
+                    changed
+                } else {
+                    changed + 1
+                }
+            },
             PROMOTIONS_PER_THREAD_MIN,
             move |actor: &mut ShardActor| actor.end_batch(at),
         );

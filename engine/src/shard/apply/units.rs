@@ -36,14 +36,11 @@ impl Shard {
         let from = self.orders.get(slot).state();
         let lines = list_of(self.orders.lines(slot));
         // No units move when a waiting order is closed, because it never held any.
-        let moves_units = from.holds_units() || to.holds_units();
-        for line in lines.iter().filter(|_| moves_units) {
-            self.move_units(
-                line.promotion,
-                line.quantity,
-                Units::of(from),
-                Units::of(to),
-            )?;
+        if from.holds_units() || to.holds_units() {
+            let (from, to) = (Units::of(from), Units::of(to));
+            for line in &lines {
+                self.move_units(line.promotion, line.quantity, from, to)?;
+            }
         }
         if from.live() != to.live() {
             self.buyers.count_usage(

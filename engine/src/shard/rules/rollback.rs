@@ -45,7 +45,11 @@ impl ShardSet<'_> {
         {
             return Err(self.mismatch(first));
         }
-        let missing = cancel.missing.filter(|_| !order.tombstone());
+        let missing = if order.tombstone() {
+            None
+        } else {
+            cancel.missing
+        };
         match (order.state(), missing) {
             (OrderState::Confirmed { .. }, _) if !cancel.refund => {
                 reject(Code::OrderConfirmed, None)

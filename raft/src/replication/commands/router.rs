@@ -174,7 +174,11 @@ impl Router {
         let mut backoff = BACKOFF_MIN;
         let mut attempt = 0;
         loop {
-            let unreached = target.filter(|_| matches!(result, AttemptResult::NotSent));
+            let unreached = if matches!(result, AttemptResult::NotSent) {
+                target
+            } else {
+                None
+            };
             let hint = retry.record_attempt(unresolved, result);
             if !matches!(kind, ListKind::Shard(_)) {
                 retry.fail_overtaken();
@@ -283,9 +287,9 @@ impl Router {
         let answer = |to: Responder, answer| {
             to.respond(&rpc::encode_response::<ForwardResponse>(&Ok(answer)));
         };
-        let kind = ListKind::decode(shard & !RELAY_FLAG);
-        let Some(kind) = kind.filter(|_| should_relay || !commands.is_empty()) else {
-            return answer(to, ForwardResponse::NotLeader { leader: None });
+        let kind = match ListKind::decode(shard & !RELAY_FLAG) {
+            Some(kind) if should_relay || !commands.is_empty() => kind,
+            _ => return answer(to, ForwardResponse::NotLeader { leader: None }),
         };
         let group = &self.groups.shards;
         if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
@@ -293,8 +297,12 @@ impl Router {
             let mut leader = leader.filter(|leader| *leader != self.groups.node_id);
             if should_relay {
                 // Raft keeps reporting the last leader even after it has become unreachable.
-                leader = leader.filter(|_| !self.has_lost_leader());
-                if let Some(leader) = leader.filter(|_| !commands.is_empty()) {
+                if leader.is_some() && self.has_lost_leader() {
+                    leader = None;
+                }
+                if let Some(leader) = leader
+                    && !commands.is_empty()
+                {
                     let router = self.clone();
                     let relayed = async move {
                         answer(to, router.relay_to_leader(leader, kind, &commands).await);

@@ -267,7 +267,7 @@ impl SequencerTask {
         // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
         let may_sell = self.sales_block(sequencer).is_none();
-        let leadership = self.leadership.filter(|_| may_sell);
+        let leadership = if may_sell { self.leadership } else { None };
         self.group
             .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
