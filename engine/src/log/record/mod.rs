@@ -262,8 +262,10 @@ impl OrderReplaced {
     /// Other keys are hidden because they may belong to a former owner. This record may not name
     /// that owner, so an erasure could not redact those keys.
     pub fn new_keys(&self) -> impl Iterator<Item = &OrderKey> {
-        let before = self.before.as_ref().filter(|_| !self.is_grant());
-        let known = before.map_or(&[][..], |before| &before.extras().keys);
+        let known: &[OrderKey] = match &self.before {
+            Some(before) if !self.is_grant() => &before.extras().keys,
+            _ => &[],
+        };
         let keys = self.after.extras().keys.iter();
         keys.filter(move |key| !known.contains(key))
     }
@@ -271,8 +273,10 @@ impl OrderReplaced {
     /// For each line, its promotion and the units that the sub-order holds before and after.
     pub fn units(&self) -> impl Iterator<Item = (&PromotionId, u32, u32)> {
         let held = |order: &SubOrder, id: &PromotionId| {
+            if !order.state.holds_units() {
+                return 0;
+            }
             let item = order.items.iter().find(|item| item.promotion_id == *id);
-            let item = item.filter(|_| order.state.holds_units());
             item.map_or(0, |item| item.quantity)
         };
         self.after.items.iter().map(move |item| {
