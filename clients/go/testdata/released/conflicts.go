@@ -2,10 +2,8 @@ package main
 
 import (
 	"encoding/json"
-	"net"
 	"net/http"
 	"sync"
-	"time"
 
 	"qiang"
 )
@@ -46,11 +44,8 @@ func concurrentChangesRetryOnce() {
 		writer.WriteHeader(status)
 		must(0, json.NewEncoder(writer).Encode(response))
 	})
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	go http.Serve(listener, node)
 
-	nodes := []string{"http://" + listener.Addr().String()}
-	c := must(qiang.NewClient(qiang.Config{Nodes: nodes, HedgeDelay: time.Minute}))
+	c := connect(node)
 	defer c.Close()
 	var group sync.WaitGroup
 	for range callers {

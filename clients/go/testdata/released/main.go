@@ -13,10 +13,14 @@ import (
 	"net"
 	"net/http"
 	"reflect"
+	"time"
 
 	"qiang"
 	v2 "qiang/v2"
 )
+
+// idleAfter is the time without a request after which a client probes its nodes.
+const idleAfter = 2 * time.Second
 
 type object = map[string]any
 
@@ -78,6 +82,16 @@ func serve(writer http.ResponseWriter, request *http.Request) {
 	}
 	writer.WriteHeader(next.status)
 	must(0, json.NewEncoder(writer).Encode(next.response))
+}
+
+// connect starts a mock node, and returns its client. The node also answers the probes that a client
+// sends after any pause.
+func connect(routes *http.ServeMux) *qiang.Client {
+	routes.HandleFunc("GET /readyz", func(http.ResponseWriter, *http.Request) {})
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	go http.Serve(listener, routes)
+	config.Nodes = []string{"http://" + listener.Addr().String()}
+	return must(qiang.NewClient(config))
 }
 
 func expect(target string, body, response any) { expected <- exchange{target, body, 200, response} }
@@ -184,10 +198,11 @@ func storedAsJSON[T any](value T) {
 }
 
 func main() {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
-	go http.Serve(listener, http.HandlerFunc(serve))
-	config.Nodes = []string{"http://" + listener.Addr().String()}
-	c := must(qiang.NewClient(config))
+	node := http.NewServeMux()
+	node.HandleFunc("/", serve)
+	c := connect(node)
+	// A busy machine causes such a pause now and then. This way, every run has one.
+	time.Sleep(idleAfter)
 	orders(c)
 	promotions(c)
 	changesKeepNewerOptions(c)
