@@ -75,9 +75,9 @@ class Adapter:
         )
         return cls(name, process, log, command)
 
-    async def another(self, **env: str) -> Self:
-        """A new process, which no other case uses."""
-        return await self.start(self.name, self._command, os.environ | env, self._log)
+    async def another(self, log: IO[str] | None = None, /, **env: str) -> Self:
+        """A new process, which no other case uses. With `log`, its stderr goes to that file."""
+        return await self.start(self.name, self._command, os.environ | env, log or self._log)
 
     async def stop(self) -> None:
         if self._process.returncode is None:

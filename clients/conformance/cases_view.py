@@ -1,8 +1,10 @@
 """The view of the current sales: against the four nodes, and against mocks for pages, clocks and outages."""
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 from adapters import Client, Json, unique
@@ -61,6 +63,21 @@ def ids(state: Json) -> list[str]:
     return [one["promotion_id"] for one in state["sales"] or ()]
 
 
+@contextlib.asynccontextmanager
+async def logging_view(t: Fixture) -> AsyncIterator[tuple[Client, Callable[[], list[str]]]]:
+    """A loaded view in a process of its own, and a function that returns its warnings of wrong arguments."""
+    mock, path = await t.mock(), t.folder / unique("log")
+    serve(mock, page(sale("a", sku_ids=["1001"], currency="USD")))
+    with path.open("w") as log:
+        adapter = await t.adapter.another(log)
+    try:
+        c = await open_view(replace(t, adapter=adapter), mock)
+        assert await c("wait_for_view", wait_ms=30_000)
+        yield c, lambda: [line for line in path.read_text().splitlines() if "cannot find" in line]
+    finally:
+        await adapter.stop()
+
+
 async def test_a_view_follows_the_running_and_next_sales_of_its_channel(t: Fixture) -> None:
     c, sku = await open_view(t), unique("tea & 茶")
 
@@ -94,6 +111,27 @@ async def test_the_best_offer_is_the_lowest_price_that_applies_in_the_currency(t
     expect(await read(c, "tea", "EUR"), best=None)
     expect(await read(c, "salt"), loaded=True, sales=[], best=None)
     await c("close_view")
+
+
+async def test_a_view_logs_the_first_currency_that_is_not_three_capitals(t: Fixture) -> None:
+    async with logging_view(t) as (c, warnings):
+        expect(await read(c, "1001", "USD"), best={"promotion_id": "a"})
+        expect(await read(c, "1001", "EUR"), best=None)
+        assert not warnings(), warnings()
+        for currency in ("usd", "usd", "US$", "DOLLAR"):
+            expect(await read(c, "1001", currency), sales=[{"promotion_id": "a"}], best=None)
+            assert len(warnings()) == 1 and "three capital letters" in warnings()[0], warnings()
+        assert "usd" in warnings()[0], warnings()
+
+
+async def test_a_view_logs_the_first_sku_that_is_not_a_string(t: Fixture) -> None:
+    async with logging_view(t) as (c, warnings):
+        # The Java adapter passes null for all of these.
+        for sku_id in (1001, 1001, None):
+            expect(await c("read_view", id=sku_id, currency="USD"), sales=[], best=None)
+            assert len(warnings()) == 1 and "SKU is not a string" in warnings()[0], warnings()
+        await read(c, "1001", "usd")
+        assert len(warnings()) == 2, warnings()
 
 
 async def test_a_view_shows_only_whole_polls_and_keeps_the_pages_that_have_not_changed(t: Fixture) -> None:

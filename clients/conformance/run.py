@@ -63,6 +63,10 @@ ONLY_FOR: dict[Case, str] = {
     cases_runtime.test_a_forked_worker_inherits_the_view_and_polls_by_itself: "python_blocking",
     # The runtimes of the others do this themselves, and cannot be given a hosts file.
     cases_runtime.test_every_address_of_a_name_is_tried: "java_async",
+    # Go's compiler accepts only a string.
+    cases_view.test_a_view_logs_the_first_sku_that_is_not_a_string: (
+        "java_blocking java_async python_blocking python_async typescript"
+    ),
     # The results of the others are immutable.
     cases_storefront.test_each_caller_of_a_shared_read_gets_its_own_copy: "go typescript",
 }

@@ -53,7 +53,8 @@ type Config struct {
 	// Traceparent returns the W3C trace context for the context of a call, or "". It must not block,
 	// and may be called concurrently.
 	Traceparent func(context.Context) string
-	// Logger receives failures of background work. The default is slog.Default().
+	// Logger receives failures of background work, and a view's wrong arguments. The default is
+	// slog.Default().
 	Logger *slog.Logger
 }
 

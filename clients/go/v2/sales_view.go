@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -30,6 +32,9 @@ type SalesView struct {
 	// open ends when the view or its client is closed.
 	open  context.Context
 	close context.CancelFunc
+
+	logger            *slog.Logger
+	hasLoggedCurrency atomic.Bool
 }
 
 // snapshot never changes once it is published.
@@ -45,7 +50,7 @@ type snapshot struct {
 // SalesView keeps the running and next sales of a channel in memory, and polls them every second.
 // Create one view for each channel. It does not wait for the first load.
 func (c *Client) SalesView(channel string) *SalesView {
-	view, now := &SalesView{}, time.Now()
+	view, now := &SalesView{logger: c.config.Logger}, time.Now()
 	view.open, view.close = context.WithCancel(c.transport.open)
 	view.snapshot.Store(&snapshot{clock: serverClock{now, now}})
 	go view.poll(c, channel)
@@ -85,14 +90,22 @@ func (v *SalesView) Sales(skuID string) (sales []Availability) {
 }
 
 // BestOffer returns the sale with the lowest price that applies now, or false for the usual price.
-// A pending draw comes last.
+// A pending draw comes last. The first currency that is not three capital letters is logged.
 func (v *SalesView) BestOffer(skuID, currency string) (best Availability, found bool) {
+	if !isCurrency(currency) && !v.hasLoggedCurrency.Swap(true) {
+		v.logger.Warn("qiang: cannot find an offer, because the currency is not three capital letters such as USD",
+			"currency", currency)
+	}
 	for _, sale := range v.Sales(skuID) {
 		if sale.PriceState == "promotion" && sale.Currency == currency && (!found || isBetterOffer(&sale, &best)) {
 			best, found = sale, true
 		}
 	}
 	return best, found
+}
+
+func isCurrency(text string) bool {
+	return len(text) == 3 && !strings.ContainsFunc(text, func(letter rune) bool { return letter < 'A' || letter > 'Z' })
 }
 
 func isBetterOffer(one, other *Availability) bool {

@@ -44,7 +44,7 @@ export interface ClientOptions {
   onAttempt?: ((attempt: api.Attempt) => void) | undefined;
   /** Returns the W3C trace context of the current call. */
   getTraceparent?: (() => string | undefined) | undefined;
-  /** Receives failures of background work. The default is `console.warn`. */
+  /** Receives failures of background work, and a view's wrong arguments. The default is `console.warn`. */
   onWarning?: ((message: string) => void) | undefined;
 }
 

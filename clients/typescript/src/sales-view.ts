@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 import type { Availability } from "./api.js";
 import { QiangError, UnavailableError } from "./errors.js";
 import type { Page, SalesPages, TimedSale } from "./sales-pages.js";
@@ -8,6 +9,7 @@ const POLL_INTERVAL_MS = 1000;
 /** Without a successful poll for this long, nothing can be bought. It allows for a failover during a poll. */
 const FRESH_MS = 5000;
 const WAIT_STEP_MS = 10;
+const CURRENCY = /^[A-Z]{3}$/;
 
 /** The running and next sales of one channel, in memory. No read waits for qiang or throws. The sales are frozen. */
 export interface SalesView {
@@ -33,6 +35,8 @@ export class PolledView implements SalesView {
   error: QiangError | undefined;
   readonly #closed = new AbortController();
   readonly #onClose: () => void;
+  readonly #warn: (message: string) => void;
+  readonly #warned = new Set<string>();
   /** By the value of `after` that reads them. */
   #pages = new Map<string, Page>();
   #bySku = new Map<string, TimedSale[]>();
@@ -43,7 +47,8 @@ export class PolledView implements SalesView {
 
   constructor(source: SalesPages, warn: (message: string) => void, onClose: () => void) {
     this.#onClose = onClose;
-    void this.#poll(source, warn);
+    this.#warn = warn;
+    void this.#poll(source);
   }
 
   get loaded(): boolean {
@@ -59,12 +64,16 @@ export class PolledView implements SalesView {
   }
 
   sales(skuId: string): Availability[] {
+    if (typeof skuId !== "string") this.#warnOnce("cannot find a sale, because the SKU is not a string", skuId);
     const [nowMs, isStale] = [this.#nowMs(), this.stale];
     const current = this.#bySku.get(skuId)?.filter(({ endMs }) => nowMs < endMs) ?? [];
     return current.map(({ sale }) => (isStale ? markedStale(sale) : sale));
   }
 
   bestOffer(skuId: string, currency: string): Availability | undefined {
+    if (typeof currency !== "string" || !CURRENCY.test(currency)) {
+      this.#warnOnce("cannot find an offer, because the currency is not three capital letters such as USD", currency);
+    }
     const offers = this.sales(skuId).filter((sale) => sale.price_state === "promotion" && sale.currency === currency);
     return offers.sort(compareOffers)[0];
   }
@@ -81,18 +90,31 @@ export class PolledView implements SalesView {
     this.#onClose();
   }
 
+  /** A shop repeats a wrong argument on every page. */
+  #warnOnce(message: string, argument: unknown): void {
+    if (this.#warned.has(message)) return;
+    this.#warned.add(message);
+    try {
+      this.#warn(`${message}: ${inspect(argument)}`);
+    } catch {
+      // No read throws, even if the shop's `onWarning` does.
+    }
+  }
+
   #nowMs(): number {
     return performance.now() + this.#clockOffsetMs;
   }
 
-  async #poll(source: SalesPages, warn: (message: string) => void): Promise<void> {
+  async #poll(source: SalesPages): Promise<void> {
     const { signal } = this.#closed;
     while (!signal.aborted) {
       const error = await this.#refresh(source, signal).catch((cause) =>
         cause instanceof QiangError ? cause : new UnavailableError(`cannot read the list of sales: ${cause}`),
       );
       if (signal.aborted) return;
-      if (error && !this.error) warn(`cannot read the current sales, so none is buyable for now: ${error.message}`);
+      if (error && !this.error) {
+        this.#warn(`cannot read the current sales, so none is buyable for now: ${error.message}`);
+      }
       this.error = error;
       this.#freshUntil = error ? -Infinity : performance.now() + FRESH_MS;
       await sleep(this.#pauseMs(), undefined, { ref: false });

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import math
+import re
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -18,6 +19,7 @@ POLL_INTERVAL_S = 1.0
 # Without a successful poll for this long, nothing can be bought. It allows for a failover during a poll.
 FRESH_S = 5.0
 WAIT_STEP_S = 0.01
+CURRENCY = re.compile("[A-Z]{3}")
 
 _log = logging.getLogger("qiang")
 
@@ -40,6 +42,7 @@ class BaseSalesView:
     def __init__(self) -> None:
         self._snapshot = Snapshot(time.time() - monotonic())
         self._closed = False
+        self._logged: set[str] = set()
 
     def _current(self) -> Snapshot:
         return self._snapshot
@@ -66,6 +69,8 @@ class BaseSalesView:
 
     def sales(self, sku_id: str) -> tuple[Availability, ...]:
         """The running and the next sales of a SKU, by start time."""
+        if not isinstance(sku_id, str):
+            self._log_once("cannot find a sale, because the SKU is not a string: %r", sku_id)
         snapshot = self._current()
         now = monotonic() + snapshot.clock_offset_s
         current = [it for it in snapshot.by_sku.get(sku_id, ()) if not it.ends_at or now < it.ends_at.timestamp()]
@@ -73,8 +78,17 @@ class BaseSalesView:
 
     def best_offer(self, sku_id: str, currency: str) -> Availability | None:
         """The sale with the lowest price that applies now, or None for the usual price. A pending draw comes last."""
+        if not (isinstance(currency, str) and CURRENCY.fullmatch(currency)):
+            message = "cannot find an offer, because the currency is not three capital letters such as USD: %r"
+            self._log_once(message, currency)
         offers = [it for it in self.sales(sku_id) if it.price_state == "promotion" and it.currency == currency]
         return min(offers, key=lambda it: (it.reason == "draw_pending", it.current_price_cents), default=None)
+
+    def _log_once(self, message: str, argument: object) -> None:
+        """A shop repeats a wrong argument on every page."""
+        if message not in self._logged:
+            self._logged.add(message)
+            _log.warning(message, argument)
 
     def _is_stale(self, snapshot: Snapshot) -> bool:
         return self._closed or monotonic() >= snapshot.fresh_until

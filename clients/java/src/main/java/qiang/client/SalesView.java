@@ -13,6 +13,8 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.regex.Pattern;
 import qiang.client.SalesPages.Clock;
 import qiang.client.SalesPages.Page;
 import qiang.client.SalesPages.Sale;
@@ -26,6 +28,8 @@ public final class SalesView implements AutoCloseable {
     private static final long FRESH_NANOS = Duration.ofSeconds(5).toNanos();
 
     private static final long WAIT_STEP_MS = 10;
+
+    private static final Pattern CURRENCY = Pattern.compile("[A-Z]{3}");
 
     private static final Comparator<Details.Availability> BEST_FIRST = Comparator
             .comparing((Details.Availability sale) -> Codes.DRAW_PENDING.equals(sale.reason()))
@@ -41,6 +45,8 @@ public final class SalesView implements AutoCloseable {
     private final Transport transport;
     private final SalesPages source;
     private final Duration timeout;
+    private final AtomicBoolean hasLoggedSku = new AtomicBoolean();
+    private final AtomicBoolean hasLoggedCurrency = new AtomicBoolean();
     private volatile Snapshot snapshot;
     private volatile boolean closed;
 
@@ -78,6 +84,9 @@ public final class SalesView implements AutoCloseable {
 
     /** The running and the next sales of a SKU, by start time. */
     public List<Details.Availability> sales(String skuId) {
+        if (skuId == null) {
+            logOnce(hasLoggedSku, "cannot find a sale, because the SKU is not a string: null");
+        }
         Snapshot current = snapshot;
         boolean isStale = isStale(current);
         List<Details.Availability> sales = new ArrayList<>();
@@ -91,6 +100,10 @@ public final class SalesView implements AutoCloseable {
 
     /** The sale with the lowest price that applies now, or empty for the usual price. A pending draw comes last. */
     public Optional<Details.Availability> bestOffer(String skuId, String currency) {
+        if (currency == null || !CURRENCY.matcher(currency).matches()) {
+            String message = "cannot find an offer, because the currency is not three capital letters such as USD: ";
+            logOnce(hasLoggedCurrency, message + currency);
+        }
         return sales(skuId).stream()
                 .filter(sale -> "promotion".equals(sale.priceState()) && currency.equals(sale.currency()))
                 .min(BEST_FIRST);
@@ -132,6 +145,13 @@ public final class SalesView implements AutoCloseable {
             }
             transport.pause(new CompletableFuture<>(), pauseNanos(next)).thenRun(this::poll);
         });
+    }
+
+    /** A shop repeats a wrong argument on every page. */
+    private static void logOnce(AtomicBoolean hasLogged, String message) {
+        if (!hasLogged.getAndSet(true)) {
+            Session.LOG.log(System.Logger.Level.WARNING, message);
+        }
     }
 
     private boolean isClosed() {
