@@ -174,11 +174,67 @@ fn the_dashboard_keeps_the_refusals_of_a_node_that_dies_restarts_or_misses_a_scr
         ("7 9 stale 10", 10),
     ] {
         assert_panel(
-            "Refused so far",
+            "Refused in the last 30 minutes",
             &[(name, values)],
             r#"{reason="sold_out"}"#,
             total,
         );
+    }
+}
+
+#[test]
+fn no_panel_reads_more_than_half_an_hour_for_each_point() {
+    // Prometheus reads each range again at every refresh, which is every 5 s.
+    let dashboard = serde_json::from_str(&read("deploy/grafana/dashboard.json")).expect("JSON");
+    for (title, query) in queries(&dashboard) {
+        for rest in query.split('[').skip(1) {
+            let range = rest.split([':', ']']).next().expect("a range");
+            let (count, unit) = range.split_at(range.len() - 1);
+            let is_short = matches!(
+                (count.parse::<u32>(), unit),
+                (Ok(..=1_800), "s") | (Ok(..=30), "m")
+            );
+            assert!(is_short, "{title} reads {range}");
+        }
+    }
+}
+
+#[test]
+fn a_clone_on_windows_has_the_same_line_ends_as_the_sources() {
+    if Command::new("git").arg("--version").output().is_err() {
+        skip_missing("git");
+        return;
+    }
+    // The image's build and the Compose project run the scripts. The spreadsheet has CRLF.
+    let files = [
+        ".gitattributes",
+        "dev",
+        "deploy/compose/secrets.sh",
+        "tests/tests/black_box/console/sale.gbk.csv",
+    ];
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let (origin, clone) = (home.path().join("origin"), home.path().join("clone"));
+    fs::create_dir(&origin).expect("a scratch directory");
+    let mut copy = Command::new("cp");
+    copy.current_dir(path("")).arg("--parents");
+    run(copy.args(files).arg(&origin)).ok();
+    for arguments in [
+        "init",
+        "add .",
+        "-c user.name=test -c user.email=test@example.com commit --message test",
+        "clone . ../clone",
+    ] {
+        let mut git = Command::new("git");
+        // Ignore the user's settings, and the repository of a hook that runs this test.
+        git.env_clear().current_dir(&origin);
+        git.env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        // This is the default of Git for Windows.
+        git.args(["-c", "core.autocrlf=true"]);
+        run(git.args(arguments.split(' '))).ok();
+    }
+    for file in files {
+        let [source, cloned] = [path(file), clone.join(file)].map(|at| fs::read(at).expect(file));
+        assert!(source == cloned, "Git has changed {file}");
     }
 }
 
@@ -234,7 +290,7 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         ("Orders in memory", 2),
         ("Remaining", 5),
         ("Reserved and paid", 3),
-        ("Refused so far", 1),
+        ("Refused in the last 30 minutes", 1),
     ] {
         panel_shows(panel, expected);
     }
