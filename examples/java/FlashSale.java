@@ -18,6 +18,7 @@ import qiang.client.Line;
 import qiang.client.Order;
 import qiang.client.OrderChange;
 import qiang.client.QiangClient;
+import qiang.client.QiangException;
 import qiang.client.SalesView;
 import qiang.client.Settlement;
 
@@ -28,6 +29,9 @@ public final class FlashSale {
     /** The longest time from a payment to its settle. */
     private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
 
+    /** How long before {@code pay_by} an unpaid order gives its real stock back, so that the next buyer finds it. */
+    private static final Duration STOCK_LEAD = Duration.ofSeconds(1);
+
     /** The time to pay that a buyer gets at least when she checks out again. */
     private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(1);
 
@@ -36,16 +40,22 @@ public final class FlashSale {
 
     /** The shop's own database. Each method is one transaction. */
     public interface Orders {
-        /** Whether the shop has moved the order's {@code pay_by}. */
+        /** Whether the shop has tried to move the order's {@code pay_by}. */
         boolean isExtended(String orderId);
 
         void recordExtension(String orderId);
 
+        /** Whether the warehouse has the cart's units, including those that this order has deducted. Takes no lock. */
+        boolean hasStock(String orderId);
+
         /**
-         * Allocates the real stock of the sale lines, in place of the order's earlier allocation. The shop releases it
-         * when the payment page ends unpaid. Returns the promotions whose units the warehouse lacks.
+         * Deducts the cart's real stock, in place of the order's earlier deduction. Returns false if the warehouse
+         * lacks a unit. Unless the order is paid by then, the shop gives the stock back at {@code until}.
          */
-        Set<String> allocateStock(String orderId, List<Line> saleLines);
+        boolean deductStock(String orderId, Instant until);
+
+        /** Gives the order's real stock back, and gives its cart a new order number. */
+        void renumber(String orderId);
 
         /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
         void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons);
@@ -62,6 +72,9 @@ public final class FlashSale {
 
     /** The end of the payment page, or else a refusal with the promotions whose lines keep their prices. */
     public record Checkout(Instant deadline, String refusal, Set<String> held) {}
+
+    /** The end of the payment page, and the order's {@code pay_by}. */
+    private record Deadlines(Instant page, Instant payBy) {}
 
     private final QiangClient qiang;
     private final QiangClient quick;
@@ -91,7 +104,12 @@ public final class FlashSale {
 
     /** Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id. */
     public Checkout checkOut(String orderId, String pin, String ip, List<Line> saleLines) {
-        Instant deadline = Instant.now().plus(TIME_TO_PAY_ORDINARY);
+        Set<String> promotions = saleLines.stream().map(Line::promotionId).collect(Collectors.toSet());
+        if (!orders.hasStock(orderId)) {
+            return new Checkout(null, "out_of_stock", promotions);
+        }
+        Instant ordinary = Instant.now().plus(TIME_TO_PAY_ORDINARY);
+        Deadlines deadlines = new Deadlines(ordinary, ordinary.plus(SETTLE_MARGIN));
         if (saleLines.isEmpty()) {
             // This releases the units of an earlier checkout. Ordinary goods do not wait for it.
             quick.async().reserve(cart(orderId, pin, ip, saleLines));
@@ -101,21 +119,31 @@ public final class FlashSale {
                 reply = quick.reserveWithDetails(cart(orderId, pin, ip, saleLines));
             } catch (ApiException error) {
                 if ("items".equals(error.problem().field())) {
-                    return new Checkout(null, "cart_too_large", Set.of());
+                    return new Checkout(null, "cart_too_large", promotions);
                 }
                 throw error;
             }
             if (!(reply.result() instanceof Grant grant)) {
                 return refused(orderId, pin, ip, saleLines, reply.problem());
             }
-            deadline = paymentDeadline(grant, reply.order() != null);
+            deadlines = deadlines(grant, reply.order() != null);
         }
-        Set<String> missing = orders.allocateStock(orderId, saleLines);
-        if (!missing.isEmpty()) {
-            quick.async().cancel(orderId, Cancel.because(Cancel.Reason.STOCK).restock(false).missing(missing));
+        if (!orders.deductStock(orderId, deadlines.payBy().minus(STOCK_LEAD))) {
+            if (!saleLines.isEmpty()) {
+                cancelForStock(orderId);
+            }
+            orders.renumber(orderId);
             return new Checkout(null, "out_of_stock", Set.of());
         }
-        return new Checkout(deadline, null, Set.of());
+        return new Checkout(deadlines.page(), null, Set.of());
+    }
+
+    private void cancelForStock(String orderId) {
+        try {
+            quick.cancel(orderId, Cancel.because(Cancel.Reason.STOCK));
+        } catch (QiangException ignored) {
+            // The units expire instead.
+        }
     }
 
     private static Grab cart(String orderId, String pin, String ip, List<Line> saleLines) {
@@ -137,20 +165,32 @@ public final class FlashSale {
         return new Checkout(null, refusal.code(), held);
     }
 
-    private Instant paymentDeadline(Grant grant, boolean isRepeated) {
-        Instant deadline = grant.payBy().minus(SETTLE_MARGIN);
+    private Deadlines deadlines(Grant grant, boolean isRepeated) {
+        Instant payBy = grant.payBy();
         Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
-        if (deadline.isAfter(earliest) || !isRepeated) {
-            return deadline;
+        if (payBy.minus(SETTLE_MARGIN).isAfter(earliest) || !isRepeated) {
+            return new Deadlines(payBy.minus(SETTLE_MARGIN), payBy);
         }
         if (!orders.isExtended(grant.orderId())) {
-            quick.changeOrder(grant.orderId(), new OrderChange().payBy(earliest.plus(SETTLE_MARGIN)));
+            OrderChange later = new OrderChange().payBy(earliest.plus(SETTLE_MARGIN));
+            try {
+                if (quick.changeOrder(grant.orderId(), later) instanceof Order moved) {
+                    payBy = moved.payBy();
+                }
+            } catch (ApiException error) {
+                if (!error.code().equals(Codes.FORBIDDEN)) {
+                    throw error;
+                }
+            }
             orders.recordExtension(grant.orderId());
         }
-        return earliest;
+        return new Deadlines(earliest, payBy);
     }
 
-    /** The job of a payment. Run it again until it no longer throws. */
+    /**
+     * The job of a payment, or of an accepted order that gets none. Run it again until it no longer throws.
+     * {@code paid} has the sale lines whose real stock is deducted. If there are none, the order needs no job.
+     */
     public void settle(String orderId, List<Line> paid, String card) {
         Detailed<Settlement> settled = qiang.settleWithDetails(orderId, paid, Map.of("card", card));
         orders.recordResult(orderId, settled.result(), settled.unsoldReasons());

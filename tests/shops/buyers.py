@@ -16,12 +16,17 @@ class Buyer(ABC):
 
     # The stored position in the change feed. Empty if the shop does not read it.
     FEED: ClassVar[str]
-    # Each paid order's buyer, id and money after refunds.
+    # Whether the shop learns of a payment by a notice, which can be late.
+    GETS_NOTICES: ClassVar[bool]
+    # Each paid order's buyer, id, money after refunds, and whether that is paid on delivery.
     ORDERS: ClassVar[str]
     # Each settled line's buyer, SKU, promotion, units to ship and unit price.
     LINES: ClassVar[str]
     # Each SKU's unsold stock.
     STOCK: ClassVar[str]
+    # The units of the SKU `?` that no order has deducted, and the statement that adds `?` units to the SKU `?`.
+    FREE_STOCK: ClassVar[str]
+    ADD_STOCK: ClassVar[str]
     # Each message for a person, with its order's id.
     ALERTS: ClassVar[str]
     # The jobs that are not done.
@@ -35,6 +40,10 @@ class Buyer(ABC):
         self.deadline: datetime | None = None
         jar, connector = aiohttp.CookieJar(unsafe=True), aiohttp.TCPConnector(force_close=True)
         self.http = aiohttp.ClientSession(url, cookie_jar=jar, cookies={"buyer": name}, connector=connector)
+
+    def comes_from(self, forwarded_for: str) -> None:
+        """Her requests pass the shop's proxy, which hands on this header."""
+        self.http.headers["X-Forwarded-For"] = forwarded_for
 
     @abstractmethod
     async def catalogue(self) -> str: ...
@@ -54,10 +63,17 @@ class Buyer(ABC):
         """Sets these quantities in the cart."""
 
     @abstractmethod
+    async def see_new_prices(self) -> None:
+        """Her cart has a new order number, so its lines follow today's prices."""
+
+    @abstractmethod
     async def check_out(self) -> str | None: ...
 
     @abstractmethod
     async def pay(self, card: str = "") -> str | None: ...
+
+    @abstractmethod
+    async def pay_on_delivery(self) -> str | None: ...
 
     @abstractmethod
     async def cancel(self) -> None:
@@ -80,13 +96,16 @@ class ShopBuyer(Buyer):
     """Keeps the cart as static/shop.js does."""
 
     FEED = "SELECT cursor FROM feed"
-    ORDERS = "SELECT buyer, order_id, total_cents - refunded_cents FROM orders WHERE payment != 'none'"
+    GETS_NOTICES = True
+    ORDERS = "SELECT buyer, order_id, total_cents - refunded_cents, card = order_id FROM orders WHERE payment != 'none'"
     LINES = """SELECT buyer, sku, promotion_id, kept, price_cents FROM orders JOIN lines USING (order_id)
         WHERE state = 'confirmed'"""
     # An unpaid order keeps its stock until the deadline that the shop knows.
     STOCK = """SELECT sku, units + (SELECT total(kept) FROM lines JOIN orders USING (order_id)
-            WHERE sku = stock.sku AND state = 'held' AND payment = 'none' AND julianday(pay_by) > julianday())
+            WHERE sku = stock.sku AND payment = 'none' AND julianday(stock_until) > julianday())
         FROM stock"""
+    FREE_STOCK = "SELECT units FROM stock WHERE sku = ?"
+    ADD_STOCK = "UPDATE stock SET units = units + ? WHERE sku = ?"
     ALERTS = "SELECT order_id, message FROM alerts"
     JOBS = "SELECT order_id FROM jobs UNION ALL SELECT order_id FROM refunds"
     REFUND_COMMIT = "DELETE ON refunds"
@@ -121,13 +140,17 @@ class ShopBuyer(Buyer):
         for sku, quantity in units.items():
             self._cart[sku] = (self._cart.get(sku) or await self._product(sku)) | {"quantity": quantity}
 
+    async def see_new_prices(self) -> None:
+        for sku, line in self._cart.items():
+            line.update(await self._product(sku))
+
     async def check_out(self) -> str | None:
         lines = [line for line in self._cart.values() if line["quantity"]]
         async with self.http.put(f"/api/orders/{self._key}", json=lines) as response:
             reply = await response.json()
         refusal = None if response.ok else str(reply["code"])
         self.deadline = None if refusal else datetime.fromisoformat(reply["pay_by"])
-        self._key += refusal == "order_returned"
+        self._key += refusal in ("order_returned", "stock_taken")
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
                 if line["promotion_id"] not in reply.get("kept", []):
@@ -136,6 +159,15 @@ class ShopBuyer(Buyer):
 
     async def pay(self, card: str = "") -> str | None:
         return await self._act("POST", f"/pay?card={card}")
+
+    async def pay_on_delivery(self) -> str | None:
+        return await self._act("POST", "/pay-on-delivery")
+
+    async def pay_without_notice(self) -> None:
+        assert await self._act("POST", "/pay?notice=later") is None
+
+    async def deliver_notice(self) -> None:
+        assert await self._act("POST", "/notice") is None
 
     async def cancel(self) -> None:
         assert await self._act("POST", "/cancel") is None
@@ -157,17 +189,24 @@ class OscarBuyer(Buyer):
     """A guest who fills in Oscar's forms."""
 
     FEED = ""
+    GETS_NOTICES = False
     # An address such as b1+account@example.com belongs to the buyer b1.
     _ORDERS = """WITH o AS (
         SELECT o.*, rtrim(coalesce(email, guest_email), '+account@example.com') AS buyer
         FROM order_order o LEFT JOIN auth_user u ON u.id = user_id)"""
-    ORDERS = f"""{_ORDERS} SELECT buyer, number, round(100 * (amount_debited - amount_refunded))
+    ORDERS = f"""{_ORDERS} SELECT buyer, number, round(100 * (amount_debited + amount_allocated - amount_refunded)),
+            amount_allocated > 0
         FROM o JOIN payment_source ON order_id = o.id"""
     LINES = f"""{_ORDERS} SELECT buyer, upc, json_extract(quotes, '$.' || upc || '[0]'), num_allocated,
             round(100 * unit_price_incl_tax)
         FROM o JOIN order_line l ON l.order_id = o.id LEFT JOIN store_saleorder s ON s.order_id = o.id
         WHERE o.status != 'Unsettled'"""
-    STOCK = "SELECT partner_sku, num_in_stock - coalesce(num_allocated, 0) FROM partner_stockrecord"
+    STOCK = """SELECT partner_sku, num_in_stock - coalesce(num_allocated, 0) + (
+            SELECT total(json_extract(deducted, '$.' || partner_sku)) FROM store_cart
+            WHERE julianday(stock_until) > julianday())
+        FROM partner_stockrecord"""
+    FREE_STOCK = "SELECT num_in_stock - coalesce(num_allocated, 0) FROM partner_stockrecord WHERE partner_sku = ?"
+    ADD_STOCK = "UPDATE partner_stockrecord SET num_in_stock = num_in_stock + ? WHERE partner_sku = ?"
     ALERTS = """SELECT number, message FROM order_ordernote JOIN order_order o ON o.id = order_id
         WHERE message LIKE '%qiang%'"""
     JOBS = "SELECT order_id FROM store_saleorder WHERE pending"
@@ -217,17 +256,28 @@ class OscarBuyer(Buyer):
         if is_new:
             await self._post("/checkout/", {"username": f"{self.name}@example.com", "options": "anonymous"})
 
+    async def see_new_prices(self) -> None:
+        await self._get("/basket/")
+
     async def check_out(self) -> str | None:
         page = await self._get("/checkout/preview/")
         shown = re.search(r"place your order by ([\d :-]+) UTC", page)
         self.deadline = datetime.fromisoformat(f"{shown[1]}Z") if shown else None
+        if re.search(r"no longer available to buy \((no stock|a maximum)", page):
+            return "out_of_stock"
         # Oscar has taken nothing into the basket, or finds a line of it unavailable.
         if "You need to add some items" in page or "no longer available to buy" in page:
             return "not_on_sale"
         return None if 'value="place_order"' in page else find(r"your sale goods \((\w+)\)", page)
 
     async def pay(self, card: str = "") -> str | None:
-        page = await self._post("/checkout/preview/", {"action": "place_order", "card": card or self.name})
+        return await self._place_order({"card": card or self.name})
+
+    async def pay_on_delivery(self) -> str | None:
+        return await self._place_order({"on_delivery": "yes"})
+
+    async def _place_order(self, payment: dict[str, str]) -> str | None:
+        page = await self._post("/checkout/preview/", {"action": "place_order", **payment})
         if "card was declined" in page:
             return "declined"
         if "your sale goods (" in page:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+from collections.abc import Callable
 from urllib.parse import urlsplit
 
 
@@ -11,6 +12,8 @@ class Network:
         self.is_down = False
         self.loses_responses = False
         self.loses_settles = False
+        # Runs once, after qiang has granted a grab and before the shop learns of it.
+        self.after_next_grant: Callable[[], None] | None = None
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def route_to(self, node: str) -> str:
@@ -36,5 +39,8 @@ class Network:
             while data := await reader.read(65536):
                 if self.loses_settles and b"settle" in data:
                     return
+                if self.after_next_grant and b'"outcome":"granted"' in data:
+                    self.after_next_grant()
+                    self.after_next_grant = None
                 if not (self.loses_responses and writer in self._writers):
                     writer.write(data)

@@ -17,7 +17,16 @@ from qiang import AsyncClient
 
 from buyers import Buyer, OscarBuyer, ShopBuyer
 from network import Network
-from scenarios import NEED_FEED, QUICK_SCENARIOS, RETENTION_MS, RETENTION_SCENARIOS, SCENARIOS, Scenario
+from scenarios import (
+    NEED_FEED,
+    NEED_NOTICES,
+    QUICK_SCENARIOS,
+    RETENTION_MS,
+    RETENTION_SCENARIOS,
+    SCENARIOS,
+    SHOP_TOKEN_SCENARIOS,
+    Scenario,
+)
 from stage import WITHIN_S, Stage, eventually
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -27,8 +36,9 @@ SCENARIOS_PER_KILL = 6
 
 
 def chosen(scenarios: Iterable[Scenario], arguments: argparse.Namespace) -> list[Scenario]:
-    possible = [it for it in scenarios if BUYERS[arguments.shop].FEED or it not in NEED_FEED]
-    return [it for it in possible if arguments.only in it.__name__]
+    buyer = BUYERS[arguments.shop]
+    impossible = (set() if buyer.FEED else NEED_FEED) | (set() if buyer.GETS_NOTICES else NEED_NOTICES)
+    return [it for it in scenarios if it not in impossible and arguments.only in it.__name__]
 
 
 async def play(stage: Stage, leader: int, scenarios: list[Scenario], arguments: argparse.Namespace) -> None:
@@ -83,14 +93,55 @@ async def play_alone(scenario: Scenario, shop: str, port: int) -> None:
         print(f"{scenario.__name__} has passed", flush=True)
 
 
+def token_in(folder: str, name: str) -> str:
+    return Path(f"{folder}/cluster/{name}.token").read_text().strip()
+
+
+async def play_with_shop_token(scenarios: list[Scenario], shop: str, port: int) -> None:
+    """The demo has no tokens, so this starts a node with those of `qiang init`."""
+    async with contextlib.AsyncExitStack() as stack:
+        folder, binary = stack.enter_context(tempfile.TemporaryDirectory()), os.environ["QIANG_BINARY"]
+        quiet = asyncio.subprocess.DEVNULL
+        command = [binary, "init", f"{folder}/cluster", "--node=a=127.0.0.1"]
+        assert await (await asyncio.create_subprocess_exec(*command, stdout=quiet, stderr=quiet)).wait() == 0
+        admin_token, shop_token = token_in(folder, "admin"), token_in(folder, "shop")
+        command = [binary, "serve", "--bootstrap", f"--data-dir={folder}/data"]
+        command += [f"--listen=127.0.0.1:{port}", f"--peer-listen=127.0.0.1:{port + 100}"]
+        settings = os.environ | {"QIANG_HTTP__TOKENS": f"@{folder}/cluster/tokens"}
+        node = await asyncio.create_subprocess_exec(*command, env=settings, stderr=quiet)
+        stack.push_async_callback(node.wait)
+        stack.callback(node.terminate)
+        url, network = f"http://127.0.0.1:{port}", Network()
+        qiang = await stack.enter_async_context(AsyncClient([url], token=admin_token, timeout=WITHIN_S))
+        # The client retries until the node is ready.
+        await qiang.create_promotion("ready", quantity=1)
+        command = [
+            "env",
+            f"QIANG_TOKEN={shop_token}",
+            f"{EXAMPLES}/{shop}/run",
+            f"--qiang={await network.route_to(url)}",
+        ]
+        stage = Stage(command, BUYERS[shop], port + 1, folder, qiang, network)
+        stack.push_async_callback(stage.close)
+        await stage.start_shop()
+        for scenario in scenarios:
+            print(f"{scenario.__name__}, with shop.token", flush=True)
+            await scenario(stage)
+            await stage.end_scenario()
+        await eventually(stage.compare_everything)
+
+
 async def main(arguments: argparse.Namespace) -> None:
     print(f"seed {arguments.seed}")
     shuffled = chosen(QUICK_SCENARIOS if arguments.quick else SCENARIOS, arguments) * arguments.rounds
     alone = [] if arguments.quick else chosen(RETENTION_SCENARIOS, arguments)
-    assert shuffled or alone, f"no scenario of this shop has {arguments.only!r} in its name"
+    with_shop_token = chosen(SHOP_TOKEN_SCENARIOS, arguments)
+    assert shuffled or alone or with_shop_token, f"no scenario of this shop has {arguments.only!r} in its name"
     if shuffled:
         async with staged(arguments.shop, arguments.port, 4) as (stage, leader):
             await play(stage, leader, shuffled, arguments)
+    if with_shop_token:
+        await play_with_shop_token(with_shop_token, arguments.shop, arguments.port)
     # These mostly wait, so they run side by side, each on two ports.
     async with asyncio.TaskGroup() as tasks:
         for number, scenario in enumerate(alone):

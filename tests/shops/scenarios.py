@@ -6,12 +6,13 @@ from datetime import UTC, datetime, timedelta
 
 from qiang import ApiError, FeedPosition, Limits, Price
 
-from buyers import Buyer
+from buyers import Buyer, ShopBuyer
 from shop.catalogue import CURRENCY, PRODUCTS
 from shop.checkout import SETTLE_MARGIN
 from stage import SALE, Stage, eventually
 
 MUG, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "cable", "sneakers"))
+EARBUDS = PRODUCTS["earbuds"].usual_cents
 MARGIN_MS = SETTLE_MARGIN.seconds * 1000
 # The default timeout of a call of the client library.
 CLIENT_TIMEOUT_S = 10
@@ -23,6 +24,8 @@ Scenario = Callable[[Stage], Awaitable[None]]
 SCENARIOS: list[Scenario] = []
 # These scenarios start in qiang's console, so a shop without the change feed skips them.
 NEED_FEED: set[Scenario] = set()
+# A shop that charges within the buyer's request skips these.
+NEED_NOTICES: set[Scenario] = set()
 
 
 def scenario(function: Scenario) -> Scenario:
@@ -32,6 +35,11 @@ def scenario(function: Scenario) -> Scenario:
 
 def needs_feed(function: Scenario) -> Scenario:
     NEED_FEED.add(function)
+    return function
+
+
+def needs_notices(function: Scenario) -> Scenario:
+    NEED_NOTICES.add(function)
     return function
 
 
@@ -555,6 +563,180 @@ async def a_cart_has_more_sale_lines_than_an_order_can_hold(s: Stage) -> None:
     await s.gets(ann, 0)
 
 
+# The scenarios with a short stock use the earbuds, of which no other scenario leaves an unpaid order behind.
+
+
+async def choosers(s: Stage, count: int, **units: int) -> list[Buyer]:
+    buyers = [s.buyer() for _ in range(count)]
+    for buyer in buyers:
+        await buyer.choose(**units)
+    return buyers
+
+
+@scenario
+async def two_sizes_share_a_promotion_and_ten_buyers_want_the_one_with_two_units(s: Stage) -> None:
+    sale = await s.sale("earbuds", 10, sku_ids=["earbuds", "speaker"])
+    s.set_stock("earbuds", 2)
+    for number, buyer in enumerate(await choosers(s, 10, earbuds=1)):
+        if number < 2:
+            await s.pays(await s.reserves(buyer), SALE, earbuds=1)
+        else:
+            assert await s.checks_out(buyer) == "out_of_stock"
+    assert (await s.qiang.get_promotion(sale)).granted == 2
+    await s.pays(await s.reserves(speaker=8), 8 * SALE, speaker=8)
+
+
+@scenario
+async def five_units_are_on_sale_and_three_are_in_the_warehouse(s: Stage) -> None:
+    sale = await s.sale("earbuds", 5)
+    s.set_stock("earbuds", 3)
+    buyers = await choosers(s, 5, earbuds=1)
+    refusals = await asyncio.gather(*(s.checks_out(buyer) for buyer in buyers))
+    assert refusals.count(None) == 3 and set(refusals) <= {None, "out_of_stock", "stock_taken"}, refusals
+    for buyer, refusal in zip(buyers, refusals, strict=True):
+        if not refusal:
+            await s.pays(buyer, SALE, earbuds=1)
+    promotion = await s.qiang.get_promotion(sale)
+    assert (promotion.confirmed, promotion.quantity) == (3, 5), promotion
+    # After a timeout, a refused buyer may still hold a unit.
+    await s.qiang.call_off_promotion(sale)
+
+
+@scenario
+async def the_stock_is_taken_between_the_check_and_the_deduction(s: Stage) -> None:
+    sale, _ = await asyncio.gather(s.sale("earbuds", 1, limits=Limits(per_pin=1)), s.sale("cable", 1))
+    await (ann := s.buyer()).choose(earbuds=1, cable=1)
+
+    async def is_refused() -> None:
+        s.set_stock("earbuds", 1)
+        s.network.after_next_grant = lambda: s.set_stock("earbuds", 0)
+        assert (refusal := await ann.check_out()) == "stock_taken", refusal
+
+    await eventually(is_refused)
+    await s.holds(sale, 0)
+    s.set_stock("earbuds", 1)
+    for sku in ("earbuds", "cable"):
+        await s.shows(sku, SALE)
+    await ann.see_new_prices()
+    await s.pays(await s.reserves(ann), 2 * SALE, earbuds=1, cable=1)
+
+
+@scenario
+async def a_buyer_wants_two_units_and_the_warehouse_has_one(s: Stage) -> None:
+    sale, ann = await s.sale("earbuds", 2), s.buyer()
+    await ann.choose(earbuds=2)
+    s.set_stock("earbuds", 1)
+    assert await s.checks_out(ann) == "out_of_stock"
+    await s.reserves(ann, earbuds=1)
+    # The warehouse is empty now, because she herself has its last unit.
+    await s.has_free_stock("earbuds", 0)
+    await s.pays(await s.reserves(ann, cable=1), SALE + CABLE, earbuds=1, cable=1)
+    assert (await s.qiang.get_promotion(sale)).remaining == 1
+
+
+@scenario
+async def support_cancels_the_order_of_a_bot_that_has_the_last_real_unit(s: Stage) -> None:
+    sale = await s.sale("earbuds", 1, payment_timeout_ms=10_000)
+    s.set_stock("earbuds", 1)
+    bot, ann = await choosers(s, 2, earbuds=1)
+    await s.reserves(bot)
+    assert await s.qiang.cancel(await s.order_id(sale), reason="user")
+    await s.qiang.merge_promotion(sale, payment_timeout_ms=600_000)
+
+    # She is refused until the shop gives the bot's stock back, and that takes no unit off the sale.
+    async def is_granted() -> None:
+        assert (refusal := await ann.check_out()) is None, refusal
+
+    await eventually(is_granted)
+    await s.pays(ann, SALE, earbuds=1)
+
+
+@scenario
+async def a_wrong_price_is_corrected_while_a_buyer_has_the_last_real_unit(s: Stage) -> None:
+    sale = await s.sale("earbuds", 1)
+    s.set_stock("earbuds", 1)
+    ann = await s.reserves(earbuds=1)
+    await s.qiang.merge_promotion(sale, price={"promotion_cents": 1_500})
+    await s.qiang.call_off_promotion(sale)
+    await s.qiang.merge_promotion(sale, ends_at=datetime.now(UTC) + timedelta(hours=2))
+    await s.shows("earbuds", 1_500)
+    assert await s.checks_out(ann) == "order_returned"
+    await s.pays(await s.reserves(ann), 1_500, earbuds=1)
+
+
+@scenario
+async def the_real_stock_stays_deducted_after_the_payment_page_has_ended(s: Stage) -> None:
+    s.set_stock("earbuds", 1)
+    await (bob := s.buyer()).choose(earbuds=1)
+    await s.sale("earbuds", 1, payment_timeout_ms=MARGIN_MS)
+    ann = await s.reserves(earbuds=1)
+    assert ann.deadline
+    await sleep_until(ann.deadline + timedelta(seconds=1))
+    await s.shows("earbuds", EARBUDS)
+    assert await s.checks_out(bob) == "out_of_stock"
+    await s.pays(ann, SALE, earbuds=1)
+
+
+@scenario
+@needs_notices
+async def payment_notices_arrive_after_the_real_stock_has_returned(s: Stage) -> None:
+    timeout_ms = MARGIN_MS + 3_000
+    sale, _ = await asyncio.gather(*(s.sale(sku, 9, payment_timeout_ms=timeout_ms) for sku in ("earbuds", "mug")))
+    s.set_stock("earbuds", 3)
+    ann, bob, cai = await s.reserves(earbuds=1), await s.reserves(earbuds=1, mug=1), await s.reserves(earbuds=1)
+    assert isinstance(ann, ShopBuyer) and isinstance(bob, ShopBuyer) and isinstance(cai, ShopBuyer)
+    for buyer in (ann, bob, cai):
+        await buyer.pay_without_notice()
+    await s.has_free_stock("earbuds", 3)
+    await s.holds(sale, 0)
+    # qiang could still sell to all three, but the warehouse has only one unit left.
+    s.set_stock("earbuds", 1)
+    async with s.dies_after_the_next_refund():
+        for buyer in (ann, ann, bob):
+            await buyer.deliver_notice()
+    for buyer in (bob, cai):
+        await buyer.deliver_notice()
+    s.expect(ann, SALE, earbuds=1)
+    s.expect(bob, SALE, mug=1)
+    await s.gets(cai, 0)
+
+
+@scenario
+async def an_order_is_paid_on_delivery_and_its_parcel_is_refused(s: Stage) -> None:
+    mugs, lamps = await asyncio.gather(s.sale("mug", 1, limits=Limits(per_key={"card": 1})), s.sale("lamp", 1))
+    ann = await s.reserves(mug=1, lamp=1)
+    await s.qiang.call_off_promotion(lamps)
+    assert await ann.pay_on_delivery() is None
+    # qiang has sold the mug, so it cannot expire. The courier collects nothing for the lamp.
+    await s.gets(ann, SALE, mug=1)
+    await ann.get_refund("mug")
+    await s.gets(ann, 0)
+    assert (await s.qiang.get_promotion(mugs)).remaining == 1
+
+
+@scenario
+async def the_limit_per_address_counts_buyers_and_not_the_proxy(s: Stage) -> None:
+    await s.sale("mug", 9, limits=Limits(per_ip=1))
+    ann, bob, cai = await choosers(s, 3, mug=1)
+    for buyer, address in ((ann, "203.0.113.9"), (bob, "198.51.100.7")):
+        buyer.comes_from(address)
+        await s.pays(await s.reserves(buyer), SALE, mug=1)
+    # Cai sends a header of his own, and the proxy appends the address that he shares with Ann.
+    cai.comes_from("192.0.2.4, 203.0.113.9")
+    assert await s.checks_out(cai) == "ip_limit"
+
+
+async def a_buyer_whose_payment_page_has_ended_keeps_her_pay_by(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 1, payment_timeout_ms=MARGIN_MS), await s.reserves(mug=1)
+    order_id = await s.order_id(sale)
+    pay_by = (await s.qiang.get_order(order_id)).pay_by
+    await s.reserves(ann)
+    assert (await s.qiang.get_order(order_id)).pay_by == pay_by
+    assert ann.deadline and ann.deadline > datetime.now(UTC)
+    await s.expire(sale)
+    await s.pays(ann, SALE, mug=1)
+
+
 async def purges(s: Stage, order_id: str) -> None:
     async def check() -> None:
         try:
@@ -620,7 +802,14 @@ RETENTION_SCENARIOS: dict[Scenario, str] = {
     the_shop_restarts_after_its_place_in_the_feed_was_deleted: "flow_retention_ms",
 }
 
-QUICK_SCENARIOS = [
+# In these, the shop has only the `shop.token` of `qiang init`. They make every call of the checkout guide.
+SHOP_TOKEN_SCENARIOS: list[Scenario] = [
+    a_buyer_whose_payment_page_has_ended_keeps_her_pay_by,
+    the_stock_is_taken_between_the_check_and_the_deduction,
+    the_cart_is_edited,
+]
+
+QUICK_SCENARIOS: list[Scenario] = [
     the_cart_is_edited,
     the_shop_refunds_the_only_sale_line_of_a_mixed_order,
     support_refunds_in_qiang,
@@ -630,4 +819,8 @@ QUICK_SCENARIOS = [
     a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
     the_catalogue_has_fallen_below_the_price_of_the_sale,
     a_buyer_pays_just_before_her_deadline_and_the_job_runs_after_it,
+    two_sizes_share_a_promotion_and_ten_buyers_want_the_one_with_two_units,
+    the_real_stock_stays_deducted_after_the_payment_page_has_ended,
+    an_order_is_paid_on_delivery_and_its_parcel_is_refused,
+    the_limit_per_address_counts_buyers_and_not_the_proxy,
 ]

@@ -36,9 +36,9 @@ async def eventually(check: Callable[[], Awaitable[None]], within_s: float = WIT
     return await check()
 
 
-def query(path: str, statement: str) -> list[Any]:
-    with contextlib.closing(sqlite3.connect(path, timeout=WITHIN_S)) as sql:
-        return sql.execute(statement).fetchall()
+def query(path: str, statement: str, *values: object) -> list[Any]:
+    with contextlib.closing(sqlite3.connect(path, timeout=WITHIN_S)) as sql, sql:
+        return sql.execute(statement, values).fetchall()
 
 
 class Stage:
@@ -48,12 +48,15 @@ class Stage:
         self.qiang, self.network, self.reads_feed = qiang, network, bool(buyer.FEED)
         self._database, self._url, self._buyer_class = f"{folder}/shop.db", f"http://127.0.0.1:{port}", buyer
         self._command = [*command, f"--port={port}", f"--database={self._database}", f"--stock={STOCK}"]
+        self._command.append("--proxies=1")
         self._process: asyncio.subprocess.Process | None = None
         self._buyers: list[Buyer] = []
         self._sales: list[str] = []
         self._open_sales: list[str] = []
         self._expected: dict[str, tuple[int, Counter[str]]] = {}
         self._alerted: set[str] = set()
+        # What the current scenario has added to each SKU's stock.
+        self._added_stock = Counter[str]()
         self.visitor = self.buyer()
         # The faults that follow the next payment.
         self.kills_shop = False
@@ -89,6 +92,21 @@ class Stage:
         if is_shown:
             await self.shows(sku, SALE)
         return sale
+
+    def free_stock(self, sku: str) -> int:
+        return int(query(self._database, self._buyer_class.FREE_STOCK, sku)[0][0])
+
+    def set_stock(self, sku: str, units: int) -> None:
+        """Leaves this many free units in the warehouse. The end of the scenario brings the others back."""
+        more = units - self.free_stock(sku)
+        query(self._database, self._buyer_class.ADD_STOCK, more, sku)
+        self._added_stock[sku] += more
+
+    async def has_free_stock(self, sku: str, units: int) -> None:
+        async def check() -> None:
+            assert (free := self.free_stock(sku)) == units, f"the warehouse has {free} of {sku}, not {units}"
+
+        await eventually(check)
 
     async def shows(self, sku: str, cents: int) -> None:
         async def check() -> None:
@@ -211,11 +229,12 @@ class Stage:
         for reference, cents in query(f"{self._database}.payments", MONEY):
             # A further charge of the order o-1 has a reference such as o-1+2.
             payments[reference.partition("+")[0]] += cents
-        differences = {(order_id, cents) for _, order_id, cents in orders} ^ set(payments.items())
+        charged = {(order_id, cents) for _, order_id, cents, is_on_delivery in orders if not is_on_delivery}
+        differences = charged ^ set(payments.items())
         assert not differences, f"the shop and the provider differ: {differences}"
         for name in (buyer.name for buyer in self._buyers):
             goods = Counter(sku for buyer, sku, _, units, _ in lines if buyer == name for _ in range(units))
-            found = (sum(cents for buyer, _, cents in orders if buyer == name), goods)
+            found = (sum(cents for buyer, _, cents, _ in orders if buyer == name), goods)
             assert found == self._expected.get(name, (0, Counter())), f"{name} has {found}"
         for sale in sales:
             own = [(units, cents) for _, _, promotion_id, units, cents in lines if promotion_id == sale]
@@ -228,6 +247,9 @@ class Stage:
 
     async def end_scenario(self) -> None:
         await self.is_idle()
+        while self._added_stock:
+            sku, added = self._added_stock.popitem()
+            query(self._database, self._buyer_class.ADD_STOCK, -added, sku)
         skus = set()
         while self._open_sales:
             await self.holds(sale := self._open_sales.pop(), 0)

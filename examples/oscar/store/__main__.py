@@ -1,4 +1,4 @@
-"""Creates the shop's database, and runs its web server and the glue's job."""
+"""Creates the shop's database, and runs its web server and the glue's jobs."""
 
 import argparse
 import asyncio
@@ -61,15 +61,19 @@ def repeat(job: Callable[[], None]) -> None:
 
 async def serve(_: AsyncClient, arguments: argparse.Namespace) -> None:
     warnings.filterwarnings("ignore", module=".*(whoosh|haystack)")
-    configure(arguments.qiang, arguments.database)
+    configure(arguments.qiang, arguments.database, arguments.proxies)
     application = get_wsgi_application()
     await asyncio.to_thread(create_database, arguments.stock)
     # Models can be imported only after Django is set up.
-    from . import glue
+    from . import glue, stock
 
     await asyncio.to_thread(glue.sales.wait_until_fresh, launch.FIRST_PRICES_S)
-    server = waitress.create_server(application, host="127.0.0.1", port=arguments.port, threads=WEB_THREADS)
-    threads = [threading.Thread(target=repeat, args=[job], daemon=True) for job in (server.run, glue.run_jobs)]
+    # By default, waitress would remove X-Forwarded-For, from which the glue takes the buyer's address.
+    server = waitress.create_server(
+        application, host="127.0.0.1", port=arguments.port, threads=WEB_THREADS, clear_untrusted_proxy_headers=False
+    )
+    jobs = (server.run, glue.run_jobs, stock.give_back_expired)
+    threads = [threading.Thread(target=repeat, args=[job], daemon=True) for job in jobs]
     for thread in threads:
         thread.start()
     print(f"Sign in to /dashboard/ as {STAFF_EMAIL}, with the password {STAFF_PASSWORD}")
@@ -77,7 +81,7 @@ async def serve(_: AsyncClient, arguments: argparse.Namespace) -> None:
     while True:
         await asyncio.sleep(JOB_INTERVAL_S)
         if not all(thread.is_alive() for thread in threads):
-            raise launch.StartError("the web server or the job has failed")
+            raise launch.StartError("the web server or a job has failed")
 
 
 if __name__ == "__main__":

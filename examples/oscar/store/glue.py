@@ -1,10 +1,11 @@
 """Connects Oscar to qiang, as docs/guides/checkout.md describes."""
 
+import contextlib
 import logging
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -20,12 +21,19 @@ from oscar.apps.order.models import Order
 from oscar.apps.partner import availability, prices, strategy
 from qiang import ApiError, Client, Granted, Line, QiangError
 
+from shop.address import buyer_address
+
+from . import stock
 from .models import SaleOrder
 from .payment import CardPaymentView, keep_only
 
 CURRENCY = settings.OSCAR_DEFAULT_CURRENCY
 # The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
 SETTLE_MARGIN = timedelta(seconds=20)
+# How long before `pay_by` an unpaid cart gives its real stock back, so that the next buyer finds it.
+STOCK_LEAD = timedelta(seconds=1)
+# The longest time from the start of a charge until Oscar has placed the order.
+CHARGE_TIME_MAX = timedelta(seconds=20)
 # The time to pay that a buyer gets at least when she checks out again.
 TIME_TO_PAY_MIN = timedelta(seconds=10)
 
@@ -71,12 +79,15 @@ def quote_of(product: Any, stockrecord: Any) -> list[Any] | None:
 
 class SalePrices(strategy.Default):
     def fetch_for_product(self, product: Any, stockrecord: Any = None) -> Any:
-        usual = super().fetch_for_product(product, stockrecord)
+        basket = getattr(self.request, "basket", None)
+        cart = basket.carts.last() if basket and basket.pk else None
+        usual = stock.with_own_units(super().fetch_for_product(product, stockrecord), cart)
         return self.apply(quote_of(product, usual.stockrecord) if usual.price.exists else None, product, usual)
 
     def fetch_for_line(self, line: Any, stockrecord: Any = None) -> Any:
         """A line of a basket keeps its sale and its price until qiang refuses them, or the catalogue is cheaper."""
-        cart, product, usual = cart_of(line.basket), line.product, strategy.Default().fetch_for_line(line)
+        cart, product = cart_of(line.basket), line.product
+        usual = stock.with_own_units(strategy.Default().fetch_for_line(line), cart)
         quote = cart.quotes.get(product.upc)
         is_undercut = quote and not is_sale_only(product) and quote[1] > usual.stockrecord.price * 100
         # "Place order" is a POST, and must charge the prices of the preview.
@@ -99,14 +110,21 @@ class Baskets(BasketMiddleware):
         super().merge_baskets(master, slave)
 
 
-def set_deadline(cart: Any, grant: Granted) -> None:
-    """Leaves the job time to settle. A repeated checkout moves `pay_by` once, if too little time remains."""
-    cart.deadline, earliest = grant.pay_by - SETTLE_MARGIN, timezone.now() + TIME_TO_PAY_MIN
+def set_deadline(cart: Any, grant: Granted) -> datetime:
+    """Leaves the job time to settle, and returns `pay_by`. A repeated checkout moves that once, if the token may."""
+    pay_by, earliest = grant.pay_by, timezone.now() + TIME_TO_PAY_MIN
+    cart.deadline = pay_by - SETTLE_MARGIN
     if grant.order and cart.deadline < earliest:
-        if not cart.is_extended:
-            qiang.change_order(grant.order_id, pay_by=earliest + SETTLE_MARGIN, timeout=2)
+        try:
+            later = earliest + SETTLE_MARGIN
+            if not cart.is_extended and qiang.change_order(grant.order_id, pay_by=later, timeout=2).ok:
+                pay_by = later
+        except ApiError as error:
+            if error.code != "forbidden":
+                raise
         cart.deadline, cart.is_extended = earliest, True
     cart.save(update_fields=["deadline", "is_extended"])
+    return pay_by
 
 
 class PreviewView(CardPaymentView):
@@ -130,7 +148,14 @@ class PreviewView(CardPaymentView):
             # A refusal or another tab has changed the prices that this page shows.
             return redirect("checkout:preview")
         is_late = items and cart.deadline <= timezone.now()
-        return (is_late and self.reserve_or_redirect()) or super().handle_place_order_submission(request)
+        if is_late and (refusal := self.reserve_or_redirect()):
+            return refusal
+        # The stock stays deducted during the charge, so no payment finds it gone.
+        cart.refresh_from_db(fields=["stock_until"])
+        charged_by = timezone.now() + CHARGE_TIME_MAX
+        if not self.deduct(until=max(cart.stock_until or charged_by, charged_by)):
+            return self.back_to_basket("stock_taken")
+        return super().handle_place_order_submission(request)
 
     def reserve_or_redirect(self) -> Any:
         basket, items = self.request.basket, self.items()
@@ -142,11 +167,27 @@ class PreviewView(CardPaymentView):
         if not refusal:
             basket.carts.filter(pk=cart_of(basket).pk).update(reserved=repr(items))
             return None
+        return self.back_to_basket(refusal)
+
+    def back_to_basket(self, refusal: str) -> Any:
         messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
         return redirect("basket:summary")
 
+    def deduct(self, until: datetime) -> bool:
+        """Fails if another buyer has taken the stock since Oscar's check. The basket then gets a new order number."""
+        basket = self.request.basket
+        if stock.deduct(cart_of(basket), basket.all_lines(), until):
+            return True
+        if self.items():
+            # If the cancel fails, the units expire.
+            with contextlib.suppress(QiangError):
+                qiang.cancel(self.generate_order_number(basket), reason="stock", timeout=2)
+        basket.carts.all().delete()
+        return False
+
     def reserve(self, items: list[Line]) -> str | None:
-        basket, ip = self.request.basket, self.request.META["REMOTE_ADDR"]
+        basket, meta = self.request.basket, self.request.META
+        ip = buyer_address(meta["REMOTE_ADDR"], meta.get("HTTP_X_FORWARDED_FOR", ""), settings.PROXIES)
         cart, number = cart_of(basket), self.generate_order_number(basket)
         email = getattr(self.request.user, "email", "") or self.checkout_session.get_guest_email()
         cart.pin, cart.reserved = cart.pin or crypto.salted_hmac("qiang pin", email.lower()).hexdigest(), ""
@@ -156,12 +197,14 @@ class PreviewView(CardPaymentView):
         if not self.items():
             # Ordinary goods do not wait for qiang. With this revision, a delay cannot undo a later checkout.
             background.submit(qiang.reserve, **order, items=[], revision=time.time_ns() // 1000, timeout=2)
+            stock.give_back(cart)
             return None
         result = qiang.reserve(**order, items=items, timeout=2)
         if result.granted:
-            if items:
-                set_deadline(cart, result)
-            return None
+            # A call with fewer items only gives up a line, after a refusal.
+            if items != self.items():
+                return None
+            return None if self.deduct(until=set_deadline(cart, result) - STOCK_LEAD) else "stock_taken"
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.
@@ -174,7 +217,10 @@ class PreviewView(CardPaymentView):
         return result.code
 
     def place_order(self, **details: Any) -> Any:
+        """Also runs for an order that is paid on delivery, so the job settles that too."""
         with transaction.atomic():
+            # Oscar allocates the same units to the order.
+            stock.give_back(cart_of(self.request.basket))
             order = super().place_order(**details, status="Unsettled" if self.items() else "Paid")
             if self.items():
                 SaleOrder.objects.create(order=order, quotes=cart_of(self.request.basket).quotes)

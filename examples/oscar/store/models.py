@@ -12,9 +12,12 @@ class Cart(models.Model):
     quotes = models.JSONField(default=dict)
     # The sale lines of the last preview, which qiang has granted.
     reserved = models.TextField()
-    # The end of the preview page, which is before qiang's `pay_by`, and whether the shop has moved `pay_by`.
+    # The end of the preview page, which is before qiang's `pay_by`, and whether the shop has tried to move that.
     deadline = models.DateTimeField(null=True)
     is_extended = models.BooleanField(default=False)
+    # The units of each SKU that the cart has taken from the real stock, and when it gives them back.
+    deducted = models.JSONField(default=dict)
+    stock_until = models.DateTimeField(null=True, db_index=True)
 
 
 class SaleOrder(models.Model):

@@ -44,11 +44,13 @@ SEARCH_ENGINE = "haystack.backends.whoosh_backend.WhooshEngine"
 SQLITE = {"transaction_mode": "IMMEDIATE", "timeout": 60, "init_command": "PRAGMA journal_mode = WAL"}
 
 
-def configure(nodes: list[str], database: str) -> None:
+def configure(nodes: list[str], database: str, proxies: int) -> None:
     settings.configure(
         **OSCAR,
         QIANG_NODES=nodes,
         QIANG_TOKEN=os.environ.get("QIANG_TOKEN"),
+        # The number of proxies in front of the shop that append to X-Forwarded-For.
+        PROXIES=proxies,
         # The product class of the goods that are sold only through a sale.
         SALE_ONLY_CLASS="Limited release",
         PAYMENTS_FILE=f"{database}.payments",

@@ -24,7 +24,7 @@ async def serve(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
     checkout, view = Checkout(qiang, db, provider), qiang.sales_view("web")
     feed = Feed(checkout, db)
     await view.wait_until_fresh(launch.FIRST_PRICES_S)
-    runner = web.AppRunner(create_app(checkout, view), access_log=None)
+    runner = web.AppRunner(create_app(checkout, view, arguments.proxies), access_log=None)
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", arguments.port).start()

@@ -2,7 +2,8 @@
 
 docs/guides/checkout.md explains the purchase, and docs/guides/checkout-refunds.md what can follow it.
 
-Invariant: a paid unit is shipped only if qiang has sold it, and is refunded otherwise, even if the shop crashes.
+Invariant: a paid unit is shipped only if the warehouse has it and qiang has sold it. Otherwise it is refunded, even if
+the shop crashes.
 """
 
 import asyncio
@@ -24,6 +25,8 @@ from .provider import Provider
 RESERVE_TIMEOUT_S = 2.0
 # The longest time from a payment to its settle: a call that times out after 10 s, and its retry.
 SETTLE_MARGIN = timedelta(seconds=20)
+# How long before `pay_by` an unpaid order gives its real stock back, so that the next buyer finds it.
+STOCK_LEAD = timedelta(seconds=1)
 # The time to pay that a buyer gets at least when she checks out again.
 TIME_TO_PAY_MIN = timedelta(seconds=10)
 # The time to pay for a cart without sale lines.
@@ -52,6 +55,8 @@ class Checkout:
         async with self.lock(order_id):
             if code := self.db.why_final(order_id):
                 return CartRefusal(code)
+            if not self.db.has_stock(order_id, cart):
+                return CartRefusal("out_of_stock", sale_units(cart))
             if items := sale_lines(cart):
                 try:
                     result, held = await self.reserve(order_id, ip, items)
@@ -60,17 +65,22 @@ class Checkout:
                         raise
                     return CartRefusal("cart_too_large", sale_units(cart))
                 if not result.granted:
+                    if result.code == "order_returned":
+                        # The cart needs this order's real stock under its next number.
+                        self.db.cancel(order_id)
                     return CartRefusal(result.code, held)
-                deadline = await self.payment_deadline(result)
+                deadline, pay_by = await self.deadlines(result)
             else:
                 self._releases.add(task := asyncio.create_task(self.release(order_id, ip)))
                 task.add_done_callback(self._releases.discard)
                 deadline = datetime.now(UTC) + TIME_TO_PAY_ORDINARY
-            if lacking := self.db.save_cart(order_id, buyer, cart, deadline):
+                pay_by = deadline + SETTLE_MARGIN
+            if not self.db.save_cart(order_id, buyer, cart, deadline, stock_until=pay_by - STOCK_LEAD):
+                # Another buyer has taken the stock since the check. The page gives the cart a new order number.
+                if items:
+                    await self.cancel(order_id, "stock")
                 self.db.cancel(order_id)
-                # Sale units that do not exist must not go to the next buyer.
-                await self.cancel(order_id, "stock", missing=list(sale_units(lacking)))
-                return CartRefusal("out_of_stock")
+                return CartRefusal("stock_taken")
             return None
 
     async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
@@ -87,30 +97,38 @@ class Checkout:
             _, held = await self.reserve(order_id, ip, [it for it in items if it.promotion_id != result.promotion_id])
         return result, held
 
-    async def payment_deadline(self, grant: Granted) -> datetime:
-        deadline, earliest = grant.pay_by - SETTLE_MARGIN, datetime.now(UTC) + TIME_TO_PAY_MIN
+    async def deadlines(self, grant: Granted) -> tuple[datetime, datetime]:
+        """The end of the payment page, and the order's `pay_by`."""
+        pay_by, earliest = grant.pay_by, datetime.now(UTC) + TIME_TO_PAY_MIN
         # A grant has `order` only if this is not the order's first checkout.
-        if deadline >= earliest or not grant.order:
-            return deadline
+        if pay_by - SETTLE_MARGIN >= earliest or not grant.order:
+            return pay_by - SETTLE_MARGIN, pay_by
         if not self.db.is_extended(grant.order_id):
-            await self.qiang.change_order(grant.order_id, pay_by=earliest + SETTLE_MARGIN, timeout=RESERVE_TIMEOUT_S)
+            later = earliest + SETTLE_MARGIN
+            try:
+                moved = await self.qiang.change_order(grant.order_id, pay_by=later, timeout=RESERVE_TIMEOUT_S)
+                pay_by = later if moved.ok else pay_by
+            except ApiError as error:
+                if error.code != "forbidden":
+                    raise
             self.db.record_extension(grant.order_id)
-        return earliest
+        return earliest, pay_by
 
     async def release(self, order_id: str, ip: str) -> None:
         """Gives up the units of an earlier checkout, in the background. If that fails, they expire."""
         with contextlib.suppress(QiangError):
             await self.reserve(order_id, ip, [])
 
-    async def cancel(self, order_id: str, reason: str, missing: list[str] | None = None) -> None:
-        """Ends an unpaid order early. If that fails, its units expire."""
+    async def cancel(self, order_id: str, reason: str) -> None:
+        """Ends an unpaid order early, and puts its units back on sale. If that fails, they expire."""
         with contextlib.suppress(QiangError):
-            await self.qiang.cancel(
-                order_id, reason=reason, restock=not missing, missing=missing or None, timeout=RESERVE_TIMEOUT_S
-            )
+            await self.qiang.cancel(order_id, reason=reason, timeout=RESERVE_TIMEOUT_S)
 
-    async def pay(self, order_id: str, ip: str, card: str) -> str | None:
-        """Charges the card, once for each order number. Returns the reason for a refusal, or None."""
+    async def pay(self, order_id: str, ip: str, card: str | None) -> str | None:
+        """Charges the card, once for each order number. Without a card, the buyer pays on delivery.
+
+        Returns the reason for a refusal, or None.
+        """
         order = self.db.order(order_id)
         is_late = order and datetime.fromisoformat(order["pay_by"]) <= datetime.now(UTC)
         if (
@@ -119,10 +137,13 @@ class Checkout:
             and (refusal := await self.check_out(order_id, order["buyer"], ip, self.db.cart(order_id)))
         ):
             return refusal.code
-        if order and not self.db.why_final(order_id):
-            self.db.record_payment(order_id, self.provider.charge(order_id, order["total_cents"], card))
-            return None
-        return self.db.why_final(order_id)
+        if not order or self.db.why_final(order_id):
+            return self.db.why_final(order_id)
+        if card:
+            self.db.record_charge(order_id, self.provider.charge(order_id, order["total_cents"], card))
+        else:
+            self.db.accept_on_delivery(order_id)
+        return None
 
     async def settle(self, order_id: str) -> None:
         sold, reasons = Counter[str](), dict[str, str]()

@@ -29,10 +29,13 @@ CREATE TABLE IF NOT EXISTS orders (
     refunded_cents INTEGER NOT NULL DEFAULT 0,
     -- The end of the payment page, which is before qiang's `pay_by`.
     pay_by TEXT NOT NULL,
+    -- When an unpaid order gives its stock back, which is just before qiang's `pay_by`. Null once it has, or is paid.
+    stock_until TEXT,
     reason TEXT
 );
 CREATE INDEX IF NOT EXISTS orders_by_buyer ON orders (buyer);
 CREATE INDEX IF NOT EXISTS unpaid_orders ON orders (pay_by) WHERE state = 'held' AND payment = 'none';
+CREATE INDEX IF NOT EXISTS unpaid_stock ON orders (stock_until) WHERE stock_until IS NOT NULL;
 CREATE TABLE IF NOT EXISTS lines (
     order_id TEXT NOT NULL,
     sku TEXT NOT NULL,
@@ -40,11 +43,11 @@ CREATE TABLE IF NOT EXISTS lines (
     price_cents INTEGER NOT NULL,
     promotion_id TEXT,
     has_sale_price INTEGER NOT NULL,
-    -- The provider's reference of the payment.
-    charge TEXT NOT NULL,
+    -- The provider's reference of the payment. Null if the buyer pays on delivery.
+    charge TEXT,
     -- The units that are taken from the stock. In a confirmed order, the buyer keeps these.
     kept INTEGER NOT NULL DEFAULT 0,
-    -- Why qiang has not sold all paid units, or 'unknown'. Null if it has.
+    -- Why not all paid units are sold: qiang's reason, 'unknown' or 'out_of_stock'. Null if they are.
     unsold_reason TEXT
 );
 CREATE INDEX IF NOT EXISTS lines_by_order ON lines (order_id);
@@ -53,7 +56,7 @@ CREATE TABLE IF NOT EXISTS jobs (job INTEGER PRIMARY KEY AUTOINCREMENT, order_id
 CREATE TABLE IF NOT EXISTS refunds (
     number INTEGER PRIMARY KEY AUTOINCREMENT,
     order_id TEXT NOT NULL,
-    charge TEXT NOT NULL,
+    charge TEXT,
     cents INTEGER NOT NULL
 );
 CREATE TABLE IF NOT EXISTS alerts (order_id TEXT, message TEXT, PRIMARY KEY (order_id, message));
@@ -68,11 +71,13 @@ class Order(TypedDict):
     buyer: str
     # A paid order stays "held" until it is settled.
     state: Literal["held", "confirmed", "returned"]
+    # An order that is paid on delivery counts as "paid" once the shop has accepted it.
     payment: Literal["none", "paid", "refunded"]
     card: str | None
     total_cents: int
     refunded_cents: int
     pay_by: str
+    stock_until: str | None
     reason: Literal["expired", "user"] | None
 
 
@@ -95,10 +100,7 @@ class Database:
 
     def cart(self, order_id: str) -> list[Line]:
         """The lines that the buyer pays for."""
-        return [
-            Line(it["sku"], it["quantity"], it["price_cents"], it["promotion_id"], bool(it["has_sale_price"]))
-            for it in self._lines(order_id)
-        ]
+        return [_line(row) for row in self._lines(order_id)]
 
     # Until the payment
 
@@ -111,7 +113,7 @@ class Database:
         return str(self._sql.execute("SELECT pin FROM carts WHERE order_id = ?", (order_id,)).fetchone()[0])
 
     def is_extended(self, order_id: str) -> bool:
-        """Whether the shop has moved the order's `pay_by`."""
+        """Whether the shop has tried to move the order's `pay_by`."""
         return bool(self._sql.execute("SELECT is_extended FROM carts WHERE order_id = ?", (order_id,)).fetchone()[0])
 
     def record_extension(self, order_id: str) -> None:
@@ -121,36 +123,43 @@ class Database:
     def why_final(self, order_id: str) -> str | None:
         """The reason why the order's cart can no longer change, or None."""
         order = self.order(order_id)
-        if order and order["payment"] != "none":
+        if order and order["card"]:
             return "order_confirmed"
         return "order_returned" if order and order["reason"] == "user" else None
 
-    def save_cart(self, order_id: str, buyer: str, cart: list[Line], deadline: datetime) -> list[Line]:
-        """Returns the lines that the warehouse lacks, and then changes nothing."""
+    def has_stock(self, order_id: str, cart: list[Line]) -> bool:
+        """Takes no lock. What the order has already deducted counts as available."""
+        own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
+        return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
+
+    def save_cart(self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime) -> bool:
+        """Replaces the order's deduction. Returns False if the warehouse lacks a unit, and then changes nothing."""
         with self._sql:
             if self.why_final(order_id):
-                return []
+                return True
+            if not self.has_stock(order_id, cart):
+                return False
             self._release(order_id)
-            if lacking := [line for line in cart if self._stock(line.sku) < line.quantity]:
-                self._sql.rollback()
-                return lacking
             total_cents = sum(line.quantity * line.price_cents for line in cart)
             self._sql.execute(
                 "REPLACE INTO orders (order_id, buyer, state, total_cents, pay_by) VALUES (?, ?, 'held', ?, ?)",
                 (order_id, buyer, total_cents, deadline.isoformat()),
             )
+            self._update(order_id, stock_until=stock_until.isoformat())
             self._sql.execute("DELETE FROM lines WHERE order_id = ?", (order_id,))
             for line in cart:
                 self._add_line(order_id, line, charge=order_id)
-            return []
+            return True
 
     def expire_unpaid_orders(self) -> None:
-        """Restores their stock. This is no cancel: the buyer can check out again."""
-        due = "SELECT order_id FROM orders WHERE state = 'held' AND payment = 'none' AND pay_by <= ?"
+        """Ends their payment pages, and later restores their stock. This is no cancel: a buyer can check out again."""
+        now = (datetime.now(UTC).isoformat(),)
+        ended = "SELECT order_id FROM orders WHERE state = 'held' AND payment = 'none' AND pay_by <= ?"
         with self._sql:
-            for (order_id,) in self._sql.execute(due, (datetime.now(UTC).isoformat(),)).fetchall():
-                self._release(order_id)
+            for (order_id,) in self._sql.execute(ended, now).fetchall():
                 self._update(order_id, state="returned", reason="expired")
+            for (order_id,) in self._sql.execute("SELECT order_id FROM orders WHERE stock_until <= ?", now).fetchall():
+                self._release(order_id)
 
     def cancel(self, order_id: str) -> bool:
         """Returns False if the order is paid."""
@@ -161,15 +170,29 @@ class Database:
             self._update(order_id, state="returned", reason="user")
             return True
 
-    def record_payment(self, order_id: str, card: str) -> None:
+    def record_charge(self, order_id: str, card: str) -> None:
+        """Makes the cart final, so that the provider's notice finds the lines that were paid."""
         with self._sql:
-            self._update(order_id, payment="paid", card=card)
-            self._queue(order_id)
+            self._update(order_id, card=card)
+
+    def record_payment(self, order_id: str) -> None:
+        """Handles the provider's notice, which may be late or repeated."""
+        with self._sql:
+            if (order := self.order(order_id)) and order["card"] and order["payment"] == "none":
+                self._accept(order_id)
+
+    def accept_on_delivery(self, order_id: str) -> None:
+        """No notice will come, so the order is settled now. Its number stands in for the card."""
+        with self._sql:
+            self._update(order_id, card=order_id)
+            self._sql.execute("UPDATE lines SET charge = NULL WHERE order_id = ?", (order_id,))
+            self._accept(order_id)
 
     # The result of a payment
 
     def paid_lines(self, order_id: str) -> list[qiang.Line]:
-        return sale_lines(self.cart(order_id))
+        """Leaves out the lines whose stock was gone when the payment arrived."""
+        return sale_lines([_line(row) for row in self._lines(order_id) if row["kept"]])
 
     def card(self, order_id: str) -> str:
         return str(self._sql.execute("SELECT card FROM orders WHERE order_id = ?", (order_id,)).fetchone()[0])
@@ -181,11 +204,15 @@ class Database:
     def record_result(self, order_id: str, sold: Counter[str], reasons: dict[str, str]) -> None:
         """A repeated settle may lack the reasons."""
         with self._sql:
+            gone = [line for line in self._lines(order_id) if not line["kept"]]
+            for line in gone:
+                self._owe(line, line["quantity"])
             self._set_sold(order_id, sold)
             self._keep_only(order_id, sold)
             for line in self._lines(order_id):
-                if line["promotion_id"] and line["kept"] < line["quantity"]:
-                    reason = reasons.get(line["promotion_id"], "unknown")
+                if line["kept"] < line["quantity"]:
+                    is_gone = any(it["rowid"] == line["rowid"] for it in gone)
+                    reason = "out_of_stock" if is_gone else reasons.get(line["promotion_id"], "unknown")
                     self._sql.execute("UPDATE lines SET unsold_reason = ? WHERE rowid = ?", (reason, line["rowid"]))
 
     def unsold_reasons(self, order_id: str) -> dict[str, str]:
@@ -250,7 +277,7 @@ class Database:
             )
             self._update_state(order_id)
 
-    def due_refunds(self) -> list[tuple[int, str, int]]:
+    def due_refunds(self) -> list[tuple[int, str | None, int]]:
         return [(it["number"], it["charge"], it["cents"]) for it in self._sql.execute("SELECT * FROM refunds")]
 
     def record_refund(self, number: int) -> None:
@@ -298,9 +325,17 @@ class Database:
     def record_changes(self, order_ids: Iterable[str], position: qiang.FeedPosition) -> None:
         with self._sql:
             for order_id in order_ids:
-                if self.why_final(order_id) == "order_confirmed":
+                if (order := self.order(order_id)) and order["payment"] != "none":
                     self._queue(order_id)
             self._sql.execute("REPLACE INTO feed VALUES (1, ?, ?)", (position.cursor, position.history))
+
+    def _accept(self, order_id: str) -> None:
+        """An order that has given its stock back deducts it again, for each line that the warehouse still has."""
+        for line in self._lines(order_id):
+            if self._stock(line["sku"]) + line["kept"] >= line["quantity"]:
+                self._allocate(line, line["quantity"])
+        self._update(order_id, state="held", payment="paid", reason=None, stock_until=None)
+        self._queue(order_id)
 
     def _queue(self, order_id: str) -> None:
         self._sql.execute("REPLACE INTO jobs (order_id) VALUES (?)", (order_id,))
@@ -320,10 +355,13 @@ class Database:
         self._update_state(order_id)
 
     def _refund_beyond(self, line: sqlite3.Row, kept: int) -> None:
-        if cents := (line["kept"] - kept) * line["price_cents"]:
+        self._owe(line, line["kept"] - kept)
+        self._allocate(line, kept)
+
+    def _owe(self, line: sqlite3.Row, units: int) -> None:
+        if cents := units * line["price_cents"]:
             refund = (line["order_id"], line["charge"], cents)
             self._sql.execute("INSERT INTO refunds (order_id, charge, cents) VALUES (?, ?, ?)", refund)
-        self._allocate(line, kept)
 
     def _update_state(self, order_id: str) -> None:
         """Derives the state of a settled order."""
@@ -342,7 +380,7 @@ class Database:
     def _line_with(self, order_id: str, sku: str, units: int) -> sqlite3.Row | None:
         return next((line for line in self._lines(order_id) if line["sku"] == sku and line["kept"] >= units), None)
 
-    def _add_line(self, order_id: str, line: Line, charge: str) -> None:
+    def _add_line(self, order_id: str, line: Line, charge: str | None) -> None:
         row = (order_id, line.sku, line.quantity, line.price_cents, line.promotion_id, line.has_sale_price, charge)
         self._sql.execute("INSERT INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, 0, NULL)", row)
         self._allocate(self._lines(order_id)[-1], line.quantity)
@@ -353,10 +391,15 @@ class Database:
     def _release(self, order_id: str) -> None:
         for line in self._lines(order_id):
             self._allocate(line, 0)
+        self._update(order_id, stock_until=None)
 
     def _allocate(self, line: sqlite3.Row, units: int) -> None:
         self._sql.execute("UPDATE lines SET kept = ? WHERE rowid = ?", (units, line["rowid"]))
         self._sql.execute("UPDATE stock SET units = units + ? WHERE sku = ?", (line["kept"] - units, line["sku"]))
+
+
+def _line(row: sqlite3.Row) -> Line:
+    return Line(row["sku"], row["quantity"], row["price_cents"], row["promotion_id"], bool(row["has_sale_price"]))
 
 
 def _order(cursor: sqlite3.Cursor) -> Order | None:

@@ -5,6 +5,7 @@ Invariant: a unit that qiang has released becomes the shop's own return, so it i
 
 import asyncio
 import contextlib
+import logging
 
 from qiang import ApiError, FeedPosition, UnavailableError
 
@@ -14,16 +15,23 @@ from .database import Database
 # How long the reader pauses at the end of the feed.
 FEED_INTERVAL_S = 0.5
 
+log = logging.getLogger("shop")
+
 
 class Feed:
     def __init__(self, checkout: Checkout, db: Database) -> None:
         self.qiang, self.checkout, self.db = checkout.qiang, checkout, db
 
     async def follow(self) -> None:
-        while True:
-            with contextlib.suppress(UnavailableError):
-                await self.catch_up()
-            await asyncio.sleep(FEED_INTERVAL_S)
+        try:
+            while True:
+                with contextlib.suppress(UnavailableError):
+                    await self.catch_up()
+                await asyncio.sleep(FEED_INTERVAL_S)
+        except ApiError as error:
+            if error.code != "forbidden":
+                raise
+            log.warning("cannot read the change feed, and ignores refunds in qiang's console: %s", error)
 
     async def catch_up(self) -> None:
         position = self.db.feed_position()

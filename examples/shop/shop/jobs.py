@@ -52,7 +52,9 @@ async def run_jobs(checkout: Checkout, feed: Feed, db: Database) -> None:
 async def pay_refunds_and_expire_orders(db: Database, provider: Provider) -> None:
     while True:
         for number, charge, cents in db.due_refunds():
-            provider.refund(charge, cents, idempotency_key=f"{charge}/{number}")
+            # Without a charge, the refund only lowers what the courier collects.
+            if charge:
+                provider.refund(charge, cents, idempotency_key=f"{charge}/{number}")
             db.record_refund(number)
         db.expire_unpaid_orders()
         await asyncio.sleep(POLL_INTERVAL_S)

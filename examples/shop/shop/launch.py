@@ -42,6 +42,7 @@ def parse_arguments(program: str) -> argparse.Namespace:
     add("--demo-port", metavar="PORT", type=port, default=7420, help="without --qiang: the demo cluster's first port")
     add("--database", metavar="FILE", help="with --qiang: keep the orders in this SQLite file")
     add("--stock", type=int, default=100, help="each product's units in a new warehouse (default: %(default)s)")
+    add("--proxies", type=count, default=0, help="the proxies that append to X-Forwarded-For (default: %(default)s)")
     add = parser.add_argument_group("terms of the promotions, if they do not exist yet").add_argument
     add("--units", type=int, default=5, help="default: %(default)s")
     add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
@@ -54,6 +55,12 @@ def parse_arguments(program: str) -> argparse.Namespace:
 
 def port(text: str) -> int:
     if not 0 <= int(text) <= 65535:
+        raise ValueError(text)
+    return int(text)
+
+
+def count(text: str) -> int:
+    if int(text) < 0:
         raise ValueError(text)
     return int(text)
 
@@ -126,6 +133,10 @@ async def prepare_and_serve(serve: Serve, arguments: argparse.Namespace) -> None
             await plan_sales(qiang, arguments)
         except UnavailableError as error:
             logging.warning("cannot create the promotions, and starts without qiang: %s", error)
+        except ApiError as error:
+            if error.code != "forbidden":
+                raise
+            logging.warning("cannot create the promotions, and sells those that exist: %s", error)
         await serve(qiang, arguments)
 
 

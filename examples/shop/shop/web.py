@@ -13,6 +13,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from qiang import AsyncSalesView, QiangError
 
+from .address import buyer_address
 from .cart import checked, lacks_sale, parse_cart, parse_line, sale_units
 from .catalogue import CURRENCY, PRODUCTS, Product
 from .checkout import CartRefusal, Checkout
@@ -28,10 +29,13 @@ ID = "[0-9a-z]{1,32}"
 log = logging.getLogger("shop")
 
 
-def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
+def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Application:
     db = checkout.db
     routes = web.RouteTableDef()
     order_path = f"/api/orders/{{key:{ID}}}"
+
+    def ip_of(request: web.Request) -> str:
+        return buyer_address(str(request.remote), ",".join(request.headers.getall("X-Forwarded-For", [])), proxies)
 
     def with_lines(order: Order | None) -> dict[str, object] | None:
         if not order:
@@ -94,18 +98,31 @@ def create_app(checkout: Checkout, view: AsyncSalesView) -> web.Application:
         cart = [line for line in lines.values() if line]
         account = request.cookies.get("account", "")
         db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
-        # Behind a proxy, take the address from the header that your proxy sets.
-        refusal = await checkout.check_out(order_id, buyer, str(request.remote), cart)
+        refusal = await checkout.check_out(order_id, buyer, ip_of(request), cart)
         return refusal_response(refusal) if refusal else order_response(order_id)
 
     @routes.post(f"{order_path}/pay")
     async def pay(request: web.Request) -> web.Response:
-        """Stands in for the payment provider's page, and for its notification that the buyer has paid."""
+        """Stands in for the payment provider's page. Its notice follows at once, except with `notice=later`."""
         order_id, card = order_id_of(request), request.query.get("card") or buyer_of(request)
         try:
-            return order_response(order_id, await checkout.pay(order_id, str(request.remote), card))
+            refusal = await checkout.pay(order_id, ip_of(request), card)
         except DeclinedError:
-            return order_response(order_id, "declined")
+            refusal = "declined"
+        if request.query.get("notice") != "later":
+            db.record_payment(order_id)
+        return order_response(order_id, refusal)
+
+    @routes.post(f"{order_path}/notice")
+    async def notice(request: web.Request) -> web.Response:
+        """Stands in for the provider's notice that the buyer has paid."""
+        db.record_payment(order_id := order_id_of(request))
+        return order_response(order_id)
+
+    @routes.post(f"{order_path}/pay-on-delivery")
+    async def pay_on_delivery(request: web.Request) -> web.Response:
+        order_id = order_id_of(request)
+        return order_response(order_id, await checkout.pay(order_id, ip_of(request), card=None))
 
     @routes.post(f"{order_path}/cancel")
     async def cancel(request: web.Request) -> web.Response:

@@ -41,6 +41,7 @@ const QUANTITY_MAX = 99;
 const REFUSALS = {
   sold_out: "Sold out. Units come back when other buyers do not pay.",
   out_of_stock: "Some of these goods are out of stock.",
+  stock_taken: "Another buyer has just taken some of these goods.",
   price_changed: "A price has changed. Please check your cart.",
   not_on_sale: "Some of these goods are sold only in their sale, which is not open.",
   cart_too_large: "Your cart has too many different sale goods. Please remove some.",
@@ -60,12 +61,13 @@ const UNSOLD = {
   key_limit: "Your card has reached the limit of this sale.",
   pin_limit: "You have reached the limit per buyer.",
   sold_out: "Your payment arrived after your reservation had expired, and the sale has sold out.",
+  out_of_stock: "Your payment arrived after your reservation had expired, and the goods are out of stock.",
   payment_too_late: "Your payment arrived too late.",
   order_cancelled: "Your reservation was cancelled before your payment arrived.",
 };
 
 /** After these refusals, the cart needs a new order id. */
-const FINAL = ["order_confirmed", "order_returned", "out_of_stock"];
+const FINAL = ["order_confirmed", "order_returned", "stock_taken"];
 
 /** The quantity of each SKU. */
 const cart = /** @type {Map<string, number>} */ (new Map());

@@ -7,7 +7,6 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.Supplier;
-import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import qiang.client.Cancel;
 import qiang.client.Line;
@@ -23,23 +22,31 @@ public final class Purchases implements FlashSale.Orders {
     private static final Duration MARGIN = Duration.ofMinutes(2);
 
     private final Set<String> extended = new HashSet<>();
-    private final Set<String> seenByWarehouse = new HashSet<>();
+    private final Map<String, Instant> deductedUntil = new HashMap<>();
+    private final Set<String> renumbered = new HashSet<>();
     private final Map<String, Settlement> results = new HashMap<>();
     private final Map<String, Map<String, String>> reasons = new HashMap<>();
     private final QiangClient qiang;
     private final FlashSale shop;
+    private final FlashSale shopWithSupport;
 
-    private Purchases(QiangClient qiang) {
-        this.qiang = qiang;
-        shop = new FlashSale(qiang, this);
+    private Purchases(QiangClient admin, QiangClient checkout) {
+        qiang = admin;
+        shop = new FlashSale(checkout, this);
+        shopWithSupport = new FlashSale(admin, this);
     }
 
-    public static void main(String[] nodes) throws InterruptedException {
-        try (QiangClient qiang = QiangClient.builder(List.of(nodes)).timeout(WITHIN).build()) {
-            Purchases purchases = new Purchases(qiang);
+    /** The arguments are a node's URL, and the {@code admin.token} and {@code shop.token} of {@code qiang init}. */
+    public static void main(String[] arguments) throws InterruptedException {
+        List<String> nodes = List.of(arguments[0]);
+        try (QiangClient admin = QiangClient.builder(nodes).token(arguments[1]).timeout(WITHIN).build();
+                QiangClient checkout = QiangClient.builder(nodes).token(arguments[2]).timeout(WITHIN).build()) {
+            Purchases purchases = new Purchases(admin, checkout);
             purchases.showsPrices();
             purchases.buysAndReturns();
             purchases.refuses();
+            purchases.leavesMissingUnitsOnSale();
+            purchases.keepsTheDeadlineWithoutSupport();
             purchases.movesTheDeadlineOnce();
             purchases.releasesARepricedLine();
         }
@@ -57,6 +64,7 @@ public final class Purchases implements FlashSale.Orders {
         List<Line> lines = List.of(kettles(2, 399), new FlashSale.Offer("sneakers", 899, false, true).saleLine(1));
         Instant deadline = checkOut("ann", lines).deadline();
         is(qiang.getOrder("ann").payBy().minus(MARGIN), deadline);
+        is(qiang.getOrder("ann").payBy().minusSeconds(1), deductedUntil.get("ann"));
         shop.settle("ann", lines, "shared");
         is(Set.copyOf(lines), Set.copyOf(results.get("ann").sold()));
 
@@ -70,28 +78,46 @@ public final class Purchases implements FlashSale.Orders {
         is(Map.of("kettle", "order_cancelled"), reasons.get("fay"));
 
         for (long kept : List.of(1L, 2L)) {
-            shop.resell("ann", "kettle", kept);
+            shopWithSupport.resell("ann", "kettle", kept);
             is(1L, qiang.getPromotion("kettle").confirmed());
         }
-        shop.resell("purged", "kettle", 0);
+        shopWithSupport.resell("purged", "kettle", 0);
     }
 
-    private void refuses() throws InterruptedException {
+    private void refuses() {
         is("sold_out", checkOut("cai", List.of(new Line("sneakers", 99))).refusal());
-        is(false, seenByWarehouse.contains("cai"));
+        is(false, deductedUntil.containsKey("cai"));
         List<Line> large = IntStream.range(0, 33).mapToObj(number -> new Line("p" + number, 1)).toList();
         is("cart_too_large", checkOut("cai", large).refusal());
-        is("out_of_stock", checkOut("cai", List.of(new Line("lost", 1))).refusal());
-        becomes(List.of("lost"), () -> qiang.getOrderDetails("cai").missing());
+    }
+
+    private void leavesMissingUnitsOnSale() throws InterruptedException {
+        List<Line> lines = List.of(new Line("lost", 1));
+        is(new FlashSale.Checkout(null, "out_of_stock", Set.of("lost")), checkOut("empty", lines));
+        is(0L, qiang.getPromotion("lost").granted());
+        is("out_of_stock", checkOut("taken", lines).refusal());
+        is(Set.of("taken"), renumbered);
+        becomes("returned", () -> qiang.getOrder("taken").state());
+        is(9L, qiang.getPromotion("lost").remaining());
+    }
+
+    private void keepsTheDeadlineWithoutSupport() {
+        List<Line> lines = List.of(new Line("brief", 1));
+        checkOut("gus", lines);
+        Instant payBy = qiang.getOrder("gus").payBy();
+        is(true, checkOut("gus", lines).deadline().isAfter(Instant.now()));
+        is(payBy, qiang.getOrder("gus").payBy());
+        is(payBy.minusSeconds(1), deductedUntil.get("gus"));
     }
 
     private void movesTheDeadlineOnce() throws InterruptedException {
         List<Line> lines = List.of(new Line("brief", 1));
-        checkOut("dan", lines);
-        checkOut("dan", lines);
+        checkOut(shopWithSupport, "dan", lines);
+        checkOut(shopWithSupport, "dan", lines);
         Instant payBy = qiang.getOrder("dan").payBy();
         is(true, payBy.isAfter(qiang.getOrder("dan").grantedAt().plus(MARGIN).plusSeconds(30)));
-        checkOut("dan", lines);
+        is(payBy.minusSeconds(1), deductedUntil.get("dan"));
+        checkOut(shopWithSupport, "dan", lines);
         is(payBy, qiang.getOrder("dan").payBy());
         is(null, checkOut("dan", List.of()).refusal());
         becomes("returned", () -> qiang.getOrder("dan").state());
@@ -109,8 +135,12 @@ public final class Purchases implements FlashSale.Orders {
         return new FlashSale.Offer("kettle", cents, true, true).saleLine(quantity);
     }
 
-    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
     private FlashSale.Checkout checkOut(String buyer, List<Line> lines) {
+        return checkOut(shop, buyer, lines);
+    }
+
+    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
+    private static FlashSale.Checkout checkOut(FlashSale shop, String buyer, List<Line> lines) {
         Instant end = Instant.now().plus(WITHIN);
         while (true) {
             try {
@@ -149,9 +179,19 @@ public final class Purchases implements FlashSale.Orders {
     }
 
     @Override
-    public Set<String> allocateStock(String orderId, List<Line> saleLines) {
-        seenByWarehouse.add(orderId);
-        return saleLines.stream().map(Line::promotionId).filter("lost"::equals).collect(Collectors.toSet());
+    public boolean hasStock(String orderId) {
+        return !orderId.equals("empty");
+    }
+
+    @Override
+    public boolean deductStock(String orderId, Instant until) {
+        deductedUntil.put(orderId, until);
+        return !orderId.equals("taken");
+    }
+
+    @Override
+    public void renumber(String orderId) {
+        renumbered.add(orderId);
     }
 
     @Override

@@ -260,7 +260,10 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
         .patch(&more)
         .expect(200);
     assert_eq!(shop.buy("cat", 1, &earbuds)["code"], "out_of_stock");
-    assert_eq!(node.order("cat-1").view()["reason"], "stock");
+    // The checkout has left the sale alone, and staff correct it.
+    let sale = node.promotion_by_id("earbuds-sale");
+    assert_eq!([sale.number("granted"), sale.remaining()], [2, 1]);
+    sale.patch(&json!({"add_quantity": -1})).expect(200);
 
     // Both buyers pay while qiang is down. The shop crashes, and bob's order ends meanwhile.
     node.kill();
@@ -277,7 +280,8 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
     assert_eq!(node.order("ann-1").state(), "confirmed");
     // The warehouse has got back bob's unit, and none for cat's order.
     assert_eq!(shop.buy("dan", 1, &earbuds)["state"], "held");
-    assert_eq!(shop.buy("eve", 1, &earbuds)["code"], "sold_out");
+    assert_eq!(shop.buy("eve", 1, &earbuds)["code"], "out_of_stock");
+    assert_eq!(node.promotion_by_id("earbuds-sale").remaining(), 0);
 
     // qiang gives no reason for an order that looks as if an earlier settle had cancelled it.
     node.order("dan-1").cancel("downstream").expect(200);

@@ -1,12 +1,130 @@
-//! The Python and Java code in the guides is the code of the examples, and it runs.
+//! The Python and Java code in the guides is the code of the examples, and it runs. So do the
+//! checkout's requests with a shop's token, and the remedies for the night of a sale.
 
 use super::{ROOT, STARTS_WITHIN, blocks, python, read};
 use qiang_tests::{
-    DocExamples, Node, has_python_venv, rfc3339, run, run_within, skip_missing, succeeds,
+    DocExamples, Node, binary, has_python_venv, rfc3339, run, run_within, skip_missing, succeeds,
 };
 use serde_json::json;
 use std::fs;
+use std::iter;
 use std::process::Command;
+use tempfile::TempDir;
+
+/// A node with the tokens of `qiang init`.
+struct NodeWithTokens {
+    node: Node,
+    admin_token: String,
+    shop_token: String,
+    _home: TempDir,
+}
+
+impl NodeWithTokens {
+    fn start() -> Self {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let cluster = format!("{}/cluster", home.path().display());
+        run(Command::new(binary()).args(["init", &cluster, "--node=a=127.0.0.1"])).ok();
+        let token = |name: &str| {
+            let token = fs::read_to_string(format!("{cluster}/{name}.token"));
+            token.expect("a token").trim().to_owned()
+        };
+        let tokens = format!("@{cluster}/tokens");
+        Self {
+            node: Node::builder().env("QIANG_HTTP__TOKENS", &tokens).start(),
+            admin_token: token("admin"),
+            shop_token: token("shop"),
+            _home: home,
+        }
+    }
+}
+
+#[test]
+fn the_requests_of_the_checkout_guide_need_only_the_shop_token() {
+    let secured = NodeWithTokens::start();
+    let blocks = blocks("docs/guides/checkout.md", "sh");
+    // The first block is the staff's, who create the promotion.
+    let tokens = iter::once(&secured.admin_token).chain(iter::repeat(&secured.shop_token));
+    for (block, token) in blocks.iter().zip(tokens) {
+        let curl =
+            r#"curl() { command curl --fail-with-body -H "Authorization: Bearer $TOKEN" "$@"; }"#;
+        let block = block.replace("127.0.0.1:7400", &secured.node.http_address());
+        let mut shell = Command::new("bash");
+        shell.args(["-ec", &format!("{curl}\n{block}")]);
+        run(shell.env("TOKEN", token).env("no_proxy", "*")).ok();
+    }
+    let admin = secured.node.with_token(&secured.admin_token);
+    let counters = ["confirmed", "remaining"].map(|it| admin.promotion_by_id("watch").number(it));
+    assert_eq!(counters, [2, 98]);
+}
+
+/// The `qiang` commands in the row of a problem in `sale-night.md`, for the promotion `A`.
+fn remedy(problem: &str) -> Vec<String> {
+    let page = read("docs/operations/sale-night.md");
+    let start = format!("| {problem}");
+    let row = page.lines().find(|line| line.starts_with(&start));
+    let commands = row.expect("the row").split('`');
+    let commands = commands.filter_map(|text| text.strip_prefix("qiang "));
+    commands.map(|it| it.replace(" ID", " A")).collect()
+}
+
+/// Runs a command of [`remedy`], and returns its output.
+#[track_caller]
+fn apply(node: &Node, command: &str) -> String {
+    let words: Vec<&str> = command.split(' ').chain(["--yes"]).collect();
+    node.cli(&words).ok().to_owned()
+}
+
+#[test]
+fn the_remedy_for_a_wrong_price_releases_the_unpaid_orders_and_keeps_the_paid_ones() {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(3).price(5900, 399);
+    let sale = sale.waiting_list(9).payment_timeout_ms(1000).create();
+    let reserve = |id: &str| node.grab(id, id).of("A", 1).replace(1).granted();
+    reserve("expired");
+    node.order("expired").wait_for_expiry();
+    let patient = json!({"payment_timeout_ms": 600_000});
+    sale.patch(&patient).expect(200);
+    reserve("paid");
+    reserve("unpaid");
+    node.grab("waiting", "waiting").of("A", 2).waits();
+    let sold = |id: &str| {
+        let line =
+            json!({"promotion_id": "A", "quantity": 1, "total_cents": 399, "currency": "CNY"});
+        node.order(id).settle(&json!({"items": [line]})).expect(200)["sold"] == json!([line])
+    };
+    assert!(sold("paid"));
+
+    let correction = remedy("A price or a limit is wrong");
+    let (resume, before) = correction.split_last().expect("commands");
+    let release = remedy("Unpaid orders have the wrong price");
+    for command in before.iter().chain(&release).chain([resume]) {
+        apply(&node, command);
+    }
+    assert_eq!(["paid", "unpaid", "expired"].map(sold), [true, false, true]);
+    assert_eq!(node.order("waiting").state(), "returned");
+    assert_eq!(reserve("next")["items"][0]["price_cents"], 3990);
+}
+
+#[test]
+fn the_remedy_for_a_short_warehouse_reduces_the_quantity() {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(5).create();
+    apply(&node, &remedy("The warehouse has fewer units")[0]);
+    assert_eq!(sale.remaining(), 3);
+}
+
+#[test]
+fn the_remedy_against_bots_first_shows_the_buyers_addresses() {
+    let node = Node::start();
+    node.promotion("A").create();
+    let grab = |id: &str| node.grab(id, id).of("A", 1).ip("10.0.3.17");
+    grab("ann").granted();
+    grab("bob").granted();
+    let commands = remedy("Bots are taking");
+    assert_eq!(apply(&node, &commands[0]).matches("10.0.3.17").count(), 2);
+    apply(&node, &commands[1]);
+    grab("cai").refused(409, "ip_limit");
+}
 
 #[test]
 fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
@@ -79,8 +197,9 @@ fn the_java_excerpts_of_the_chinese_guides_compile_and_run() {
     if !succeeds("javac", &["--release", "17", "--version"]) {
         return skip_missing("javac");
     }
-    let node = Node::start();
-    let sale = |id: &str| node.promotion(id).quantity(9).with("sku_ids", json!([id]));
+    let secured = NodeWithTokens::start();
+    let (node, admin) = (&secured.node, secured.node.with_token(&secured.admin_token));
+    let sale = |id: &str| admin.promotion(id).quantity(9).with("sku_ids", json!([id]));
     let kettle = sale("kettle").price(499, 399);
     let two_per_card = json!({"per_key": {"card": 2}});
     kettle.with("limits", two_per_card).create();
@@ -105,6 +224,7 @@ fn the_java_excerpts_of_the_chinese_guides_compile_and_run() {
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
         .arg(&classes)
-        .args(["Purchases", &format!("http://{}", node.http_address())]);
+        .args(["Purchases", &format!("http://{}", node.http_address())])
+        .args([&secured.admin_token, &secured.shop_token]);
     run(&mut java).ok();
 }

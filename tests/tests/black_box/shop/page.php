@@ -20,10 +20,42 @@ function hrtime(bool $asNumber): int
     return \hrtime($asNumber) + ($GLOBALS['input']['later_s'] ?? 0) * 1_000_000_000;
 }
 
+/** A page's pause is the time in which another request finishes its `pending_list`. */
+function usleep(int $microseconds): void
+{
+    isset($GLOBALS['pending_list']) ? \apcu_store('qiang:sales', $GLOBALS['pending_list']) : \usleep($microseconds);
+}
+
+/** With `is_cache_full`, the list does not fit. */
+function apcu_store(string $key, mixed $value, int $ttl = 0): bool
+{
+    $isTooLarge = $key === 'qiang:sales' && ($GLOBALS['input']['is_cache_full'] ?? false);
+    return !$isTooLarge && \apcu_store($key, $value, $ttl);
+}
+
+function error_log(string $message): void
+{
+    $GLOBALS['logged'][] = $message;
+}
+
 /** What a product page shows for a product whose catalogue price is 900. */
 function product(string $sku, bool $isSaleOnly): array
 {
     return array_values(offer(sales([$sku])[$sku], 900, 'CNY', $isSaleOnly));
+}
+
+/** A product page just after a start, while another request reads the first list. */
+function product_after_start(string $sku): array
+{
+    $GLOBALS['pending_list'] = read_sales();
+    restart();
+    apcu_add('qiang:refreshing', true, 2);
+    return product($sku, false);
+}
+
+function cache_bytes(): int
+{
+    return (int) apcu_cache_info(true)['mem_size'];
 }
 
 /** A cron job. Returns the sold lines of each order. */
@@ -39,10 +71,10 @@ function restart(): bool
 
 set_error_handler(fn (int $level, string $message): never => throw new \ErrorException($message));
 $input = json_decode(PHP_SAPI === 'cli' ? $argv[1] : file_get_contents('php://input'), true);
-[$attempts, $rival_attempts] = [[], null];
+[$attempts, $rival_attempts, $logged] = [[], null, []];
 try {
     $output = ['result' => (__NAMESPACE__ . '\\' . $input['function'])(...$input['arguments'])];
 } catch (RuntimeException $error) {
     $output = ['error' => $error->getMessage()];
 }
-echo json_encode($output + ['attempts' => $attempts, 'rival_attempts' => $rival_attempts]);
+echo json_encode($output + ['attempts' => $attempts, 'rival_attempts' => $rival_attempts, 'logged' => $logged]);

@@ -210,7 +210,7 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
         "promotion_id": "A", "quantity": 9, "sku_ids": ["kettle"], "ends_at": tomorrow,
         "price": {"original_cents": 900, "promotion_cents": 500, "currency": "CNY"}}));
     let php = Php::start(vec![
-        ("QIANG_NODES", cluster.urls.join(",")),
+        ("SHOP_QIANG_NODES", cluster.urls.join(",")),
         ("QIANG_TOKEN", cluster.token("shop.token")),
         ("QIANG_CA", cluster.file("authority.pem")),
     ]);
@@ -265,7 +265,7 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
 
 fn php_for(node: &Node) -> Php {
     let url = format!("http://{}", node.http_address());
-    Php::start(vec![("QIANG_NODES", url)])
+    Php::start(vec![("SHOP_QIANG_NODES", url)])
 }
 
 #[test]
@@ -292,6 +292,72 @@ fn the_php_page_chooses_prices_as_the_guide_to_product_pages_says() {
     for sku in ["boots", "toaster"] {
         php.shows(sku, true, &json!([null, 900, false, false]));
     }
+}
+
+#[test]
+fn the_php_cache_holds_100_sales_of_100_skus() {
+    if !has_php() {
+        return;
+    }
+    let mut node = Node::start();
+    for sale in 0..100 {
+        let skus: Value = (0..100).map(|sku| format!("SKU-{sale}-{sku:05}")).collect();
+        let promotion = node.promotion(&format!("p{sale}")).price(900, 500 + sale);
+        promotion.with("sku_ids", skus).create();
+    }
+    let php = php_for(&node);
+    php.shows("SKU-99-00099", false, &json!(["p99", 599, true, true]));
+    // Only the cache can answer now.
+    node.kill();
+    php.shows("SKU-7-00042", false, &json!(["p7", 507, true, false]));
+    php.shows("toaster", false, &json!([null, 900, false, true]));
+    let bytes = php.result("cache_bytes", &json!([]));
+    assert!(bytes.as_u64().expect("a size") < 1_000_000, "{bytes}");
+}
+
+#[test]
+fn the_php_page_reports_a_cache_that_is_full_or_off() {
+    if !has_php() {
+        return;
+    }
+    let node = Node::start();
+    let php = php_for(&node);
+    let mut page = call("product", &json!(["mug", false]));
+    let error = php.cron(&page)["error"].to_string();
+    assert!(error.contains("apc.enable_cli"), "{error}");
+    page["is_cache_full"] = json!(true);
+    php.until(&page, |output| {
+        output["logged"].to_string().contains("apc.shm_size")
+    });
+}
+
+#[test]
+fn the_first_php_pages_after_a_start_wait_for_the_list() {
+    if !has_php() {
+        return;
+    }
+    let node = Node::start();
+    let sale = node.promotion("A").price(900, 500);
+    sale.with("sku_ids", json!(["mug"])).create();
+    let php = php_for(&node);
+    let on_sale = json!(["A", 500, true, true]);
+    php.shows("mug", false, &on_sale);
+    php.until(&call("product_after_start", &json!(["mug"])), |output| {
+        output["result"] == on_sale
+    });
+}
+
+#[test]
+fn the_php_page_cancels_with_restocking() {
+    if !has_php() {
+        return;
+    }
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(5).create();
+    node.grab("ann", "ann").of("A", 2).granted();
+    let cancel = call("cancel_for_stock", &json!(["ann"]));
+    php_for(&node).until(&cancel, |_| sale.remaining() == 5);
+    assert_eq!(node.order("ann").view()["reason"], "stock");
 }
 
 #[test]
