@@ -81,7 +81,9 @@ release_kafka() {
     test_kafka "$packaged/qiang" --profile "$profile"
     strip --strip-unneeded -o "$packaged/qiang-sink-kafka" "$CARGO_TARGET_DIR/kafka/$folder/qiang-sink-kafka"
     check_symbol_versions "$packaged/qiang-sink-kafka"
-    write_tarball "qiang-sink-kafka-$version-linux-$1" "$packaged/qiang-sink-kafka"
+    local licences=$CARGO_TARGET_DIR/kafka/third-party.gz
+    server/package/licences.sh --manifest-path server/kafka/Cargo.toml | gzip -9n >"$licences"
+    write_tarball "qiang-sink-kafka-$version-linux-$1" "$packaged/qiang-sink-kafka" "$licences"
 }
 
 release_clients() {

@@ -41,26 +41,6 @@ need_dpkg_dev() {
     "${as_root[@]}" apt-get -q install --yes --no-install-recommends dpkg-dev </dev/null >&2
 }
 
-# Prints the licences of all crates linked into the binaries. Each text appears once, under the crates that use it.
-third_party() {
-    local crates texts name version file key
-    declare -A crates texts
-    while read -r name version _; do
-        while IFS= read -r file; do
-            key=$(cksum <"$file")
-            texts[$key]=$file
-            crates[$key]+=" $name"
-        done < <(find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}" -maxdepth 4 -type f \
-            \( -iname 'licen[cs]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.rs' 2>/dev/null | sort)
-    done < <(cargo tree --locked --package qiang --package qiang-load --edges normal --prefix none --format '{p}' | grep -v '(/' | sort -u)
-    for key in $(printf '%s\n' "${!texts[@]}" | tr ' ' _ | sort); do
-        key=${key/_/ }
-        printf '==== %s\n\n' "$(tr ' ' '\n' <<<"${crates[$key]# }" | sort -u | paste -sd ' ')"
-        cat "${texts[$key]}"
-        printf '\n\n'
-    done
-}
-
 need_dpkg_dev
 need_cargo_deb
 [[ $binary != --tools ]] || exit 0
@@ -78,7 +58,7 @@ strip --strip-unneeded -o "$built/qiang-load" "$load"
 "$built/qiang" man-pages "$built/man"
 gzip -9n "$built"/man/*
 for shell in bash fish zsh; do "$built/qiang" completions "$shell" >"$built/completions.$shell"; done
-third_party | gzip -9n >"$built/third-party.gz"
+package/licences.sh --package qiang --package qiang-load | gzip -9n >"$built/third-party.gz"
 gzip -9n <../CHANGELOG.md >"$built/changelog.gz"
 gzip -9n >"$built/changelog.Debian.gz" <<TEXT
 qiang ($version-1) unstable; urgency=medium

@@ -149,27 +149,47 @@ fn every_flow_arrives_in_order_despite_crashes() {
 
 #[test]
 fn flows_delivered_after_the_checkpoint_are_found_in_the_topic() {
+    assert_resumes_from_an_old_checkpoint("none");
+}
+
+#[test]
+fn the_sink_resumes_on_a_topic_with_each_codec() {
+    for codec in ["zstd", "gzip", "snappy", "lz4"] {
+        assert_resumes_from_an_old_checkpoint(codec);
+    }
+}
+
+/// The mock brokers store batches as they arrive, so the sink itself compresses them with `codec`.
+fn assert_resumes_from_an_old_checkpoint(codec: &str) {
     let brokers = brokers();
     let addresses = brokers.bootstrap_servers();
     let node = Node::start();
     let promotion = id_on_shard("P", 3);
     node.promotion(&promotion).quantity(10).create();
-    let state = node.scratch("kafka.json");
+    let (state, settings) = (node.scratch("kafka.json"), node.scratch("kafka.conf"));
+    std::fs::write(&settings, format!("compression.codec={codec}")).expect("a scratch file");
+    let start = || {
+        let mut command = sink(&node, &addresses, &state);
+        command.arg("--settings").arg(&settings);
+        Sink(command.spawn().expect("a sink"))
+    };
+    // librdkafka sends a batch uncompressed unless it shrinks, so repeat a long text in each flow.
+    let pin = "alice".repeat(25);
     let mut topic = Topic::of(&addresses);
-    let running = Sink(sink(&node, &addresses, &state).spawn().expect("a sink"));
+    let running = start();
     topic.read_all_of(&node);
     drop(running);
     let older = std::fs::read(&state).expect("a state");
     for order in ["a", "b", "c"] {
-        node.grab(order, "alice").of(&promotion, 1).granted();
-        let _running = Sink(sink(&node, &addresses, &state).spawn().expect("a sink"));
+        node.grab(order, &pin).of(&promotion, 1).granted();
+        let _running = start();
         topic.read_all_of(&node);
     }
     std::fs::write(&state, older).expect("the file is ours");
-    node.grab("d", "alice").of(&promotion, 1).granted();
-    let _running = Sink(sink(&node, &addresses, &state).spawn().expect("a sink"));
+    node.grab("d", &pin).of(&promotion, 1).granted();
+    let _running = start();
     let flows = topic.read_all_of(&node);
-    assert_eq!(topic.messages.len(), flows, "each flow once");
+    assert_eq!(topic.messages.len(), flows, "each flow once with {codec}");
 }
 
 #[test]
