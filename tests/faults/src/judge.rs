@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::history::{Action, Call, History, Outcome};
 
-/// A longer time without a sale is a pause. Normally there is a sale every few milliseconds.
-pub const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// A longer time without a sale is a gap. Normally there is a sale every few milliseconds.
+pub const GAP_MIN: Duration = Duration::from_millis(250);
 
 /// The judgement of one or more promotions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -145,9 +145,9 @@ fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
     }
 }
 
-/// The total length of the pauses in which no buyer in any zone got a reservation. A pause that is
-/// active when buyers stop arriving, at `sale_ends`, lasts until a waiting buyer is served.
-pub fn time_without_sales(histories: &[History], sale_ends: Duration) -> Duration {
+/// The lengths of the gaps in which no buyer in any zone got a reservation. A gap that is open when
+/// buyers stop arriving, at `sale_ends`, lasts until a waiting buyer is served.
+pub fn gaps_in_sales(histories: &[History], sale_ends: Duration) -> Vec<Duration> {
     let calls = histories.iter().flat_map(|history| &history.calls);
     let served = calls.filter(|call| match call.action {
         Action::Read => false,
@@ -162,10 +162,10 @@ pub fn time_without_sales(histories: &[History], sale_ends: Duration) -> Duratio
     times.insert(0, Duration::ZERO);
     times.push(last);
     let gaps = times.windows(2).filter_map(|pair| {
-        let had_buyers = pair[0] + PAUSE_MIN < sale_ends;
+        let had_buyers = pair[0] + GAP_MIN < sale_ends;
         had_buyers.then(|| pair[1].saturating_sub(pair[0]))
     });
-    gaps.filter(|gap| *gap > PAUSE_MIN).sum()
+    gaps.filter(|gap| *gap > GAP_MIN).collect()
 }
 
 #[cfg(test)]
@@ -274,26 +274,27 @@ mod tests {
         assert_eq!(counts(history), (0, 0, 0, 0));
     }
 
-    /// The milliseconds without sales, in a sale of one second with reservations at these times.
-    fn paused_ms(times_ms: &[u64]) -> u128 {
+    /// The gaps in milliseconds, in a sale of one second with reservations at these times.
+    fn gaps_ms(times_ms: &[u64]) -> Vec<u128> {
         let reserved: Steps = &[(Reserve, Held)];
         let mut history = history(&vec![reserved; times_ms.len()], 0);
         for (call, time_ms) in history.calls.iter_mut().zip(times_ms) {
             call.answered_us = time_ms * 1000;
         }
-        time_without_sales(&[history], Duration::from_secs(1)).as_millis()
+        let gaps = gaps_in_sales(&[history], Duration::from_secs(1));
+        gaps.iter().map(Duration::as_millis).collect()
     }
 
     #[test]
-    fn the_long_gaps_between_reservations_add_up() {
-        assert_eq!(paused_ms(&[200, 400, 600, 800]), 0);
-        assert_eq!(paused_ms(&[100, 400, 500, 900]), 700);
-        assert_eq!(paused_ms(&[]), 1000);
+    fn only_long_times_between_reservations_are_gaps() {
+        assert!(gaps_ms(&[200, 400, 600, 800]).is_empty());
+        assert_eq!(gaps_ms(&[100, 400, 500, 900]), [300, 400]);
+        assert_eq!(gaps_ms(&[]), [1000]);
     }
 
     #[test]
-    fn a_pause_outlasts_the_sale_only_if_it_began_while_buyers_arrived() {
-        assert_eq!(paused_ms(&[100, 3000, 5000]), 2900);
-        assert_eq!(paused_ms(&[200, 400, 600, 800, 3000]), 0);
+    fn a_gap_outlasts_the_sale_only_if_it_began_while_buyers_arrived() {
+        assert_eq!(gaps_ms(&[100, 3000, 5000]), [2900]);
+        assert!(gaps_ms(&[200, 400, 600, 800, 3000]).is_empty());
     }
 }

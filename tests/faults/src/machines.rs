@@ -96,6 +96,10 @@ impl Machines {
         self.server(host).signal(Signal::STOP);
     }
 
+    pub fn resume_server(&mut self, host: usize) {
+        self.server(host).signal(Signal::CONT);
+    }
+
     pub fn kill_all(&mut self) {
         // Waiting for one process before killing the next would let the others react.
         for process in &self.processes {

@@ -38,13 +38,13 @@ use clap::Parser;
 use qiang_tests::Random;
 
 use history::History;
-use plan::Sale;
+use plan::{Fault, Sale};
 use report::Report;
 use run::Contender;
-use systems::{Kind, Valkey};
+use systems::{Kind, SetUp, Valkey};
 
 /// Runs the same sales on qiang and on Valkey, under the same faults. Without options, it takes
-/// about five minutes. It fails if qiang oversells or loses anything.
+/// about ten minutes. It fails if qiang oversells or loses anything.
 #[derive(Debug, Parser)]
 #[command(override_usage = "./dev faults [OPTIONS]")]
 struct Options {
@@ -55,7 +55,10 @@ struct Options {
         default_value = "qiang,valkey,valkey-hardened"
     )]
     systems: Vec<Kind>,
-    /// The number of rounds. Each round has every kind of fault once
+    /// Only these faults, separated by commas. They keep the lengths that they have in a full run
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// The number of rounds. Each round has every kind of fault, and several pauses and starvations
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
     /// Start new rounds for this many minutes, instead of --rounds
@@ -64,14 +67,8 @@ struct Options {
     /// Determines the faults and the purchases
     #[arg(long, env = "TEST_SEED", default_value_t = 1)]
     seed: u64,
-    /// The qiang binary. The default is the development binary
-    #[arg(
-        long,
-        env = "QIANG_BINARY",
-        value_name = "FILE",
-        hide_env_values = true
-    )]
-    qiang: PathBuf,
+    #[command(flatten)]
+    set_up: SetUp,
     /// Each system's settings, data, logs and histories replace its subfolder here
     #[arg(long, env = "FAULTS_FOLDER", hide = true)]
     folder: PathBuf,
@@ -111,7 +108,7 @@ fn compare(options: &Options) -> Result<(), String> {
     }
     let mut contenders = Vec::new();
     for kind in &options.systems {
-        let contender = Contender::start(*kind, &options.qiang, &options.folder_of(*kind))?;
+        let contender = Contender::start(*kind, &options.set_up, &options.folder_of(*kind))?;
         println!("## {}\n\n{}\n", kind.name(), contender.settings());
         contenders.push(contender);
     }
@@ -121,7 +118,8 @@ fn compare(options: &Options) -> Result<(), String> {
     let started = Instant::now();
     let mut report = Report::default();
     for round in 1.. {
-        let sales = Sale::round(round, &mut random);
+        let mut sales = Sale::round(round, &mut random);
+        sales.retain(|sale| options.faults.is_empty() || options.faults.contains(&sale.fault));
         run_round(&sales, &mut contenders, &mut report, options)?;
         let is_over = match options.minutes {
             Some(minutes) => started.elapsed() >= Duration::from_mins(minutes),

@@ -2,8 +2,10 @@
 //!
 //! Invariant: the seed alone determines the plan, so every system gets the same one.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use qiang_tests::Random;
 
 /// The stock of each promotion. It is small, so that a promotion sells out several times a second,
@@ -21,7 +23,7 @@ pub const BUYERS_PER_HOST: usize = 4;
 /// The time between two purchases of one buyer.
 pub const PACE: Duration = Duration::from_millis(100);
 
-/// The shortest fault. Sentinel needs 2 to 3 s for a failover.
+/// The shortest fault that outlasts a failover. Sentinel needs 2 to 3 s for one.
 pub const FAULT_MIN: Duration = Duration::from_secs(4);
 
 /// The shortest cut of the leader's zone. It outlasts a failover even if the Sentinels split their
@@ -32,40 +34,60 @@ pub const LEADER_CUT_MIN: Duration = Duration::from_secs(9);
 /// timers in different phases.
 pub const JITTER: Duration = Duration::from_secs(1);
 
+/// The length of a short pause, and of each pause of a starved leader. It starts below qiang's
+/// failover and ends after Sentinel's.
+pub const PAUSE: Range<Duration> = Duration::from_millis(300)..Duration::from_secs(3);
+
+/// How long a starved leader runs between two pauses.
+pub const BETWEEN_PAUSES: Range<Duration> = Duration::from_millis(50)..Duration::from_millis(200);
+
+/// The result of these two faults depends on the length of the pause, so a round has several.
+pub const PAUSES_PER_ROUND: u32 = 6;
+pub const STARVATIONS_PER_ROUND: u32 = 3;
+
 /// How long buyers arrive before a fault.
 const BEFORE_FAULT_MIN: Duration = Duration::from_millis(500);
 
 /// How long buyers arrive after a fault has ended.
 const AFTER_FAULT: Duration = Duration::from_secs(3);
 
+/// The same after a short pause or a starvation, when no process must start or reconnect.
+const AFTER_PAUSE: Duration = Duration::from_secs(2);
+
 /// A kind of fault. Valkey's leader is its primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Fault {
-    /// SIGKILL for the leader, which starts again when the fault ends.
+    /// SIGKILL for the leader, which starts again when the fault ends
     KillLeader,
-    /// SIGSTOP for the leader, and SIGCONT when the fault ends.
+    /// SIGSTOP for the leader, and SIGCONT after the failover
     FreezeLeader,
-    /// No packet enters or leaves the leader's zone.
+    /// A short freeze, which may end before or during the failover
+    PauseLeader,
+    /// The leader is paused again and again, and runs briefly in between
+    StarveLeader,
+    /// No packet enters or leaves the leader's zone
     CutLeaderZone,
-    /// No packet enters or leaves another zone.
+    /// No packet enters or leaves another zone
     CutOtherZone,
-    /// SIGKILL for all processes, which start again at once.
+    /// SIGKILL for all processes, which start again at once
     KillAll,
 }
 
 impl Fault {
-    const ALL: [Self; 5] = [
-        Self::KillLeader,
-        Self::FreezeLeader,
-        Self::CutLeaderZone,
-        Self::CutOtherZone,
-        Self::KillAll,
-    ];
+    fn times_per_round(self) -> u32 {
+        match self {
+            Self::PauseLeader => PAUSES_PER_ROUND,
+            Self::StarveLeader => STARVATIONS_PER_ROUND,
+            _ => 1,
+        }
+    }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::KillLeader => "leader killed",
             Self::FreezeLeader => "leader frozen",
+            Self::PauseLeader => "leader paused",
+            Self::StarveLeader => "leader starved",
             Self::CutLeaderZone => "leader's zone cut off",
             Self::CutOtherZone => "other zone cut off",
             Self::KillAll => "all killed",
@@ -81,11 +103,20 @@ pub struct Sale {
     pub fault: Fault,
     pub fault_starts: Duration,
     pub fault_lasts: Duration,
+    /// Only [`Fault::StarveLeader`] has one.
+    pub rhythm: Option<Rhythm>,
     /// No buyer starts a purchase after this time.
     pub ends: Duration,
     /// Chooses the zone of [`Fault::CutOtherZone`].
     pub zone_choice: usize,
     random: Random,
+}
+
+/// The cycle of a starved leader.
+#[derive(Debug, Clone, Copy)]
+pub struct Rhythm {
+    pub frozen: Duration,
+    pub running: Duration,
 }
 
 /// One visit of a buyer to the shop.
@@ -97,29 +128,54 @@ pub struct Purchase {
 }
 
 impl Sale {
-    /// One sale for each kind of fault, in a random order.
+    /// The sales of one round, in a random order. It has every kind of fault.
     pub fn round(round: u64, random: &mut Random) -> Vec<Self> {
-        let mut faults = Fault::ALL;
+        let mut faults = Vec::new();
+        for fault in Fault::value_variants() {
+            let positions = spread(fault.times_per_round(), random);
+            faults.extend(positions.into_iter().map(|position| (*fault, position)));
+        }
         faults.sort_by_cached_key(|_| random.bits());
-        let sale = |(fault, number)| {
-            let lasts = match fault {
-                Fault::KillAll => Duration::ZERO,
-                Fault::CutLeaderZone => LEADER_CUT_MIN + up_to(JITTER, random),
-                _ => FAULT_MIN + up_to(JITTER, random),
-            };
-            Self::new(format!("{round}.{number}"), fault, lasts, random)
+        let sale = |((fault, position), number)| {
+            Self::drawn(format!("{round}.{number}"), fault, position, random)
         };
         faults.into_iter().zip(1..).map(sale).collect()
     }
 
+    /// `position` is between 0 and 1, and selects the length of a pause from [`PAUSE`].
+    fn drawn(name: String, fault: Fault, position: f64, random: &mut Random) -> Self {
+        let lasts = match fault {
+            Fault::KillAll => Duration::ZERO,
+            Fault::PauseLeader => PAUSE.start + width(&PAUSE).mul_f64(position),
+            Fault::CutLeaderZone => LEADER_CUT_MIN + up_to(JITTER, random),
+            _ => FAULT_MIN + up_to(JITTER, random),
+        };
+        // The scale is logarithmic. Otherwise few rhythms would be too fast to cause an election in
+        // qiang, and those are the ones that can stop its sales.
+        let ratio = PAUSE.end.div_duration_f64(PAUSE.start);
+        let rhythm = (fault == Fault::StarveLeader).then(|| Rhythm {
+            frozen: PAUSE.start.mul_f64(ratio.powf(position)),
+            running: BETWEEN_PAUSES.start + up_to(width(&BETWEEN_PAUSES), random),
+        });
+        Self {
+            rhythm,
+            ..Self::new(name, fault, lasts, random)
+        }
+    }
+
     pub fn new(name: String, fault: Fault, lasts: Duration, random: &mut Random) -> Self {
         let fault_starts = BEFORE_FAULT_MIN + up_to(JITTER, random);
+        let after = match fault {
+            Fault::PauseLeader | Fault::StarveLeader => AFTER_PAUSE,
+            _ => AFTER_FAULT,
+        };
         Self {
             name,
             fault,
             fault_starts,
             fault_lasts: lasts,
-            ends: fault_starts + lasts + AFTER_FAULT,
+            rhythm: None,
+            ends: fault_starts + lasts + after,
             zone_choice: random.bits() as usize,
             random: random.fork(0),
         }
@@ -149,6 +205,41 @@ impl Sale {
     }
 }
 
+/// Random numbers between 0 and 1, one in each of `count` equal parts. So every round covers the
+/// whole range, and its number of failovers hardly depends on the seed.
+fn spread(count: u32, random: &mut Random) -> Vec<f64> {
+    let position = |part| {
+        let within = random.below(1000) as f64 / 1000.0;
+        (f64::from(part) + within) / f64::from(count)
+    };
+    (0..count).map(position).collect()
+}
+
+fn width(range: &Range<Duration>) -> Duration {
+    range.end.saturating_sub(range.start)
+}
+
 fn up_to(bound: Duration, random: &mut Random) -> Duration {
     Duration::from_micros(random.below(bound.as_micros() as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_round_has_pauses_from_the_whole_range() {
+        let mut random = Random::from_environment();
+        let sales = Sale::round(1, &mut random);
+        let paused = sales.iter().filter(|sale| sale.fault == Fault::PauseLeader);
+        let once: Vec<Duration> = paused.map(|sale| sale.fault_lasts).collect();
+        let rhythms = sales.iter().filter_map(|sale| sale.rhythm);
+        let repeated: Vec<Duration> = rhythms.map(|rhythm| rhythm.frozen).collect();
+        for lengths in [once, repeated] {
+            let all_ms: Vec<u128> = lengths.iter().map(Duration::as_millis).collect();
+            assert!(lengths.iter().all(|it| PAUSE.contains(it)), "{all_ms:?}");
+            assert!(all_ms.iter().any(|ms| *ms < 750), "{all_ms:?}");
+            assert!(all_ms.iter().any(|ms| *ms > 1300), "{all_ms:?}");
+        }
+    }
 }

@@ -7,10 +7,10 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::buyers::RETRY_AFTER;
-use crate::judge::{Findings, PAUSE_MIN, judge, time_without_sales};
+use crate::judge::{Findings, GAP_MIN, gaps_in_sales, judge};
 use crate::plan::{
-    BUYERS_PER_HOST, CANCELLED_PERCENT, FAULT_MIN, Fault, JITTER, LEADER_CUT_MIN, PACE,
-    QUANTITY_MAX, STOCK, Sale,
+    BETWEEN_PAUSES, BUYERS_PER_HOST, CANCELLED_PERCENT, FAULT_MIN, Fault, JITTER, LEADER_CUT_MIN,
+    PACE, PAUSE, PAUSES_PER_ROUND, QUANTITY_MAX, STARVATIONS_PER_ROUND, STOCK, Sale,
 };
 use crate::run::Record;
 use crate::systems::{CONNECT_TIMEOUT, Kind, RESPONSE_TIMEOUT};
@@ -26,12 +26,14 @@ pub const LIMITS: &str = "\
 - Faults come one at a time, and each system recovers fully between them.
 - The load is light, so the run says nothing about speed. Losses grow with the rate of orders and
   the length of a cut.
-- Pauses depend on the timeouts above and on the machine's load. By default, qiang is a development
+- Gaps depend on the timeouts above and on the machine's load. By default, qiang is a development
   build, while Valkey is optimized.";
 
 /// Describes what is the same for all systems.
 pub fn method() -> String {
     let (fault_max, cut_max) = (FAULT_MIN + JITTER, LEADER_CUT_MIN + JITTER);
+    let (pause_min, pause_max) = (PAUSE.start, PAUSE.end);
+    let (run_min, run_max) = (BETWEEN_PAUSES.start, BETWEEN_PAUSES.end);
     format!(
         "\
 - Each host has {BUYERS_PER_HOST} buyers, who are cut off with it. Each reserves 1 to {QUANTITY_MAX} units every {PACE:?}.
@@ -40,7 +42,9 @@ pub fn method() -> String {
 - A connection may take {CONNECT_TIMEOUT:?}, and a response {RESPONSE_TIMEOUT:?}. After an error or a timeout, the buyer waits
   {RETRY_AFTER:?} and retries with the same order id, until it has a definite response.
 - The leader's zone is cut off for {LEADER_CUT_MIN:?} to {cut_max:?}. When all processes are killed, they start again
-  at once. The other faults last {FAULT_MIN:?} to {fault_max:?}.
+  at once. A pause lasts {pause_min:?} to {pause_max:?}, and the other faults {FAULT_MIN:?} to {fault_max:?}.
+- A starved leader gets pauses from that range, on a logarithmic scale, and runs for {run_min:?} to {run_max:?}
+  between them. Each round has {PAUSES_PER_ROUND} pauses, {STARVATIONS_PER_ROUND} starvations, and each other fault once.
 - After each round of faults, every order and every counter is read."
     )
 }
@@ -56,31 +60,44 @@ struct Row {
     failovers: u32,
     faults_with_losses: u32,
     findings: Findings,
-    paused: Duration,
-    paused_max: Duration,
+    without_sales: Duration,
+    longest_gap: Duration,
 }
 
 impl Report {
     /// Judges a sale and counts it. Returns a description of the result.
     pub fn add(&mut self, kind: Kind, sale: &Sale, record: &Record) -> String {
         let found = judge(&record.histories);
-        let paused = time_without_sales(&record.histories, sale.ends);
+        let gaps = gaps_in_sales(&record.histories, sale.ends);
+        let without_sales: Duration = gaps.iter().sum();
+        let longest_gap = gaps.into_iter().max().unwrap_or_default();
         let row = self.rows.entry((kind, sale.fault)).or_default();
         row.faults += 1;
         row.failovers += u32::from(record.has_failed_over);
         row.faults_with_losses += u32::from(found.lost > 0 || found.oversold > 0);
         row.findings.add(&found);
-        row.paused += paused;
-        row.paused_max = row.paused_max.max(paused);
+        row.without_sales += without_sales;
+        row.longest_gap = row.longest_gap.max(longest_gap);
+        let length = match sale.rhythm {
+            Some(it) => format!("{}/{} ms", it.frozen.as_millis(), it.running.as_millis()),
+            None => format!("{} ms", sale.fault_lasts.as_millis()),
+        };
         let line = format!(
-            "{:<6} {:<16} {:<21} {:>4} orders, {:>3} units oversold, {:>3} orders lost, {:.1} s without sales",
+            "{:<6} {:<19} {:<21} {length:>11}, {:>11}, {:>4} orders, {:>3} units oversold, \
+             {:>3} orders lost, {:.1} s without sales, longest gap {:.1} s",
             sale.name,
             kind.name(),
             sale.fault.name(),
+            if record.has_failed_over {
+                "failover"
+            } else {
+                "no failover"
+            },
             found.acknowledged,
             found.oversold,
             found.lost,
-            paused.as_secs_f64()
+            without_sales.as_secs_f64(),
+            longest_gap.as_secs_f64()
         );
         [vec![line], found.other_errors]
             .concat()
@@ -93,7 +110,7 @@ impl Report {
     }
 }
 
-const HEADINGS: [&str; 9] = [
+const HEADINGS: [&str; 11] = [
     "system",
     "fault",
     "failovers",
@@ -101,14 +118,19 @@ const HEADINGS: [&str; 9] = [
     "units oversold",
     "orders lost (paid)",
     "faults with losses",
+    "lost per failover",
     "seconds without sales",
+    "longest gap",
     "other errors",
 ];
 
 impl Row {
     fn cells(&self, kind: Kind, fault: Fault) -> [String; HEADINGS.len()] {
         let (found, faults) = (&self.findings, self.faults);
-        let mean = (self.paused / faults).as_secs_f64();
+        let lost_per_failover = match self.failovers {
+            0 => "-".to_owned(),
+            failovers => format!("{:.1}", found.lost as f64 / f64::from(failovers)),
+        };
         [
             kind.name(),
             fault.name().to_owned(),
@@ -117,7 +139,9 @@ impl Row {
             found.oversold.to_string(),
             format!("{} ({})", found.lost, found.lost_paid),
             format!("{} of {faults}", self.faults_with_losses),
-            format!("{mean:.1} (at most {:.1})", self.paused_max.as_secs_f64()),
+            lost_per_failover,
+            format!("{:.1}", (self.without_sales / faults).as_secs_f64()),
+            format!("{:.1}", self.longest_gap.as_secs_f64()),
             found.other_errors.len().to_string(),
         ]
     }
@@ -145,13 +169,15 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "
-- Failovers: the faults during which another server became the leader.
+- Failovers: the faults after whose start another server became the leader. The same pause may
+  cause one in one system only, so compare the orders lost per failover.
 - Orders: acknowledged reservations. On all systems together, {sold_out} promotions sold out.
 - Oversold: the most units beyond a promotion's stock that buyers held or had paid for at one time.
   A lost order that was never paid does not count.
 - Lost: acknowledged orders that were later missing, or had lost their payment or cancellation.
-- Without sales: the gaps of more than {PAUSE_MIN:?} in which no buyer in any zone got a reservation,
+- Without sales: the gaps of more than {GAP_MIN:?} in which no buyer in any zone got a reservation,
   as a mean for each fault. A reservation that was later lost counts as a sale.
+- Longest gap: the longest of those gaps, in seconds. A system that sells nothing loses nothing.
 - Other errors: a counter that disagrees with its orders, or a refused order that exists."
         )
     }

@@ -5,17 +5,20 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::buyers::{Buyer, retry};
 use crate::history::{Action, History, Order};
 use crate::interrupt::sleep_until;
 use crate::machines::Machines;
-use crate::plan::{BUYERS_PER_HOST, Fault, STOCK, Sale};
-use crate::systems::{Kind, System};
+use crate::plan::{BUYERS_PER_HOST, Fault, Rhythm, STOCK, Sale};
+use crate::systems::{Kind, SetUp, System};
 
 /// The number of clients that share the last read.
 const READERS: usize = 8;
+
+/// How often a bystander is asked for the leader.
+const WATCH_EVERY: Duration = Duration::from_millis(100);
 
 /// A running system. It keeps its data from one sale to the next.
 pub struct Contender {
@@ -27,15 +30,15 @@ pub struct Contender {
 /// What one sale has left for the judge and the report.
 pub struct Record {
     pub histories: Vec<History>,
-    /// Whether another server led when the fault ended.
+    /// Whether another server led at any time after the fault had started.
     pub has_failed_over: bool,
     started: Instant,
 }
 
 impl Contender {
-    pub fn start(kind: Kind, qiang: &Path, folder: &Path) -> Result<Self, String> {
+    pub fn start(kind: Kind, set_up: &SetUp, folder: &Path) -> Result<Self, String> {
         let mut machines = Machines::create(kind.zones(), folder)?;
-        let system = kind.set_up(qiang, &mut machines)?;
+        let system = kind.set_up(set_up, &mut machines)?;
         machines.start_missing();
         Ok(Self {
             kind,
@@ -97,17 +100,34 @@ impl Contender {
             .filter(|host| zones[*host] != zones[leader])
             .collect();
         let other = elsewhere[sale.zone_choice % elsewhere.len()];
-        match sale.fault {
-            Fault::KillLeader => self.machines.kill_server(leader),
-            Fault::FreezeLeader => self.machines.freeze_server(leader),
-            Fault::CutLeaderZone => self.machines.cut_off(zones[leader]),
-            Fault::CutOtherZone => self.machines.cut_off(zones[other]),
-            Fault::KillAll => self.machines.kill_all(),
-        }
-        sleep_until(Instant::now() + sale.fault_lasts);
-        let has_failed_over = self.system.leader(other).is_ok_and(|now| now != leader);
-        self.machines.heal();
-        has_failed_over
+        let (system, machines) = (&*self.system, &mut self.machines);
+        thread::scope(|scope| {
+            // A failover may finish after the fault, and qiang may soon return the leadership.
+            let watcher = scope.spawn(|| {
+                while started.elapsed() < sale.ends {
+                    if system.leader(other).is_ok_and(|now| now != leader) {
+                        return true;
+                    }
+                    sleep_until(Instant::now() + WATCH_EVERY);
+                }
+                false
+            });
+            let fault_ends = Instant::now() + sale.fault_lasts;
+            match sale.fault {
+                Fault::KillLeader => machines.kill_server(leader),
+                Fault::FreezeLeader | Fault::PauseLeader => machines.freeze_server(leader),
+                Fault::StarveLeader => {
+                    let rhythm = sale.rhythm.expect("a starvation has a rhythm");
+                    starve(machines, leader, rhythm, fault_ends);
+                }
+                Fault::CutLeaderZone => machines.cut_off(zones[leader]),
+                Fault::CutOtherZone => machines.cut_off(zones[other]),
+                Fault::KillAll => machines.kill_all(),
+            }
+            sleep_until(fault_ends);
+            machines.heal();
+            watcher.join().expect("the watcher finishes")
+        })
     }
 
     /// Adds the last read of every order and every counter to the histories.
@@ -138,6 +158,15 @@ impl Contender {
             self.machines.assert_all_run();
             self.system.check_health()
         });
+    }
+}
+
+fn starve(machines: &mut Machines, host: usize, rhythm: Rhythm, ends: Instant) {
+    while Instant::now() < ends {
+        machines.freeze_server(host);
+        sleep_until(ends.min(Instant::now() + rhythm.frozen));
+        machines.resume_server(host);
+        sleep_until(ends.min(Instant::now() + rhythm.running));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::history::{Action, Outcome};
 use crate::judge::judge;
 use crate::plan::{Fault, Sale};
 use crate::run::Contender;
-use crate::systems::Kind;
+use crate::systems::{Kind, SetUp};
 
 /// Long enough for qiang's failover.
 const CUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,11 @@ fn qiang_loses_nothing_when_its_leader_is_cut_off_and_all_nodes_are_killed() {
     }
     let mut random = Random::from_environment();
     let folder = tempfile::tempdir().unwrap();
-    let mut qiang = Contender::start(Kind::Qiang, &binary(), &folder.path().join("qiang")).unwrap();
+    let set_up = SetUp {
+        qiang: binary(),
+        valkey_settings: Vec::new(),
+    };
+    let mut qiang = Contender::start(Kind::Qiang, &set_up, &folder.path().join("qiang")).unwrap();
     let faults = [
         (Fault::CutLeaderZone, CUT),
         (Fault::KillAll, Duration::ZERO),

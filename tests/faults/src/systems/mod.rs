@@ -12,17 +12,18 @@ mod valkey_client;
 use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 use qiang_tests::Host;
 
 use crate::history::{Action, Order, Outcome};
 use crate::machines::Machines;
 use qiang::Qiang;
 pub use valkey::Valkey;
+use valkey_client::Acknowledge;
 
 /// Valkey's Sentinel client specification advises "a few hundreds of milliseconds".
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -39,7 +40,27 @@ pub enum Kind {
     /// Lua scripts, asynchronous replicas and a Sentinel in each of three zones
     Valkey,
     /// The same, but a write is acknowledged only when a majority has synced it
+    ValkeyMajority,
+    /// As valkey-majority, but the client also asks the Sentinels whether a failover has begun
     ValkeyHardened,
+    /// A write is acknowledged only when all servers have synced it. Sales stop while one is down
+    ValkeyAllReplicas,
+}
+
+/// The options that change a system.
+#[derive(Debug, Args)]
+pub struct SetUp {
+    /// The qiang binary. The default is the development binary
+    #[arg(
+        long,
+        env = "QIANG_BINARY",
+        value_name = "FILE",
+        hide_env_values = true
+    )]
+    pub qiang: PathBuf,
+    /// A further line for each valkey.conf, such as 'min-replicas-to-write 1'. It may be repeated
+    #[arg(long = "valkey-setting", value_name = "LINE")]
+    pub valkey_settings: Vec<String>,
 }
 
 impl Kind {
@@ -57,22 +78,35 @@ impl Kind {
         match self {
             Self::Qiang => &["a", "b", "witness"],
             Self::QiangFourNodes => &["a", "a", "b", "b"],
-            Self::Valkey | Self::ValkeyHardened => &["a", "b", "c"],
+            Self::Valkey
+            | Self::ValkeyMajority
+            | Self::ValkeyHardened
+            | Self::ValkeyAllReplicas => &["a", "b", "c"],
         }
     }
 
     /// Writes the settings, and adds the processes to `machines`.
-    pub fn set_up(self, qiang: &Path, machines: &mut Machines) -> Result<Box<dyn System>, String> {
-        Ok(match self {
-            Self::Qiang | Self::QiangFourNodes => Box::new(Qiang::set_up(qiang, machines)?),
-            Self::Valkey => Box::new(Valkey::classic(machines)?),
-            Self::ValkeyHardened => Box::new(Valkey::hardened(machines)?),
-        })
+    pub fn set_up(
+        self,
+        set_up: &SetUp,
+        machines: &mut Machines,
+    ) -> Result<Box<dyn System>, String> {
+        let acknowledge = match self {
+            Self::Qiang | Self::QiangFourNodes => {
+                return Ok(Box::new(Qiang::set_up(&set_up.qiang, machines)?));
+            }
+            Self::Valkey => Acknowledge::AtOnce,
+            Self::ValkeyMajority => Acknowledge::AfterMajority,
+            Self::ValkeyHardened => Acknowledge::AfterMajorityAndSentinels,
+            Self::ValkeyAllReplicas => Acknowledge::AfterAllReplicas,
+        };
+        let valkey = Valkey::set_up(machines, acknowledge, &set_up.valkey_settings)?;
+        Ok(Box::new(valkey))
     }
 }
 
 /// An operator's view of a running system. The judge uses none of it.
-pub trait System {
+pub trait System: Sync {
     /// The version, the settings and the behaviour of the clients.
     fn settings(&self) -> String;
     /// Succeeds if every server has its role and its data, so that any of them may fail.

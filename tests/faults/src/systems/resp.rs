@@ -71,3 +71,10 @@ impl Resp {
         }
     }
 }
+
+/// A value from a reply in which names and values alternate.
+pub fn field<'a>(reply: &'a Value, name: &str) -> &'a Value {
+    let mut pairs = reply.as_array().into_iter().flat_map(|all| all.chunks(2));
+    let pair = pairs.find(|pair| pair[0] == name);
+    pair.map_or(&Value::Null, |pair| &pair[1])
+}

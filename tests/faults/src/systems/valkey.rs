@@ -12,9 +12,9 @@ use std::process::Command;
 use qiang_tests::Host;
 use serde_json::Value;
 
-use super::resp::Resp;
+use super::resp::{Resp, field};
 use super::valkey_client::{
-    NAME, SENTINEL_PORT, SERVER_PORT, ValkeyClient, ask_for_primary, describe_client,
+    Acknowledge, NAME, SENTINEL_PORT, SERVER_PORT, ValkeyClient, ask_for_primary, describe_client,
 };
 use super::{Client, RESPONSE_TIMEOUT, System, output_of, quoted, require};
 use crate::machines::{Machines, Role};
@@ -28,12 +28,12 @@ appendonly yes
 repl-diskless-sync-delay 0
 ";
 
-const CLASSIC: &str = "\
+const ASYNCHRONOUS: &str = "\
 appendfsync everysec
 ";
 
 /// The values of `min-replicas-*` are those of the Sentinel documentation.
-const HARDENED: &str = "\
+const SYNCHRONOUS: &str = "\
 appendfsync always
 min-replicas-to-write 1
 min-replicas-max-lag 10
@@ -47,19 +47,11 @@ const FAILOVER_TIMEOUT_MS: u64 = 2000;
 
 pub struct Valkey {
     hosts: Vec<Host>,
-    is_hardened: bool,
+    acknowledge: Acknowledge,
     settings: String,
 }
 
 impl Valkey {
-    pub fn classic(machines: &mut Machines) -> Result<Self, String> {
-        Self::set_up(machines, &[SERVER, CLASSIC].concat(), false)
-    }
-
-    pub fn hardened(machines: &mut Machines) -> Result<Self, String> {
-        Self::set_up(machines, &[SERVER, HARDENED].concat(), true)
-    }
-
     pub fn version() -> Result<String, String> {
         output_of(Command::new(PROGRAM).arg("--version")).map_err(|why| {
             format!(
@@ -69,8 +61,18 @@ impl Valkey {
         })
     }
 
-    fn set_up(machines: &mut Machines, server: &str, is_hardened: bool) -> Result<Self, String> {
+    /// `further` has lines for each server's settings, which override the others.
+    pub fn set_up(
+        machines: &mut Machines,
+        acknowledge: Acknowledge,
+        further: &[String],
+    ) -> Result<Self, String> {
         let version = Self::version()?;
+        let durability = match acknowledge {
+            Acknowledge::AtOnce => ASYNCHRONOUS,
+            _ => SYNCHRONOUS,
+        };
+        let server = format!("{SERVER}{durability}{}\n", further.join("\n"));
         let hosts = machines.hosts.clone();
         let primary = format!("{} {SERVER_PORT}", hosts[0].address());
         let replica = format!("{server}replicaof {primary}\n");
@@ -89,7 +91,7 @@ impl Valkey {
                 command.arg(home.join(file)).current_dir(&home);
                 command
             };
-            let settings = if number == 0 { server } else { &replica };
+            let settings = if number == 0 { &server } else { &replica };
             machines.add(number, Role::Server, command("valkey.conf", settings));
             let mut watcher = command("sentinel.conf", &sentinel);
             watcher.arg("--sentinel");
@@ -106,11 +108,11 @@ impl Valkey {
              servers listen.\nThe first primary lacks the line `replicaof`.\n\n{}\n\n{}\n\n{}",
             quoted(&replica),
             quoted(&sentinel),
-            describe_client(is_hardened)
+            describe_client(acknowledge)
         );
         Ok(Self {
             hosts,
-            is_hardened,
+            acknowledge,
             settings,
         })
     }
@@ -170,13 +172,6 @@ impl System for Valkey {
     }
 
     fn client(&self, host: usize) -> Box<dyn Client> {
-        Box::new(ValkeyClient::new(&self.hosts, host, self.is_hardened))
+        Box::new(ValkeyClient::new(&self.hosts, host, self.acknowledge))
     }
-}
-
-/// A value from a reply in which names and values alternate.
-fn field<'a>(reply: &'a Value, name: &str) -> &'a Value {
-    let mut pairs = reply.as_array().into_iter().flat_map(|all| all.chunks(2));
-    let pair = pairs.find(|pair| pair[0] == name);
-    pair.map_or(&Value::Null, |pair| &pair[1])
 }

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use qiang_tests::Host;
 use serde_json::Value;
 
-use super::resp::Resp;
+use super::resp::{Resp, field};
 use super::{CONNECT_TIMEOUT, Client, RESPONSE_TIMEOUT, Response, require};
 use crate::history::{Action, Order, Outcome};
 
@@ -26,56 +26,122 @@ const CANCEL: &str = include_str!("../../../../loadtest/peers/redis/q3_cancel.lu
 /// write, the wait covers everything that the script has seen.
 const EXTRA_WRITE: &[&str] = &["INCR", "writes"];
 
-/// Waits for the disks of the primary and of one replica, which are a majority. The timeout, in
-/// milliseconds, is just below [`RESPONSE_TIMEOUT`].
-const WAIT_FOR_MAJORITY: &[&str] = &["WAITAOF", "1", "1", "900"];
+const ASK_FOR_PRIMARY: &[&str] = &["SENTINEL", "get-master-addr-by-name", NAME];
 
-pub fn describe_client(is_hardened: bool) -> String {
+/// When the client counts a script's result as acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acknowledge {
+    AtOnce,
+    /// The primary and one replica have synced it. That replica may be the one that still follows
+    /// an old primary, while Sentinel promotes the other.
+    AfterMajority,
+    /// Also, no Sentinel has begun to replace the primary. Valkey documents the commands, but not
+    /// this rule.
+    AfterMajorityAndSentinels,
+    AfterAllReplicas,
+}
+
+impl Acknowledge {
+    /// The number of replicas that must have synced the write.
+    fn replicas(self) -> u64 {
+        match self {
+            Self::AtOnce => 0,
+            Self::AfterMajority | Self::AfterMajorityAndSentinels => 1,
+            Self::AfterAllReplicas => 2,
+        }
+    }
+}
+
+/// The timeout of `WAITAOF`, which is just below [`RESPONSE_TIMEOUT`].
+const WAIT_MS: &str = "900";
+
+pub fn describe_client(acknowledge: Acknowledge) -> String {
     let classic = "\
 Clients run q3.lua, q3_confirm.lua and q3_cancel.lua from loadtest/peers/redis. They follow the
 Sentinel client specification: ask a Sentinel for the primary, verify it with ROLE, and start again
 after any error or a +switch-master event.";
-    if !is_hardened {
+    if acknowledge == Acknowledge::AtOnce {
         return classic.to_owned();
     }
-    format!(
-        "{classic}\nEach script is followed by `{}`, so that a replay writes too, and by `{}`.\n\
-         Unless that confirms the primary and a replica, the outcome is unknown.",
+    let waiting = format!(
+        "{classic}\nEach script is followed by `{}`, so that a replay writes too, and by \
+         `WAITAOF 1 {} {WAIT_MS}`.\nUnless that confirms as many disks, the outcome is unknown.",
         EXTRA_WRITE.join(" "),
-        WAIT_FOR_MAJORITY.join(" ")
+        acknowledge.replicas()
+    );
+    if acknowledge != Acknowledge::AfterMajorityAndSentinels {
+        return waiting;
+    }
+    format!(
+        "{waiting}\nThe client then asks every Sentinel that it can reach. The outcome is also \
+         unknown if one names\nanother primary or is replacing this one, or if fewer than two \
+         respond."
     )
 }
 
 pub fn ask_for_primary(sentinel: &mut Resp) -> io::Result<SocketAddr> {
-    let reply = sentinel.call(&["SENTINEL", "get-master-addr-by-name", NAME])?;
+    let reply = sentinel.call(ASK_FOR_PRIMARY)?;
     let (Some(ip), Some(port)) = (reply[0].as_str(), reply[1].as_str()) else {
         return Err(io::Error::other("the Sentinel knows no primary"));
     };
     format!("{ip}:{port}").parse().map_err(io::Error::other)
 }
 
+/// Whether a Sentinel names `primary`, and has not begun to replace it. `state` is its reply to
+/// `SENTINEL master`, which describes the old primary until the failover has ended.
+fn vouches_for(primary: &str, named: &Value, state: &Value) -> bool {
+    let flags = field(state, "flags").as_str().unwrap_or_default();
+    let is_replacing_it = field(state, "ip") == primary && flags.contains("failover_in_progress");
+    named[0] == primary && !is_replacing_it
+}
+
 pub struct ValkeyClient {
     host: Host,
     /// The Sentinel that responded last comes first. At the start, that is the zone's own.
     sentinels: Vec<Ipv4Addr>,
-    is_hardened: bool,
+    acknowledge: Acknowledge,
     session: Option<Session>,
 }
 
 struct Session {
+    address: SocketAddr,
     primary: Resp,
     /// A subscription to a Sentinel's announcements of a new primary.
     switches: Resp,
+    /// The Sentinels that confirm each write. One that fails is left out for the rest of the
+    /// session, so that a lost zone delays only one write.
+    witnesses: Vec<Resp>,
+}
+
+impl Session {
+    /// Only the Sentinel that leads a failover knows of it before the promotion, so a majority's
+    /// answers are not enough while the third one responds.
+    fn confirm_primary(&mut self) -> io::Result<()> {
+        let primary = self.address.ip().to_string();
+        let mut is_confirmed = true;
+        self.witnesses.retain_mut(|sentinel| {
+            let replies = sentinel.pipeline(&[&["SENTINEL", "master", NAME], ASK_FOR_PRIMARY]);
+            if let Ok(replies) = &replies {
+                is_confirmed &= vouches_for(&primary, &replies[1], &replies[0]);
+            }
+            replies.is_ok()
+        });
+        require(is_confirmed, "a failover has begun")?;
+        require(
+            self.witnesses.len() >= 2,
+            "no majority of the Sentinels responds",
+        )
+    }
 }
 
 impl ValkeyClient {
-    pub fn new(hosts: &[Host], own: usize, is_hardened: bool) -> Self {
+    pub fn new(hosts: &[Host], own: usize, acknowledge: Acknowledge) -> Self {
         let mut sentinels: Vec<Ipv4Addr> = hosts.iter().map(Host::address).collect();
         sentinels.rotate_left(own);
         Self {
             host: hosts[own].clone(),
             sentinels,
-            is_hardened,
+            acknowledge,
             session: None,
         }
     }
@@ -92,27 +158,40 @@ impl ValkeyClient {
         let role = primary.call(&["ROLE"])?;
         require(role[0] == "master", role)?;
         primary.set_timeout(RESPONSE_TIMEOUT)?;
-        Ok(Session { primary, switches })
+        let mut witnesses = Vec::new();
+        if self.acknowledge == Acknowledge::AfterMajorityAndSentinels {
+            let sentinels = self.sentinels.iter();
+            witnesses.extend(sentinels.filter_map(|sentinel| self.connect_to(*sentinel).ok()));
+        }
+        Ok(Session {
+            address,
+            primary,
+            switches,
+            witnesses,
+        })
+    }
+
+    fn connect_to(&self, sentinel: Ipv4Addr) -> io::Result<Resp> {
+        let address = SocketAddr::from((sentinel, SENTINEL_PORT));
+        Resp::connect(&self.host, address, CONNECT_TIMEOUT)
     }
 
     /// Returns the primary's address and a subscription, which starts first so as to miss nothing.
     fn ask(&self, sentinel: Ipv4Addr) -> io::Result<(SocketAddr, Resp)> {
-        let address = SocketAddr::from((sentinel, SENTINEL_PORT));
-        let connect = || Resp::connect(&self.host, address, CONNECT_TIMEOUT);
-        let mut switches = connect()?;
+        let mut switches = self.connect_to(sentinel)?;
         switches.call(&["SUBSCRIBE", "+switch-master"])?;
-        Ok((ask_for_primary(&mut connect()?)?, switches))
+        Ok((ask_for_primary(&mut self.connect_to(sentinel)?)?, switches))
     }
 
     /// Runs `work` on the primary, and keeps the connection only if it succeeds.
-    fn on_primary<T>(&mut self, work: impl FnOnce(&mut Resp) -> io::Result<T>) -> io::Result<T> {
+    fn on_primary<T>(&mut self, work: impl FnOnce(&mut Session) -> io::Result<T>) -> io::Result<T> {
         let mut current = self.session.take();
         current.take_if(|session| session.switches.has_message().unwrap_or(true));
         let mut session = match current {
             Some(session) => session,
             None => self.discover()?,
         };
-        let result = work(&mut session.primary)?;
+        let result = work(&mut session)?;
         self.session = Some(session);
         Ok(result)
     }
@@ -121,13 +200,22 @@ impl ValkeyClient {
     fn eval(&mut self, script: &str, keys: &[&str], arguments: &[&str]) -> io::Result<Value> {
         let key_count = keys.len().to_string();
         let eval = [&["EVAL", script, &key_count], keys, arguments].concat();
-        if !self.is_hardened {
-            return self.on_primary(|primary| primary.call(&eval));
+        let acknowledge = self.acknowledge;
+        if acknowledge == Acknowledge::AtOnce {
+            return self.on_primary(|session| session.primary.call(&eval));
         }
-        self.on_primary(|primary| {
-            let mut replies = primary.pipeline(&[&eval, EXTRA_WRITE, WAIT_FOR_MAJORITY])?;
+        let needed = acknowledge.replicas();
+        let wait = ["WAITAOF", "1", &needed.to_string(), WAIT_MS];
+        self.on_primary(|session| {
+            let mut replies = session.primary.pipeline(&[&eval, EXTRA_WRITE, &wait])?;
             let (local, replicas) = (replies[2][0].as_u64(), replies[2][1].as_u64());
-            require(local >= Some(1) && replicas >= Some(1), "no majority")?;
+            require(
+                local >= Some(1) && replicas >= Some(needed),
+                "too few disks",
+            )?;
+            if acknowledge == Acknowledge::AfterMajorityAndSentinels {
+                session.confirm_primary()?;
+            }
             Ok(replies.remove(0))
         })
     }
@@ -138,8 +226,10 @@ impl Client for ValkeyClient {
         let [counter, ..] = keys(promotion);
         let create = ["HSET", &counter, "b", &stock.to_string()];
         // A shop creates its promotions long before a sale, so both replicas have them.
-        self.on_primary(|primary| {
-            let replies = primary.pipeline(&[&create, &["WAIT", "2", "900"]])?;
+        self.on_primary(|session| {
+            let replies = session
+                .primary
+                .pipeline(&[&create, &["WAIT", "2", WAIT_MS]])?;
             require(replies[1] == 2, "a replica lacks the promotion")
         })
     }
@@ -153,7 +243,9 @@ impl Client for ValkeyClient {
             Action::Reserve => self.eval(RESERVE, &keys, &[id, id, quantity, quantity])?,
             Action::Settle => self.eval(SETTLE, &keys[2..], &[id])?,
             Action::Cancel => self.eval(CANCEL, &keys, &[id])?,
-            Action::Read => self.on_primary(|primary| primary.call(&["HGET", keys[2], id]))?,
+            Action::Read => {
+                self.on_primary(|session| session.primary.call(&["HGET", keys[2], id]))?
+            }
         };
         let state = reply.as_str().and_then(|record| record.chars().next());
         let outcome = match (action, reply.as_i64(), state) {
@@ -172,7 +264,7 @@ impl Client for ValkeyClient {
 
     fn remaining(&mut self, promotion: &str) -> io::Result<i64> {
         let [counter, ..] = keys(promotion);
-        let reply = self.on_primary(|primary| primary.call(&["HGET", &counter, "b"]))?;
+        let reply = self.on_primary(|session| session.primary.call(&["HGET", &counter, "b"]))?;
         let remaining = reply.as_str().and_then(|text| text.parse().ok());
         Ok(remaining.unwrap_or_else(|| panic!("promotion {promotion} has no counter: {reply}")))
     }
@@ -181,4 +273,24 @@ impl Client for ValkeyClient {
 /// The keys of a promotion's counter, its buyers and its orders.
 fn keys(promotion: &str) -> [String; 3] {
     ["S", "P", "R"].map(|part| format!("C_{{{promotion}}}_{part}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_sentinel_stops_vouching_for_a_primary_before_it_promotes_a_replica() {
+        let (old, new) = (json!(["old", "6379"]), json!(["new", "6379"]));
+        let calm = json!(["ip", "old", "flags", "master"]);
+        let busy = json!(["ip", "old", "flags", "master,failover_in_progress"]);
+        assert!(vouches_for("old", &old, &calm));
+        assert!(!vouches_for("old", &old, &busy));
+        assert!(!vouches_for("old", &new, &busy));
+        // The new primary need not wait until the other replica follows it.
+        assert!(vouches_for("new", &new, &busy));
+        assert!(!vouches_for("new", &old, &calm));
+    }
 }
