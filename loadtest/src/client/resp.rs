@@ -72,6 +72,8 @@ pub(super) enum RespReply<'a> {
     Integer(i64),
     Bulk(&'a [u8]),
     Nil,
+    /// The header of an array, with the number of the replies that follow it.
+    Array(i64),
     Error(&'a [u8]),
 }
 
@@ -89,6 +91,7 @@ impl<'a> RespReply<'a> {
             [b':', digits @ .., b'\r'] => {
                 (Self::Integer(integer(digits).ok_or_else(invalid)?), end)
             }
+            [b'*', digits @ .., b'\r'] => (Self::Array(integer(digits).ok_or_else(invalid)?), end),
             b"$-1\r" => (Self::Nil, end),
             [b'$', digits @ .., b'\r'] => {
                 let length = integer(digits).and_then(|length| u32::try_from(length).ok());
@@ -147,6 +150,7 @@ mod tests {
             (&b":-4\r\n"[..], RespReply::Integer(-4)),
             (b"$3\r\na\nb\r\n", RespReply::Bulk(b"a\nb")),
             (b"$-1\r\n", RespReply::Nil),
+            (b"*32\r\n", RespReply::Array(32)),
             (b"-ERR no\r\n", RespReply::Error(b"ERR no")),
         ] {
             assert_eq!(RespReply::parse(text), Ok(Some((reply, text.len()))));

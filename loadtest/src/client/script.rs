@@ -5,7 +5,8 @@
 //!
 //! Grabs are pipelined in groups, called rounds. If Redis has replicas, each round ends with a
 //! `WAIT` command. The codec reports it if too few replicas acknowledge the round.
-//! A batch of reserves or settles is one pipeline, which has no result before its `WAIT` has one.
+//! A batch of reserves or settles is one pipeline, or one call of a batch script. It has no result
+//! before its `WAIT` has one.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::resp::{RespReply, push_bulk, push_header, push_key, push_stock_read, push_written};
 use super::{BadResponse, Codec, OrderState, ResponseCode, ResponseStatus};
 use crate::ids::{RunId, push_ip, push_number, push_pin};
-use crate::workload::{LoadStep, PAYMENT_MS, Workload};
+use crate::workload::{LoadStep, OrderRange, PAYMENT_MS, Workload};
 
 /// The rate limit, per-pin limit and per-IP limit. As in qiang's promotions, they are so high that
 /// the checks run but never fail.
@@ -36,6 +37,15 @@ pub enum RedisScript {
     ThreeCommands,
     /// `hold.lua`, which is `q3.lua` with a deadline, for purchases.
     Hold,
+    /// `hold_batch.lua`, which is `hold.lua` for a whole batch of one promotion.
+    HoldBatch,
+}
+
+impl RedisScript {
+    /// Whether the script keeps the deadlines of unpaid orders, as a purchase needs.
+    pub fn has_deadlines(self) -> bool {
+        matches!(self, Self::Hold | Self::HoldBatch)
+    }
 }
 
 /// The SHA-1 digests of the scripts that a server has loaded.
@@ -45,7 +55,7 @@ pub struct LoadedScripts {
     pub script: RedisScript,
     /// The digest of that script.
     pub grab: String,
-    /// The digest of `q3_confirm.lua` or `hold_confirm.lua`. Empty for the other scripts.
+    /// The digest of the script that confirms an order. Empty if there is none.
     pub confirm: String,
     /// The digest of `q3_cancel.lua`. Empty unless the script is `q3.lua`.
     pub cancel: String,
@@ -56,20 +66,31 @@ pub struct LoadedScripts {
 struct ScriptCall {
     start: Vec<u8>,
     keys: &'static [u8],
+    /// The number of arguments that every call has.
+    arguments: usize,
 }
 
 impl ScriptCall {
     fn new(sha: &str, keys: &'static [u8], arguments: usize) -> Self {
         let mut start = Vec::new();
-        push_header(3 + keys.len() + arguments, &mut start);
         push_bulk(b"EVALSHA", &mut start);
         push_bulk(sha.as_bytes(), &mut start);
         push_bulk(keys.len().to_string().as_bytes(), &mut start);
-        Self { start, keys }
+        Self {
+            start,
+            keys,
+            arguments,
+        }
     }
 
     /// Appends the call up to its first argument.
     fn push(&self, run: RunId, promotion: u32, out: &mut Vec<u8>) {
+        self.push_with(0, run, promotion, out);
+    }
+
+    /// The same, for a call with `further` arguments beyond those of every call.
+    fn push_with(&self, further: usize, run: RunId, promotion: u32, out: &mut Vec<u8>) {
+        push_header(3 + self.keys.len() + self.arguments + further, out);
         out.extend_from_slice(&self.start);
         for suffix in self.keys {
             push_written(out, |out| push_key(run, promotion, *suffix, out));
@@ -86,7 +107,7 @@ pub struct ScriptCodec {
     grab: ScriptCall,
     confirm: ScriptCall,
     cancel: ScriptCall,
-    /// The encoded limits, which follow the quantity in every grab.
+    /// The encoded limits, which are arguments of every grab.
     limits: Vec<u8>,
     /// The number of replicas that must acknowledge each round of pipelined grabs.
     replicas: Option<u64>,
@@ -95,7 +116,7 @@ pub struct ScriptCodec {
     /// The numbers of grabs sent and replies received in the current round.
     sent: usize,
     received: usize,
-    /// The cached Unix time, for the arguments of `q_min.lua` and `hold.lua`.
+    /// The cached Unix time, for the scripts that take a time.
     seconds: u64,
     /// Commands left until the cached time is refreshed.
     commands_until_refresh: u32,
@@ -115,10 +136,12 @@ impl ScriptCodec {
             RedisScript::Minimal => (b"S", 8, &[ATTEMPTS, PIN_LIMIT, IP_LIMIT]),
             RedisScript::ThreeCommands => (b"SPR", 4, &[PIN_LIMIT]),
             RedisScript::Hold => (b"SPRD", 5, &[PIN_LIMIT]),
+            RedisScript::HoldBatch => (b"SPRD", 2, &[PIN_LIMIT]),
         };
-        let confirm_keys: &[u8] = match scripts.script {
-            RedisScript::Hold => b"RD",
-            _ => b"R",
+        let confirm = match scripts.script {
+            RedisScript::Hold => ScriptCall::new(&scripts.confirm, b"RD", 1),
+            RedisScript::HoldBatch => ScriptCall::new(&scripts.confirm, b"RD", 0),
+            _ => ScriptCall::new(&scripts.confirm, b"R", 1),
         };
         let mut limits = Vec::new();
         for value in values {
@@ -129,7 +152,7 @@ impl ScriptCodec {
             workload,
             script: scripts.script,
             grab: ScriptCall::new(&scripts.grab, keys, arguments),
-            confirm: ScriptCall::new(&scripts.confirm, confirm_keys, 1),
+            confirm,
             cancel: ScriptCall::new(&scripts.cancel, b"SPR", 1),
             limits,
             replicas,
@@ -174,6 +197,67 @@ impl ScriptCodec {
         }
     }
 
+    /// Appends one call of `hold_batch.lua`. All orders must be for the same promotion.
+    fn push_hold_batch(&mut self, orders: OrderRange, out: &mut Vec<u8>) {
+        let promotion = self.workload.items(orders.first)[0].promotion;
+        self.grab
+            .push_with(3 * orders.count as usize, self.run, promotion, out);
+        out.extend_from_slice(&self.limits);
+        push_written(out, |out| push_number(self.now() + PAYMENT_MS / 1000, out));
+        self.push_order_ids(orders, out);
+        for order in orders.numbers() {
+            push_written(out, |out| push_pin(order, out));
+        }
+        for order in orders.numbers() {
+            let quantity = self.workload.items(order)[0].quantity;
+            push_written(out, |out| push_number(u64::from(quantity), out));
+        }
+    }
+
+    fn push_order_ids(&self, orders: OrderRange, out: &mut Vec<u8>) {
+        for order in orders.numbers() {
+            push_written(out, |out| self.run.push_order(order, out));
+        }
+    }
+
+    /// Decodes the scripts' replies to `step`. Returns their length, or `None` if they are
+    /// incomplete.
+    fn decode_replies(
+        &self,
+        step: &LoadStep,
+        input: &[u8],
+        responses: &mut Vec<ResponseStatus>,
+    ) -> Result<Option<usize>, BadResponse> {
+        let unfit =
+            |reply: RespReply<'_>| BadResponse(format!("{reply:?} is no reply to {step:?}"));
+        let (count, mut end) = (step.responses(), 0);
+        if self.script == RedisScript::HoldBatch {
+            match RespReply::parse(input)? {
+                None => return Ok(None),
+                Some((RespReply::Array(results), length))
+                    if usize::try_from(results) == Ok(count) =>
+                {
+                    end = length;
+                }
+                // The whole batch has failed.
+                Some((RespReply::Error(message), length)) => {
+                    let failure = ResponseStatus::of_redis_error(message);
+                    responses.extend(std::iter::repeat_n(failure, count));
+                    return Ok(Some(length));
+                }
+                Some((reply, _)) => return Err(unfit(reply)),
+            }
+        }
+        for _ in 0..count {
+            let Some((reply, length)) = RespReply::parse(&input[end..])? else {
+                return Ok(None);
+            };
+            responses.push(status_of(step, reply).ok_or_else(|| unfit(reply))?);
+            end += length;
+        }
+        Ok(Some(end))
+    }
+
     fn now(&mut self) -> u64 {
         if self.commands_until_refresh == 0 {
             let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -187,8 +271,24 @@ impl ScriptCodec {
 
 impl Codec for ScriptCodec {
     fn encode(&mut self, step: &LoadStep, out: &mut Vec<u8>) {
-        let run = self.run;
+        let (run, takes_batches) = (self.run, self.script == RedisScript::HoldBatch);
         match *step {
+            LoadStep::Reserve { orders } if takes_batches => self.push_hold_batch(orders, out),
+            LoadStep::Settle { orders, .. } if takes_batches => {
+                let promotion = self.workload.items(orders.first)[0].promotion;
+                self.confirm
+                    .push_with(orders.count as usize, run, promotion, out);
+                self.push_order_ids(orders, out);
+            }
+            // The grabs of a preload are for different promotions, so each is a batch of its own.
+            LoadStep::Grab { order } if takes_batches => {
+                let orders = OrderRange {
+                    first: order,
+                    count: 1,
+                    stride: 1,
+                };
+                self.push_hold_batch(orders, out);
+            }
             LoadStep::Grab { order } | LoadStep::Repeat { order } => self.push_grab(order, out),
             LoadStep::Confirm { order, promotion } => {
                 self.confirm.push(run, promotion, out);
@@ -234,17 +334,11 @@ impl Codec for ScriptCodec {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let (first, mut end) = (responses.len(), 0);
-        for _ in 0..step.responses() {
-            let Some((reply, length)) = RespReply::parse(&input[end..])? else {
-                responses.truncate(first);
-                return Ok(None);
-            };
-            let response = status_of(step, reply)
-                .ok_or_else(|| BadResponse(format!("{reply:?} is no reply to {step:?}")))?;
-            responses.push(response);
-            end += length;
-        }
+        let first = responses.len();
+        let Some(mut end) = self.decode_replies(step, input, responses)? else {
+            responses.truncate(first);
+            return Ok(None);
+        };
         if let Some(wanted) = self.replicas {
             if self.received + 1 == self.round {
                 let Some((waited, length)) = RespReply::parse(&input[end..])? else {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::client::resp::parts;
-use crate::workload::{OrderRange, WorkloadKind};
+use crate::workload::WorkloadKind;
 
 fn resp(script: RedisScript, replicas: Option<u64>) -> ScriptCodec {
     let workload = Arc::new(Workload::new(WorkloadKind::Hot, 1));
@@ -71,6 +71,53 @@ fn a_batch_of_reserves_has_no_result_before_its_replicas_have_it() {
     assert!(read(b":1\r\n:1\r\n").is_empty());
     assert_eq!(read(b":1\r\n:-4\r\n:2\r\n"), ["granted", "sold_out"]);
     assert_eq!(read(b":1\r\n:1\r\n:1\r\n"), ["not_replicated"; 2]);
+}
+
+const TWO_ORDERS: OrderRange = OrderRange {
+    first: 4,
+    count: 2,
+    stride: 3,
+};
+
+#[test]
+fn a_batch_script_gets_one_call_for_all_orders() {
+    let mut resp = resp(RedisScript::HoldBatch, Some(2));
+    let (orders, ids) = (TWO_ORDERS, [4, 7].map(|order| resp.run.order(order)));
+    let mut call = |step: LoadStep| {
+        let mut out = Vec::new();
+        resp.encode(&step, &mut out);
+        parts(&out)
+    };
+    let reserve = call(LoadStep::Reserve { orders });
+    assert_eq!(reserve[7], "1000");
+    assert_eq!(reserve[9..11], ids);
+    assert_eq!(reserve[11..], ["b4", "b7", "1", "1", "WAIT", "2", "5000"]);
+    let settle = call(LoadStep::Settle { orders, retries: 0 });
+    assert_eq!(settle[5..7], ids);
+    assert_eq!(settle[7..], ["WAIT", "2", "5000"]);
+    assert_eq!(
+        call(LoadStep::Grab { order: 4 })[10..13],
+        ["b4", "1", "WAIT"]
+    );
+}
+
+#[test]
+fn a_batch_script_replies_for_every_order_or_fails_them_all() {
+    let mut resp = resp(RedisScript::HoldBatch, Some(2));
+    let mut read = |input: &[u8]| -> Option<Vec<&str>> {
+        let (step, mut responses) = (LoadStep::Reserve { orders: TWO_ORDERS }, Vec::new());
+        resp.decode(&step, input, &mut responses).ok()?;
+        Some(responses.iter().map(|one| one.code.as_str()).collect())
+    };
+    let whole = b"*2\r\n:1\r\n:-4\r\n:2\r\n";
+    assert!((0..whole.len()).all(|end| read(&whole[..end]).unwrap().is_empty()));
+    assert_eq!(read(whole).unwrap(), ["granted", "sold_out"]);
+    assert_eq!(
+        read(b"*2\r\n:1\r\n:1\r\n:1\r\n").unwrap(),
+        ["not_replicated"; 2]
+    );
+    assert_eq!(read(b"-NOSCRIPT no\r\n:2\r\n").unwrap(), ["redis_error"; 2]);
+    assert_eq!(read(b"*1\r\n:1\r\n:2\r\n"), None);
 }
 
 #[test]

@@ -270,7 +270,7 @@ mod tests {
                     Contender::Redis(peer) if peer.script == RedisScript::ThreeCommands => {
                         is_sale && peer.replicas == 0
                     }
-                    Contender::Redis(peer) if peer.script == RedisScript::Hold => {
+                    Contender::Redis(peer) if peer.script.has_deadlines() => {
                         case.workload == Purchase
                     }
                     Contender::TwoSites if case.workload == Purchase => true,

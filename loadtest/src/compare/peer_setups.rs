@@ -7,7 +7,7 @@ use super::peer::PeerProgram::{self, Redis, Valkey};
 use super::redis::Persistence::{self, Always, EverySecond, Memory};
 use super::redis::RedisSettings;
 use super::rows::Case;
-use crate::client::RedisScript::{self, Full, Hold, Minimal, ThreeCommands};
+use crate::client::RedisScript::{self, Full, Hold, HoldBatch, Minimal, ThreeCommands};
 
 /// A setup and its label.
 #[derive(Debug, Clone, Copy)]
@@ -64,6 +64,20 @@ pub const VALKEY_HOLD_TWO_SITES: PeerSetup = PeerSetup::new(
     "Valkey hold.lua, 2 + 2, always, WAIT 2",
     Valkey,
     Hold,
+    Always,
+)
+.in_two_sites();
+pub const VALKEY_BATCH_REPLICATED: PeerSetup = PeerSetup::new(
+    "Valkey hold_batch.lua, 1 + 3, always, WAIT 2",
+    Valkey,
+    HoldBatch,
+    Always,
+)
+.replicated();
+pub const VALKEY_BATCH_TWO_SITES: PeerSetup = PeerSetup::new(
+    "Valkey hold_batch.lua, 2 + 2, always, WAIT 2",
+    Valkey,
+    HoldBatch,
     Always,
 )
 .in_two_sites();

@@ -2,10 +2,16 @@
 //!
 //! Invariant: both systems get the same batches. A batch's settles are sent after its reserves have
 //! been acknowledged by three servers. Only asynchronous Valkey acknowledges them from one.
+//!
+//! Valkey runs a script for each order, which is the published design, and a script for each batch,
+//! which is much faster.
 
 use super::Effort;
 use super::contender::Contender;
-use super::peer_setups::{VALKEY_HOLD_ASYNCHRONOUS, VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES};
+use super::peer_setups::{
+    VALKEY_BATCH_REPLICATED, VALKEY_BATCH_TWO_SITES, VALKEY_HOLD_ASYNCHRONOUS,
+    VALKEY_HOLD_REPLICATED, VALKEY_HOLD_TWO_SITES,
+};
 use super::print::ComparedRow;
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
 use super::security::Protection;
@@ -25,28 +31,30 @@ pub fn rows() -> [ComparisonRow; 2] {
         protection: Protection::TlsAndToken,
         ..case("qiang, 2 + 2 nodes", Contender::TwoSites, Purchase, 128)
     };
+    let ahead_of = |to, least| Goal::MinRatio { of: 0, to, least };
     [
         ComparisonRow {
             name: "cluster-purchase",
-            title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes on this machine",
+            title: "Purchases of one promotion over 64 connections, in batches of 16, four nodes, real syncs, loopback network",
             method: MeasureMethod::Rate,
             cases: vec![
                 near,
                 VALKEY_HOLD_REPLICATED.beside(near),
                 VALKEY_HOLD_ASYNCHRONOUS.beside(near),
+                VALKEY_BATCH_REPLICATED.beside(near),
             ],
-            goals: vec![Goal::MinRatio {
-                of: 0,
-                to: 1,
-                least: 2.0,
-            }],
+            goals: vec![ahead_of(1, 2.0), ahead_of(3, 1.0)],
         },
         ComparisonRow {
             name: "headline",
-            title: "Purchases of one promotion by 4,096 callers, TLS, 10 ms round trip between the sites, 1 ms sync",
+            title: "Purchases of one promotion by 4,096 callers, TLS, simulated 10 ms round trip, simulated 1 ms sync",
             method: MeasureMethod::SustainedRate,
-            cases: vec![far, VALKEY_HOLD_TWO_SITES.beside(far)],
-            goals: Vec::new(),
+            cases: vec![
+                far,
+                VALKEY_HOLD_TWO_SITES.beside(far),
+                VALKEY_BATCH_TWO_SITES.beside(far),
+            ],
+            goals: vec![ahead_of(2, 1.0)],
         },
     ]
 }
@@ -59,7 +67,7 @@ pub fn at_half_rate(row: &ComparisonRow, rates: &ComparedRow) -> Option<Comparis
     let rate = (slowest / 2.0).max(1.0) as u32;
     (row.method == MeasureMethod::SustainedRate).then(|| ComparisonRow {
         name: "headline-p99",
-        title: "Latency of a reserve or a settle at half the slower system's rate, open loop",
+        title: "Latency of a reserve or a settle at half the slowest system's rate, open loop, simulated network and syncs",
         method: MeasureMethod::Latency { rate },
         cases: row.cases.clone(),
         goals: Vec::new(),

@@ -103,7 +103,7 @@ pub fn start(
             // This only shortens the setup. The measurement starts after the replicas are online.
             .args(["--repl-diskless-sync-delay", "0"]);
         command.envs(slow_sync.iter().map(|library| ("LD_PRELOAD", library)));
-        if settings.script == RedisScript::Hold {
+        if settings.script.has_deadlines() {
             command.args(HOLD_TUNING);
         }
         protect(&mut command, secrets)?;

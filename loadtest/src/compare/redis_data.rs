@@ -62,6 +62,10 @@ impl SetupConnection {
                 confirm: self.load(include_str!("../../peers/redis/hold_confirm.lua"))?,
                 ..self.load_grab(script, include_str!("../../peers/redis/hold.lua"))?
             }),
+            RedisScript::HoldBatch => Ok(LoadedScripts {
+                confirm: self.load(include_str!("../../peers/redis/hold_batch_confirm.lua"))?,
+                ..self.load_grab(script, include_str!("../../peers/redis/hold_batch.lua"))?
+            }),
             RedisScript::ThreeCommands => Ok(LoadedScripts {
                 script,
                 grab: self.load(include_str!("../../peers/redis/q3.lua"))?,
@@ -85,13 +89,14 @@ impl SetupConnection {
     ) -> io::Result<Differences> {
         let (suffix, prefix) = match script {
             RedisScript::Minimal => (b'S', "r:"),
-            RedisScript::Full | RedisScript::ThreeCommands | RedisScript::Hold => (b'R', ""),
+            _ => (b'R', ""),
         };
         let mut stored = StoredOrders::new(client);
         for promotion in 0..client.workload.promotions {
-            let unpaid = match script {
-                RedisScript::Hold => Some(self.members(&key(*client.run, promotion, b'D'))?),
-                _ => None,
+            let unpaid = if script.has_deadlines() {
+                Some(self.members(&key(*client.run, promotion, b'D'))?)
+            } else {
+                None
             };
             let count = self.call(&[b"HGETALL", &key(*client.run, promotion, suffix)])?;
             for _ in 0..count.parse::<u64>().map_err(io::Error::other)? / 2 {
@@ -185,6 +190,7 @@ fn parse_record(record: &str) -> Option<(OrderState, u32)> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::sync::Arc;
 
     use super::*;
@@ -192,7 +198,10 @@ mod tests {
     use crate::compare::process::Servers;
     use crate::compare::redis::{self, Persistence, RedisSettings};
     use crate::compare::security::ServerSecrets;
+    use crate::rng::SeededRng;
     use crate::workload::WorkloadKind;
+
+    const HOLD_KEYS: [&str; 2] = ["4 S P R D", "2 R D"];
 
     #[test]
     fn the_three_command_scripts_keep_the_rules_of_a_sale() {
@@ -244,30 +253,99 @@ mod tests {
             ("HSET R o4 r1|eve", "1"),
             ("confirm o4", "-7"),
         ];
-        check_replies(RedisScript::Hold, ["4 S P R D", "2 R D"], &calls);
+        check_replies(RedisScript::Hold, HOLD_KEYS, &calls);
     }
 
-    /// `keys` has the keys of a grab and of a confirm.
-    fn check_replies(script: RedisScript, keys: [&str; 2], calls: &[(&str, &str)]) {
-        if PeerProgram::Redis.version().is_none() {
-            return qiang_testkit::skip_missing("redis-server");
-        }
-        let mut servers = Servers::new(&std::env::temp_dir(), Arc::default()).unwrap();
-        let settings = RedisSettings {
-            program: PeerProgram::Redis,
-            script,
-            persistence: Persistence::Memory,
-            replicas: 0,
-            io_threads: 1,
-            has_two_sites: false,
+    /// Few ids and pins make replays, reused ids and exceeded limits common, also within a batch.
+    #[test]
+    fn a_batch_script_has_the_results_and_data_of_a_call_for_each_order() {
+        let Some(mut single) = TestServer::start(RedisScript::Hold, HOLD_KEYS) else {
+            return;
         };
-        let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
-        let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
-        let workload = Workload::new(WorkloadKind::Hot, 1);
-        let scripts = setup
-            .prepare(settings.script, RunId::now(), &workload)
-            .unwrap();
+        let mut batched = TestServer::start(RedisScript::HoldBatch, HOLD_KEYS).unwrap();
+        let mut seen = BTreeSet::new();
+        for seed in 0..20 {
+            let mut rng = SeededRng::new(seed, 0);
+            for server in [&mut single, &mut batched] {
+                server.call("DEL S P R D");
+                server.call("HSET S b 14");
+                server.call("HSET R o0 r1|p0");
+            }
+            for deadline in 900..906 {
+                let size = rng.below(8) + 1;
+                let mut column = |prefix: &str, from: u64, values: u64| -> Vec<String> {
+                    (0..size)
+                        .map(|_| format!("{prefix}{}", from + rng.below(values)))
+                        .collect()
+                };
+                let (ids, pins, units) = (column("o", 0, 16), column("p", 0, 3), column("", 1, 2));
+                let mut expected: Vec<String> = (0..ids.len())
+                    .map(|at| format!("grab {} {} {} 5 {deadline}", ids[at], pins[at], units[at]))
+                    .map(|call| single.call(&call))
+                    .collect();
+                let arguments = [ids, pins, units].concat().join(" ");
+                let mut results = batched.list(&format!("grab 5 {deadline} {arguments}"));
+                let paid = column("o", 0, 16);
+                expected.extend(paid.iter().map(|id| single.call(&format!("confirm {id}"))));
+                results.extend(batched.list(&format!("confirm {}", paid.join(" "))));
+                assert_eq!(results, expected, "seed {seed}: {arguments}; paid {paid:?}");
+                assert_eq!(batched.data(), single.data(), "seed {seed}: {arguments}");
+                seen.extend(results);
+            }
+        }
+        assert_eq!(Vec::from_iter(seen), ["-2", "-4", "-6", "-7", "-9", "1"]);
+    }
+
+    fn check_replies(script: RedisScript, keys: [&'static str; 2], calls: &[(&str, &str)]) {
+        let Some(mut server) = TestServer::start(script, keys) else {
+            return;
+        };
         for &(call, expected) in calls {
+            assert_eq!(server.call(call), expected, "{call}");
+        }
+    }
+
+    /// A Redis in which `grab`, `confirm` and `cancel` stand for calls of the scripts.
+    struct TestServer {
+        setup: SetupConnection,
+        scripts: LoadedScripts,
+        /// The keys of a grab and of a confirm.
+        keys: [&'static str; 2],
+        _servers: Servers,
+    }
+
+    impl TestServer {
+        /// Returns `None` if the test is skipped.
+        fn start(script: RedisScript, keys: [&'static str; 2]) -> Option<Self> {
+            if PeerProgram::Redis.version().is_none() {
+                qiang_testkit::skip_missing("redis-server");
+                return None;
+            }
+            let mut servers = Servers::new(&std::env::temp_dir(), Arc::default()).unwrap();
+            let settings = RedisSettings {
+                program: PeerProgram::Redis,
+                script,
+                persistence: Persistence::Memory,
+                replicas: 0,
+                io_threads: 1,
+                has_two_sites: false,
+            };
+            let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
+            let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
+            let workload = Workload::new(WorkloadKind::Hot, 1);
+            let scripts = setup
+                .prepare(settings.script, RunId::now(), &workload)
+                .unwrap();
+            Some(Self {
+                setup,
+                scripts,
+                keys,
+                _servers: servers,
+            })
+        }
+
+        fn call(&mut self, call: &str) -> String {
+            let (scripts, keys) = (&self.scripts, self.keys);
             let text = call
                 .replace("grab", &format!("EVALSHA {} {}", scripts.grab, keys[0]))
                 .replace(
@@ -276,7 +354,24 @@ mod tests {
                 )
                 .replace("cancel", &format!("EVALSHA {} 3 S P R", scripts.cancel));
             let parts: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
-            assert_eq!(setup.call(&parts).unwrap(), expected, "{call}");
+            self.setup.call(&parts).unwrap()
+        }
+
+        /// Sends a call whose reply is an array.
+        fn list(&mut self, call: &str) -> Vec<String> {
+            let count: usize = self.call(call).parse().unwrap();
+            (0..count).map(|_| self.setup.reply().unwrap()).collect()
+        }
+
+        /// The stock, the pins, the records and the deadlines, each as a set of pairs.
+        fn data(&mut self) -> [BTreeSet<Vec<String>>; 4] {
+            [
+                "HGETALL S",
+                "HGETALL P",
+                "HGETALL R",
+                "ZRANGE D 0 -1 WITHSCORES",
+            ]
+            .map(|call| self.list(call).chunks(2).map(<[String]>::to_vec).collect())
         }
     }
 }
