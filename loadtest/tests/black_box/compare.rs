@@ -148,6 +148,62 @@ fn the_headline_measures_purchases_and_admits_a_round_without_a_snapshot() {
 
 #[test]
 #[ignore = "a benchmark; run ./dev nightly benchmarks"]
+fn valkey_is_measured_and_audited_with_a_script_call_for_each_batch() {
+    // The last batch is not full.
+    let effort = ["--count", "3001", "--preload", "100", "--skip", "hold.lua"];
+    let (row, errors) = compare("cluster-purchase", &effort);
+    if errors.contains("Valkey is not installed") {
+        return qiang_testkit::skip_missing("valkey-server");
+    }
+    let peer = "Valkey hold_batch.lua, 1 + 3, always, WAIT 2";
+    assert_eq!(labels(&row), ["qiang, four nodes", peer]);
+    let figure = |name: &str| {
+        row["cases"][1]["samples"][0][name]
+            .as_f64()
+            .expect("a number")
+    };
+    assert!(
+        (figure("rate") * figure("measured_s") - 3001.0).abs() < 0.5,
+        "{row}"
+    );
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
+#[cfg(target_os = "linux")]
+fn purchases_through_the_go_library_are_measured_and_audited() {
+    let home = tempfile::tempdir().expect("a directory");
+    let Ok(output) = std::process::Command::new("go")
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/go"))
+        .args([
+            "run",
+            "./internal/purchases",
+            "-buyers=64",
+            "-duration=1s",
+            "-qiang",
+        ])
+        .arg(std::path::absolute(qiang()).expect("a path"))
+        .arg("-data-dir")
+        .arg(home.path())
+        .output()
+    else {
+        return qiang_testkit::skip_missing("go");
+    };
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        report.contains("purchases/s") && report.contains("audit: "),
+        "{report}"
+    );
+    assert_eq!(
+        std::fs::read_dir(home.path()).expect("it is there").count(),
+        0
+    );
+}
+
+#[test]
+#[ignore = "a benchmark; run ./dev nightly benchmarks"]
 fn a_row_is_compared_and_everything_is_stopped() {
     let (row, errors) = compare("sold-out-64", &[]);
     let labels = labels(&row);
