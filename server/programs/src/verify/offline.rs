@@ -9,6 +9,7 @@ use std::path::Path;
 
 use qiang_engine::{PromotionId, Shard};
 use qiang_raft::offline::{Offline, OfflineError, Rebuilt, ReplaySource, Replayed, ShardRange};
+use qiang_storage::OpenError;
 
 use super::change::CounterChange;
 use super::drift::{Drift, ShardReport, drift};
@@ -23,9 +24,16 @@ const SALVAGE: &str = "without another copy, `qiang flows export --salvage --dat
 /// Advice for a directory with no flows left.
 const REBUILD: &str = "`qiang flows rebuild --data-dir` shows the promotions, counters and orders of the newest snapshot";
 
+/// Advice for a directory that a node has open. The storage's own advice is for a second node.
+const RUNNING: &str = "stop its node first, or query the running node with `qiang flows verify` or \
+    `qiang flows export`, without --data-dir";
+
 /// Converts a read error to a local failure (exit code 5) that names the directory, file and key.
 pub fn unreadable(dir: &Path, error: &OfflineError) -> Failure {
     let (mut message, dir) = (error.to_string(), dir.display().to_string());
+    if matches!(error, OfflineError::Open(OpenError::InUse { .. })) {
+        message = format!("data directory {dir} is in use by another process: {RUNNING}");
+    }
     if !message.contains(&dir) {
         message = format!("data directory {dir}: {message}");
     }

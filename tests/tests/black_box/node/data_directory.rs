@@ -55,6 +55,16 @@ fn path_str(path: &Path) -> &str {
 }
 
 #[test]
+fn reading_the_directory_of_a_running_node_names_the_commands_that_work() {
+    let node = Node::start();
+    for command in ["rebuild", "verify", "export"] {
+        let run = node.cli(&["flows", command, "--data-dir", path_str(node.data_dir())]);
+        run.fails_naming(5, &["in use", "stop its node", "`qiang flows verify`"]);
+        assert!(!run.stderr.contains("its own directory"), "{run}");
+    }
+}
+
+#[test]
 fn a_directory_in_use_is_refused_and_its_owner_keeps_running() {
     let node = Node::start();
     node.promotion("A").create();

@@ -1,9 +1,11 @@
 //! Encodings, separators and JSON layouts, and files of unsupported types.
 
-use qiang_tests::Node;
+use std::process::Command;
+
+use qiang_tests::{Node, binary, run};
 use serde_json::json;
 
-use super::{MIDNIGHT, gb18030, preview, rows};
+use super::{MIDNIGHT, gb18030, preview, rows, saved};
 
 fn encodings(text: &str) -> [Vec<u8>; 6] {
     let marked = format!("\u{feff}{text}");
@@ -33,6 +35,20 @@ fn every_encoding_separator_and_line_end_gives_the_same_rows() {
             }
         }
     }
+}
+
+#[test]
+fn millions_of_empty_cells_are_imported_in_little_memory() {
+    let node = Node::start();
+    let file = saved(
+        &node,
+        format!("ID,Quantity\n{}\nA,5\n", ",".repeat(20 << 20)),
+    );
+    let mut import = Command::new("sh");
+    import.args(["-c", r#"ulimit -d 300000 && exec "$0" "$@""#]);
+    import.arg(binary()).args(["promo", "import", &file]);
+    run(import.args(["--server", &node.http_address()])).ok();
+    assert_eq!(node.promotion_by_id("A").remaining(), 5);
 }
 
 #[test]
