@@ -11,3 +11,6 @@ pub mod client;
 pub mod program;
 pub mod sink;
 pub mod verify;
+
+/// The `User-Agent` of every HTTP request. Common firewalls refuse a request without one.
+const USER_AGENT: &str = concat!("qiang/", env!("CARGO_PKG_VERSION"));

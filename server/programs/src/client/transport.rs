@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::client::legacy;
 use qiang_api::Route;
@@ -166,7 +166,8 @@ impl Transport {
         let path = call.path;
         let mut request = Request::builder()
             .method(call.method.clone())
-            .uri(format!("{}{path}", server.url()));
+            .uri(format!("{}{path}", server.url()))
+            .header(USER_AGENT, crate::USER_AGENT);
         if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);
         }

@@ -200,6 +200,8 @@ fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
     assert_eq!(first.headers["ce-type"], "qiang.promotion_created");
     assert_eq!(first.headers["webhook-id"], first.headers["ce-id"]);
     assert!(first.headers["webhook-signature"].starts_with("v1,"));
+    let agent = concat!("qiang/", env!("CARGO_PKG_VERSION"));
+    assert_eq!(first.headers["user-agent"], agent);
 }
 
 #[test]

@@ -370,6 +370,7 @@ impl Webhook {
         let request = Request::builder()
             .method(Method::POST)
             .uri(&self.url)
+            .header("user-agent", crate::USER_AGENT)
             .header("content-type", "application/json")
             .header("webhook-id", &id)
             .header("webhook-timestamp", timestamp)
