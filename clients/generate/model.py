@@ -37,6 +37,7 @@ REQUESTS = ["Grab", "GrabItem", "Cancel", "OrderChange", "Terms", "NewPromotion"
 RESPONSES = [
     *("AddedUnits", "Item", "Refund", "Order", "Problem", "Draw", "Price", "Revenue", "Promotion", "Availability"),
     *("Kept", "Amount", "CallOff", "ChangeItem", "KeyHash", "PoolItem", "Change", "AvailabilityList"),
+    "PoolWarning",
 ]
 # The schemas that the clients represent with the type of another schema.
 SAME_TYPE = {"KeptItem": "GrabItem", "NewPrice": "Price", "DrawTime": "Draw"}

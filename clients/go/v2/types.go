@@ -491,6 +491,9 @@ type Promotion struct {
 	// add codes to these: `price_above_original`, `price_near_zero`, `strict_without_per_order`, `limit_removed`,
 	// `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed` and `idempotency_key_ignored`.
 	Warnings []string `json:"warnings"`
+
+	// Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do.
+	PoolWarnings []PoolWarning `json:"pool_warnings"`
 }
 
 type Availability struct {
@@ -773,6 +776,17 @@ type AvailabilityList struct {
 
 	// When this body was created.
 	ServerTime time.Time `json:"server_time"`
+}
+
+// A pool that keeps a promotion from selling.
+type PoolWarning struct {
+	_ extensible
+
+	Pool string `json:"pool"`
+
+	// `stopped`, `ended` or `deleted`: the pool's state when the promotion starts, or now if it has started.
+	// `not_started`: the promotion ends before the pool starts. Later versions may add codes.
+	Code string `json:"code"`
 }
 
 // The error codes. A newer server may add others.

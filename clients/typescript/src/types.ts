@@ -477,6 +477,8 @@ export interface Promotion {
    * `idempotency_key_ignored`.
    */
   warnings?: string[];
+  /** Only in the response to a creation or a change: the pools that keep the promotion from selling, if any do. */
+  pool_warnings?: PoolWarning[];
 }
 
 export interface Availability {
@@ -673,4 +675,14 @@ export interface AvailabilityList {
   stale: boolean;
   /** When this body was created. */
   server_time: string;
+}
+
+/** A pool that keeps a promotion from selling. */
+export interface PoolWarning {
+  pool: string;
+  /**
+   * `stopped`, `ended` or `deleted`: the pool's state when the promotion starts, or now if it has started.
+   * `not_started`: the promotion ends before the pool starts. Later versions may add codes.
+   */
+  code: string;
 }

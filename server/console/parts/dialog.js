@@ -20,7 +20,8 @@ import { explain } from "./refusal.js";
  * @param {(Field | Fieldset)[]} [asked.fields]
  * @param {string | false} asked.action Without one there is nothing to do but to read.
  * @param {boolean} [asked.danger]
- * @param {(values: Values) => string[] | Promise<string[]>} [asked.doubts] Warnings that need a confirmation.
+ * @param {(values: Values) => (string | Field)[] | Promise<(string | Field)[]>} [asked.doubts] Warnings that need a
+ *   confirmation, and fields that are shown with them.
  * @param {(values: Values, tell: (progress: string) => void) => Promise<Answer>} asked.send
  * @param {(answer: Answer) => string} asked.done
  */
@@ -68,7 +69,8 @@ export function openDialog({ title, about = [], fields = [], action, danger, dou
     const path = problem.told.field?.split("[")[0];
     // One field may hold a whole object, such as `limits.per_key` for `limits.per_key.card`.
     const wrong = all.find(({ name }) => name === path) ?? all.find(({ name }) => path?.startsWith(`${name}.`));
-    show(outcome, explain(problem, wrong?.label), mayBeDone && paragraph(null, t("dialog.may_be_done")));
+    const texts = [explain(problem, wrong?.label), mayBeDone && paragraph(null, t("dialog.may_be_done"))];
+    show(outcome, element("div", { class: "notice trouble" }, texts));
     if (wrong) focus(form, wrong.name);
     if (problem.isAboutToken) dispatchEvent(new Event("token"));
   }
@@ -100,15 +102,18 @@ function present(dialog) {
 /**
  * A box to tick, because a second press of the button may be a double click. Other warnings clear
  * it, but numbers are ignored, because "5 min ago" changes by itself.
- * @param {string[]} doubts
+ * @param {(string | Field)[]} doubts
  */
-const askWhetherMeant = (doubts) =>
-  element(
+function askWhetherMeant(doubts) {
+  const warnings = doubts.filter((doubt) => typeof doubt === "string");
+  return element(
     "div",
-    { class: "notice warning", "data-key": doubts.join().replace(/\d/g, "") },
-    list(doubts),
+    { class: "notice warning", "data-key": warnings.join().replace(/\d/g, "") },
+    list(warnings),
+    doubts.filter((doubt) => typeof doubt !== "string").map(drawField),
     drawField({ name: "meant", label: t("dialog.meant"), type: "checkbox" }),
   );
+}
 
 /** @type {(form: HTMLFormElement, name: string) => void} */
 function focus(form, name) {

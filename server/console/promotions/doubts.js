@@ -74,16 +74,16 @@ function overlappingAmong(sales) {
 }
 
 /**
- * The warnings that an import of these promotions would give. A refused promotion has none, because
- * saving it reports the error. Null if the node is too busy, which must not block an urgent change.
+ * The rows of a preview of these promotions. A refused promotion has no warnings, because saving it
+ * reports the error. Null if the node is too busy, which must not block an urgent change.
  * @param {object[]} promotions
  */
-async function previewWarnings(promotions) {
+async function previewRows(promotions) {
   const lines = new Blob([promotions.map((promotion) => JSON.stringify(promotion)).join("\n")]);
   try {
     const { rows } = await api.previewSheet({}, lines, AbortSignal.timeout(PREVIEW_WITHIN_MS));
     const isChecked = rows.every(({ problems }) => problems.every(({ code }) => !UNCHECKED.includes(code)));
-    return isChecked ? rows.map(({ warnings }) => warnings) : null;
+    return isChecked ? rows : null;
   } catch (thrown) {
     if (Problem.of(thrown).isAboutToken) throw thrown;
     return null;
@@ -101,18 +101,20 @@ function question(doubt, { starts_at, price }) {
   return textIfKnown(`question.${doubt}`, fillings) ?? t(`doubt.${doubt}`);
 }
 
+/** @param {Schemas["PoolWarning"]} warning */
+export const poolText = ({ pool, code }) => t(`pool.${code}`, { pool });
+
 /**
  * The warnings about new promotions, as sentences.
  * @param {NewPromotion[]} promotions
+ * @param {NewPromotion[]} newPools The pools that are created with them.
  */
-export async function questionsAboutNew(promotions) {
-  // A pool may not exist yet, and the node would refuse its members without checking them.
-  const warnings = await previewWarnings(
-    promotions.length > 1 ? promotions.map((one) => ({ ...one, pools: [] })) : promotions,
-  );
-  if (!warnings) return [t("question.unchecked")];
+export async function questionsAboutNew(promotions, newPools = []) {
+  const rows = await previewRows([...promotions, ...newPools]);
+  if (!rows) return [t("question.unchecked")];
   const questions = promotions.flatMap((promotion, at) => [
-    ...warnings[at].map((doubt) => question(doubt, promotion)),
+    ...(rows[at].pool_warnings ?? []).map(poolText),
+    ...rows[at].warnings.map((doubt) => question(doubt, promotion)),
     ...(promotion.ends_at ? [] : [t("question.no_end")]),
   ]);
   return [...new Set(questions)];
@@ -124,29 +126,41 @@ export async function questionsAboutNew(promotions) {
  * @type {(promotions: Promotion[], changesOf: (promotion: Promotion) => Terms) => Promise<string[]>}
  */
 export async function questionsAboutChanges(promotions, changesOf) {
-  const versions = promotions.flatMap((promotion) => {
-    const { original, added, starts_at, ends_at, price, limits } = promotion;
-    const before = { quantity: original + added, starts_at, ends_at, price, limits };
+  const unusedId = `preview-${Math.random()}`;
+  // A pool may change with its members, so they then name its changed version.
+  const changedIds = new Map(promotions.map(({ promotion_id }, at) => [promotion_id, `${unusedId}-${at}`]));
+  const realIds = new Map([...changedIds].map(([real, changed]) => [changed, real]));
+  const versions = promotions.flatMap((promotion, at) => {
+    const { original, added, starts_at, ends_at, price, limits, pools } = promotion;
+    const before = { quantity: original + added, starts_at, ends_at, price, limits, pools };
     const changes = changesOf(promotion);
     const after = { ...before, ...changes, limits: { ...limits, ...changes.limits } };
     // These terms have no warnings, and a new promotion could be refused for them.
-    const omitted = { draw: undefined, pools: undefined, rate: undefined, waiting_list: undefined };
-    return [before, { ...after, ...omitted }];
+    const omitted = { draw: undefined, rate: undefined, waiting_list: undefined };
+    const changedPools = (changes.pools ?? pools)?.map((id) => changedIds.get(id) ?? id);
+    return [
+      { ...before, promotion_id: `${unusedId}-${at}-before` },
+      { ...after, ...omitted, pools: changedPools, promotion_id: `${unusedId}-${at}` },
+    ];
   });
-  const unusedId = `preview-${Math.random()}`;
-  const warnings = await previewWarnings(
-    versions.map((terms, at) => ({ ...terms, promotion_id: `${unusedId}-${at}` })),
+  const rows = await previewRows(versions);
+  if (!rows) return [t("question.unchecked")];
+  const aboutPools = rows.map(({ pool_warnings = [] }) =>
+    pool_warnings.map(({ pool, code }) => poolText({ pool: realIds.get(pool) ?? pool, code })),
   );
-  if (!warnings) return [t("question.unchecked")];
   const added = promotions.flatMap((_, at) => {
-    const [before, after] = warnings.slice(2 * at);
+    const [before, after] = rows.slice(2 * at, 2 * at + 2).map(({ warnings }) => warnings);
+    const [poolsBefore, poolsAfter] = aboutPools.slice(2 * at);
     const [old, terms] = versions.slice(2 * at);
     // A price of 0 is another mistake than a low one.
     const becomesFree = terms.price?.promotion_cents === 0 && old.price?.promotion_cents !== 0;
     /** @type {Doubt[]} */
     const doubts = after.filter((doubt) => !before.includes(doubt) || (becomesFree && doubt === "price_near_zero"));
     if (old.ends_at && !terms.ends_at) doubts.push("no_end");
-    return doubts.map((doubt) => question(doubt, terms));
+    return [
+      ...poolsAfter.filter((text) => !poolsBefore.includes(text)),
+      ...doubts.map((doubt) => question(doubt, terms)),
+    ];
   });
   return [...new Set(added)];
 }
@@ -155,7 +169,8 @@ export async function questionsAboutChanges(promotions, changesOf) {
  * The message that a promotion was saved, followed by the warnings in the node's response.
  * @type {(done: string, saved: Promotion) => string}
  */
-export function withWarnings(done, { warnings = [] }) {
-  const text = warnings.map((code) => textIfKnown(`doubt.${code}`) ?? code).join(" · ");
+export function withWarnings(done, { warnings = [], pool_warnings = [] }) {
+  const doubts = warnings.map((code) => textIfKnown(`doubt.${code}`) ?? code);
+  const text = [...doubts, ...pool_warnings.map(poolText)].join(" · ");
   return text ? t("doubt.after_saving", { done, text }) : done;
 }

@@ -18,6 +18,7 @@ import { questionsAboutChanges, questionsAboutNew, withWarnings } from "./doubts
 import { fairFields, fairTermsOf } from "./fair.js";
 import { mayMove } from "./find.js";
 import { BASIC_LIMITS, limitFields, limitsOf } from "./limits.js";
+import { lacksSku, lastCurrency, questionAboutSku, remember } from "./remembered.js";
 import { createAll, isRepeated, repeated, repeatFields } from "./repeat.js";
 import { mergePatch, rebase } from "./save.js";
 
@@ -63,12 +64,17 @@ export function createPromotion(model) {
       fairFields(terms),
     ],
     action: t("create.action"),
-    doubts: async (values) =>
-      questionsAboutNew(
-        isRepeated(values) ? (await repeated(promotionOf(values), values)).slots : [promotionOf(values)],
-      ),
-    send: (values) =>
-      isRepeated(values) ? createRepeated(promotionOf(values), values) : createOne(promotionOf(values)),
+    doubts: async (values) => {
+      const promotion = promotionOf(values);
+      const { pools, slots } = isRepeated(values) ? await repeated(promotion, values) : { slots: [promotion] };
+      return [...(await questionsAboutNew(slots, pools)), ...(lacksSku(promotion) ? questionAboutSku() : [])];
+    },
+    send: async (values) => {
+      const promotion = promotionOf(values);
+      const done = await (isRepeated(values) ? createRepeated(promotion, values) : createOne(promotion));
+      remember(promotion, values);
+      return done;
+    },
     done: (text) => text,
   });
   if (!model) return;
@@ -148,15 +154,20 @@ export function changePromotion(promotion) {
     doubts: async (values) => {
       const { current, changes } = await rebase(promotion, changed(values));
       const questions = await questionsAboutChanges([current], () => changes);
-      return [...repriced(current, changes), ...questions, ...unlisted(current, changes)];
+      const after = { ...current, ...changes, sku_ids: changes.sku_ids ?? current.sku_ids };
+      const aboutSku = lacksSku(after) && !lacksSku(current) ? questionAboutSku() : [];
+      return [...repriced(current, changes), ...questions, ...unlisted(current, changes), ...aboutSku];
     },
     send: async (values) => {
-      const { current, changes } = await rebase(promotion, changed(values));
-      return api.changePromotion(id, {
+      const edited = changed(values);
+      const { current, changes } = await rebase(promotion, edited);
+      const saved = await api.changePromotion(id, {
         ...changes,
         draw: changes.draw ?? undefined,
         expected_version: current.version,
       });
+      remember(edited, values);
+      return saved;
     },
     done: (saved) => withWarnings(t("change.done", { id }), saved),
   });
@@ -249,7 +260,13 @@ function laterFields({ limits, rate, price, channels = CHANNELS, payment_timeout
       fields: [
         amount("promotion_cents", t("field.promotion_price")),
         amount("original_cents", t("field.original_price")),
-        { name: "price.currency", label: t("field.currency"), value: price?.currency ?? "CNY", maxlength: 3 },
+        {
+          name: "price.currency",
+          label: t("field.currency"),
+          value: price?.currency ?? lastCurrency(),
+          maxlength: 3,
+          hint: t("hint.currency"),
+        },
       ],
     },
     {

@@ -23,6 +23,7 @@ import {
   isPending,
   lettersOf,
   missedTerms,
+  poolWarningsOf,
   rowTable,
   unreadColumns,
   unreadOf,
@@ -304,6 +305,8 @@ function ask(rows, bad) {
       : [],
     doubts: () => [
       ...missed(),
+      // A changed pool may also stop a sale whose own row is unchanged.
+      ...new Set(read.rows?.flatMap(poolWarningsOf)),
       ...(mayOverride ? [t("sheet.without_plan")] : []),
       ...[...Map.groupBy(rows.flatMap(doubtsOfRow), (doubt) => doubt)].map(([doubt, { length }]) =>
         t("sheet.doubt", { doubt: t(`doubt.${doubt}`), count: length }),

@@ -6,7 +6,7 @@ import { badge, link, moment, momentAndHowFar, numbers, small, table } from "../
 import { t, textIfKnown } from "../texts/language.js";
 import { changeText, label, valueText } from "./audit.js";
 import { flags, limit, prices } from "./cells.js";
-import { doubtsOf } from "./doubts.js";
+import { doubtsOf, poolText } from "./doubts.js";
 
 /** @typedef {Preview["rows"][number]} Read */
 /** @typedef {Omit<Read, "outcome"> & { outcome: Read["outcome"] | "created" | "updated" }} Row */
@@ -42,6 +42,12 @@ export function doubtsOfRow(row) {
   if (unplanned) ofPlan.push("unplanned");
   return [...new Set([...warnings, ...own, ...ofPlan])].filter((doubt) => !shown.includes(doubt));
 }
+
+/**
+ * The sentences about the pools that will keep the row's promotion from selling.
+ * @param {Row} row
+ */
+export const poolWarningsOf = ({ pool_warnings = [] }) => pool_warnings.map(poolText);
 
 /** @param {Maybe<string>} cell */
 export const lettersOf = (cell) => cell?.replace(/\d+$/, "") ?? "";
@@ -170,6 +176,7 @@ function goodRow(row) {
       changes,
       differences.map((difference) => differenceText(difference, row)),
       row.is_pool && small(t("sheet.pool")),
+      poolWarningsOf(row).map((text) => element("small", { class: "doubt" }, text)),
       isPending(row) && [flags(doubtsOfRow(row)), small(row.overlaps?.join(", ")), small(row.unplanned?.join(", "))],
     ],
     marked("quantity", count(quantity)),

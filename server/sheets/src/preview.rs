@@ -7,6 +7,7 @@ use std::fmt;
 use jiff::Timestamp;
 use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
+use qiang_api::reply::pool_warning::PoolWarning;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -28,6 +29,9 @@ pub struct Row {
     pub promotion: Option<Value>,
     pub problems: Vec<RowProblem>,
     pub warnings: Vec<Warning>,
+    /// The pools that will keep the promotion from selling.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pool_warnings: Vec<PoolWarning>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Unread>,
     /// The changes that an update makes. Each is an object with `field`, `old` and `new`.

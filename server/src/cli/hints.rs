@@ -2,8 +2,10 @@
 //!
 //! Invariant: a hint only changes the message of a usage error. It runs no command.
 
-use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, Error, Subcommand};
+
+use super::raft::RaftCommand;
 
 const HINTS: [(&str, &str); 4] = [
     ("reserve", "to reserve units, run `qiang grab --replace`"),
@@ -21,16 +23,26 @@ const HINTS: [(&str, &str); 4] = [
     ),
 ];
 
-/// If the unknown command is one of those words, replaces clap's guess by the hint.
+/// If there is a hint for the unknown command, replaces clap's guess by it.
 pub(super) fn add_to(error: &mut Error) {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
         return;
     };
     if error.kind() == ErrorKind::InvalidSubcommand
-        && let Some((_, hint)) = HINTS.into_iter().find(|(word, _)| word == typed)
+        && let Some(hint) = hint_for(typed)
     {
         error.remove(ContextKind::SuggestedSubcommand);
         let hints = ContextValue::StyledStrs(vec![hint.into()]);
         error.insert(ContextKind::Suggested, hints);
     }
+}
+
+fn hint_for(typed: &str) -> Option<String> {
+    if let Some((_, hint)) = HINTS.into_iter().find(|(word, _)| *word == typed) {
+        return Some(hint.to_owned());
+    }
+    // A reader who wants to add or drain a node does not expect that under `raft`.
+    let raft = RaftCommand::augment_subcommands(Command::new("raft"));
+    let command = raft.find_subcommand(typed)?;
+    (!command.is_hide_set()).then(|| format!("run `qiang raft {typed}`"))
 }

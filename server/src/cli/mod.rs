@@ -166,7 +166,7 @@ enum TopLevelCommand {
     #[command(
         after_help = "Example:\n  qiang status\n  qiang status --stale --server 127.0.0.1:7402\n  \
         qiang status -o json\n\n\
-        COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied\n\
+        COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied \
         yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
         There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
         Warnings go to stderr. During an upgrade, a line there says whether a rollback is possible."
@@ -175,8 +175,8 @@ enum TopLevelCommand {
     /// Save the state of the whole cluster to a file
     #[command(
         after_help = "Example:\n  qiang backup backup.qiang\n  qiang backup backup.qiang --yes --server 127.0.0.1:7402\n\n\
-        The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds\n\
-        the state, not the flows. An existing file is replaced only after confirmation or with --yes. If it is a backup of\n\
+        The cluster keeps serving. The backup contains every change that was acknowledged before it started. It holds \
+        the state, not the flows. An existing file is replaced only after confirmation or with --yes. If it is a backup of \
         another cluster, it is kept as FILE.CLUSTER_ID."
     )]
     Backup(raft::SaveArgs),

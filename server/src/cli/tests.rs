@@ -45,6 +45,21 @@ fn every_command_has_an_example_of_itself() {
     }
 }
 
+/// The help is wrapped to the terminal's width, so a break inside a sentence leaves a stray line.
+#[test]
+fn no_help_text_breaks_a_line_inside_a_sentence() {
+    for (words, command) in all() {
+        let help = command.get_after_help().map(ToString::to_string);
+        for line in help.unwrap_or_default().lines() {
+            let is_prose = !line.is_empty() && !line.starts_with(' ');
+            assert!(
+                !is_prose || line.ends_with(['.', ':', ';']),
+                "{words}: {line}"
+            );
+        }
+    }
+}
+
 #[test]
 fn every_example_parses() {
     for (words, mut command) in all() {

@@ -270,6 +270,9 @@ class Promotion(Model):
     #: `limit_removed`, `rate_limit_removed`, `original_price_removed`, `waiting_list_option_removed` and
     #: `idempotency_key_ignored`.
     warnings: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    #: Only in the response to a creation or a change: the pools that keep the promotion from selling, if any
+    #: do.
+    pool_warnings: tuple[PoolWarning, ...] = dataclasses.field(default=(), compare=False)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -475,6 +478,16 @@ class AvailabilityList(Model):
     stale: bool
     #: When this body was created.
     server_time: datetime
+
+
+# A pool that keeps a promotion from selling.
+@dataclasses.dataclass(frozen=True, slots=True)
+class PoolWarning(Model):
+    _: dataclasses.KW_ONLY
+    pool: str
+    #: `stopped`, `ended` or `deleted`: the pool's state when the promotion starts, or now if it has started.
+    #: `not_started`: the promotion ends before the pool starts. Later versions may add codes.
+    code: str
 
 
 # The settings of a promotion that can be changed.

@@ -24,6 +24,7 @@ pub mod money_json;
 pub mod order_extras;
 pub mod order_view;
 pub mod plan_view;
+pub mod pool_warning;
 pub mod problem;
 pub mod promotion_view;
 mod refusals;

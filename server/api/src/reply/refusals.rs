@@ -266,6 +266,9 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::new(429, "disk_full", "Disks full", detail)
                 .with_retry_after_ms(FULL_RETRY_AFTER_MS)
         }
+        Code::MoreThanOrdered { ordered: 0 } => {
+            Problem::invalid("items", &about("the order has no units of it"))
+        }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };
             let what = about(&format!(

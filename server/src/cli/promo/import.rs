@@ -411,5 +411,6 @@ fn record(row: &mut Row, result: &LineResult, mode: Mode<'_>) {
     row.plan = result.plan.clone();
     if mode.dry_run {
         row.live.clone_from(&result.live);
+        row.pool_warnings.clone_from(&result.pool_warnings);
     }
 }

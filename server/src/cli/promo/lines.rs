@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 use qiang_api::limits::{BODY_BYTES_MAX, IMPORT_LINES_MAX};
 use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
+use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_engine::ids::PlanName;
 use qiang_programs::client::Client;
 use qiang_programs::client::url::with_query;
@@ -20,6 +21,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::import_report::{describe_changes, describe_differences, idle_state};
+use super::shown::print_warning;
 use crate::cli::output::Output;
 
 /// What a node does with the lines.
@@ -44,11 +46,20 @@ pub(super) async fn import(
     client: &Client,
     out: &mut Output,
 ) -> Result<Tally, Failure> {
-    if out.is_json() {
-        return send(lines, mode, client, |_, text| out.json_line(text)).await;
+    if !out.is_json() {
+        out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
     }
-    out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
-    send(lines, mode, client, |result, _| out.text(&result.row())).await
+    let print = |result: &LineResult, text: &str| {
+        for warning in &result.pool_warnings {
+            print_warning(result.promotion_id.as_deref().unwrap_or_default(), warning);
+        }
+        if out.is_json() {
+            out.json_line(text)
+        } else {
+            out.text(&result.row())
+        }
+    };
+    send(lines, mode, client, print).await
 }
 
 /// Sends the lines in chunks. Calls `each` with every result and its raw JSON line.
@@ -182,6 +193,8 @@ pub(super) struct LineResult {
     pub(super) promotion_id: Option<String>,
     #[serde(default)]
     pub(super) overlaps: Vec<String>,
+    #[serde(default)]
+    pub(super) pool_warnings: Vec<PoolWarning>,
     pub(super) outcome: Option<Outcome>,
     #[serde(default)]
     pub(super) changes: Vec<Value>,

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::warnings::Warning;
@@ -13,6 +14,7 @@ use serde_json::Value;
 
 use super::import_report::listed;
 use super::lines::{Mode, Tally};
+use super::shown::print_warning;
 use crate::cli::values::Prompt;
 
 /// The warnings that a script gets for JSON lines. Those about absent terms would be noise, because
@@ -52,6 +54,27 @@ fn warn_of_terms(free: Vec<String>, endless: Vec<String>) {
     }
 }
 
+/// Prints one line for each pool and cause, because many time slots may share them.
+fn warn_of_pools(rows: &[Row]) {
+    let mut members: BTreeMap<&PoolWarning, Vec<String>> = BTreeMap::new();
+    for row in rows {
+        for warning in &row.pool_warnings {
+            members
+                .entry(warning)
+                .or_default()
+                .push(row.id().to_owned());
+        }
+    }
+    for (warning, ids) in members {
+        if let [id] = ids.as_slice() {
+            print_warning(id, warning);
+        } else {
+            let ids = listed(ids);
+            print_stderr(printable(&format!("warning: each of {ids} {warning}")));
+        }
+    }
+}
+
 fn promotions(count: usize) -> String {
     let ending = if count == 1 { "" } else { "s" };
     format!("{count} promotion{ending}")
@@ -70,6 +93,7 @@ fn confirm_free(count: usize, prompt: Prompt) -> Result<(), Failure> {
 /// Prints the warnings that concern the whole sheet, on stderr.
 pub(super) fn warn(rows: &[Row]) {
     warn_of_terms(ids_of(rows, Row::makes_free), ids_of(rows, leaves_no_end));
+    warn_of_pools(rows);
     for (plan, ids) in other_sales(rows) {
         print_stderr(printable(&format!(
             "warning: the plan {plan} sells the same SKUs on the same days: {}. If this sheet \

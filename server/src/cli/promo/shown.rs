@@ -3,9 +3,12 @@
 //!
 //! Invariant: nothing here changes what `-o json` prints, and scripts are never prompted.
 
+use std::fmt::Display;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use qiang_api::reply::money_json::{RevenueJson, TotalJson};
+use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_programs::client::Received;
@@ -13,6 +16,7 @@ use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::{cell, print_stderr, printable};
 use qiang_sheets::cell::time::{time_of, written};
 use qiang_sheets::warnings::Warning;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::cells::{money_cell, shown};
@@ -79,6 +83,7 @@ pub(super) fn print(
         fields.remove("revenue_incomplete");
         fields.remove("current_price_cents");
         fields.remove("warnings");
+        fields.remove("pool_warnings");
     }
     out.members(&json, &MEMBERS)
 }
@@ -96,8 +101,16 @@ pub(super) fn print_warnings(written: &Value, sets_end: bool) {
     let no_end = has_no_end.then(|| "has no end: set one with --ends-at".to_owned());
     let id = cell(&written["promotion_id"]);
     for text in codes.map(text).chain(no_end) {
-        print_stderr(printable(&format!("warning: promotion {id} {text}")));
+        print_warning(&id, text);
     }
+    for warning in Vec::<PoolWarning>::deserialize(&written["pool_warnings"]).unwrap_or_default() {
+        print_warning(&id, warning);
+    }
+}
+
+/// Prints a warning about the promotion `id`, on stderr.
+pub(super) fn print_warning(id: &str, warning: impl Display) {
+    print_stderr(printable(&format!("warning: promotion {id} {warning}")));
 }
 
 /// Formats minor units in the currency of a request's `price`.

@@ -102,9 +102,9 @@ pub(crate) enum RaftCommand {
     /// other
     #[command(
         after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
-        Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a\n\
-        node of the generation that should sell, while that generation has a quorum. It reverses a lost verdict. After a\n\
-        recovery or a restore with --replace, it also works before the two sides meet. The command first shows what is\n\
+        Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a \
+        node of the generation that should sell, while that generation has a quorum. It reverses a lost verdict. After a \
+        recovery or a restore with --replace, it also works before the two sides meet. The command first shows what is \
         discarded, and asks for confirmation. Both sides keep their data directories."
     )]
     TakeOver,

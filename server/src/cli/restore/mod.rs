@@ -28,7 +28,7 @@ use super::values::Prompt;
     qiang restore mysql://qiang@db.example/qiang --data-dir new --replace\n  \
     qiang restore archive --data-dir new --copy --until 2027-11-11T20:04:59+08:00\n  \
     qiang restore archive --data-dir new --replace --before-call-off phone\n\n\
-    Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can\n\
+    Offline. The new cluster has its own id. Stop the old cluster first: until the two reach each other, both can \
     sell the same units. Held orders whose payment deadline has passed expire after a hold, of two minutes by default.\n\
     A damaged file, or a gap in an archive before the target, gives exit code 6, and nothing is created."
 )]

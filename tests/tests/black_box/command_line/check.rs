@@ -54,6 +54,50 @@ fn check_names_each_problem_with_its_remedy() {
 }
 
 #[test]
+fn check_only_warns_of_a_sale_that_ends_before_its_pool_starts() {
+    let node = Node::start();
+    let pool = node.promotion("pool").per_pin(1);
+    pool.starts_in_ms(3 * 3_600_000).create();
+    let member = node.promotion("early").pools(&["pool"]);
+    let member = member.starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000);
+    member.create();
+    assert_eq!(
+        line(&node.cli(&["check"]), "promotions"),
+        "warning promotions early ends before its pool pool starts. Start the pool earlier"
+    );
+}
+
+#[test]
+fn check_warns_of_sales_whose_sku_or_currency_differs_from_the_others() {
+    let node = Node::start();
+    let priced = |id: &str, currency: &str| {
+        let price = json!({"promotion_cents": 4999, "currency": currency});
+        node.promotion(id).per_pin(1).with("price", price)
+    };
+    let with_sku = |id, currency| priced(id, currency).with("sku_ids", vec![id]);
+    let found = || line(&node.cli(&["check"]), "promotions");
+    priced("cap", "USD").starts_in_ms(3_600_000).create();
+    priced("hoodie", "CNY").create();
+    // No promotion has a SKU, and neither currency is rarer.
+    assert!(found().starts_with("ok"), "{}", found());
+
+    // A sale that is over shows what is usual. It is not reported, and neither is a pool.
+    for (id, currency) in [("past", "USD"), ("old", "EUR")] {
+        with_sku(id, currency).create().call_off(false).expect(200);
+    }
+    priced("pool", "USD").create();
+    with_sku("member", "USD").pools(&["pool"]).create();
+    node.promotion("unpriced").create();
+    priced("far", "CNY").starts_in_ms(50 * 3_600_000).create();
+    assert_eq!(
+        found(),
+        "warning promotions other promotions have a SKU, but these priced ones have none: cap, \
+         hoodie; the usual currency is USD, but these are in CNY: hoodie. Add the SKU, or no \
+         product page finds the sale. Check that your shop sells in that currency"
+    );
+}
+
+#[test]
 fn check_finds_tomorrow_s_mistake_behind_a_large_plan() {
     let node = Node::builder().patient().start();
     let later = |number| {

@@ -157,6 +157,8 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         (&["order", "settle", "o-1"], "`qiang order confirm`"),
         (&["order", "rollback", "o-1"], "`qiang order cancel`"),
         (&["flows", "replay"], "`qiang flows rebuild`"),
+        (&["add-node", "5"], "`qiang raft add-node`"),
+        (&["drain", "2"], "`qiang raft drain`"),
         (&["demo", "--nodes", "0"], "--nodes 0"),
     ] {
         let run = qiang(arguments);
@@ -168,6 +170,24 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
             "diagnostics must go to stderr: {run}"
         );
     }
+}
+
+#[test]
+fn requests_to_a_node_have_a_user_agent() {
+    use std::io::{BufRead, BufReader, Write};
+
+    let gateway = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = gateway.local_addr().expect("an address").to_string();
+    let command = std::thread::spawn(move || qiang(&["promo", "get", "A", "--server", &address]));
+    let (mut stream, _) = gateway.accept().expect("a connection");
+    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let refusal = b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n";
+    stream.write_all(refusal).expect("the command reads");
+    drop((gateway, stream));
+    command.join().expect("the command ends");
+    let agent = concat!("user-agent: qiang/", env!("CARGO_PKG_VERSION"));
+    assert!(head.iter().any(|line| line == agent), "{head:?}");
 }
 
 #[test]
@@ -371,6 +391,26 @@ fn tables_have_a_header_and_no_colour_without_a_terminal() {
     let text = list.ok();
     assert!(text.lines().count() >= 2 && text.contains('A'), "{list}");
     assert!(!text.contains('\u{1b}'), "{list}");
+}
+
+#[test]
+fn the_list_of_promotions_shows_the_added_units_as_its_last_counter() {
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(10).create();
+    sale.patch(&serde_json::json!({"add_quantity": 20}))
+        .expect(200);
+    let list = node.cli(&["promo", "list"]);
+    let counters = |line: &str| {
+        let cells = line.split_whitespace().skip(2).take(6);
+        cells.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        list.ok().lines().map(counters).collect::<Vec<_>>(),
+        [
+            "ORIGINAL REMAINING GRANTED CONFIRMED RETURNED ADDED",
+            "10 30 0 0 0 20"
+        ]
+    );
 }
 
 #[test]

@@ -71,6 +71,9 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
         .fill("SKUs", "红色-XL，2, 3");
     page.fill("Original price", "9.999")
         .press("Create")
+        .sees("Currency: Enter a three-letter code");
+    page.fill("Currency", "CNY")
+        .press("Create")
         .sees("Sale price: Enter a sale price");
     page.fill("Sale price", "19.99")
         .press("Create")

@@ -13,3 +13,4 @@ mod planning;
 mod roles;
 mod sale;
 mod translations;
+mod unsellable;

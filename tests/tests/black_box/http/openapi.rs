@@ -34,6 +34,14 @@ fn the_examples_of_the_document_make_a_sale() {
         send(route).expect(200);
     }
     assert_eq!(node.promotion_by_id("A").view()["confirmed"], 2);
+    let example = |route: &str| {
+        &document["paths"][route]["patch"]["requestBody"]["content"]["application/json"]["example"]
+    };
+    let (order, sale) = (node.order("o-1001"), node.promotion_by_id("A"));
+    order.change(example("/v1/orders/{order_id}")).expect(200);
+    sale.patch(example("/v1/promotions/{promotion_id}"))
+        .expect(200);
+    assert_eq!((sale.number("confirmed"), sale.remaining()), (1, 149));
 }
 
 #[test]

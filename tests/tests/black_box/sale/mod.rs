@@ -19,6 +19,7 @@ mod one_path;
 mod order_changes;
 mod order_search;
 mod orders;
+mod pool_warnings;
 mod promotion_changes;
 mod promotion_search;
 mod promotion_warnings;

@@ -25,7 +25,7 @@ pub static FILES: &[(&str, &str)] = embedded![
     "promotions/pace.js" "promotions/revenue.js" "promotions/sheet.js"
     "promotions/sheet_columns.js" "promotions/sheet_plan.js" "promotions/sheet_repeats.js"
     "promotions/sheet_rows.js" "promotions/sheet_questions.js" "promotions/save.js"
-    "promotions/repeat.js" "promotions/week.js"
+    "promotions/remembered.js" "promotions/repeat.js" "promotions/week.js"
     "orders/actions.js" "orders/cells.js" "orders/view.js"
     "cluster/charts.js" "cluster/config.js" "cluster/health.js" "cluster/samples.js"
     "cluster/checks.js" "cluster/primary.js" "cluster/view.js"

@@ -51,7 +51,7 @@ pub(super) async fn import(
     let mut pending: Vec<usize> = (0..lines.len()).collect();
     for _ in 0..ATTEMPTS_MAX {
         let undecided = pending.iter().map(|at| lines[*at]).collect();
-        let steps = decide(context, undecided, dry_run).await;
+        let steps = decide(context, undecided).await;
         let (mut new, mut changed, mut commands) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (step, mut notes)) in pending.drain(..).zip(steps) {
             notes.plan.unrecorded &= dry_run;
@@ -94,14 +94,13 @@ pub(super) async fn import(
 async fn decide(
     context: &ServerContext,
     lines: Vec<Line<'_>>,
-    dry_run: bool,
 ) -> Vec<(Result<Step, Problem>, Relations)> {
     let now = context.service.now();
-    let live_of = |known: Option<&Promotion>, step: &Result<Step, Problem>, line| {
-        let (outcome, command) = step.as_ref().ok().filter(|_| dry_run)?;
+    let predict = |known: Option<&Promotion>, step: &Result<Step, Problem>| {
+        let (outcome, command) = step.as_ref().ok()?;
         let known =
             known.filter(|_| !matches!(outcome, LineOutcome::Past | LineOutcome::Removed))?;
-        Some(live::predict(known, command.as_ref(), line, now))
+        Some(live::predict(known, command.as_ref(), now))
     };
     let mut steps = Vec::with_capacity(lines.len());
     if let Some(plan) = lines.first().and_then(|line| line.rules.plan.as_ref()) {
@@ -110,7 +109,7 @@ async fn decide(
             let mut notes = Relations::default();
             let step = found.map_err(Problem::from).and_then(|found| {
                 let step = plan_rule::decide(context, plan, *line, &found, &mut notes.plan);
-                notes.live = live_of(found.promotion.as_ref(), &step, *line);
+                notes.after = predict(found.promotion.as_ref(), &step);
                 step
             });
             steps.push((step, notes));
@@ -127,7 +126,7 @@ async fn decide(
                 let step = known
                     .as_ref()
                     .map_or(Ok((LineOutcome::Valid, None)), compare);
-                notes.live = live_of(known.as_ref(), &step, *line);
+                notes.after = predict(known.as_ref(), &step);
                 step
             });
             steps.push((step, notes));

@@ -11,6 +11,7 @@ use qiang_api::limits::IMPORT_LINES_MAX;
 use qiang_api::reply::audit_view::FieldChange;
 use qiang_api::reply::live_view::LiveJson;
 use qiang_api::reply::plan_view::PlanNotes;
+use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_api::reply::response::{ApiResult, Media, Reply};
 use qiang_api::request::channels::DeclaredChannels;
 use qiang_api::request::offer::Offer;
@@ -25,7 +26,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::corrections::{self, Line};
-use super::{live, other_sales, plans, same_sku};
+use super::{live, other_sales, plans, pool_warnings, same_sku};
 use crate::frontend::{ApiRequest, ServerContext};
 use crate::service::import::Imported;
 
@@ -73,6 +74,11 @@ pub(super) struct Relations {
     /// In a dry run: the promotion after the import, if it exists already.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<LiveJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pool_warnings: Vec<PoolWarning>,
+    /// The promotion after the import, if it exists already and the import has read it.
+    #[serde(skip)]
+    pub after: Option<Promotion>,
 }
 
 pub(super) type LineResult = Result<LineOutcome, Problem>;
@@ -202,8 +208,16 @@ impl Batch {
             results.map(|own| (own, Relations::default())).collect()
         };
         if dry_run && !rules.update {
-            note_live(context, &lines, &mut results).await;
+            note_existing(context, &lines, &mut results).await;
         }
+        if dry_run {
+            let now = context.service.now();
+            for (line, (_, relations)) in lines.iter().zip(&mut results) {
+                let after = relations.after.as_ref();
+                relations.live = after.map(|own| live::describe(own, *line, now));
+            }
+        }
+        note_pools(context, &self.offers, &mut results).await;
         if let Some(plan) = rules.plan.as_ref().filter(|_| dry_run) {
             other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
@@ -225,7 +239,7 @@ impl Batch {
 
 /// Without `update`, a line exists if its promotion was created with it. The promotion may have
 /// been edited since.
-async fn note_live(
+async fn note_existing(
     context: &ServerContext,
     lines: &[Line<'_>],
     results: &mut [(LineResult, Relations)],
@@ -236,11 +250,32 @@ async fn note_live(
         .collect();
     let offers: Vec<&Offer> = existing.iter().map(|(line, _)| line.offer).collect();
     let found = context.service.find_existing(&offers).await;
-    let now = context.service.now();
-    for ((line, (result, relations)), found) in existing.into_iter().zip(found) {
+    for ((_, (result, relations)), found) in existing.into_iter().zip(found) {
         match found {
-            Ok(known) => relations.live = known.map(|own| live::predict(&own, None, *line, now)),
+            Ok(known) => relations.after = known,
             Err(refusal) => *result = Err(refusal.into()),
+        }
+    }
+}
+
+/// Warns of the pools that keep a line's promotion from selling, as both are after the import.
+async fn note_pools(
+    context: &ServerContext,
+    offers: &[Offer],
+    results: &mut [(LineResult, Relations)],
+) {
+    let now = context.service.now();
+    let after = |(offer, (result, relations)): (&Offer, &(LineResult, Relations))| match result {
+        Ok(LineOutcome::Valid | LineOutcome::Created) => Some(live::created(offer, now)),
+        Ok(_) => relations.after.clone(),
+        Err(_) => None,
+    };
+    let promotions: Vec<Option<Promotion>> = offers.iter().zip(&*results).map(after).collect();
+    let written: Vec<&Promotion> = promotions.iter().flatten().collect();
+    let pools = pool_warnings::read_pools(&context.service, &written).await;
+    for (promotion, (_, relations)) in promotions.iter().zip(results) {
+        if let Some(promotion) = promotion {
+            relations.pool_warnings = pool_warnings::of(promotion, &pools, now);
         }
     }
 }

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use qiang_api::reply::live_view::{Difference, LiveJson};
+use qiang_api::request::offer::Offer;
 use qiang_engine::command::PromotionChange;
-use qiang_engine::promotion::Promotion;
+use qiang_engine::money::Revenue;
+use qiang_engine::promotion::{Counters, Promotion, Terms};
 use qiang_engine::{Command, UnixMs};
 use serde_json::Value;
 
@@ -22,13 +24,29 @@ const SHOWN: [&str; 6] = [
     "price",
 ];
 
-/// `known` after the line's `command`, if it has one.
-pub(super) fn predict(
-    known: &Promotion,
-    command: Option<&Command>,
-    line: Line<'_>,
-    now: UnixMs,
-) -> LiveJson {
+/// The promotion that `offer` creates.
+pub(super) fn created(offer: &Offer, now: UnixMs) -> Promotion {
+    let terms = Arc::new(Terms::clone(&offer.terms));
+    Promotion {
+        id: offer.promotion_id.clone(),
+        created_terms: terms.clone(),
+        terms,
+        counters: Counters {
+            original: offer.quantity,
+            remaining: offer.quantity,
+            ..Counters::default()
+        },
+        stopped: false,
+        closed: None,
+        version: 1,
+        created_at: now,
+        revenue: Revenue::default(),
+        called_off_at: None,
+    }
+}
+
+/// `known` after a line's `command`, if it has one.
+pub(super) fn predict(known: &Promotion, command: Option<&Command>, now: UnixMs) -> Promotion {
     let mut after = known.clone();
     let change = command.and_then(change_in);
     if let Some((terms, added)) = change.and_then(|own| known.predict_change(own, now).ok()) {
@@ -37,6 +55,11 @@ pub(super) fn predict(
         after.counters.added += added;
         after.counters.remaining = after.counters.remaining.saturating_add_signed(added);
     }
+    after
+}
+
+/// What a dry run reports about the promotion `after` the import of its line.
+pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJson {
     let counters = &after.counters;
     let quantity = if line.rules.current_stock {
         counters.remaining

@@ -9,12 +9,14 @@ mod merge_patch;
 mod other_sales;
 mod plan_rule;
 pub(crate) mod plans;
+pub(crate) mod pool_warnings;
 pub(crate) mod same_sku;
 pub(crate) mod sheets;
 mod warnings;
 
 use hyper::header::CONTENT_TYPE;
 use qiang_api::Problem;
+use qiang_api::reply::pool_warning::PoolWarning;
 use qiang_api::reply::promotion_view::{CallOffProgressJson, PromotionJson, PromotionsPage};
 use qiang_api::reply::response::{ApiResult, Reply};
 use qiang_api::request::json::{Object, check_no_body, parse};
@@ -59,6 +61,9 @@ struct WrittenJson<'a> {
     promotion: PromotionJson<'a>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
+    /// These are not `warnings`, because clients of older releases refuse a new code there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pool_warnings: Vec<PoolWarning>,
 }
 
 /// A promotion as read from a replica.
@@ -98,18 +103,22 @@ pub(crate) async fn create(context: &ServerContext, request: ApiRequest<'_>) -> 
         .await?;
     let status = if created { 201 } else { 200 };
     let warnings = warnings::of_terms(&view.promotion.terms, true);
-    Ok(show_written(context, status, &view, warnings))
+    Ok(show_written(context, status, &view, warnings).await)
 }
 
-fn show_written(
+async fn show_written(
     context: &ServerContext,
     status: u16,
     view: &PromotionView,
     warnings: Vec<Warning>,
 ) -> Reply {
+    // The state is that of the write, however long it takes to read the pools.
+    let now = context.service.now();
+    let pool_warnings = pool_warnings::of_written(&context.service, &view.promotion).await;
     let shape = WrittenJson {
-        promotion: PromotionJson::new(view, context.service.now()),
+        promotion: PromotionJson::new(view, now),
         warnings,
+        pool_warnings,
     };
     Reply::json(status, &shape)
 }
@@ -170,7 +179,7 @@ pub(crate) async fn change(
         warnings.extend(warnings::of_removals(&before.promotion.terms, terms, &body));
     }
     warnings.extend(warnings::of_headers(request.headers));
-    Ok(show_written(context, 200, &view, warnings))
+    Ok(show_written(context, 200, &view, warnings).await)
 }
 
 /// Applies a change whose objects replace the current ones. Returns the changed promotion, and the

@@ -86,6 +86,7 @@ pub(crate) async fn preview(
         }
         row.relate(id.as_str(), relations.overlaps);
         (row.plan, row.live) = (relations.plan, relations.live);
+        row.pool_warnings = relations.pool_warnings;
     }
     drop(batch);
     sheet.find_leftovers(&options);

@@ -1231,6 +1231,18 @@ public final class Details {
         public List<String> getWarnings() {
             return warnings();
         }
+
+        /**
+         * Only in the response to a creation or a change: the pools that keep the promotion from selling, if
+         * any do.
+         */
+        public List<PoolWarning> poolWarnings() {
+            return json.objects("pool_warnings", PoolWarning::new);
+        }
+
+        public List<PoolWarning> getPoolWarnings() {
+            return poolWarnings();
+        }
     }
 
     public static final class Availability extends JsonView {
@@ -2169,6 +2181,39 @@ public final class Details {
 
         public Instant getServerTime() {
             return serverTime();
+        }
+    }
+
+    /** A pool that keeps a promotion from selling. */
+    public static final class PoolWarning extends JsonView {
+        PoolWarning(JsonObject json) {
+            super(json);
+        }
+
+        /** Takes the fields as the HTTP API has them, for example in a test. */
+        public static PoolWarning of(Map<String, ?> fields) {
+            return new PoolWarning(JsonObject.copyOf(fields));
+        }
+
+        public String pool() {
+            return json.string("pool");
+        }
+
+        public String getPool() {
+            return pool();
+        }
+
+        /**
+         * <code>stopped</code>, <code>ended</code> or <code>deleted</code>: the pool's state when the promotion
+         * starts, or now if it has started. <code>not_started</code>: the promotion ends before the pool
+         * starts. Later versions may add codes.
+         */
+        public String code() {
+            return json.string("code");
+        }
+
+        public String getCode() {
+            return code();
         }
     }
 }

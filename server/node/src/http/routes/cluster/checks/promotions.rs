@@ -1,8 +1,9 @@
-//! The check of the coming promotions. It gives the same hints as the console's calendar.
+//! The check of the coming promotions. It includes the hints of the console's calendar.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use qiang_api::reply::checks_view::CheckView;
+use qiang_api::reply::pool_warning::NOT_STARTED;
 use qiang_api::reply::promotion_view::PromotionJson;
 use qiang_api::reply::time::Time;
 use qiang_api::request::offer::Offer;
@@ -11,7 +12,9 @@ use qiang_engine::{PromotionId, Refusal};
 use qiang_sheets::warnings::Warning;
 use serde_json::json;
 
+use super::comparison::Comparison;
 use super::findings::Findings;
+use crate::http::routes::promotions::pool_warnings::{self, Pools};
 use crate::http::routes::promotions::same_sku::overlaps;
 use crate::service::Service;
 
@@ -36,7 +39,8 @@ pub(super) async fn check(service: &Service) -> CheckView {
 
 /// Adds the findings about the coming promotions. Returns their number.
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
-    let coming = read_coming(service).await?;
+    let (coming, comparison) = read_coming(service).await?;
+    comparison.report(found);
     let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
     let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
@@ -55,23 +59,18 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             let remedy = "Add stock to it or to its pools";
             found.fail(format!("{id} has no units to sell"), remedy);
         }
-        let terms = &view.promotion.terms;
-        let mut is_limited = false;
-        for pool in terms.pools.iter().filter_map(|pool| pools.get(pool)) {
-            is_limited |= pool.terms.limits.per_pin.is_some();
-            let state = pool.state(terms.starts_at.unwrap_or(now));
-            if matches!(
-                state,
-                PromotionState::Stopped | PromotionState::Ended | PromotionState::Deleted
-            ) {
-                let detail = format!(
-                    "{id} starts while its pool {} is {}",
-                    pool.id,
-                    state.as_str()
-                );
+        for warning in pool_warnings::of(&view.promotion, &pools, now) {
+            let detail = format!("{id} {warning}");
+            // Scripts rely on the exit code, which has never been a failure for a late pool.
+            if warning.code == NOT_STARTED {
+                found.warn(detail, "Start the pool earlier");
+            } else {
                 found.fail(detail, "Resume or extend the pool");
             }
         }
+        let own_pools = view.promotion.terms.pools.iter();
+        let mut own_pools = own_pools.filter_map(|pool| pools.get(pool));
+        let is_limited = own_pools.any(|pool| pool.terms.limits.per_pin.is_some());
         let promotion = json!(PromotionJson::new(view, now));
         let mut warnings = Warning::all_of(&promotion, Time(now).timestamp());
         warnings.extend((!others.is_empty()).then_some(Warning::Overlaps));
@@ -88,14 +87,23 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
     Ok(coming.len())
 }
 
-async fn read_coming(service: &Service) -> Result<Vec<PromotionView>, Refusal> {
-    let now = service.now().0;
-    let is_coming = |promotion: &Promotion| {
-        let starts_at = promotion.terms.starts_at;
-        starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0))
+/// Reads the coming promotions, and compares them and the running ones with all others.
+async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Comparison), Refusal> {
+    use PromotionState::{Active, Deleted, Scheduled, Stopped};
+
+    let now = service.now();
+    let (mut coming, mut comparison) = (Vec::new(), Comparison::default());
+    let visit = |view: PromotionView| {
+        let (state, starts_at) = (view.state(now), view.promotion.terms.starts_at);
+        let is_coming = matches!(state, Scheduled | Stopped)
+            && starts_at.is_some_and(|at| (now.0..now.0 + COMING_WITHIN_MS).contains(&at.0));
+        if state != Deleted {
+            comparison.add(&view.promotion, is_coming || state == Active);
+        }
+        coming.extend(is_coming.then_some(view));
     };
-    let states = [PromotionState::Scheduled, PromotionState::Stopped];
-    read_all(service, states, is_coming).await
+    visit_all(service, None, visit).await?;
+    Ok((coming, comparison))
 }
 
 /// Reads all promotions in these states, and returns the wanted ones.
@@ -106,26 +114,31 @@ pub(super) async fn read_all(
 ) -> Result<Vec<PromotionView>, Refusal> {
     let mut views = Vec::new();
     for state in states {
-        let mut after = None;
-        loop {
-            let page = service
-                .list_promotions(Some(state), after, PAGE_SIZE)
-                .await?;
-            after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
-            views.extend(page.into_iter().filter(|it| is_wanted(&it.promotion)));
-            if after.is_none() {
-                break;
-            }
-        }
+        let keep = |view: PromotionView| views.extend(is_wanted(&view.promotion).then_some(view));
+        visit_all(service, Some(state), keep).await?;
     }
     Ok(views)
 }
 
-async fn read_by_ids(
+/// Visits the promotions in `state`, or all of them.
+async fn visit_all(
     service: &Service,
-    ids: BTreeSet<PromotionId>,
-) -> Result<BTreeMap<PromotionId, Promotion>, Refusal> {
-    let mut promotions = BTreeMap::new();
+    state: Option<PromotionState>,
+    mut visit: impl FnMut(PromotionView),
+) -> Result<(), Refusal> {
+    let mut after = None;
+    loop {
+        let page = service.list_promotions(state, after, PAGE_SIZE).await?;
+        after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
+        page.into_iter().for_each(&mut visit);
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn read_by_ids(service: &Service, ids: BTreeSet<PromotionId>) -> Result<Pools, Refusal> {
+    let mut promotions = Pools::new();
     for found in service.find_by_id(&Vec::from_iter(ids)).await {
         promotions.extend(found?.map(|it| (it.id.clone(), it)));
     }

@@ -1,0 +1,64 @@
+//! The rule that finds the pools that keep a promotion from selling. Creations, changes, imports
+//! and the checks before a sale all use it.
+//!
+//! Invariant: the rule reads only the promotion and its pools, and never changes what a request
+//! does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use qiang_api::reply::pool_warning::{NOT_STARTED, PoolWarning};
+use qiang_engine::promotion::{Promotion, PromotionState};
+use qiang_engine::{PromotionId, UnixMs};
+
+use crate::service::Service;
+
+/// Promotions by their ids.
+pub(crate) type Pools = BTreeMap<PromotionId, Promotion>;
+
+/// The warnings about the pools of `member`. A member that is on sale counts as starting `now`, and
+/// one that is over has none.
+pub(crate) fn of(member: &Promotion, pools: &Pools, now: UnixMs) -> Vec<PoolWarning> {
+    use PromotionState::{Deleted, Ended, Stopped};
+
+    if matches!(member.state(now), Ended | Deleted) {
+        return Vec::new();
+    }
+    let terms = &member.terms;
+    let start = terms.starts_at.unwrap_or(now).max(now);
+    let warning = |pool: &Promotion| {
+        let code = match (pool.state(start), terms.ends_at.zip(pool.terms.starts_at)) {
+            (state @ (Stopped | Ended | Deleted), _) => state.as_str(),
+            (_, Some((end, pool_start))) if end <= pool_start => NOT_STARTED,
+            _ => return None,
+        };
+        Some(PoolWarning {
+            pool: pool.id.to_string(),
+            code: code.to_owned(),
+        })
+    };
+    let own = terms.pools.iter().filter_map(|id| pools.get(id));
+    own.filter_map(warning).collect()
+}
+
+/// The warnings about one promotion that was just written.
+pub(super) async fn of_written(service: &Service, member: &Promotion) -> Vec<PoolWarning> {
+    let pools = read_pools(service, &[member]).await;
+    of(member, &pools, service.now())
+}
+
+/// The pools that these promotions name. A pool that is one of `written` counts as it is there,
+/// because a dry run stores nothing. A pool that cannot be read is left out, because a warning must
+/// not fail a request.
+pub(super) async fn read_pools(service: &Service, written: &[&Promotion]) -> Pools {
+    let mut named: BTreeSet<_> = written.iter().flat_map(|own| &own.terms.pools).collect();
+    let mut pools = Pools::new();
+    for promotion in written {
+        if named.remove(&promotion.id) {
+            pools.insert(promotion.id.clone(), Promotion::clone(promotion));
+        }
+    }
+    let others: Vec<PromotionId> = named.into_iter().cloned().collect();
+    let found = service.find_by_id(&others).await.into_iter();
+    pools.extend(found.flatten().flatten().map(|own| (own.id.clone(), own)));
+    pools
+}
