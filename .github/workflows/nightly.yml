@@ -53,3 +53,27 @@ jobs:
         with:
           name: nightly-${{ strategy.job-index }}
           path: target/nightly
+
+  # A Mac is only for a trial. The job is here and not in ci.yml, so that it blocks no release.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: ./dev build
+      - name: Start the demo and sell one unit
+        timeout-minutes: 10
+        run: |
+          ./dev demo --data-dir "$RUNNER_TEMP/demo" -o json >"$RUNNER_TEMP/ready" &
+          demo=$!
+          trap 'kill "$demo"' EXIT
+          until grep -qs '^{"nodes"' "$RUNNER_TEMP/ready"; do kill -0 "$demo"; sleep 1; done
+          post() { curl -sS --fail-with-body --retry 5 "http://127.0.0.1:7400/v1/$1" -d "$2"; }
+          items='"items":[{"promotion_id":"phone","quantity":1}]'
+          post grabs '{"order_id":"o-1","pin":"alice","ip":"203.0.113.9","channel":"web","replace":true,"revision":1,'"$items}"
+          post orders/o-1/settle "{$items}" | jq --exit-status '.sold[0].quantity == 1'
+          target/debug/qiang flows verify
+      - if: failure()
+        run: tail -n 100 "$RUNNER_TEMP"/demo/node-*.log

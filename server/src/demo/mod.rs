@@ -1,7 +1,7 @@
 //! `qiang demo`: a local cluster with one process per node and sample promotions.
 //!
 //! Invariant: no node outlives the demo. On a graceful shutdown the demo stops its nodes; if the
-//! demo is killed, the kernel signals them.
+//! demo is killed, Linux signals them. On other systems they then keep running.
 
 mod formation;
 mod home;
