@@ -44,7 +44,7 @@ use run::Contender;
 use systems::{Kind, SetUp, Valkey};
 
 /// Runs the same sales on qiang and on Valkey, under the same faults. Without options, it takes
-/// about ten minutes. It fails if qiang oversells or loses anything.
+/// ten minutes or more. It fails if qiang oversells or loses anything.
 #[derive(Debug, Parser)]
 #[command(override_usage = "./dev faults [OPTIONS]")]
 struct Options {
