@@ -29,11 +29,11 @@ public final class FlashSale {
     /** The longest time from a payment to its settle. */
     private static final Duration SETTLE_MARGIN = Duration.ofMinutes(2);
 
-    /** How long before {@code pay_by} an unpaid order gives its real stock back, so that the next buyer finds it. */
+    /** How long before {@code pay_by} an order that is not final gives its real stock back to the next buyer. */
     private static final Duration STOCK_LEAD = Duration.ofSeconds(1);
 
-    /** The time to pay that a buyer gets at least when she checks out again. */
-    private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(1);
+    /** The time to pay that a buyer gets at least when she checks out again. It exceeds WeChat Pay's one minute. */
+    private static final Duration TIME_TO_PAY_MIN = Duration.ofMinutes(2);
 
     /** The time to pay for a cart without sale lines. */
     private static final Duration TIME_TO_PAY_ORDINARY = Duration.ofMinutes(15);
@@ -45,20 +45,29 @@ public final class FlashSale {
 
         void recordExtension(String orderId);
 
+        /** Whether the order is paid, or accepted without a payment. Its settle may still be queued. */
+        boolean isFinal(String orderId);
+
         /** Whether the warehouse has the cart's units, including those that this order has deducted. Takes no lock. */
         boolean hasStock(String orderId);
 
         /**
-         * Deducts the cart's real stock, in place of the order's earlier deduction. Returns false if the warehouse
-         * lacks a unit. Unless the order is paid by then, the shop gives the stock back at {@code until}.
+         * Replaces the order's deduction with the cart's units. The shop gives them back at {@code until}, if the order
+         * is neither paid nor accepted by then.
          */
-        boolean deductStock(String orderId, Instant until);
-
-        /** Gives the order's real stock back, and gives its cart a new order number. */
-        void renumber(String orderId);
+        Deduction deductStock(String orderId, Instant until);
 
         /** Stores the sold units, and records the refund of the others. It ignores any result after the first. */
         void recordResult(String orderId, Settlement settlement, Map<String, String> unsoldReasons);
+    }
+
+    /** What {@link Orders#deductStock} has done. */
+    public enum Deduction {
+        DEDUCTED,
+        /** Nothing, because the order has become final since the first check. */
+        FINAL,
+        /** The warehouse lacks a unit, so the order has given its stock back, and the cart has a new order number. */
+        RENUMBERED
     }
 
     /** How a product goes into a cart. The promotion is null for goods at the usual price. */
@@ -105,6 +114,9 @@ public final class FlashSale {
     /** Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id. */
     public Checkout checkOut(String orderId, String pin, String ip, List<Line> saleLines) {
         Set<String> promotions = saleLines.stream().map(Line::promotionId).collect(Collectors.toSet());
+        if (orders.isFinal(orderId)) {
+            return new Checkout(null, Codes.ORDER_CONFIRMED, promotions);
+        }
         if (!orders.hasStock(orderId)) {
             return new Checkout(null, "out_of_stock", promotions);
         }
@@ -128,14 +140,16 @@ public final class FlashSale {
             }
             deadlines = deadlines(grant, reply.order() != null);
         }
-        if (!orders.deductStock(orderId, deadlines.payBy().minus(STOCK_LEAD))) {
-            if (!saleLines.isEmpty()) {
-                cancelForStock(orderId);
+        return switch (orders.deductStock(orderId, deadlines.payBy().minus(STOCK_LEAD))) {
+            case DEDUCTED -> new Checkout(deadlines.page(), null, Set.of());
+            case FINAL -> new Checkout(null, Codes.ORDER_CONFIRMED, promotions);
+            case RENUMBERED -> {
+                if (!saleLines.isEmpty()) {
+                    cancelForStock(orderId);
+                }
+                yield new Checkout(null, "out_of_stock", Set.of());
             }
-            orders.renumber(orderId);
-            return new Checkout(null, "out_of_stock", Set.of());
-        }
-        return new Checkout(deadlines.page(), null, Set.of());
+        };
     }
 
     private void cancelForStock(String orderId) {
@@ -189,6 +203,7 @@ public final class FlashSale {
 
     /**
      * The job of a payment, or of an accepted order that gets none. Run it again until it no longer throws.
+     * The transaction that queues it makes the order final, and replaces the order's deduction with the paid lines.
      * {@code paid} has the sale lines whose real stock is deducted. If there are none, the order needs no job.
      */
     public void settle(String orderId, List<Line> paid, String card) {

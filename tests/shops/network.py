@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import functools
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from urllib.parse import urlsplit
 
 
@@ -13,7 +13,7 @@ class Network:
         self.loses_responses = False
         self.loses_settles = False
         # Runs once, after qiang has granted a grab and before the shop learns of it.
-        self.after_next_grant: Callable[[], None] | None = None
+        self.after_next_grant: Callable[[], Awaitable[None]] | None = None
         self._writers: set[asyncio.StreamWriter] = set()
 
     async def route_to(self, node: str) -> str:
@@ -40,7 +40,7 @@ class Network:
                 if self.loses_settles and b"settle" in data:
                     return
                 if self.after_next_grant and b'"outcome":"granted"' in data:
-                    self.after_next_grant()
-                    self.after_next_grant = None
+                    action, self.after_next_grant = self.after_next_grant, None
+                    await action()
                 if not (self.loses_responses and writer in self._writers):
                     writer.write(data)

@@ -6,10 +6,10 @@ from datetime import UTC, datetime, timedelta
 
 from qiang import ApiError, FeedPosition, Limits, Price
 
-from buyers import Buyer, ShopBuyer
+from buyers import Buyer, OscarBuyer, ShopBuyer
 from shop.catalogue import CURRENCY, PRODUCTS
 from shop.checkout import SETTLE_MARGIN
-from stage import SALE, Stage, eventually
+from stage import SALE, WITHIN_S, Stage, eventually
 
 MUG, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "cable", "sneakers"))
 EARBUDS = PRODUCTS["earbuds"].usual_cents
@@ -607,9 +607,12 @@ async def the_stock_is_taken_between_the_check_and_the_deduction(s: Stage) -> No
     sale, _ = await asyncio.gather(s.sale("earbuds", 1, limits=Limits(per_pin=1)), s.sale("cable", 1))
     await (ann := s.buyer()).choose(earbuds=1, cable=1)
 
+    async def take_stock() -> None:
+        s.set_stock("earbuds", 0)
+
     async def is_refused() -> None:
         s.set_stock("earbuds", 1)
-        s.network.after_next_grant = lambda: s.set_stock("earbuds", 0)
+        s.network.after_next_grant = take_stock
         assert (refusal := await ann.check_out()) == "stock_taken", refusal
 
     await eventually(is_refused)
@@ -619,6 +622,30 @@ async def the_stock_is_taken_between_the_check_and_the_deduction(s: Stage) -> No
         await s.shows(sku, SALE)
     await ann.see_new_prices()
     await s.pays(await s.reserves(ann), 2 * SALE, earbuds=1, cable=1)
+
+
+@scenario
+async def a_buyer_pays_for_the_last_real_unit_while_her_other_tab_checks_out(s: Stage) -> None:
+    await s.sale("earbuds", 2)
+    s.set_stock("earbuds", 1)
+    ann, has_paid = await s.reserves(earbuds=1), asyncio.Event()
+    last_cart = "SELECT reserved, id FROM store_cart ORDER BY id DESC LIMIT 1"
+    preview = s.query(last_cart)[0] if isinstance(ann, OscarBuyer) else None
+
+    async def pay() -> None:
+        if preview:
+            # Her payment has read the cart just before the other tab withdrew its preview.
+            s.query("UPDATE store_cart SET reserved = ? WHERE id = ?", *preview)
+        assert await ann.pay() is None
+        has_paid.set()
+
+    s.network.loses_settles, s.network.after_next_grant = True, pay
+    # On a busy machine, the payment can outlast the other tab's timeout.
+    assert (refusal := await ann.check_out()) in ("order_confirmed", "unavailable"), refusal
+    await asyncio.wait_for(has_paid.wait(), WITHIN_S)
+    s.network.loses_settles = False
+    await s.gets(ann, SALE, earbuds=1)
+    assert s.free_stock("earbuds") == 0
 
 
 @scenario
@@ -726,6 +753,12 @@ async def the_limit_per_address_counts_buyers_and_not_the_proxy(s: Stage) -> Non
     assert await s.checks_out(cai) == "ip_limit"
 
 
+@scenario
+async def a_shop_is_started_with_an_old_database(s: Stage) -> None:
+    error = await s.start_with_old_database()
+    assert "Start with a new --database" in error and "Traceback" not in error, error
+
+
 async def a_buyer_whose_payment_page_has_ended_keeps_her_pay_by(s: Stage) -> None:
     sale, ann = await s.sale("mug", 1, payment_timeout_ms=MARGIN_MS), await s.reserves(mug=1)
     order_id = await s.order_id(sale)
@@ -823,4 +856,6 @@ QUICK_SCENARIOS: list[Scenario] = [
     the_real_stock_stays_deducted_after_the_payment_page_has_ended,
     an_order_is_paid_on_delivery_and_its_parcel_is_refused,
     the_limit_per_address_counts_buyers_and_not_the_proxy,
+    a_buyer_pays_for_the_last_real_unit_while_her_other_tab_checks_out,
+    a_shop_is_started_with_an_old_database,
 ]

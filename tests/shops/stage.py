@@ -67,6 +67,20 @@ class Stage:
         assert self._process.stdout
         await self._process.stdout.readuntil(b"Ctrl-C stops")
 
+    async def start_with_old_database(self) -> str:
+        """Runs a second shop on a database of an earlier version, and returns its error."""
+        query(old := f"{self._database}.old", "CREATE TABLE IF NOT EXISTS orders (order_id TEXT PRIMARY KEY)")
+        query(old, "CREATE TABLE IF NOT EXISTS store_cart (id INTEGER PRIMARY KEY)")
+        command = [*self._command, "--port=0", f"--database={old}"]
+        shop = await asyncio.create_subprocess_exec(*command, stderr=asyncio.subprocess.PIPE)
+        try:
+            _, error = await asyncio.wait_for(shop.communicate(), WITHIN_S)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                shop.kill()
+        assert shop.returncode == 1, error
+        return error.decode()
+
     async def kill_shop(self) -> None:
         if self._process and self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
@@ -92,6 +106,9 @@ class Stage:
         if is_shown:
             await self.shows(sku, SALE)
         return sale
+
+    def query(self, statement: str, *values: object) -> list[Any]:
+        return query(self._database, statement, *values)
 
     def free_stock(self, sku: str) -> int:
         return int(query(self._database, self._buyer_class.FREE_STOCK, sku)[0][0])

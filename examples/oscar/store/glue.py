@@ -17,6 +17,7 @@ from django.db.models.signals import post_save
 from django.shortcuts import redirect
 from django.utils import crypto, timezone
 from oscar.apps.basket.middleware import BasketMiddleware
+from oscar.apps.basket.models import Basket
 from oscar.apps.order.models import Order
 from oscar.apps.partner import availability, prices, strategy
 from qiang import ApiError, Client, Granted, Line, QiangError
@@ -153,8 +154,8 @@ class PreviewView(CardPaymentView):
         # The stock stays deducted during the charge, so no payment finds it gone.
         cart.refresh_from_db(fields=["stock_until"])
         charged_by = timezone.now() + CHARGE_TIME_MAX
-        if not self.deduct(until=max(cart.stock_until or charged_by, charged_by)):
-            return self.back_to_basket("stock_taken")
+        if refusal := self.deduct(until=max(cart.stock_until or charged_by, charged_by)):
+            return self.back_to_basket(refusal)
         return super().handle_place_order_submission(request)
 
     def reserve_or_redirect(self) -> Any:
@@ -173,17 +174,22 @@ class PreviewView(CardPaymentView):
         messages.error(self.request, f"We could not reserve your sale goods ({refusal}). Please check your basket.")
         return redirect("basket:summary")
 
-    def deduct(self, until: datetime) -> bool:
-        """Fails if another buyer has taken the stock since Oscar's check. The basket then gets a new order number."""
+    def deduct(self, until: datetime) -> str | None:
+        """Replaces the basket's deduction, or returns why not."""
         basket = self.request.basket
-        if stock.deduct(cart_of(basket), basket.all_lines(), until):
-            return True
+        with transaction.atomic():
+            # Oscar freezes a basket before it charges, so another tab may be paying for this one, or have paid.
+            if not Basket.open.select_for_update().filter(pk=basket.pk).exists():
+                return "order_confirmed"
+            if stock.deduct(cart_of(basket), basket.all_lines(), until):
+                return None
+            # Another buyer has taken the stock since Oscar's check. The basket gets a new order number.
+            basket.carts.all().delete()
         if self.items():
             # If the cancel fails, the units expire.
             with contextlib.suppress(QiangError):
                 qiang.cancel(self.generate_order_number(basket), reason="stock", timeout=2)
-        basket.carts.all().delete()
-        return False
+        return "stock_taken"
 
     def reserve(self, items: list[Line]) -> str | None:
         basket, meta = self.request.basket, self.request.META
@@ -204,7 +210,7 @@ class PreviewView(CardPaymentView):
             # A call with fewer items only gives up a line, after a refusal.
             if items != self.items():
                 return None
-            return None if self.deduct(until=set_deadline(cart, result) - STOCK_LEAD) else "stock_taken"
+            return self.deduct(until=set_deadline(cart, result) - STOCK_LEAD)
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:
             # A line of Oscar has one price, so it gives up the units that it holds at the old one.

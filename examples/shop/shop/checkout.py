@@ -75,13 +75,11 @@ class Checkout:
                 task.add_done_callback(self._releases.discard)
                 deadline = datetime.now(UTC) + TIME_TO_PAY_ORDINARY
                 pay_by = deadline + SETTLE_MARGIN
-            if not self.db.save_cart(order_id, buyer, cart, deadline, stock_until=pay_by - STOCK_LEAD):
+            code = self.db.save_cart(order_id, buyer, cart, deadline, stock_until=pay_by - STOCK_LEAD)
+            if code == "stock_taken" and items:
                 # Another buyer has taken the stock since the check. The page gives the cart a new order number.
-                if items:
-                    await self.cancel(order_id, "stock")
-                self.db.cancel(order_id)
-                return CartRefusal("stock_taken")
-            return None
+                await self.cancel(order_id, "stock")
+            return CartRefusal(code) if code else None
 
     async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
         """Also returns the promotions that the order now holds."""

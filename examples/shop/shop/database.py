@@ -132,13 +132,16 @@ class Database:
         own = Counter({line["sku"]: line["kept"] for line in self._lines(order_id)})
         return all(self._stock(line.sku) + own[line.sku] >= line.quantity for line in cart)
 
-    def save_cart(self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime) -> bool:
-        """Replaces the order's deduction. Returns False if the warehouse lacks a unit, and then changes nothing."""
+    def save_cart(
+        self, order_id: str, buyer: str, cart: list[Line], deadline: datetime, stock_until: datetime
+    ) -> str | None:
+        """Replaces the order's deduction, or returns why not. If the warehouse lacks a unit, it cancels the order."""
         with self._sql:
-            if self.why_final(order_id):
-                return True
+            if code := self.why_final(order_id):
+                return code
             if not self.has_stock(order_id, cart):
-                return False
+                self._cancel(order_id)
+                return "stock_taken"
             self._release(order_id)
             total_cents = sum(line.quantity * line.price_cents for line in cart)
             self._sql.execute(
@@ -149,7 +152,7 @@ class Database:
             self._sql.execute("DELETE FROM lines WHERE order_id = ?", (order_id,))
             for line in cart:
                 self._add_line(order_id, line, charge=order_id)
-            return True
+            return None
 
     def expire_unpaid_orders(self) -> None:
         """Ends their payment pages, and later restores their stock. This is no cancel: a buyer can check out again."""
@@ -166,8 +169,7 @@ class Database:
         with self._sql:
             if self.why_final(order_id) == "order_confirmed":
                 return False
-            self._release(order_id)
-            self._update(order_id, state="returned", reason="user")
+            self._cancel(order_id)
             return True
 
     def record_charge(self, order_id: str, card: str) -> None:
@@ -336,6 +338,10 @@ class Database:
                 self._allocate(line, line["quantity"])
         self._update(order_id, state="held", payment="paid", reason=None, stock_until=None)
         self._queue(order_id)
+
+    def _cancel(self, order_id: str) -> None:
+        self._release(order_id)
+        self._update(order_id, state="returned", reason="user")
 
     def _queue(self, order_id: str) -> None:
         self._sql.execute("REPLACE INTO jobs (order_id) VALUES (?)", (order_id,))

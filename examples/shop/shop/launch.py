@@ -23,6 +23,8 @@ SLOT_LENGTH = timedelta(hours=2)
 SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 12_900, "sneakers": 89_900}]
 # How long a starting shop waits for the sales. Without them, it opens with its usual prices.
 FIRST_PRICES_S = 5.0
+# Raise this when the tables of either shop change. The examples have no migrations.
+DATABASE_VERSION = 1
 
 Serve = Callable[[AsyncClient, argparse.Namespace], Awaitable[None]]
 
@@ -42,7 +44,7 @@ def parse_arguments(program: str) -> argparse.Namespace:
     add("--demo-port", metavar="PORT", type=port, default=7420, help="without --qiang: the demo cluster's first port")
     add("--database", metavar="FILE", help="with --qiang: keep the orders in this SQLite file")
     add("--stock", type=int, default=100, help="each product's units in a new warehouse (default: %(default)s)")
-    add("--proxies", type=count, default=0, help="the proxies that append to X-Forwarded-For (default: %(default)s)")
+    add("--proxies", type=count, default=0, help="the number of proxies, including a CDN (default: %(default)s)")
     add = parser.add_argument_group("terms of the promotions, if they do not exist yet").add_argument
     add("--units", type=int, default=5, help="default: %(default)s")
     add("--starts-in", metavar="SECONDS", type=seconds, default=20, help="default: %(default)s")
@@ -118,6 +120,19 @@ async def plan_sales(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
                 )
 
 
+def check_database(path: str) -> None:
+    """Marks a new database with the version of its tables, and refuses any other version."""
+    try:
+        with contextlib.closing(sqlite3.connect(path)) as sql:
+            if not sql.execute("SELECT 1 FROM sqlite_master").fetchone():
+                sql.execute(f"PRAGMA user_version = {DATABASE_VERSION}")
+            (version,) = sql.execute("PRAGMA user_version").fetchone()
+    except sqlite3.Error as error:
+        raise StartError(f"cannot open the database {path}: {error}") from None
+    if version != DATABASE_VERSION:
+        raise StartError(f"the database {path} is from another version of this shop. Start with a new --database")
+
+
 def announce(port: int, arguments: argparse.Namespace) -> None:
     print(f"shop:    http://127.0.0.1:{port}")
     print(f"console: {arguments.qiang[0]}/console")
@@ -128,6 +143,7 @@ async def prepare_and_serve(serve: Serve, arguments: argparse.Namespace) -> None
     async with contextlib.AsyncExitStack() as stack:
         arguments.qiang = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
         arguments.database = arguments.database or f"{stack.enter_context(tempfile.TemporaryDirectory())}/shop.db"
+        check_database(arguments.database)
         qiang = await stack.enter_async_context(AsyncClient(arguments.qiang, token=os.environ.get("QIANG_TOKEN")))
         try:
             await plan_sales(qiang, arguments)

@@ -23,6 +23,7 @@ public final class Purchases implements FlashSale.Orders {
 
     private final Set<String> extended = new HashSet<>();
     private final Map<String, Instant> deductedUntil = new HashMap<>();
+    private final Set<String> paid = new HashSet<>();
     private final Set<String> renumbered = new HashSet<>();
     private final Map<String, Settlement> results = new HashMap<>();
     private final Map<String, Map<String, String>> reasons = new HashMap<>();
@@ -46,6 +47,7 @@ public final class Purchases implements FlashSale.Orders {
             purchases.buysAndReturns();
             purchases.refuses();
             purchases.leavesMissingUnitsOnSale();
+            purchases.leavesAPaidOrderAlone();
             purchases.keepsTheDeadlineWithoutSupport();
             purchases.movesTheDeadlineOnce();
             purchases.releasesARepricedLine();
@@ -101,11 +103,25 @@ public final class Purchases implements FlashSale.Orders {
         is(9L, qiang.getPromotion("lost").remaining());
     }
 
+    private void leavesAPaidOrderAlone() {
+        List<Line> lines = List.of(new Line("lost", 1));
+        is(null, checkOut("hal", lines).refusal());
+        paid.add("hal");
+        is("order_confirmed", checkOut("hal", List.of(new Line("lost", 2))).refusal());
+        is("order_confirmed", checkOut("hal", List.of()).refusal());
+        is(1L, qiang.getPromotion("lost").held());
+
+        is("order_confirmed", checkOut("paid-meanwhile", lines).refusal());
+        shop.settle("paid-meanwhile", lines, "own");
+        is(lines, results.get("paid-meanwhile").sold());
+    }
+
     private void keepsTheDeadlineWithoutSupport() {
         List<Line> lines = List.of(new Line("brief", 1));
         checkOut("gus", lines);
         Instant payBy = qiang.getOrder("gus").payBy();
-        is(true, checkOut("gus", lines).deadline().isAfter(Instant.now()));
+        // WeChat Pay needs at least a minute.
+        is(true, checkOut("gus", lines).deadline().isAfter(Instant.now().plusSeconds(60)));
         is(payBy, qiang.getOrder("gus").payBy());
         is(payBy.minusSeconds(1), deductedUntil.get("gus"));
     }
@@ -184,14 +200,21 @@ public final class Purchases implements FlashSale.Orders {
     }
 
     @Override
-    public boolean deductStock(String orderId, Instant until) {
-        deductedUntil.put(orderId, until);
-        return !orderId.equals("taken");
+    public boolean isFinal(String orderId) {
+        return paid.contains(orderId);
     }
 
     @Override
-    public void renumber(String orderId) {
-        renumbered.add(orderId);
+    public FlashSale.Deduction deductStock(String orderId, Instant until) {
+        if (orderId.equals("paid-meanwhile")) {
+            return FlashSale.Deduction.FINAL;
+        }
+        if (orderId.equals("taken")) {
+            renumbered.add(orderId);
+            return FlashSale.Deduction.RENUMBERED;
+        }
+        deductedUntil.put(orderId, until);
+        return FlashSale.Deduction.DEDUCTED;
     }
 
     @Override
