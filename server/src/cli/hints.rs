@@ -44,5 +44,6 @@ fn hint_for(typed: &str) -> Option<String> {
     // A reader who wants to add or drain a node does not expect that under `raft`.
     let raft = RaftCommand::augment_subcommands(Command::new("raft"));
     let command = raft.find_subcommand(typed)?;
-    (!command.is_hide_set()).then(|| format!("run `qiang raft {typed}`"))
+    let words = format!("qiang raft {typed}");
+    (!command.is_hide_set()).then(|| format!("run `{words}`"))
 }
