@@ -10,7 +10,7 @@
 //! group permanently.
 
 mod meta_on_disk;
-mod shard_replay;
+mod shard_copy;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ use crate::log::types::{
 };
 use crate::runtime::{blocking, capacity, random_u64};
 
-pub use shard_replay::ShardReplay;
+pub use shard_copy::ShardReplay;
 
 /// Bytes of entries read at once during a replay.
 const REPLAY_READ_BYTES: usize = 4 << 20;
