@@ -578,7 +578,7 @@ fn a_primary_and_its_switches_keep_their_encoding() {
     golden_value("site_status", &status);
 
     let mut replica = Replica::new(1, 0);
-    replica.apply_switch(switch);
+    replica.apply_site_switch(switch);
     let mut head = Vec::new();
     replica.head(1).write(&mut head).unwrap();
     assert_golden("head_with_sites", &head);

@@ -1,6 +1,7 @@
-//! Replays the flows of committed log entries, without deciding anything. A restart loads the last
-//! snapshot, and replays the later entries here. Followers, the snapshot builder and
-//! `qiang flows rebuild` use the same code, so the recovery path is in constant use.
+//! Replays the flows of committed log entries, without deciding anything. After a restart,
+//! `Groups::start` of the `raft` crate loads the last snapshot, and the later entries arrive here.
+//! Followers, the snapshot builder and `qiang flows rebuild` use the same code, so the recovery
+//! path is in constant use.
 //!
 //! Invariant: a change set is applied only if its predecessor is the last applied change set.
 
@@ -75,9 +76,9 @@ impl Replica {
         errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
     }
 
-    /// Applies a committed switch. All earlier change sets must have been applied, so that the
-    /// audit trail has the same order on every replica.
-    pub fn apply_switch(&mut self, switch: SiteSwitch) {
+    /// Applies a primary's switch between one and both data centres. All earlier change sets must
+    /// have been applied, so that the audit trail has the same order on every replica.
+    pub fn apply_site_switch(&mut self, switch: SiteSwitch) {
         self.audit.append_switch(&self.sites, &switch);
         self.sites = switch.mode;
     }

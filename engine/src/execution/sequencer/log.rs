@@ -88,7 +88,7 @@ impl<R> Sequencer<R> {
 
     /// Handles a committed switch of the site mode. The write session continues.
     pub fn handle_switch(&mut self, index: u64, switch: SiteSwitch) {
-        self.replica.apply_switch(switch);
+        self.replica.apply_site_switch(switch);
         self.applied_index = index;
     }
 

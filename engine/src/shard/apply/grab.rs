@@ -58,7 +58,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let slot = self.slot_in(&granted.order_id, state)?;
         if state.holds_units() {
-            self.return_granted_units(slot)?;
+            self.revert_granted_units(slot)?;
         }
         self.take_order(slot);
         Ok(())
@@ -71,7 +71,7 @@ impl Shard {
     }
 
     /// Undoes a grant: puts its units back in stock and lowers `granted`. `returned` is unchanged.
-    pub(crate) fn return_granted_units(&mut self, slot: OrderSlot) -> Result<(), ApplyError> {
+    pub(crate) fn revert_granted_units(&mut self, slot: OrderSlot) -> Result<(), ApplyError> {
         let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
         lines.iter().try_for_each(|line| {
             self.move_units(line.promotion, line.quantity, Units::Held, Units::Remaining)

@@ -39,6 +39,7 @@ impl Shard {
                 let slot = self.slot_in(order_id, *from)?;
                 self.move_order(slot, OrderState::Confirmed { at: *at })
             }
+            // `noting_refunds` only keeps totals for promotions of older releases.
             FlowRecord::Returned {
                 order_id,
                 reason,

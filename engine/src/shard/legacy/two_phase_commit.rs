@@ -50,7 +50,7 @@ impl Shard {
     pub(crate) fn two_phase_abort(&mut self, order: Option<&SubOrder>) -> Result<(), ApplyError> {
         let Some(order) = order else { return Ok(()) };
         let slot = self.slot_in(&order.order_id, OrderState::Tentative)?;
-        self.return_granted_units(slot)?;
+        self.revert_granted_units(slot)?;
         self.take_order(slot);
         Ok(())
     }

@@ -6,6 +6,8 @@
 //! of the items and the capacity are checked last. A grab with `wait` joins the waiting list if it
 //! fails only the stock check.
 //!
+//! After a sell-out, [`crate::early_refusal`] rejects most grabs before they get here.
+//!
 //! Invariant: no grab takes the units that waiting orders claim.
 
 use super::checks::{check_on_sale, reject};
@@ -44,7 +46,7 @@ impl ShardSet<'_> {
             return self.decide_cart_item(first, grab, context);
         }
         if let Some(first) = self.check_order_id(grab)? {
-            return Ok(Decision::Answer(self.replay_grab(first, context)));
+            return Ok(Decision::Answer(self.answer_retry(first, context)));
         }
         self.decide_new_order(first_shard, grab, Vec::new(), context)
     }
@@ -157,7 +159,7 @@ impl ShardSet<'_> {
 
     /// The original response. If the order has changed since, the response also has the order.
     #[inline(never)]
-    fn replay_grab(&self, first: SubOrderRef, context: &DecisionContext) -> Answer {
+    fn answer_retry(&self, first: SubOrderRef, context: &DecisionContext) -> Answer {
         let view = self.order_at(first);
         let mut answer = self.complete(view.granted_answer(true));
         if let Answer::Granted(granted) = &mut answer

@@ -147,7 +147,8 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The records of a new order that has passed all checks. A plain order has the smallest ones.
+    /// The records of a new order that has passed all checks. A plain order on one shard gets one
+    /// [`FlowRecord::Granted`].
     #[inline]
     pub(super) fn record_order(
         &self,

@@ -54,7 +54,8 @@ impl ShardSet<'_> {
             (OrderState::Confirmed { .. }, _) if !cancel.refund => {
                 reject(Code::OrderConfirmed, None)
             }
-            // This is no retry. The units are on sale again, and the caller must learn that.
+            // The order was returned without taking these items off sale. Their units are on sale
+            // again, so the caller must get an error.
             (OrderState::Returned { reason, .. }, Some(missing))
                 if !self.is_withdrawal_retry(first, missing, reason == cancel.reason)? =>
             {
@@ -71,7 +72,7 @@ impl ShardSet<'_> {
                 if let Some(missing) = missing {
                     let items = self.missing_items(first, missing)?;
                     if state.holds_units() {
-                        self.withdraw(first, &items, &mut records, context.now);
+                        self.take_off_sale(first, &items, &mut records, context.now);
                     }
                 }
                 Ok(self.with_bookings(first, records, context))
@@ -117,7 +118,7 @@ impl ShardSet<'_> {
 
     /// Marks the items as missing in the `records` of a cancel. Adds the records that take their
     /// units off sale, also in their pools.
-    fn withdraw(&self, first: SubOrderRef, items: &Items, records: &mut Records, now: UnixMs) {
+    fn take_off_sale(&self, first: SubOrderRef, items: &Items, records: &mut Records, now: UnixMs) {
         for (_, record) in records.iter_mut() {
             if let FlowRecord::Returned { lines, missing, .. } = record {
                 let ids = lines.iter().map(|line| &line.promotion_id);

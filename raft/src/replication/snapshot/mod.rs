@@ -159,7 +159,7 @@ pub fn replay(
                 change_sets.push((next, bytes));
             } else if let Some(switch) = switch_in(next, value)? {
                 apply(&mut state.replica, &std::mem::take(&mut change_sets))?;
-                state.replica.apply_switch(switch);
+                state.replica.apply_site_switch(switch);
             } else if let Some(membership) = membership_in(next, value)? {
                 state.membership = membership;
             }

@@ -10,7 +10,10 @@ use std::time::Duration;
 /// The maximum batch size.
 const GRABS: usize = 8_192;
 
-/// A leader that pauses for longer than its lease refuses a part of a batch, without an election.
+/// A leader that pauses for longer than its lease can refuse a part of a batch, without an
+/// election. It cannot know that it still leads, so Raft refuses its pending proposal. If a later
+/// part of the batch is then decided, a retry would run the two out of order.
+///
 /// These nodes have a longer lease, so such a pause also counts as a stall of the machine.
 fn two_nodes() -> Cluster {
     let node = || Node::builder().patient().slow_to_elect();

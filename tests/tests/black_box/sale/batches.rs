@@ -321,6 +321,8 @@ fn few_sold_out_grabs_of_a_batch_reach_the_shard_actors() {
 
 #[test]
 fn few_sold_out_grabs_of_a_forwarded_batch_reach_the_shard_actors() {
+    // Without a lease, the leader must refuse the confirms, which write nothing. They are not
+    // retried once a later grab has its result.
     let mut cluster = Cluster::of_one(Node::builder().slow_to_elect());
     cluster.add_with(Node::builder().node_id(2, "a").slow_to_elect());
     cluster.settle();

@@ -37,7 +37,7 @@ const _: () = assert!(FORMAT_VERSION == protocol::NEWEST as u64);
 /// First bytes of every handshake.
 const MAGIC: [u8; 5] = *b"QIANG";
 
-/// Maximum bytes of a handshake, and of a non-member's request. The names in them are short.
+/// Maximum bytes of a handshake, and of a request for a node number. The names in them are short.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -64,7 +64,7 @@ impl SequencerTask {
             quorum_at,
             commit_time,
             has_unpaid_orders: sequencer.replica().shards().any(Shard::has_unpaid_orders),
-            policy: policy.filter(|_| is_current),
+            policy: if is_current { policy } else { None },
         });
         // A leader that has lost its quorum still proposes entries, and they are committed when the
         // quorum returns. So the deadlines are paused from the end of its lease.
