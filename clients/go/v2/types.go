@@ -62,7 +62,8 @@ type Cancel struct {
 	// The order's promotions. They allow cancelling an order whose grab has not arrived yet.
 	PromotionIDs []string `json:"promotion_ids,omitempty"`
 
-	// Whether the order's units go back on sale. Defaults to true. Set it to false if the real stock is missing.
+	// Whether the order's units go back on sale. Defaults to true. Set it to false only if the whole sale has more
+	// units than the warehouse, and never in a checkout.
 	Restock *bool `json:"restock,omitempty"`
 
 	// The items of a cart whose units do not go back on sale. All other items are restocked.

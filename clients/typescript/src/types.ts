@@ -137,7 +137,10 @@ export interface Cancel {
   refund?: boolean;
   /** The order's promotions. They allow cancelling an order whose grab has not arrived yet. */
   promotion_ids?: readonly string[];
-  /** Whether the order's units go back on sale. Defaults to true. Set it to false if the real stock is missing. */
+  /**
+   * Whether the order's units go back on sale. Defaults to true. Set it to false only if the whole sale has
+   * more units than the warehouse, and never in a checkout.
+   */
   restock?: boolean;
   /** The items of a cart whose units do not go back on sale. All other items are restocked. */
   missing?: readonly string[];

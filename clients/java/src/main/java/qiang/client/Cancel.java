@@ -31,7 +31,10 @@ public final class Cancel {
         return this;
     }
 
-    /** With false, the units are taken off sale. Use it if the real stock is missing. */
+    /**
+     * With false, the units are taken off sale. Use it only if the whole sale has more units than
+     * the warehouse, and never in a checkout.
+     */
     public Cancel restock(boolean restock) {
         fields.put("restock", restock);
         return this;
