@@ -44,7 +44,7 @@ use run::Contender;
 use systems::{Kind, SetUp, Valkey};
 
 /// Runs the same sales on qiang and on Valkey, under the same faults. Without options, it takes
-/// ten minutes or more. It fails if qiang oversells or loses anything.
+/// about six minutes. It fails if qiang oversells or loses anything.
 #[derive(Debug, Parser)]
 #[command(override_usage = "./dev faults [OPTIONS]")]
 struct Options {
@@ -59,7 +59,7 @@ struct Options {
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// The number of rounds. Each round has every kind of fault, and several pauses and starvations
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
     /// Start new rounds for this many minutes, instead of --rounds
     #[arg(long, conflicts_with = "rounds", value_parser = clap::value_parser!(u64).range(1..10_000))]

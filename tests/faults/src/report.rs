@@ -23,7 +23,8 @@ pub const LIMITS: &str = "\
 - A killed process loses no unsynced write, because the kernel keeps it. No machine lost power, so
   the run does not test fsync.
 - The zones share one machine and have no latency between them, so replicas hardly lag.
-- Faults come one at a time, and each system recovers fully between them.
+- Faults come one at a time, and all servers are healthy between them. A Sentinel may still have
+  its peers' reports of an earlier failure.
 - The load is light, so the run says nothing about speed. Losses grow with the rate of orders and
   the length of a cut.
 - Gaps depend on the timeouts above and on the machine's load. By default, qiang is a development

@@ -1,6 +1,6 @@
 //! Runs sales on one system, and injects their faults.
 //!
-//! Invariant: a sale starts, and its orders are read, only when the system has fully recovered from
+//! Invariant: a sale starts, and its orders are read, only when all servers are healthy again after
 //! the previous fault.
 
 use std::path::Path;

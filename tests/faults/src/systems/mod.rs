@@ -28,8 +28,8 @@ use valkey_client::Acknowledge;
 /// Valkey's Sentinel client specification advises "a few hundreds of milliseconds".
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A client should give up on a silent server by the time that Sentinel does.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client gives up on a silent server soon after Sentinel does.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {

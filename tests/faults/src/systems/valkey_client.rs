@@ -52,8 +52,9 @@ impl Acknowledge {
     }
 }
 
-/// The timeout of `WAITAOF`, which is just below [`RESPONSE_TIMEOUT`].
-const WAIT_MS: &str = "900";
+/// The timeout of `WAITAOF`, which is just below [`RESPONSE_TIMEOUT`]. It exceeds a second, because
+/// an idle replica reports its sync only that often.
+const WAIT_MS: &str = "1200";
 
 pub fn describe_client(acknowledge: Acknowledge) -> String {
     let classic = "\
