@@ -71,19 +71,24 @@ fn check_only_warns_of_a_sale_that_ends_before_its_pool_starts() {
 fn check_warns_of_sales_whose_sku_or_currency_differs_from_the_others() {
     let node = Node::start();
     let priced = |id: &str, currency: &str| {
-        let price = json!({"promotion_cents": 4999, "currency": currency});
-        node.promotion(id).per_pin(1).with("price", price)
+        let promotion = node.promotion(id).per_pin(1);
+        promotion.with("price", price_in(currency))
     };
     let with_sku = |id, currency| priced(id, currency).with("sku_ids", vec![id]);
     let found = || line(&node.cli(&["check"]), "promotions");
     priced("cap", "USD").starts_in_ms(3_600_000).create();
     priced("hoodie", "CNY").create();
     // No promotion has a SKU, and neither currency is rarer.
-    assert!(found().starts_with("ok"), "{}", found());
+    assert_eq!(
+        found(),
+        "warning promotions the currencies CNY, USD are equally common, so compare these: CNY \
+         (hoodie), USD (cap). Check that your shop sells in these currencies"
+    );
 
     // A sale that is over shows what is usual. It is not reported, and neither is a pool.
     for (id, currency) in [("past", "USD"), ("old", "EUR")] {
-        with_sku(id, currency).create().call_off(false).expect(200);
+        with_sku(id, currency).create();
+        sell_one_and_end(&node, id);
     }
     priced("pool", "USD").create();
     with_sku("member", "USD").pools(&["pool"]).create();
@@ -92,9 +97,66 @@ fn check_warns_of_sales_whose_sku_or_currency_differs_from_the_others() {
     assert_eq!(
         found(),
         "warning promotions other promotions have a SKU, but these priced ones have none: cap, \
-         hoodie; the usual currency is USD, but these are in CNY: hoodie. Add the SKU, or no \
-         product page finds the sale. Check that your shop sells in that currency"
+         hoodie; the usual currency is USD, but these differ: CNY (hoodie). Add the SKU, or no \
+         product page finds the sale. Check that your shop sells in these currencies"
     );
+}
+
+fn price_in(currency: &str) -> Value {
+    json!({"promotion_cents": 4999, "currency": currency})
+}
+
+fn sell_one_and_end(node: &Node, id: &str) {
+    node.grab(id, "alice").of(id, 1).granted();
+    node.order(id).confirm().expect(200);
+    node.promotion_by_id(id).call_off(false).expect(200);
+}
+
+#[test]
+fn check_compares_only_the_first_500_ended_sales_and_only_if_they_sold() {
+    let node = Node::builder().patient().start();
+    let priced = |id: &str, currency| node.promotion(id).with("price", price_in(currency));
+    let found = || line(&node.cli(&["check"]), "promotions");
+    let mistake = |number| {
+        let sale = priced(&format!("mistake-{number}"), "CNY").with("sku_ids", vec!["cap"]);
+        sale.ends_in_ms(-3_600_000).create();
+    };
+    (1..500).for_each(mistake);
+    priced("corrected", "USD").create();
+    assert!(found().starts_with("ok"), "{}", found());
+
+    priced("sold", "EUR").create();
+    sell_one_and_end(&node, "sold");
+    let tie = "the currencies EUR, USD are equally common, so compare these: USD (corrected).";
+    assert!(found().contains(tie), "{}", found());
+
+    mistake(500);
+    assert!(found().starts_with("ok"), "{}", found());
+}
+
+#[test]
+fn check_shows_the_mistakes_of_single_sales_before_one_finding_about_currencies() {
+    let node = Node::start();
+    for (id, currency) in [("a", "USD"), ("b", "USD"), ("c", "CNY"), ("d", "EUR")] {
+        node.promotion(id)
+            .with("price", price_in(currency))
+            .create();
+    }
+    let found = || line(&node.cli(&["check"]), "promotions");
+    let currencies = "the usual currency is USD, but these differ: CNY (c), EUR (d).";
+    assert!(found().contains(currencies), "{}", found());
+
+    let pool = node.promotion("pool").per_pin(1);
+    pool.starts_in_ms(3 * 3_600_000).create();
+    let member = node.promotion("early").pools(&["pool"]);
+    let member = member.starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000);
+    member.create();
+    for number in 1..=5 {
+        let unlimited = node.promotion(&format!("unlimited-{number}"));
+        unlimited.starts_in_ms(3_600_000).create();
+    }
+    let last = "unlimited-5 has no limit per person; and 2 more.";
+    assert!(found().contains(last), "{}", found());
 }
 
 #[test]

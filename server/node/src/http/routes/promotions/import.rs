@@ -217,7 +217,7 @@ impl Batch {
                 relations.live = after.map(|own| live::describe(own, *line, now));
             }
         }
-        note_pools(context, &self.offers, &mut results).await;
+        note_pools(context, &self.offers, dry_run, &mut results).await;
         if let Some(plan) = rules.plan.as_ref().filter(|_| dry_run) {
             other_sales::note(context, plan, &self.offers, &known, &mut results).await?;
         }
@@ -262,6 +262,7 @@ async fn note_existing(
 async fn note_pools(
     context: &ServerContext,
     offers: &[Offer],
+    dry_run: bool,
     results: &mut [(LineResult, Relations)],
 ) {
     let now = context.service.now();
@@ -272,7 +273,7 @@ async fn note_pools(
     };
     let promotions: Vec<Option<Promotion>> = offers.iter().zip(&*results).map(after).collect();
     let written: Vec<&Promotion> = promotions.iter().flatten().collect();
-    let pools = pool_warnings::read_pools(&context.service, &written).await;
+    let pools = pool_warnings::read_pools(&context.service, &written, dry_run).await;
     for (promotion, (_, relations)) in promotions.iter().zip(results) {
         if let Some(promotion) = promotion {
             relations.pool_warnings = pool_warnings::of(promotion, &pools, now);

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use qiang_engine::PromotionId;
-use qiang_engine::promotion::Promotion;
+use qiang_engine::promotion::{Promotion, Terms};
 
 use super::findings::Findings;
 
-/// The most promotions that one finding names.
+/// The most promotions that one list names.
 const NAMED_MAX: usize = 3;
 
 #[derive(Debug, Default)]
@@ -20,31 +20,43 @@ pub(super) struct Comparison {
     currencies: BTreeMap<String, usize>,
     pools: BTreeSet<PromotionId>,
     /// The priced sales that are running or coming.
-    current: Vec<PricedSale>,
+    current: BTreeMap<PromotionId, PricedSale>,
 }
 
 #[derive(Debug)]
 struct PricedSale {
-    id: PromotionId,
     currency: String,
     has_sku: bool,
 }
 
 impl Comparison {
-    /// Adds a promotion. Every one shows what is usual, but only one that `is_current` is reported.
-    pub(super) fn add(&mut self, promotion: &Promotion, is_current: bool) {
+    /// Adds a promotion that has not ended. It is reported only if it `is_current`.
+    pub(super) fn add_open(&mut self, promotion: &Promotion, is_current: bool) {
         let terms = &promotion.terms;
-        let has_sku = !terms.sku_ids.is_empty();
-        self.has_skus |= has_sku;
         self.pools.extend(terms.pools.iter().cloned());
-        let Some(price) = &terms.price else { return };
-        *self.currencies.entry(price.currency.clone()).or_default() += 1;
-        if is_current {
-            self.current.push(PricedSale {
-                id: promotion.id.clone(),
+        self.count(terms);
+        if let Some(price) = terms.price.as_ref().filter(|_| is_current) {
+            let sale = PricedSale {
                 currency: price.currency.clone(),
-                has_sku,
-            });
+                has_sku: !terms.sku_ids.is_empty(),
+            };
+            self.current.insert(promotion.id.clone(), sale);
+        }
+    }
+
+    /// Adds an ended promotion. One that sold nothing may have been a mistake, so it does not show
+    /// what is usual.
+    pub(super) fn add_ended(&mut self, promotion: &Promotion) {
+        self.pools.extend(promotion.terms.pools.iter().cloned());
+        if promotion.counters.confirmed > 0 {
+            self.count(&promotion.terms);
+        }
+    }
+
+    fn count(&mut self, terms: &Terms) {
+        self.has_skus |= !terms.sku_ids.is_empty();
+        if let Some(price) = &terms.price {
+            *self.currencies.entry(price.currency.clone()).or_default() += 1;
         }
     }
 
@@ -55,24 +67,39 @@ impl Comparison {
                 "Add the SKU, or no product page finds the sale",
             );
         }
-        let Some((usual, most)) = self.currencies.iter().max_by_key(|(_, count)| **count) else {
-            return;
-        };
-        for (rarer, _) in self.currencies.iter().filter(|(_, count)| *count < most) {
-            if let Some(ids) = self.names(|sale| sale.currency == *rarer) {
-                found.warn(
-                    format!("the usual currency is {usual}, but these are in {rarer}: {ids}"),
-                    "Check that your shop sells in that currency",
-                );
-            }
+        if let Some(detail) = self.currency_finding() {
+            found.warn(detail, "Check that your shop sells in these currencies");
         }
+    }
+
+    /// Lists the current sales that are not in the usual currency. On a tie, none is usual.
+    fn currency_finding(&self) -> Option<String> {
+        let most = self.currencies.values().max()?;
+        let commonest = self.currencies.iter().filter(|(_, count)| *count == most);
+        let commonest: Vec<&str> = commonest.map(|(currency, _)| currency.as_str()).collect();
+        let is_unusual = |currency: &&String| commonest != [currency.as_str()];
+        let with_sales = |currency: &String| {
+            let ids = self.names(|sale| sale.currency == *currency)?;
+            Some(format!("{currency} ({ids})"))
+        };
+        let unusual = self.currencies.keys().filter(is_unusual);
+        let sales: Vec<String> = unusual.filter_map(with_sales).collect();
+        if sales.is_empty() {
+            return None;
+        }
+        let (names, sales) = (commonest.join(", "), sales.join(", "));
+        Some(if commonest.len() == 1 {
+            format!("the usual currency is {names}, but these differ: {sales}")
+        } else {
+            format!("the currencies {names} are equally common, so compare these: {sales}")
+        })
     }
 
     /// Lists the current sales that differ, if any do. No shop shows a pool, so none is listed.
     fn names(&self, differs: impl Fn(&PricedSale) -> bool) -> Option<String> {
-        let sales = self.current.iter().filter(|sale| differs(sale));
-        let sales = sales.filter(|sale| !self.pools.contains(&sale.id));
-        let mut ids = sales.map(|sale| sale.id.as_str());
+        let sales = self.current.iter();
+        let sales = sales.filter(|(id, sale)| differs(sale) && !self.pools.contains(*id));
+        let mut ids = sales.map(|(id, _)| id.as_str());
         let mut named: Vec<&str> = ids.by_ref().take(NAMED_MAX).collect();
         named.extend(ids.next().map(|_| "…"));
         (!named.is_empty()).then(|| named.join(", "))

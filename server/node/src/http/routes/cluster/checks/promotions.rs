@@ -24,13 +24,16 @@ const COMING_WITHIN_MS: u64 = 48 * 3_600_000;
 /// How many promotions are read at a time. Each page has its own deadline.
 const PAGE_SIZE: usize = 1_000;
 
+/// How many ended promotions are compared. They accumulate, and the console repeats the check.
+const ENDED_MAX: usize = 500;
+
+const FIND_CAUSE: &str = "Find the cause with `qiang status`, and check again";
 const CORRECT: &str = "Correct it with `qiang promo update`";
 
 pub(super) async fn check(service: &Service) -> CheckView {
     let mut found = Findings::default();
     let count = examine(service, &mut found).await.unwrap_or_else(|_| {
-        let remedy = "Find the cause with `qiang status`, and check again";
-        found.fail("they cannot be read", remedy);
+        found.fail("they cannot be read", FIND_CAUSE);
         0
     });
     let detail = format!("no likely mistake in the {count} of the next 48 hours");
@@ -40,11 +43,11 @@ pub(super) async fn check(service: &Service) -> CheckView {
 /// Adds the findings about the coming promotions. Returns their number.
 async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refusal> {
     let (coming, comparison) = read_coming(service).await?;
-    comparison.report(found);
     let pools = coming.iter().flat_map(|it| &it.promotion.terms.pools);
     let pools = read_by_ids(service, pools.cloned().collect()).await?;
     let overlapping = read_overlaps(service, &coming).await?;
     let now = service.now();
+    let mut late_pools = Vec::new();
     for (view, others) in coming.iter().zip(overlapping) {
         let id = &view.promotion.id;
         if view.promotion.stopped {
@@ -63,7 +66,7 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
             let detail = format!("{id} {warning}");
             // Scripts rely on the exit code, which has never been a failure for a late pool.
             if warning.code == NOT_STARTED {
-                found.warn(detail, "Start the pool earlier");
+                late_pools.push(detail);
             } else {
                 found.fail(detail, "Resume or extend the pool");
             }
@@ -84,26 +87,45 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         // Other requests share this thread.
         tokio::task::consume_budget().await;
     }
+    // Only the first few warnings are shown, so these must not displace the ones above.
+    for detail in late_pools {
+        found.warn(detail, "Start the pool earlier");
+    }
+    match add_started(service, comparison).await {
+        Ok(comparison) => comparison.report(found),
+        Err(_) => found.warn("the running promotions cannot be read", FIND_CAUSE),
+    }
     Ok(coming.len())
 }
 
-/// Reads the coming promotions, and compares them and the running ones with all others.
+/// Reads the coming promotions. The comparison gets all scheduled and stopped ones.
 async fn read_coming(service: &Service) -> Result<(Vec<PromotionView>, Comparison), Refusal> {
-    use PromotionState::{Active, Deleted, Scheduled, Stopped};
-
-    let now = service.now();
+    let now = service.now().0;
     let (mut coming, mut comparison) = (Vec::new(), Comparison::default());
     let visit = |view: PromotionView| {
-        let (state, starts_at) = (view.state(now), view.promotion.terms.starts_at);
-        let is_coming = matches!(state, Scheduled | Stopped)
-            && starts_at.is_some_and(|at| (now.0..now.0 + COMING_WITHIN_MS).contains(&at.0));
-        if state != Deleted {
-            comparison.add(&view.promotion, is_coming || state == Active);
-        }
+        let starts_at = view.promotion.terms.starts_at;
+        let is_coming = starts_at.is_some_and(|at| (now..now + COMING_WITHIN_MS).contains(&at.0));
+        comparison.add_open(&view.promotion, is_coming);
         coming.extend(is_coming.then_some(view));
     };
-    visit_all(service, None, visit).await?;
+    let states = [PromotionState::Scheduled, PromotionState::Stopped];
+    visit_all(service, states, visit).await?;
     Ok((coming, comparison))
+}
+
+/// Adds the running promotions, and one page of the ended ones.
+async fn add_started(service: &Service, mut comparison: Comparison) -> Result<Comparison, Refusal> {
+    use PromotionState::{Active, Ended, SoldOut};
+
+    let now = service.now();
+    let add = |view: PromotionView| comparison.add_open(&view.promotion, view.state(now) == Active);
+    visit_all(service, [Active, SoldOut], add).await?;
+    // Ended promotions only show what is usual, so the comparison can do without them.
+    let ended = service.list_promotions(Some(Ended), None, ENDED_MAX).await;
+    for view in ended.unwrap_or_default() {
+        comparison.add_ended(&view.promotion);
+    }
+    Ok(comparison)
 }
 
 /// Reads all promotions in these states, and returns the wanted ones.
@@ -113,28 +135,31 @@ pub(super) async fn read_all(
     is_wanted: impl Fn(&Promotion) -> bool,
 ) -> Result<Vec<PromotionView>, Refusal> {
     let mut views = Vec::new();
-    for state in states {
-        let keep = |view: PromotionView| views.extend(is_wanted(&view.promotion).then_some(view));
-        visit_all(service, Some(state), keep).await?;
-    }
+    let keep = |view: PromotionView| views.extend(is_wanted(&view.promotion).then_some(view));
+    visit_all(service, states, keep).await?;
     Ok(views)
 }
 
-/// Visits the promotions in `state`, or all of them.
+/// Visits all promotions in these states.
 async fn visit_all(
     service: &Service,
-    state: Option<PromotionState>,
+    states: [PromotionState; 2],
     mut visit: impl FnMut(PromotionView),
 ) -> Result<(), Refusal> {
-    let mut after = None;
-    loop {
-        let page = service.list_promotions(state, after, PAGE_SIZE).await?;
-        after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
-        page.into_iter().for_each(&mut visit);
-        if after.is_none() {
-            return Ok(());
+    for state in states {
+        let mut after = None;
+        loop {
+            let page = service
+                .list_promotions(Some(state), after, PAGE_SIZE)
+                .await?;
+            after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
+            page.into_iter().for_each(&mut visit);
+            if after.is_none() {
+                break;
+            }
         }
     }
+    Ok(())
 }
 
 async fn read_by_ids(service: &Service, ids: BTreeSet<PromotionId>) -> Result<Pools, Refusal> {
