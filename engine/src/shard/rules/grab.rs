@@ -11,10 +11,10 @@
 //! Invariant: no grab takes the units that waiting orders claim.
 
 use super::checks::{check_on_sale, reject};
-use super::placement::Placement;
+use super::placement::{Placement, grant_record};
 use super::purchase_limits::{LimitRules, Purchase};
 use super::rate_limit::check_rate_limit;
-use super::shard_set::{Decision, ShardSet};
+use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::view::ShardStock;
 use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
@@ -23,8 +23,9 @@ use crate::ids::{ShardIndex, UnixMs};
 use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
 use crate::order::pool::with_pools;
-use crate::order::{Item, items_of};
+use crate::order::{Item, copy_of, items_of};
 use crate::protocol;
+use crate::record::FlowRecord;
 use crate::shard::read::order::OrderView;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, Shard};
@@ -79,12 +80,23 @@ impl ShardSet<'_> {
         }
         let ticket = self.ticket_if_waiting(first_shard, grab, &placement, now)?;
         placement.check_capacity(context)?;
-        Ok(self.record_order(first_shard, grab, &mut placement, ticket, context))
+        if ticket.is_some() || !placement.is_plain() {
+            let records = self.other_records(first_shard, grab, &mut placement, ticket, context);
+            return Ok(Decision::Records(records));
+        }
+        let items = copy_of(&grab.items);
+        let granted = grant_record(grab, items, None, placement.pay_within_ms, context);
+        let record = (first_shard, FlowRecord::Granted(granted));
+        Ok(Decision::Records(Records::from_buf([record])))
     }
 
     /// Rejects with `SoldOut` unless the promotion has `units` in stock that no waiting order
     /// claims.
-    #[inline]
+    #[expect(
+        clippy::inline_always,
+        reason = "the call costs a plain grab 1 % of its instructions"
+    )]
+    #[inline(always)]
     pub(super) fn check_stock(
         &self,
         shard: &Shard,

@@ -3,7 +3,7 @@
 //! Invariant: an order has one record on each of its shards, and that of its first shard is first.
 
 use super::checks::{check_room, reject};
-use super::shard_set::{Decision, Records, ShardSet};
+use super::shard_set::{Records, ShardSet};
 use super::stock::pools::links_of;
 use crate::command::{Code, Grab, Rejection};
 use crate::ids::{ShardIndex, UnixMs};
@@ -23,7 +23,7 @@ pub(super) struct Placement {
     shards: ShardMask,
     lacks_capacity: bool,
     /// The shortest payment timeout of its items.
-    pay_within_ms: u64,
+    pub(super) pay_within_ms: u64,
     /// The number of the promotion whose waiting list the grab may join.
     list: Option<PromotionNumber>,
     /// Whether the grab cannot be granted now, and so must join the waiting list.
@@ -95,6 +95,12 @@ impl Placement {
         !self.pools.is_empty()
     }
 
+    /// Whether the order is on one shard, and has no pools and no keys.
+    #[inline]
+    pub(super) fn is_plain(&self) -> bool {
+        self.shards.is_single() && !self.has_pools() && self.keys.is_empty()
+    }
+
     /// Checks that the shards, the memory and the disks have room for another order.
     #[inline]
     pub(super) fn check_capacity(&self, context: &DecisionContext) -> Result<(), Rejection> {
@@ -147,36 +153,10 @@ impl ShardSet<'_> {
         }
     }
 
-    /// The records of a new order that has passed all checks. A plain order on one shard gets one
-    /// [`FlowRecord::Granted`].
-    #[inline]
-    pub(super) fn record_order(
-        &self,
-        first_shard: ShardIndex,
-        grab: &Grab,
-        placement: &mut Placement,
-        ticket: Option<Ticket>,
-        context: &DecisionContext,
-    ) -> Decision {
-        let pay_within_ms = placement.pay_within_ms;
-        if ticket.is_some() || placement.has_pools() || !placement.keys.is_empty() {
-            let records = self.placed_records(first_shard, grab, placement, ticket, context);
-            return Decision::Records(records);
-        }
-        if !placement.shards.is_single() {
-            let grants = self.divide(first_shard, grab, &grab.items, pay_within_ms, context);
-            let record =
-                |(shard_index, granted)| (shard_index, FlowRecord::GrantedTogether(granted));
-            return Decision::Records(grants.map(record).collect());
-        }
-        let granted = grant_record(grab, copy_of(&grab.items), None, pay_within_ms, context);
-        let record = (first_shard, FlowRecord::Granted(granted));
-        Decision::Records(Records::from_buf([record]))
-    }
-
-    /// The records of an order that has pools or keys, or that joins a waiting list.
+    /// The records of an order that has several shards, pools or keys, or that joins a waiting
+    /// list.
     #[inline(never)]
-    fn placed_records(
+    pub(super) fn other_records(
         &self,
         first_shard: ShardIndex,
         grab: &Grab,
@@ -184,6 +164,12 @@ impl ShardSet<'_> {
         ticket: Option<Ticket>,
         context: &DecisionContext,
     ) -> Records {
+        if ticket.is_none() && !placement.has_pools() && placement.keys.is_empty() {
+            let pay_within_ms = placement.pay_within_ms;
+            let grants = self.divide(first_shard, grab, &grab.items, pay_within_ms, context);
+            let record = |(index, granted)| (index, FlowRecord::GrantedTogether(granted));
+            return grants.map(record).collect();
+        }
         let lines = placement.lines_with_pools.take();
         let lines = lines.unwrap_or_else(|| copy_of(&grab.items));
         let pay_within_ms = match ticket {
@@ -265,7 +251,7 @@ impl ShardSet<'_> {
     reason = "the calls cost a plain grab 2 % of its instructions"
 )]
 #[inline(always)]
-fn grant_record(
+pub(super) fn grant_record(
     grab: &Grab,
     items: Items,
     cart: Option<Box<SubOrderLink>>,
