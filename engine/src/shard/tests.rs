@@ -1,6 +1,6 @@
 //! Tests of a shard's private state: removed orders must not leak memory.
 
-use super::rules::checks::attempts_of;
+use super::rules::rate_limit::attempts_of;
 use super::{Decision, DecisionContext, Retention, Shard, ShardSet};
 use crate::codec::Since;
 use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};

@@ -21,7 +21,7 @@ mod placement;
 pub(super) mod plans;
 pub(super) mod promotions;
 pub(super) mod purchase_limits;
-mod rate_limit;
+pub(super) mod rate_limit;
 mod replace;
 mod required_shards;
 pub(super) mod retention;

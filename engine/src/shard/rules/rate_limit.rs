@@ -105,7 +105,7 @@ impl ShardSet<'_> {
 
 /// How many items of a grab count as attempts. `granted` is `Ok(true)` for a new grant and
 /// `Ok(false)` for a replay.
-fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
+pub(crate) fn attempts_of(grab: &Grab, granted: Result<bool, &Rejection>) -> usize {
     let rejection = match granted {
         Ok(true) => return grab.items.len(),
         Ok(false) => return 0,
