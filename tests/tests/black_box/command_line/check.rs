@@ -68,6 +68,24 @@ fn check_only_warns_of_a_sale_that_ends_before_its_pool_starts() {
 }
 
 #[test]
+fn the_members_of_a_late_pool_do_not_hide_a_rarer_currency() {
+    let node = Node::start();
+    let pool = node.promotion("pool").per_pin(1);
+    pool.starts_in_ms(3 * 3_600_000).create();
+    for slot in 0..6 {
+        let currency = if slot == 0 { "CNY" } else { "USD" };
+        let member = node.promotion(&format!("slot-{slot}")).pools(&["pool"]);
+        let member = member.starts_in_ms(3_600_000).ends_in_ms(2 * 3_600_000);
+        member.with("price", price_in(currency)).create();
+    }
+    let found = line(&node.cli(&["check"]), "promotions");
+    assert!(
+        found.contains("CNY") && found.contains("its pool"),
+        "{found}"
+    );
+}
+
+#[test]
 fn check_warns_of_sales_whose_sku_or_currency_differs_from_the_others() {
     let node = Node::start();
     let priced = |id: &str, currency: &str| {

@@ -88,12 +88,13 @@ async fn examine(service: &Service, found: &mut Findings) -> Result<usize, Refus
         tokio::task::consume_budget().await;
     }
     // Only the first few warnings are shown, so these must not displace the ones above.
-    for detail in late_pools {
-        found.warn(detail, "Start the pool earlier");
-    }
     match add_started(service, comparison).await {
         Ok(comparison) => comparison.report(found),
         Err(_) => found.warn("the running promotions cannot be read", FIND_CAUSE),
+    }
+    // One late pool can have many members, so these come last.
+    for detail in late_pools {
+        found.warn(detail, "Start the pool earlier");
     }
     Ok(coming.len())
 }
