@@ -22,8 +22,9 @@ const GRAB_INTERVAL: Duration = Duration::from_millis(700);
 
 #[test]
 fn a_leader_that_pauses_again_and_again_grants_every_grab() {
+    let layouts: &[Layout] = seeds(&[Layout::Three], &[Layout::Three, Layout::Four]);
     for seed in 1..=seeds(1, 20) {
-        for layout in [Layout::Three, Layout::Four] {
+        for &layout in layouts {
             for rhythm in RHYTHMS {
                 let script = async |run: &Run| sell_while_starved(run, rhythm).await;
                 let trace = simulated(seed, play_script(seed, idle(layout, &[]), script));
