@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::case::Layout;
 use super::tests::idle;
@@ -17,12 +17,8 @@ const RHYTHMS: [(u64, u64); 3] = [(300, 100), (400, 100), (400, 200)];
 
 const GRABS: u32 = 20;
 
+/// The time between two grabs. A simulated queue may have only three places.
 const GRAB_INTERVAL: Duration = Duration::from_millis(700);
-
-/// A simulated queue may have only three places, so a buyer retries as a client library does. All
-/// attempts together get one request's timeout.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const GRANTED_WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_leader_that_pauses_again_and_again_grants_every_grab() {
@@ -55,15 +51,7 @@ async fn sell_while_starved(run: &Run, (frozen_ms, running_ms): (u64, u64)) -> R
     let buy = async |(number, node): (u32, &u64)| {
         sleep(GRAB_INTERVAL * number).await;
         let order = format!("starved-{number}");
-        let granted = timeout(GRANTED_WITHIN, async {
-            while grab(&process(*node), &sim.offers[1].id, &order)
-                .await
-                .is_err()
-            {
-                sleep(RETRY_PAUSE).await;
-            }
-        });
-        granted.await.is_err().then_some(order)
+        grab(&process(*node), &sim.offers[1].id, &order).await.err()
     };
     let nodes = run.case.layout.nodes().iter().cycle();
     let results = join_all((0..GRABS).zip(nodes).map(buy)).await;
