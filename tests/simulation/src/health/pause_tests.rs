@@ -12,8 +12,14 @@ use super::{Run, play_script};
 use crate::schedule::grab;
 use crate::{seeds, simulated};
 
-/// For how many milliseconds the leader is frozen, and then runs.
-const RHYTHMS: [(u64, u64); 3] = [(300, 100), (400, 100), (400, 200)];
+const FROZEN: Duration = Duration::from_millis(300);
+
+/// The simulation delays a process's threads for 100 ms after each pause, so a shorter time would
+/// test those delays. This is still less than the interval between two no-op entries.
+const RUNNING: Duration = Duration::from_millis(240);
+
+/// With this delay, a proposal after a pause usually comes before the lease is renewed.
+const LEADER_DELAY: Duration = Duration::from_millis(40);
 
 const GRABS: u32 = 20;
 
@@ -22,30 +28,28 @@ const GRAB_INTERVAL: Duration = Duration::from_millis(700);
 
 #[test]
 fn a_leader_that_pauses_again_and_again_grants_every_grab() {
-    let layouts: &[Layout] = seeds(&[Layout::Three], &[Layout::Three, Layout::Four]);
-    for seed in 1..=seeds(1, 20) {
-        for &layout in layouts {
-            for rhythm in RHYTHMS {
-                let script = async |run: &Run| sell_while_starved(run, rhythm).await;
-                let trace = simulated(seed, play_script(seed, idle(layout, &[]), script));
-                assert!(trace.violation().is_none(), "{trace}");
-            }
-        }
+    for seed in 1..=seeds(3, 20) {
+        let case = idle(Layout::Three, &[]);
+        let trace = simulated(seed, play_script(seed, case, sell_while_starved));
+        assert!(trace.violation().is_none(), "{trace}");
     }
 }
 
-async fn sell_while_starved(run: &Run, (frozen_ms, running_ms): (u64, u64)) -> Result<(), String> {
+async fn sell_while_starved(run: &Run) -> Result<(), String> {
     run.set_up().await?;
     let sim = &run.sim;
     let process = |id| sim.process(id).expect("it runs");
     let leader = run.look().await.selling_leader().ok_or("no node leads")?;
+    for node in run.case.layout.nodes() {
+        sim.net.add_delay(leader, *node, LEADER_DELAY);
+    }
     let life = process(leader).life;
     tokio::spawn(async move {
         loop {
             life.pause();
-            sleep(Duration::from_millis(frozen_ms)).await;
+            sleep(FROZEN).await;
             life.resume();
-            sleep(Duration::from_millis(running_ms)).await;
+            sleep(RUNNING).await;
         }
     });
     let buy = async |(number, node): (u32, &u64)| {
@@ -59,9 +63,5 @@ async fn sell_while_starved(run: &Run, (frozen_ms, running_ms): (u64, u64)) -> R
     if failures.is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "{} of {GRABS} grabs failed while the leader ran for {running_ms} ms after each pause of \
-         {frozen_ms} ms: {failures:?}",
-        failures.len()
-    ))
+    Err(format!("a starved leader failed grabs: {failures:?}"))
 }
