@@ -24,6 +24,18 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// A table file is synced incrementally after this many bytes. One large sync at the end of a flush
 /// would delay WAL syncs.
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
+/// The pace of a flush, in bytes per second. All nodes flush at the same log entry, so no quorum
+/// could hide a burst that delays the WAL's syncs. While flushes cannot keep up, RocksDB raises the
+/// pace by 5 % a second.
+const FLUSH_BYTES_PER_SECOND: i64 = 64 << 20;
+/// RocksDB's rate limiter is given its highest rate, which is this many times its lowest.
+const PACE_RANGE: i64 = 20;
+/// A paced flush writes a little at this interval, in microseconds.
+const PACE_INTERVAL_US: i64 = 10_000;
+/// RocksDB's default: once in this many times, a compaction may write before a flush.
+const PACE_FAIRNESS: i32 = 10;
+/// The largest write to a file. A buffer of this size stays in the CPU's cache.
+const FILE_BUFFER_BYTES: u64 = 128 << 10;
 /// The total memtable budget divided by this is the size of an arena block. Blocks must be small,
 /// because every group's memtable allocates at least one.
 const ARENA_BLOCK_DIVISOR: usize = 512;
@@ -235,6 +247,12 @@ fn general_options(options: &Options) -> rocksdb::Options {
     general.set_paranoid_checks(true);
     general.set_max_background_jobs(2);
     general.set_bytes_per_sync(BACKGROUND_SYNC_BYTES);
+    general.set_auto_tuned_ratelimiter(
+        PACE_RANGE * FLUSH_BYTES_PER_SECOND,
+        PACE_INTERVAL_US,
+        PACE_FAIRNESS,
+    );
+    general.set_writable_file_max_buffer_size(FILE_BUFFER_BYTES);
     general.set_max_open_files(512);
     general.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, on_message));
     general.set_stats_dump_period_sec(0);
