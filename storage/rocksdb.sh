@@ -75,7 +75,7 @@ flags=("$level" -std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include
 
 # Neighbours stay together, since they include the same headers. The parts have about the same weight. A file weighs its
 # size, plus 10 kB for the templates that it instantiates.
-grep -vf <(printf '^%s\n' "${unused[@]}" util/build_version) "$crate/rocksdb_lib_sources.txt" |
+grep -vf <(printf '^%s\n' "${unused[@]}" util/{build_version,crc32c.cc}) "$crate/rocksdb_lib_sources.txt" |
     (cd "$crate/rocksdb" && xargs stat -c '%s %n') |
     awk -v parts="$parts" -v work="$work" '
         { before[NR] = total; total += $1 + 10000; file[NR] = $2 }
@@ -84,6 +84,14 @@ grep -vf <(printf '^%s\n' "${unused[@]}" util/build_version) "$crate/rocksdb_lib
                 print "#include \"rocksdb/" file[n] "\"" >(work "/part." int(before[n] * parts / total) ".cc")
         }'
 cp "$crate/build_version.cc" "$work/version.cc"
+# storage/crc32c.cc explains the two copies of the checksum.
+cp storage/crc32c.cc "$work"
+if [[ $("${CXX:-c++}" -dumpmachine) == x86_64* ]]; then
+    "${CXX:-c++}" "${flags[@]}" -msse4.2 -mpclmul -Dcrc32c=crc32c_sse42 \
+        -c "$crate/rocksdb/util/crc32c.cc" -o "$work/crc32c_sse42.o"
+    # The linker must not use this copy's std::string functions elsewhere, because they may need SSE4.2 too.
+    objcopy --remove-section=.group --wildcard --keep-global-symbol='*crc32c_sse42*' "$work/crc32c_sse42.o"
+fi
 
 compile() {
     "${CXX:-c++}" "${@:2}" -c "$1" -o "$1.o"

@@ -41,7 +41,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/qiang
-          key: crates-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'storage/rocksdb.sh') }}
+          key: crates-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'storage/rocksdb.sh', 'storage/crc32c.cc') }}
           restore-keys: crates-
       - run: bash .ci/run
 
