@@ -70,26 +70,28 @@ impl Batcher {
     }
 
     /// Builds a batch from `first` and the operations that `next` returns, until there are no more
-    /// or the batch is full. The operations are moved to `taken`.
+    /// or the batch is full. The operations are moved to `taken`, which must be empty.
     pub(crate) fn collect(
         &mut self,
         taken: &mut Vec<WriteOperation>,
         first: Option<WriteOperation>,
         mut next: impl FnMut() -> Option<WriteOperation>,
     ) -> OpenBatch {
+        let (mut waiting, mut entry_bytes) = (first, 0);
+        while let Some(operation) = waiting {
+            entry_bytes += operation.entry_bytes();
+            taken.push(operation);
+            let full = entry_bytes >= self.batch_bytes_max || taken.len() >= BATCH_OPERATIONS_MAX;
+            waiting = if full { None } else { next() };
+        }
         let core = self.core.clone();
         let mut open_batch = OpenBatch {
-            batch: core.database.batch(),
+            batch: core.database.batch(entry_bytes),
             summary: BatchSummary::default(),
         };
         let meta = core.database.meta();
-        let mut waiting = first;
-        while let Some(operation) = waiting {
-            self.add(&mut open_batch, meta, &operation);
-            taken.push(operation);
-            let full = open_batch.batch.size_in_bytes() >= self.batch_bytes_max
-                || taken.len() >= BATCH_OPERATIONS_MAX;
-            waiting = if full { None } else { next() };
+        for operation in taken {
+            self.add(&mut open_batch, meta, operation);
         }
         open_batch
     }

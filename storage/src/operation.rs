@@ -66,6 +66,20 @@ pub(crate) enum WriteOperation {
 }
 
 impl WriteOperation {
+    /// The size of the entries that it writes.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        let size = |values: &[Bytes]| values.iter().map(Bytes::len).sum();
+        let size_of_edit = |edit: &LogEdit| match edit {
+            LogEdit::PutEntries { values, .. } => size(values),
+            _ => 0,
+        };
+        match self {
+            Self::Append { values, .. } => size(values),
+            Self::Change { edits, .. } => edits.iter().map(size_of_edit).sum(),
+            Self::Wake | Self::TestDisk(_) => 0,
+        }
+    }
+
     /// Updates the log's durable end and runs the callback.
     pub(crate) fn finish(self, result: Result<(), WriteError>) {
         match self {

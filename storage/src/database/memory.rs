@@ -337,7 +337,6 @@ impl MemoryDb {
 #[derive(Default)]
 pub(crate) struct MemoryBatch {
     changes: Vec<MemoryChange>,
-    bytes: usize,
 }
 
 enum MemoryChange {
@@ -359,7 +358,6 @@ enum MemoryChange {
 
 impl MemoryBatch {
     pub(super) fn put(&mut self, family: FamilyNumber, key: &[u8], value: &[u8]) {
-        self.bytes += key.len() + value.len();
         self.changes.push(MemoryChange::Put {
             family,
             key: key.to_vec(),
@@ -368,13 +366,11 @@ impl MemoryBatch {
     }
 
     pub(super) fn delete(&mut self, family: FamilyNumber, key: &[u8]) {
-        self.bytes += key.len();
         let key = key.to_vec();
         self.changes.push(MemoryChange::Delete { family, key });
     }
 
     pub(super) fn delete_range(&mut self, family: FamilyNumber, from: &[u8], to: &[u8]) {
-        self.bytes += from.len() + to.len();
         let (from, to) = (from.to_vec(), to.to_vec());
         self.changes
             .push(MemoryChange::DeleteRange { family, from, to });
@@ -382,10 +378,6 @@ impl MemoryBatch {
 
     pub(super) fn is_empty(&self) -> bool {
         self.changes.is_empty()
-    }
-
-    pub(super) fn size_in_bytes(&self) -> usize {
-        self.bytes
     }
 
     fn apply(&self, content: &mut DiskContent) {

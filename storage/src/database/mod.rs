@@ -21,8 +21,8 @@ pub(crate) use rocks::RocksDb;
 
 use crate::GroupId;
 
-/// The initial capacity of a batch, in bytes. Most batches fit.
-const BATCH_CAPACITY_BYTES: usize = 16 << 10;
+/// A new batch's room for keys, metadata and small entries, in bytes.
+const BATCH_SPARE_BYTES: usize = 16 << 10;
 
 /// An open database. It has one column family for each group's entries, and one for metadata.
 pub(crate) enum KeyValueDb {
@@ -102,10 +102,12 @@ impl KeyValueDb {
         }
     }
 
-    /// Creates an empty batch for this database.
-    pub(crate) fn batch(&self) -> DbBatch {
+    /// Creates an empty batch for this database, with room for `entry_bytes` of entries.
+    pub(crate) fn batch(&self, entry_bytes: usize) -> DbBatch {
         match self {
-            Self::Rocks(_) => DbBatch::Rocks(WriteBatch::with_capacity_bytes(BATCH_CAPACITY_BYTES)),
+            Self::Rocks(_) => DbBatch::Rocks(WriteBatch::with_capacity_bytes(
+                entry_bytes + BATCH_SPARE_BYTES,
+            )),
             #[cfg(feature = "simulation")]
             Self::Memory(_) => DbBatch::Memory(memory::MemoryBatch::default()),
         }
@@ -225,14 +227,6 @@ impl DbBatch {
             Self::Rocks(batch) => batch.is_empty(),
             #[cfg(feature = "simulation")]
             Self::Memory(batch) => batch.is_empty(),
-        }
-    }
-
-    pub(crate) fn size_in_bytes(&self) -> usize {
-        match self {
-            Self::Rocks(batch) => batch.size_in_bytes(),
-            #[cfg(feature = "simulation")]
-            Self::Memory(batch) => batch.size_in_bytes(),
         }
     }
 }

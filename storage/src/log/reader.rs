@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rocksdb::ReadOptions;
 
 use crate::database::encoding::{
@@ -16,9 +16,6 @@ use crate::database::{DbCursor, KeyValueDb};
 use crate::log::state::LogState;
 use crate::log::tail::TailCache;
 use crate::{GroupId, ReadError};
-
-/// The initial buffer size of a read, in bytes. All entries of one read share the buffer.
-const READ_CAPACITY_BYTES: usize = 64 << 10;
 
 /// Why a range of entries could not be read.
 pub(crate) enum RunError {
@@ -40,8 +37,7 @@ pub(crate) fn read_run(
     options.fill_cache(false);
     let mut found = database.cursor(database.log(group), options);
     found.seek(&log_key(group, range.start));
-    let mut buffer = BytesMut::with_capacity(bytes_max.min(READ_CAPACITY_BYTES));
-    let mut lengths: Vec<usize> = Vec::new();
+    let (mut entries, mut bytes) = (Vec::new(), 0);
     for index in range {
         let Some((key, stored)) = found.item() else {
             check_iterator(database, &found, group, index)?;
@@ -52,18 +48,14 @@ pub(crate) fn read_run(
         }
         let payload =
             decode_value(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
-        if !lengths.is_empty() && buffer.len() + payload.len() > bytes_max {
+        bytes += payload.len();
+        if !entries.is_empty() && bytes > bytes_max {
             break;
         }
-        lengths.push(payload.len());
-        buffer.extend_from_slice(payload);
+        entries.push(Bytes::copy_from_slice(payload));
         found.next();
     }
-    let mut rest = buffer.freeze();
-    Ok(lengths
-        .into_iter()
-        .map(|length| rest.split_to(length))
-        .collect())
+    Ok(entries)
 }
 
 /// Reads one entry with a point lookup. This can succeed even if the next entry is damaged.
