@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::time::Duration;
 use std::{io, thread};
 
-use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+use libmimalloc_sys::{mi_collect, mi_option_purge_delay, mi_option_set_default};
 
 // The request path allocates and frees small things on many threads; see
 // docs/internals/decisions.md#libraries.
@@ -17,9 +17,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How often free memory is returned. This equals mimalloc's default.
 const RETURN_INTERVAL: Duration = Duration::from_secs(1);
-
-/// mimalloc's option `purge_delay`, for which the bindings have no constant.
-const PURGE_DELAY_OPTION: mi_option_t = 15;
 
 /// Other threads return free memory only after this delay, so the separate thread is always first.
 const PURGE_DELAY_MS: i32 = 60_000;
@@ -32,7 +29,7 @@ const PURGE_DELAY_MS: i32 = 60_000;
 #[expect(unsafe_code, reason = "the mimalloc crate wraps neither function")]
 pub fn start_returning_memory() -> io::Result<()> {
     // SAFETY: this only stores an integer, and no other thread reads it yet.
-    unsafe { mi_option_set_default(PURGE_DELAY_OPTION, PURGE_DELAY_MS.into()) };
+    unsafe { mi_option_set_default(mi_option_purge_delay, PURGE_DELAY_MS.into()) };
     let run = || {
         // mimalloc ignores the calls of a thread that has never allocated.
         drop(black_box(Box::new(0_u8)));
@@ -66,8 +63,8 @@ mod tests {
     fn free_memory_is_returned_while_no_other_thread_allocates() {
         // SAFETY: this only reads an integer, and this is the crate's only test.
         #[expect(unsafe_code, reason = "the mimalloc crate does not wrap it")]
-        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY_OPTION) };
-        assert_eq!(delay_ms(), 1_000, "the option has another number now");
+        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(mi_option_purge_delay) };
+        assert_eq!(delay_ms(), 1_000, "mimalloc has another default now");
         let statm = File::open("/proc/self/statm").unwrap();
         let table = black_box(vec![1_u8; 200 << 20]);
         let peak = resident_pages(&statm);
