@@ -52,7 +52,7 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
     if text.len() > ID_BYTES_MAX {
         return Err(IdError::TooLong { bytes: text.len() });
     }
-    if plain_bytes(text) == text.len() {
+    if is_visible_ascii(text.as_bytes()) {
         return Ok(());
     }
     if text.starts_with(char::is_whitespace) || text.ends_with(char::is_whitespace) {
@@ -62,6 +62,19 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
     match text.find(|c: char| c.is_control() || ends_line(c)) {
         Some(offset) => Err(IdError::Control { offset }),
         None => Ok(()),
+    }
+}
+
+/// Checks eight bytes at a time, without branches. The last eight may overlap the others.
+fn is_visible_ascii(text: &[u8]) -> bool {
+    let all = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .fold(true, |all, byte| all & byte.is_ascii_graphic())
+    };
+    match text.last_chunk::<8>() {
+        Some(last) => all(last) && text.as_chunks::<8>().0.iter().all(|chunk| all(chunk)),
+        None => all(text),
     }
 }
 

@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{AuditMark, AuditedChange};
 use crate::codec::{self, DecodeError};
 use crate::details::{NewDetails, OrderDetails};
-use crate::ids::{ShardIndex, UnixMs};
-use crate::record::FlowRecord;
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::limits::BATCH_RECORDS_MAX;
+use crate::record::{ByteReader, FlowRecord, PurchaseRecord};
 
 /// Identifies one change set. Each write session has a random id, so a change set id never repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -437,12 +438,52 @@ fn take_section(bytes: &[u8]) -> Result<(ShardIndex, &[u8], &[u8]), DecodeError>
 }
 
 /// Decodes the records of one section.
-pub(crate) fn decode_records(mut bytes: &[u8]) -> Result<Vec<FlowRecord>, DecodeError> {
-    let records = codec::take(&mut bytes)?;
-    if !bytes.is_empty() {
-        return Err(DecodeError::Trailing { bytes: bytes.len() });
+pub(crate) fn decode_records(bytes: &[u8]) -> Result<Vec<FlowRecord>, DecodeError> {
+    let mut reader = SectionReader::new(bytes)?;
+    reader.next_records(usize::MAX)?;
+    Ok(reader.records)
+}
+
+/// Decodes the records of one section, a few at a time, so that they stay in the CPU's cache.
+pub(crate) struct SectionReader<'a> {
+    bytes: &'a [u8],
+    records_left: usize,
+    records: Vec<FlowRecord>,
+    last_promotion: Option<PromotionId>,
+}
+
+impl<'a> SectionReader<'a> {
+    pub(crate) fn new(mut bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        Ok(SectionReader {
+            records_left: codec::take(&mut bytes)?,
+            bytes,
+            records: Vec::new(),
+            last_promotion: None,
+        })
     }
-    Ok(records)
+
+    /// Decodes up to `count_max` records. At the end of the section, there are none.
+    pub(crate) fn next_records(&mut self, count_max: usize) -> Result<&[FlowRecord], DecodeError> {
+        let count = self.records_left.min(count_max);
+        self.records_left -= count;
+        self.records.clear();
+        // A damaged section may claim any count.
+        self.records.reserve(count.min(BATCH_RECORDS_MAX));
+        for _ in 0..count {
+            let pushed = ByteReader::attempt(&mut self.bytes, |reader| {
+                let record = PurchaseRecord::take(reader)?.validate(&mut self.last_promotion)?;
+                self.records.push(record);
+                Some(())
+            });
+            if pushed.is_none() {
+                self.records.push(codec::take(&mut self.bytes)?);
+            }
+        }
+        match (self.records_left, self.bytes.len()) {
+            (0, bytes @ 1..) => Err(DecodeError::Trailing { bytes }),
+            _ => Ok(&self.records),
+        }
+    }
 }
 
 fn truncated(additional: usize) -> DecodeError {

@@ -1,36 +1,20 @@
-//! A fast scan of an encoded change set, for readers that only count. Nearly all records belong to
-//! the purchase of one item: its grant, its payment and the payment's booking. For those and for
-//! their order details, the scan skips the ids, which cost the most to decode. It leaves anything
-//! else to the decoder.
+//! A fast scan of an encoded change set, for readers that count orders and units. It skips the ids
+//! in the [records of a purchase](PurchaseRecord) and in their order details. It also reports a run
+//! of equal grants or payments at once.
 //!
-//! Invariant: the scan reports the same values as [`ChangeSet::decode`].
+//! Invariant: the scan reports the same values as [`ChangeSet::decode`], without the bookings.
 
 use crate::change_set::{ChangeSet, encoded_details_of, sections_in};
 use crate::codec::{self, DecodeError};
 use crate::details::OrderDetails;
 use crate::ids::UnixMs;
-use crate::record::FlowRecord;
-
-// The stored variant indexes of `FlowRecord`.
-const GRANTED: u64 = 3;
-const CONFIRMED: u64 = 5;
-const BOOKED: u64 = 20;
-
-/// The variant index of [`Channel::Declared`](crate::promotion::Channel::Declared). The channel's
-/// name is stored after it.
-const DECLARED_CHANNEL: u64 = 4;
-
-/// The variant index of [`OrderState::Held`](crate::order::OrderState::Held).
-const HELD: u64 = 1;
-
-/// The marker in the last field of a grant that says that a revision comes before the link.
-const REVISION: u64 = 2;
+use crate::record::{ByteReader, FlowRecord, PurchaseRecord, PurchaseStep};
 
 /// The marker in the last field of order details that says that a release and extras follow.
-const WITH_EXTRAS: u64 = 2;
+const WITH_EXTRAS: u8 = 2;
 
 /// The marker in an order's extras that says that the order has a checkout.
-const WITH_CHECKOUT: u64 = 3;
+const WITH_CHECKOUT: u8 = 3;
 
 /// The size of a currency code.
 const CURRENCY_BYTES: usize = 3;
@@ -50,38 +34,39 @@ pub enum ScannedRecord<'a> {
         quantity: u32,
         at: UnixMs,
     },
-    /// The booking of one amount, without a refund of the order or an exchange.
-    Booking,
     /// Any other record.
     Record(&'a FlowRecord),
 }
 
-/// Calls `visit` for each record of an encoded change set. Returns whether any of the records
-/// belongs to an order that has pools.
+/// Calls `visit` for the records of an encoded change set, each with how often it occurs in a row.
+/// Returns whether any of the records belongs to an order that has pools.
 pub fn scan_change_set(
     change_set: &[u8],
-    mut visit: impl FnMut(ScannedRecord<'_>),
+    mut visit: impl FnMut(ScannedRecord<'_>, u64),
 ) -> Result<bool, DecodeError> {
     ChangeSet::peek(change_set)?;
     let mut has_pools = false;
     for section in sections_in(change_set) {
         let (shard, mut bytes) = section?;
         let mut needs_details = false;
-        for _ in 0..codec::take::<usize>(&mut bytes)? {
-            if let Some(record) = skim(&mut bytes, ByteReader::take_record) {
+        let mut records_left = codec::take::<usize>(&mut bytes)?;
+        while records_left > 0 {
+            if let Some((record, times)) = take_run(&mut bytes, &mut records_left) {
                 needs_details |= matches!(record, ScannedRecord::Payment { .. });
-                visit(record);
+                visit(record, times);
                 continue;
             }
+            records_left -= 1;
             let record = codec::take(&mut bytes)?;
             match &record {
                 FlowRecord::Placed(placed) => has_pools |= !placed.pools.is_empty(),
                 FlowRecord::OrderReplaced(replaced) => {
                     has_pools |= !replaced.after.extras().pools.is_empty();
                 }
+                FlowRecord::Booked(_) => continue,
                 _ => needs_details = true,
             }
-            visit(ScannedRecord::Record(&record));
+            visit(ScannedRecord::Record(&record), 1);
         }
         if needs_details && !has_pools {
             has_pools = have_pools(encoded_details_of(shard, change_set)?)?;
@@ -90,10 +75,50 @@ pub fn scan_change_set(
     Ok(has_pools)
 }
 
+/// Takes a grant or a payment, and the equal ones that follow it, with their bookings. Returns the
+/// first, and their number.
+fn take_run<'a>(
+    bytes: &mut &'a [u8],
+    records_left: &mut usize,
+) -> Option<(ScannedRecord<'a>, u64)> {
+    let (mut first, mut times) = (None, 0);
+    let mut extend_run = |reader: &mut ByteReader<'a>| {
+        let record = PurchaseRecord::take(reader)?;
+        let (is_grant, quantity) = match record.step {
+            PurchaseStep::Grant { quantity, .. } => (true, quantity),
+            PurchaseStep::Payment { quantity } => (false, quantity),
+            PurchaseStep::Booking(_) => return first.map(drop),
+        };
+        let next = (is_grant, quantity, record.at, record.promotion_id);
+        (*first.get_or_insert(next) == next).then(|| times += 1)
+    };
+    let (mut rest, mut left) = (*bytes, *records_left);
+    while left > 0 && ByteReader::attempt(&mut rest, &mut extend_run).is_some() {
+        left -= 1;
+    }
+    let (is_grant, quantity, at, promotion_id) = first?;
+    let promotion_id = str::from_utf8(promotion_id).ok()?;
+    (*bytes, *records_left) = (rest, left);
+    let record = if is_grant {
+        ScannedRecord::Grant {
+            promotion_id,
+            quantity,
+            at,
+        }
+    } else {
+        ScannedRecord::Payment {
+            promotion_id,
+            quantity,
+            at,
+        }
+    };
+    Some((record, times))
+}
+
 /// Whether any of these encoded order details has pools.
 fn have_pools(mut bytes: &[u8]) -> Result<bool, DecodeError> {
     while !bytes.is_empty() {
-        if skim(&mut bytes, ByteReader::skip_details_without_pools).is_none() {
+        if ByteReader::attempt(&mut bytes, skip_details_without_pools).is_none() {
             let (_, details): (usize, OrderDetails) = codec::take(&mut bytes)?;
             if details.extras().is_some_and(|it| !it.pools.is_empty()) {
                 return Ok(true);
@@ -103,128 +128,34 @@ fn have_pools(mut bytes: &[u8]) -> Result<bool, DecodeError> {
     Ok(false)
 }
 
-/// Takes a value off the front of `bytes`. If `read` declines, `bytes` stays as it is.
-fn skim<'a, T>(
-    bytes: &mut &'a [u8],
-    read: impl FnOnce(&mut ByteReader<'a>) -> Option<T>,
-) -> Option<T> {
-    let mut reader = ByteReader(bytes);
-    let value = read(&mut reader)?;
-    *bytes = reader.0;
-    Some(value)
+/// Skips a record's position and its [`OrderDetails`].
+fn skip_details_without_pools(reader: &mut ByteReader<'_>) -> Option<()> {
+    let _position = reader.take_u64()?;
+    if reader.take_small()? == 1 {
+        let _pin = reader.take_text()?;
+    }
+    for _item in 0..reader.take_small()? {
+        let (_promotion_id, _quantity) = (reader.take_text()?, reader.take_u32()?);
+    }
+    for _price in 0..reader.take_small()? {
+        if reader.take_small()? == 1 {
+            let (_cents, _currency) = (reader.take_u64()?, reader.take::<CURRENCY_BYTES>()?);
+        }
+    }
+    match reader.take_small()? {
+        0 => Some(()),
+        WITH_EXTRAS => reader.skip(0).and_then(|()| skip_checkout(reader)),
+        _ => None,
+    }
 }
 
-/// Bytes that are still to be read. Each method returns `None` for anything but the common case.
-struct ByteReader<'a>(&'a [u8]);
-
-impl<'a> ByteReader<'a> {
-    fn take_record(&mut self) -> Option<ScannedRecord<'a>> {
-        match self.take_number()? {
-            GRANTED => self.take_grant(),
-            CONFIRMED => self.take_payment(),
-            BOOKED => self.take_booking(),
-            _ => None,
-        }
-    }
-
-    fn take_grant(&mut self) -> Option<ScannedRecord<'a>> {
-        let (_order_id, _pin) = (self.take_text()?, self.take_text()?);
-        let ip_bytes = if self.take_number()? == 0 { 4 } else { 16 };
-        let (_ip, channel) = (self.0.split_off(..ip_bytes)?, self.take_number()?);
-        if channel == DECLARED_CHANNEL {
-            self.take_text()?;
-        }
-        let (promotion_id, quantity) = self.take_only_item()?;
-        let (at, _pay_within_ms) = (self.take_number()?, self.take_number()?);
-        let has_cart = match self.take_number()? {
-            REVISION => self.take_number().and_then(|_| self.take_number())?,
-            has_cart => has_cart,
-        };
-        (has_cart == 0).then_some(ScannedRecord::Grant {
-            promotion_id,
-            quantity,
-            at: UnixMs(at),
-        })
-    }
-
-    fn take_payment(&mut self) -> Option<ScannedRecord<'a>> {
-        let (_order_id, (promotion_id, quantity)) = (self.take_text()?, self.take_only_item()?);
-        self.skip(HELD)?;
-        Some(ScannedRecord::Payment {
-            promotion_id,
-            quantity,
-            at: UnixMs(self.take_number()?),
-        })
-    }
-
-    fn take_booking(&mut self) -> Option<ScannedRecord<'a>> {
-        let (_order_id, _amounts) = (self.take_text()?, self.skip(1)?);
-        let (_promotion_id, _currency) = (self.take_text()?, self.take::<CURRENCY_BYTES>()?);
-        let (_paid, _refunded) = (self.take_number()?, self.take_number()?);
-        let (_more, _at) = (self.skip(0)?, self.take_number()?);
-        Some(ScannedRecord::Booking)
-    }
-
-    /// Skips a record's position and its [`OrderDetails`].
-    fn skip_details_without_pools(&mut self) -> Option<()> {
-        let _position = self.take_number()?;
-        if self.take_number()? == 1 {
-            let _pin = self.take_text()?;
-        }
-        for _item in 0..self.take_number()? {
-            let (_promotion_id, _quantity) = (self.take_text()?, self.take_number()?);
-        }
-        for _price in 0..self.take_number()? {
-            if self.take_number()? == 1 {
-                let (_cents, _currency) = (self.take_number()?, self.take::<CURRENCY_BYTES>()?);
-            }
-        }
-        match self.take_number()? {
-            0 => Some(()),
-            WITH_EXTRAS => self.skip(0).and_then(|()| self.skip_checkout()),
-            _ => None,
-        }
-    }
-
-    /// Skips an order's extras, if they have a checkout and nothing else.
-    fn skip_checkout(&mut self) -> Option<()> {
-        let (_listing, _more) = (self.skip(0)?, self.skip(WITH_CHECKOUT)?);
-        let (_missing, _key_owners) = (self.skip(0)?, self.skip(0)?);
-        let (_revision, _reuse) = (self.take_number()?, self.take_number()?);
-        // The lengths of `earlier_unpaid`, `pools`, `keys`, `additions` and `abandoned`.
-        (self.take()? == [0; 5]).then_some(())
-    }
-
-    fn take_only_item(&mut self) -> Option<(&'a str, u32)> {
-        self.skip(1)?;
-        let promotion_id = str::from_utf8(self.take_text()?).ok()?;
-        Some((promotion_id, self.take_number()?.try_into().ok()?))
-    }
-
-    fn take_text(&mut self) -> Option<&'a [u8]> {
-        let length = usize::try_from(self.take_number()?).ok()?;
-        self.0.split_off(..length)
-    }
-
-    /// Skips a length or a variant index, if it has this value.
-    fn skip(&mut self, expected: u64) -> Option<()> {
-        (self.take_number()? == expected).then_some(())
-    }
-
-    /// Reads a bincode varint of up to 64 bits: one byte, or a size marker followed by the number.
-    fn take_number(&mut self) -> Option<u64> {
-        Some(match self.take()? {
-            [251] => u16::from_le_bytes(self.take()?).into(),
-            [252] => u32::from_le_bytes(self.take()?).into(),
-            [253] => u64::from_le_bytes(self.take()?),
-            [254 | 255] => return None,
-            [small] => small.into(),
-        })
-    }
-
-    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.0.split_off(..N)?.try_into().ok()
-    }
+/// Skips an order's extras, if they have a checkout and nothing else.
+fn skip_checkout(reader: &mut ByteReader<'_>) -> Option<()> {
+    let (_listing, _more) = (reader.skip(0)?, reader.skip(WITH_CHECKOUT)?);
+    let (_missing, _key_owners) = (reader.skip(0)?, reader.skip(0)?);
+    let (_revision, _reuse) = (reader.take_u64()?, reader.take_small()?);
+    // The lengths of `earlier_unpaid`, `pools`, `keys`, `additions` and `abandoned`.
+    (reader.take()? == [0; 5]).then_some(())
 }
 
 #[cfg(test)]
@@ -237,7 +168,7 @@ mod tests {
     use crate::ids::{ShardIndex, TryId};
     use crate::money::{Amount, Booking, Cents, Currency, Total};
     use crate::order::legacy::{Told, TwoPhaseCommit};
-    use crate::order::{CartRole, Item, SubOrderLink};
+    use crate::order::{CartRole, Item, OrderState, SubOrderLink};
     use crate::record::GrantRecord;
 
     fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
@@ -300,11 +231,22 @@ mod tests {
             };
             (ShardIndex(0), FlowRecord::Booked(Box::new(booking)))
         };
-        let records = [250, u64::MAX.into(), 1 << 80, 251].map(booked);
+        let item = Item {
+            promotion_id: "a".parse().unwrap(),
+            quantity: 2,
+        };
+        let payment = FlowRecord::Confirmed {
+            order_id: "1".parse().unwrap(),
+            lines: [item].into(),
+            from: OrderState::Held,
+            at: UnixMs(1),
+        };
+        let paid = |cents| [(ShardIndex(0), payment.clone()), booked(cents)];
+        let records = [250, u64::MAX.into(), 1 << 80, 251].map(paid).concat();
         let id = ChangeSetId::default();
-        let (bytes, mut skimmed) = (ChangeSet::of(id, id, &records).encode(), Vec::new());
-        scan_change_set(&bytes, |it| skimmed.push(it == ScannedRecord::Booking)).unwrap();
-        assert_eq!(skimmed, [true, true, false, true]);
+        let (bytes, mut runs) = (ChangeSet::of(id, id, &records).encode(), Vec::new());
+        scan_change_set(&bytes, |_, times| runs.push(times)).unwrap();
+        assert_eq!(runs, [3, 1]);
     }
 
     proptest! {
@@ -322,7 +264,9 @@ mod tests {
                 }
                 other => ScannedRecord::Record(other),
             });
-            scan_change_set(&bytes, |found| assert_eq!(Some(found), expected.next())).unwrap();
+            scan_change_set(&bytes, |found, times| {
+                (0..times).for_each(|_| assert_eq!(Some(found), expected.next()));
+            }).unwrap();
             assert_eq!(expected.next(), None);
         }
     }

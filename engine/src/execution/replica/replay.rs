@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::{Fatal, Replica};
 use crate::actor::{ShardActor, for_each};
-use crate::change_set::{ChangeSet, ChangeSetId, decode_records, marks_in, sections_in};
+use crate::change_set::{ChangeSet, ChangeSetId, SectionReader, marks_in, sections_in};
 use crate::codec::DecodeError;
 use crate::executor::Executor;
 use crate::ids::ShardIndex;
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, SHARDS};
-use crate::shard::ApplyError;
+use crate::shard::{ApplyError, PREFETCH_MAX};
 use crate::sites::SiteSwitch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,14 +60,8 @@ impl Replica {
         }
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let apply = move |actor: &mut ShardActor| {
-            for &(index, ref section) in &sections[actor.index.index()] {
-                let records = decode_records(section);
-                let records = records.map_err(|source| Fatal::Decode { index, source })?;
-                actor
-                    .apply(&records)
-                    .map_err(|source| Fatal::Apply { index, source })?;
-            }
-            Ok(())
+            let mut sections = sections[actor.index.index()].iter();
+            sections.try_for_each(|(index, section)| apply_section(actor, *index, section))
         };
         let per_thread = ENTRY_BYTES_PER_THREAD_MIN;
         let results = for_each(&mut self.actors, executor, load, per_thread, apply);
@@ -140,4 +134,15 @@ impl Replica {
         let range = self.shard_range.as_ref();
         range.is_some_and(|shards| !shards.contains(&shard.index()))
     }
+}
+
+/// Decodes and applies an actor's section of the log entry at `index`.
+fn apply_section(actor: &mut ShardActor, index: u64, section: &[u8]) -> Result<(), Fatal> {
+    let undecodable = |source| Fatal::Decode { index, source };
+    let mut reader = SectionReader::new(section).map_err(undecodable)?;
+    while let records @ [_, ..] = reader.next_records(PREFETCH_MAX).map_err(undecodable)? {
+        let applied = actor.apply(records);
+        applied.map_err(|source| Fatal::Apply { index, source })?;
+    }
+    Ok(())
 }

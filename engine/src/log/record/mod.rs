@@ -1,10 +1,12 @@
 //! Records: the accepted changes of a shard, which clients read as flows. The meaning of a record
 //! never changes, and each holds enough data to be reverted exactly.
 
+mod byte_reader;
 mod encoding;
 mod flows;
 mod grant;
 mod properties;
+mod purchase;
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -12,8 +14,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::byte_reader::ByteReader;
 pub use self::flows::with_bookings;
 pub use self::grant::{Grant, GrantKind};
+pub(crate) use self::purchase::{PurchaseRecord, PurchaseStep};
 use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
 use crate::keys::OrderKey;

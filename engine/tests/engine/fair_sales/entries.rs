@@ -36,8 +36,9 @@ pub fn check_events(entry: &[u8], expected: &[OrderUpdate]) {
 
 /// The timeline's scan must agree with the decoded records, and with the events about pools.
 pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
-    let mut records = decoded.records().map(|(_, record)| record);
-    let has_pools = scan_change_set(entry, |scanned| {
+    let records = decoded.records().map(|(_, record)| record);
+    let mut records = records.filter(|record| !matches!(record, FlowRecord::Booked(_)));
+    let mut check_next = |scanned: ScannedRecord<'_>| {
         let record = records.next().unwrap();
         let expected = match record {
             FlowRecord::Granted(grant) if grant.items.len() == 1 => ScannedRecord::Grant {
@@ -55,16 +56,12 @@ pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
                 quantity: lines[0].quantity,
                 at: *at,
             },
-            FlowRecord::Booked(booking)
-                if booking.amounts.len() == 1
-                    && booking.refund.is_none()
-                    && booking.amounts[0].moved == 0 =>
-            {
-                ScannedRecord::Booking
-            }
             other => ScannedRecord::Record(other),
         };
         assert_eq!(scanned, expected);
+    };
+    let has_pools = scan_change_set(entry, |scanned, times| {
+        (0..times).for_each(|_| check_next(scanned))
     });
     assert_eq!(records.next(), None);
     let takes_from_pools = |event: &ChangeEvent| match event {

@@ -40,9 +40,10 @@ fn check_segment(segment: &Segment) -> bool {
 /// Reads a change set as a replica, the change feed and the timeline do.
 fn check_change_set(bytes: &[u8]) -> bool {
     let (events, decoded) = (attributed_events_in(bytes), ChangeSet::decode(bytes));
-    let mut records = decoded.iter().flat_map(ChangeSet::records);
-    let scan = scan_change_set(bytes, |scanned| {
-        if decoded.is_ok() {
+    let records = decoded.iter().flat_map(ChangeSet::records);
+    let mut records = records.filter(|(_, record)| !matches!(record, FlowRecord::Booked(_)));
+    let scan = scan_change_set(bytes, |scanned, times| {
+        for _ in (0..times).filter(|_| decoded.is_ok()) {
             let (_, record) = records.next().expect("the decoder has this record");
             assert!(is_scan_of(scanned, record), "{scanned:?}, {record:?}");
         }
@@ -75,7 +76,6 @@ fn is_scan_of(scanned: ScannedRecord<'_>, record: &FlowRecord) -> bool {
                 ..
             },
         ) => is_only(lines, promotion_id, quantity) && at == record.at(),
-        (ScannedRecord::Booking, FlowRecord::Booked(booking)) => booking.refund.is_none(),
         (scanned, _) => scanned == ScannedRecord::Record(record),
     }
 }

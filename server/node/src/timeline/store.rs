@@ -59,7 +59,7 @@ pub(super) struct TimelineStore {
 impl TimelineStore {
     /// Counts the flows of one log entry.
     pub(super) fn read(&mut self, change_set: &[u8]) -> Result<(), DecodeError> {
-        let has_pools = scan_change_set(change_set, |flow| {
+        let has_pools = scan_change_set(change_set, |flow, times| {
             // One shard's record does not show whether the order takes units on another shard.
             if let ScannedRecord::Record(FlowRecord::OrderReplaced(replaced)) = flow
                 && matches!(replaced.after.state, OrderState::Confirmed { .. })
@@ -69,7 +69,7 @@ impl TimelineStore {
                     totals::paid_exchanges(&events_in(change_set).unwrap_or_default())
                 });
             }
-            self.apply(flow);
+            self.apply(flow, times);
         });
         self.entry_exchanges = None;
         if has_pools? {
@@ -86,20 +86,24 @@ impl TimelineStore {
         }
     }
 
-    /// Counts one flow of the current entry.
-    pub(super) fn apply(&mut self, flow: ScannedRecord<'_>) {
+    /// Counts a flow of the current entry. A grant or a payment may occur several `times` in a row.
+    pub(super) fn apply(&mut self, flow: ScannedRecord<'_>, times: u64) {
         match flow {
             ScannedRecord::Grant {
                 promotion_id,
                 quantity,
                 at,
-            } => self.grant_item(promotion_id, quantity.into(), 1, at),
+            } => self.grant_items(promotion_id, times, quantity, true, at),
             ScannedRecord::Payment {
                 promotion_id,
                 quantity,
                 at,
-            } => self.count(promotion_id, CountKind::Confirmed, quantity.into(), at),
-            ScannedRecord::Booking => {}
+            } => self.count(
+                promotion_id,
+                CountKind::Confirmed,
+                times * u64::from(quantity),
+                at,
+            ),
             ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
     }
@@ -181,23 +185,28 @@ impl TimelineStore {
 
     fn grant(&mut self, grant: &Grant<'_>) {
         // An order that is held again also lists the lines that it held earlier.
-        let mut orders = u64::from(grant.is_on_first_shard());
+        let mut is_first = grant.is_on_first_shard();
         for item in grant.lines.iter().filter(|item| item.quantity > 0) {
-            self.grant_item(
-                item.promotion_id.as_str(),
-                item.quantity.into(),
-                std::mem::take(&mut orders),
+            let id = item.promotion_id.as_str();
+            self.grant_items(
+                id,
+                1,
+                item.quantity,
+                std::mem::take(&mut is_first),
                 grant.at,
             );
         }
-        if orders > 0 {
-            self.entry_totals
-                .push((CountKind::Orders, orders, grant.at));
+        if is_first {
+            self.entry_totals.push((CountKind::Orders, 1, grant.at));
         }
     }
 
-    /// Counts one granted item. `orders` is 1 for the first item of an order, and otherwise 0.
-    fn grant_item(&mut self, id: &str, units: u64, orders: u64, at: UnixMs) {
+    /// Counts equal items of several orders. The total counts an order only with its first item.
+    fn grant_items(&mut self, id: &str, items: u64, quantity: u32, is_first: bool, at: UnixMs) {
+        let (units, orders) = (
+            items * u64::from(quantity),
+            if is_first { items } else { 0 },
+        );
         match &mut self.entry_totals[..] {
             // Consecutive grants usually have the same time. Sum them here, so that `end_entry` has
             // fewer counts to add.
@@ -216,7 +225,7 @@ impl TimelineStore {
             }
         }
         self.change(id, |Sale { flows, .. }| {
-            flows.add(CountKind::Orders, 1, at) + flows.add(CountKind::Granted, units, at)
+            flows.add(CountKind::Orders, items, at) + flows.add(CountKind::Granted, units, at)
         });
     }
 

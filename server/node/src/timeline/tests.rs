@@ -26,11 +26,14 @@ fn id(name: &str) -> PromotionId {
 }
 
 fn grant(store: &mut TimelineStore, promotion_id: &str, quantity: u32, second: Second) {
-    store.apply(ScannedRecord::Grant {
-        promotion_id,
-        quantity,
-        at: at(second),
-    });
+    store.apply(
+        ScannedRecord::Grant {
+            promotion_id,
+            quantity,
+            at: at(second),
+        },
+        1,
+    );
     store.end_entry();
 }
 
