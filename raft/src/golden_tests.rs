@@ -39,7 +39,7 @@ use crate::messages::NodeReport;
 use crate::testing::log_id;
 
 /// Asserts that `bytes` equal the golden file.
-fn assert_golden(name: &str, bytes: &[u8]) {
+pub fn assert_golden(name: &str, bytes: &[u8]) {
     let folder = GoldenFolder::Hex("raft/tests/golden");
     assert_eq!(golden(folder, name, bytes), bytes, "{name}");
 }

@@ -173,8 +173,14 @@ pub async fn read_frame(
             "a frame of {length} bytes is longer than the {bytes_max} allowed here: the sender is not a qiang node, or has an incompatible version"
         )));
     }
-    let mut body = BytesMut::zeroed(length);
-    from.read_exact(&mut body).await?;
+    // Unlike `read_exact`, this need not fill the buffer with zeros first.
+    let mut body = BytesMut::with_capacity(length).limit(length);
+    while body.has_remaining_mut() {
+        if from.read_buf(&mut body).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let body = body.into_inner();
     if crc32c::crc32c(&body) != crc {
         return Err(to_error(format!(
             "a frame of {length} bytes fails its checksum"

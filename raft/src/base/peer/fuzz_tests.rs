@@ -77,8 +77,7 @@ fn is_response<T: DeserializeOwned>(payload: &Bytes) -> bool {
 }
 
 fn is_append(payload: &Bytes) -> bool {
-    let append = codec::decode::<GroupMessage<Append>>(payload);
-    let Ok(Ok(request)) = append.map(|append| append.what.into_request()) else {
+    let Ok((_, request)) = Append::decode(payload) else {
         return false;
     };
     for entry in request.entries {

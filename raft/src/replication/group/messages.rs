@@ -3,54 +3,86 @@
 //! Invariant: the encodings stay the same when openraft changes. A message uses openraft's type
 //! only while that type matches the message's golden file.
 
+use std::io;
+
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
-use qiang_engine::codec::Since;
+use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError, Since};
 use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 
-use crate::log::types::{LogId, TypeConfig, decode_entry, encode_entry};
+use crate::log::types::{LogId, TypeConfig, decode_entry, entry_parts};
+use crate::peer::rpc::GroupMessage;
 
-/// openraft's `AppendEntriesRequest`, with the entries in their stored encoding.
+/// The most bytes that the length before an entry takes.
+const LENGTH_BYTES_MAX: usize = 5;
+
+/// The head of openraft's `AppendEntriesRequest`. In a message, the entries follow in their stored
+/// encoding, each after its length. They bypass serde, which would copy them on both sides.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Append {
     vote: VoteOf<TypeConfig>,
     prev_log_id: Option<LogId>,
-    pub leader_commit: Option<LogId>,
+    leader_commit: Option<LogId>,
     first_index: u64,
-    entries: Vec<Bytes>,
+    entry_count: u64,
 }
 
 impl Append {
-    /// Converts openraft's request to a message.
-    pub fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
-        Append {
+    /// Encodes a request to a group. `leader_commit` replaces that of the request.
+    pub fn encode(
+        group: u16,
+        request: &AppendEntriesRequest<TypeConfig>,
+        leader_commit: Option<LogId>,
+    ) -> Vec<u8> {
+        let first = request.entries.first();
+        let what = Append {
             vote: request.vote,
             prev_log_id: request.prev_log_id,
-            leader_commit: request.leader_commit,
-            first_index: request
-                .entries
-                .first()
-                .map_or(0, |entry| entry.log_id.index),
-            entries: request.entries.iter().map(encode_entry).collect(),
+            leader_commit,
+            first_index: first.map_or(0, |entry| entry.log_id.index),
+            entry_count: request.entries.len() as u64,
+        };
+        let mut out = codec::encode(&GroupMessage { group, what });
+        let entries: Vec<_> = request.entries.iter().map(entry_parts).collect();
+        let sizes = entries
+            .iter()
+            .map(|(header, payload)| LENGTH_BYTES_MAX + header.len() + payload.len());
+        out.reserve(sizes.sum());
+        for (header, payload) in entries {
+            codec::put(&(header.len() + payload.len()), &mut out);
+            out.extend_from_slice(&header);
+            out.extend_from_slice(&payload);
         }
+        out
     }
 
-    /// Converts the message to openraft's request.
-    pub fn into_request(self) -> std::io::Result<AppendEntriesRequest<TypeConfig>> {
-        let end = self.first_index.checked_add(self.entries.len() as u64);
-        let end = end.ok_or_else(|| std::io::Error::other("an entry's index is too large"))?;
-        let entries = self.entries.iter().zip(self.first_index..end);
-        let entries: std::io::Result<Vec<_>> = entries
-            .map(|(bytes, index)| decode_entry(index, bytes))
-            .collect();
-        Ok(AppendEntriesRequest {
-            vote: self.vote,
-            prev_log_id: self.prev_log_id,
-            leader_commit: self.leader_commit,
-            entries: entries?,
-        })
+    /// Decodes a request and its group. The entries share the memory of `message`.
+    pub fn decode(message: &Bytes) -> io::Result<(u16, AppendEntriesRequest<TypeConfig>)> {
+        let head = codec::decode_front::<DECODED_BYTES_MAX, GroupMessage<Append>>(message);
+        let (GroupMessage { group, what }, mut rest) = head.map_err(io::Error::other)?;
+        let end = what.first_index.checked_add(what.entry_count);
+        let end = end.ok_or_else(|| io::Error::other("an entry's index is too large"))?;
+        let take_entry = |index| {
+            let length: usize = codec::take(&mut rest).map_err(io::Error::other)?;
+            let entry = rest.split_off(..length);
+            let entry =
+                entry.ok_or_else(|| io::Error::other("the message ends within an entry"))?;
+            decode_entry(index, &message.slice_ref(entry))
+        };
+        let request = AppendEntriesRequest {
+            vote: what.vote,
+            prev_log_id: what.prev_log_id,
+            leader_commit: what.leader_commit,
+            entries: (what.first_index..end)
+                .map(take_entry)
+                .collect::<io::Result<_>>()?,
+        };
+        match rest.len() {
+            0 => Ok((group, request)),
+            bytes => Err(io::Error::other(DecodeError::Trailing { bytes })),
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use openraft::{EntryPayload, Membership};
 
 use super::*;
 use crate::cluster::member::NodeInfo;
-use crate::golden_tests::golden_value;
+use crate::golden_tests::{assert_golden, golden_value};
 use crate::log::types::{Entry, Payload, StoredMembership};
 use crate::peer::rpc::GroupMessage;
 use crate::testing::log_id;
@@ -42,8 +42,7 @@ fn responses<T, const N: usize>(values: [T; N]) -> [Result<T, String>; N] {
     values.map(Ok)
 }
 
-#[test]
-fn appends_keep_their_encoding() {
+fn append_message() -> Bytes {
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Normal(Payload(Bytes::from_static(b"change set"))),
@@ -52,13 +51,29 @@ fn appends_keep_their_encoding() {
         log_id: log_id(index),
         payload,
     });
-    let append = Append::of(&AppendEntriesRequest {
+    let append = AppendEntriesRequest {
         vote: leader(),
         prev_log_id: Some(log_id(8)),
         entries: entries.collect(),
         leader_commit: Some(log_id(6)),
-    });
-    golden_value("append", &request(append));
+    };
+    let message = Append::encode(7, &append, append.leader_commit).into();
+    let (group, read) = Append::decode(&message).unwrap();
+    assert_eq!((group, &read.entries), (7, &append.entries));
+    assert_eq!(format!("{read:?}"), format!("{append:?}"));
+    message
+}
+
+#[test]
+fn a_truncated_or_extended_append_is_rejected() {
+    let message = append_message();
+    assert!((0..message.len()).all(|end| Append::decode(&message.slice(..end)).is_err()));
+    assert!(Append::decode(&[&message[..], &[0]].concat().into()).is_err());
+}
+
+#[test]
+fn appends_keep_their_encoding() {
+    assert_golden("append", &append_message());
     let outcomes = [
         AppendResponse::Success,
         AppendResponse::PartialSuccess(Some(log_id(9))),
@@ -146,16 +161,13 @@ fn snapshot_transfers_keep_their_encoding() {
 
 #[test]
 fn an_append_whose_indexes_overflow_is_rejected() {
-    let entry = Entry {
-        log_id: log_id(1),
-        payload: EntryPayload::Blank,
-    };
     let append = Append {
         vote: Vote::new(1, 1),
         prev_log_id: None,
         leader_commit: None,
         first_index: u64::MAX,
-        entries: vec![encode_entry(&entry)],
+        entry_count: 1,
     };
-    assert!(append.into_request().is_err());
+    let error = Append::decode(&codec::encode(&request(append)).into()).unwrap_err();
+    assert_eq!(error.to_string(), "an entry's index is too large");
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::impls::{BoxedErrorSource, InlineBatch, Vote};
@@ -107,20 +107,25 @@ fn malformed(what: impl fmt::Display) -> io::Error {
 
 /// Encodes an entry for storage.
 pub fn encode_entry(entry: &Entry) -> Bytes {
+    let (header, payload) = entry_parts(entry);
+    [&header[..], &payload].concat().into()
+}
+
+/// The header and the payload of an encoded entry.
+pub fn entry_parts(entry: &Entry) -> ([u8; HEADER_BYTES], Bytes) {
     let (leader, _) = entry.log_id_parts();
     let (kind, payload) = match &entry.payload {
         EntryPayload::Blank => (0, None),
         EntryPayload::Normal(payload) => (1, Some(payload.0.clone())),
         EntryPayload::Membership(membership) => (2, Some(Bytes::from(codec::encode(membership)))),
     };
-    let payload = payload.unwrap_or_default();
-    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + payload.len());
+    let mut header = [0; HEADER_BYTES];
+    let mut bytes = &mut header[..];
     bytes.put_u8(ENTRY_VERSION);
     bytes.put_u64_le(leader.term);
     bytes.put_u64_le(leader.node_id);
     bytes.put_u8(kind);
-    bytes.put_slice(&payload);
-    bytes.freeze()
+    (header, payload.unwrap_or_default())
 }
 
 /// The log id of the stored entry at `index`.

@@ -4,12 +4,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
 use qiang_engine::protocol;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
-use super::{decode, error_text};
+use super::{decode, error_text, undecodable};
 use crate::group::groups::Groups;
 use crate::group::messages::{Append, AppendResponse, RequestVote};
 use crate::health_state::GRAB_TIMEOUT;
@@ -17,9 +18,8 @@ use crate::log::types::TypeConfig;
 use crate::node::Node;
 use crate::peer::rpc::GroupMessage;
 
-pub(super) async fn append(node: &Node, payload: &[u8]) -> Result<AppendResponse, String> {
-    let GroupMessage { group, what } = decode::<GroupMessage<Append>>(payload)?;
-    let request = what.into_request().map_err(error_text)?;
+pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendResponse, String> {
+    let (group, request) = Append::decode(payload).map_err(|error| undecodable(&error))?;
     let (groups, id) = (node.groups(), GroupId(group));
     let is_first_contact = groups.raft(id).is_none();
     // Start the group first, because the check of the leader needs the group's membership.

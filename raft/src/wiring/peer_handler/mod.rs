@@ -148,7 +148,7 @@ fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, String> {
     codec::decode(payload).map_err(|error| undecodable(&error))
 }
 
-fn undecodable(error: &codec::DecodeError) -> String {
+fn undecodable(error: &impl std::error::Error) -> String {
     format!("cannot decode the request: {error}")
 }
 

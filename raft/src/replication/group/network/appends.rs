@@ -11,13 +11,12 @@ use futures::{Stream, StreamExt, stream};
 use openraft::base::BoxFuture;
 use openraft::error::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError};
-use qiang_engine::codec;
 use tokio::time::{Instant, timeout_at};
 
 use super::{RaftConnection, response, rpc_error, unreachable};
 use crate::group::messages::{Append, AppendResponse};
 use crate::log::types::{LogId, TypeConfig};
-use crate::peer::rpc::{GroupMessage, MessageKind};
+use crate::peer::rpc::MessageKind;
 use crate::peer::{Call, CallError, TrafficClass, transfer_time};
 
 /// Maximum appends in flight to one follower of one group. openraft's receiver buffers this many.
@@ -38,14 +37,11 @@ impl RaftConnection {
         class: TrafficClass,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> SentAppend {
-        let mut append = Append::of(request);
-        if let Some(sites) = &self.sites {
-            append.leader_commit = sites.reveal(request.leader_commit);
-        }
-        let payload = codec::encode(&GroupMessage {
-            group: self.group.0,
-            what: &append,
-        });
+        let leader_commit = match &self.sites {
+            Some(sites) => sites.reveal(request.leader_commit),
+            None => request.leader_commit,
+        };
+        let payload = Append::encode(self.group.0, request, leader_commit);
         let kind = MessageKind::Append as u8;
         SentAppend {
             to: self.target,
