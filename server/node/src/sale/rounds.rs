@@ -77,8 +77,8 @@ async fn execute_in_rounds<F: Future<Output = Vec<CommandResult>>>(
     requests: &[Command],
     send: impl Fn(Vec<Command>) -> F,
 ) -> Vec<CommandResult> {
-    let mut results = Vec::with_capacity(requests.len());
     let mut unresolved = Unresolved::new();
+    let mut results = execute_round(first_round(requests), &mut unresolved, &send).await;
     while results.len() < requests.len() {
         let round = first_round(&requests[results.len()..]);
         results.extend(execute_round(round, &mut unresolved, &send).await);
@@ -112,6 +112,24 @@ async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
     unresolved: &mut Unresolved<'a>,
     send: &impl Fn(Vec<Command>) -> F,
 ) -> Vec<CommandResult> {
+    let mut results = send_unblocked(round, unresolved, send).await;
+    let to_resend = review_round(round, &mut results, unresolved);
+    send_positions(round, &to_resend, &mut results, send).await;
+    for (request, result) in zip(round, &results) {
+        note_if_unresolved(request, result, unresolved);
+    }
+    results
+}
+
+/// Sends the requests whose orders are not unresolved, and returns a result for every request.
+async fn send_unblocked<F: Future<Output = Vec<CommandResult>>>(
+    round: &[Command],
+    unresolved: &Unresolved<'_>,
+    send: &impl Fn(Vec<Command>) -> F,
+) -> Vec<CommandResult> {
+    if unresolved.is_empty() && !round.is_empty() {
+        return send(round.to_vec()).await;
+    }
     let mut results = vec![Err(Refusal::OutcomeUnknown); round.len()];
     let mut to_send = Vec::with_capacity(round.len());
     for (position, request) in round.iter().enumerate() {
@@ -121,11 +139,6 @@ async fn execute_round<'a, F: Future<Output = Vec<CommandResult>>>(
         }
     }
     send_positions(round, &to_send, &mut results, send).await;
-    let to_resend = review_round(round, &mut results, unresolved);
-    send_positions(round, &to_resend, &mut results, send).await;
-    for (request, result) in zip(round, &results) {
-        note_if_unresolved(request, result, unresolved);
-    }
     results
 }
 
