@@ -4,7 +4,7 @@
 use super::contender::Contender;
 use super::peer_setups::{
     REDIS_FULL, REDIS_MINIMAL, REDIS_MINIMAL_ALWAYS, REDIS_REPLICATED, VALKEY_MINIMAL_ALWAYS,
-    VALKEY_TWO_SITES,
+    VALKEY_REPLICATED, VALKEY_TWO_SITES,
 };
 use super::rows::{Case, ComparisonRow, Goal, MeasureMethod, case};
 use crate::workload::WorkloadKind;
@@ -130,6 +130,7 @@ fn pipelined() -> Vec<ComparisonRow> {
             Contender::FourNodesViaScript,
         ),
         on_leader(cluster),
+        VALKEY_REPLICATED.beside(cluster),
     ];
     vec![
         row(
@@ -158,7 +159,12 @@ fn four_nodes() -> Vec<ComparisonRow> {
         name,
         title,
         method: MeasureMethod::Rate,
-        cases: vec![qiang, REDIS_REPLICATED.beside(qiang), on_leader(qiang)],
+        cases: vec![
+            qiang,
+            REDIS_REPLICATED.beside(qiang),
+            on_leader(qiang),
+            VALKEY_REPLICATED.beside(qiang),
+        ],
         goals: vec![Goal::MinRatio {
             of: 0,
             to: 1,
@@ -266,6 +272,7 @@ fn latencies() -> Vec<ComparisonRow> {
                 cluster,
                 REDIS_REPLICATED.beside(cluster),
                 on_leader(cluster),
+                VALKEY_REPLICATED.beside(cluster),
             ],
             goals: Vec::new(),
         },

@@ -38,6 +38,15 @@ pub const VALKEY_MINIMAL: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, in memory", Valkey, Minimal, Memory);
 pub const VALKEY_MINIMAL_ALWAYS: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, always", Valkey, Minimal, Always);
+pub const VALKEY_REPLICATED: PeerSetup = PeerSetup::new(
+    "Valkey q_min.lua, 1 + 3, always, WAIT 2",
+    Valkey,
+    Minimal,
+    Always,
+)
+.replicated();
+pub const VALKEY_READ_REPLICAS: PeerSetup =
+    PeerSetup::new("Valkey q_min.lua, 1 + 3, always", Valkey, Minimal, Always).replicated();
 pub const VALKEY_TWO_SITES: PeerSetup = PeerSetup::new(
     "Valkey q_min.lua, 2 + 2, always, WAIT 2",
     Valkey,

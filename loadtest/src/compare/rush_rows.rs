@@ -5,7 +5,7 @@
 
 use super::contender::Contender;
 use super::peer_setups::{
-    REDIS_MINIMAL, REDIS_READ_REPLICAS, VALKEY_MINIMAL, VALKEY_MINIMAL_ALWAYS,
+    REDIS_MINIMAL, REDIS_READ_REPLICAS, VALKEY_MINIMAL, VALKEY_MINIMAL_ALWAYS, VALKEY_READ_REPLICAS,
 };
 use super::rows::{Case, ComparisonRow, MeasureMethod, case};
 use crate::workload::WorkloadKind;
@@ -17,7 +17,11 @@ pub fn rows() -> Vec<ComparisonRow> {
         "qiang, four nodes",
         Contender::FourNodes { target_count: 4 },
     );
-    let replicated = vec![cluster, REDIS_READ_REPLICAS.beside(cluster)];
+    let replicated = vec![
+        cluster,
+        REDIS_READ_REPLICAS.beside(cluster),
+        VALKEY_READ_REPLICAS.beside(cluster),
+    ];
     vec![
         ComparisonRow {
             name: "rush",
