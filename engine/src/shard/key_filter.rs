@@ -27,8 +27,8 @@ use crate::limits::SHARDS;
 /// The keys that one chunk of memory holds. The first level has at least one chunk.
 pub(crate) const CHUNK_KEYS: u64 = 1 << 14;
 
-/// The blocks of one chunk, which take 32 KiB.
-const CHUNK_BLOCKS: usize = CHUNK_KEYS as usize * BITS_PER_KEY / (64 * BLOCK_WORDS);
+/// The words of one chunk, which take 32 KiB.
+const CHUNK_WORDS: usize = CHUNK_KEYS as usize * BITS_PER_KEY / 64;
 
 /// The maximum number of levels. Together they hold 17 billion keys. The filters are rebuilt before
 /// the shards can insert that many.
@@ -38,24 +38,16 @@ const LEVELS_MAX: usize = 20;
 /// Otherwise the first keys of the new level would allocate all its chunks within one batch.
 const ALLOCATING_SHARE: u64 = 8;
 
-/// Bits per key. With four bits set per key, the Bloom filter formula gives a full level a false
-/// positive rate of about 1 in 400.
+/// Bits per key. With six bits set per key, a full level has about one false positive in 250.
 const BITS_PER_KEY: usize = 16;
-
-/// Words per block. A block is one cache line and holds all bits of a key.
-const BLOCK_WORDS: usize = 8;
 
 /// A shard updates a shared filter's key count only once per this many insertions. That reduces
 /// contention between threads.
 const COUNT_EVERY: u64 = 32;
 
-/// One cache line.
-#[derive(Default)]
-#[repr(align(64))]
-struct FilterBlock([AtomicU64; BLOCK_WORDS]);
-
-/// One Bloom filter, in chunks. A chunk that is not allocated has no keys.
-struct Level(Box<[OnceLock<Box<[FilterBlock]>>]>);
+/// One Bloom filter, in chunks. A chunk that is not allocated has no keys. All bits of a key are in
+/// one word, so a single atomic operation sets or tests them.
+struct Level(Box<[OnceLock<Box<[AtomicU64]>>]>);
 
 /// The hash of a key.
 #[derive(Debug, Clone, Copy, Default)]
@@ -236,18 +228,12 @@ impl KeyFilter {
 
     /// Inserts a key. Only one thread at a time may insert into this filter.
     pub fn insert(&self, key: Key) {
-        let block = self.newest_block(key);
-        let mut new_bits = 0;
-        for bit in key.bits() {
-            let word = &block.0[bit / 64];
-            let mask = 1 << (bit % 64);
-            let bits = word.load(Ordering::Relaxed);
-            word.store(bits | mask, Ordering::Release);
-            new_bits |= mask & !bits;
-        }
-        if new_bits == 0 {
+        let word = self.newest_word(key);
+        let before = word.load(Ordering::Relaxed);
+        if key.is_in(before) {
             return;
         }
+        word.store(before | key.bits(), Ordering::Release);
         let keys = self.keys.load(Ordering::Relaxed) + 1;
         self.keys.store(keys, Ordering::Relaxed);
         if keys.is_multiple_of(COUNT_EVERY) {
@@ -257,14 +243,12 @@ impl KeyFilter {
 
     /// Inserts a key. Several shards may insert into this filter at the same time.
     ///
-    /// Each bit is set atomically. A lost update in the filter of order ids would make a known
+    /// The bits are set atomically. A lost update in the filter of order ids would make a known
     /// order look new, and it could be granted twice.
     pub fn insert_concurrently(&self, key: Key, inserter: ShardIndex) {
-        let Some(block) = self.block_without(key) else {
+        let word = self.newest_word(key);
+        if key.is_in(word.fetch_or(key.bits(), Ordering::Release)) {
             return;
-        };
-        for bit in key.bits() {
-            block.0[bit / 64].fetch_or(1 << (bit % 64), Ordering::Release);
         }
         let uncounted = &self.uncounted[inserter.index()];
         let keys = (uncounted.load(Ordering::Relaxed) + 1) % COUNT_EVERY;
@@ -320,21 +304,17 @@ impl KeyFilter {
             .filter_map(OnceLock::get)
     }
 
-    /// The block for `key` in the newest level, or `None` if that block already contains the key.
-    /// Older levels are not checked, because each would cost a cache miss.
-    fn block_without(&self, key: Key) -> Option<&FilterBlock> {
-        Some(self.newest_block(key)).filter(|block| !block.has(key))
-    }
-
+    /// The word for `key` in the newest level. An insertion does not look for its key in the older
+    /// levels, because each would cost a cache miss.
     #[inline]
-    fn newest_block(&self, key: Key) -> &FilterBlock {
+    fn newest_word(&self, key: Key) -> &AtomicU64 {
         let (chunk, position) = self.level(self.newest()).locate(key);
         &chunk.get_or_init(empty_chunk)[position]
     }
 
-    /// For prefetching: one word of the block that an insertion of `key` will read.
+    /// For prefetching: the word that an insertion of `key` will read.
     pub(crate) fn word_for(&self, key: Key) -> Option<&AtomicU64> {
-        Some(&self.levels[self.newest()].get()?.block(key)?.0[0])
+        self.levels[self.newest()].get()?.word(key)
     }
 
     /// [`KeyFilter::may_have`] for many keys. The memory reads are independent, so the CPU can
@@ -357,44 +337,40 @@ impl KeyFilter {
 
 /// Allocates a chunk and writes all of it. Without `black_box`, the compiler asks the allocator for
 /// zeroed pages instead. The page faults of a whole level would then delay its first few batches.
-fn empty_chunk() -> Box<[FilterBlock]> {
-    let blocks = (0..CHUNK_BLOCKS).map(|_| black_box(FilterBlock::default()));
-    blocks.collect()
+fn empty_chunk() -> Box<[AtomicU64]> {
+    let zero = black_box(0);
+    (0..CHUNK_WORDS).map(|_| AtomicU64::new(zero)).collect()
 }
 
 impl Level {
-    /// The chunk of a key, and the position of its block in that chunk.
-    fn locate(&self, key: Key) -> (&OnceLock<Box<[FilterBlock]>>, usize) {
-        // The upper half of the product: a hash scaled to the number of blocks.
-        let scaled = (u128::from(key.0) * (self.0.len() * CHUNK_BLOCKS) as u128) >> 64;
-        let block = usize::try_from(scaled).expect("less than the number of blocks");
-        (&self.0[block / CHUNK_BLOCKS], block % CHUNK_BLOCKS)
+    /// The chunk of a key, and the position of its word in that chunk.
+    fn locate(&self, key: Key) -> (&OnceLock<Box<[AtomicU64]>>, usize) {
+        // The upper half of the product: a hash scaled to the number of words.
+        let scaled = (u128::from(key.0) * (self.0.len() * CHUNK_WORDS) as u128) >> 64;
+        let word = usize::try_from(scaled).expect("less than the number of words");
+        (&self.0[word / CHUNK_WORDS], word % CHUNK_WORDS)
     }
 
-    fn block(&self, key: Key) -> Option<&FilterBlock> {
+    fn word(&self, key: Key) -> Option<&AtomicU64> {
         let (chunk, position) = self.locate(key);
         Some(&chunk.get()?[position])
     }
 
     fn has(&self, key: Key) -> bool {
-        self.block(key).is_some_and(|block| block.has(key))
-    }
-}
-
-impl FilterBlock {
-    fn has(&self, key: Key) -> bool {
-        // Test all four bits without branching, because the branches would be unpredictable.
-        let down = |bit: usize| self.0[bit / 64].load(Ordering::Acquire) >> (bit % 64);
-        key.bits().into_iter().fold(1, |all, bit| all & down(bit)) == 1
+        let word = self.word(key);
+        word.is_some_and(|word| key.is_in(word.load(Ordering::Acquire)))
     }
 }
 
 impl Key {
-    /// The key's four bit positions in its block, taken from the low bits of the hash. The high
-    /// bits select the block.
-    fn bits(self) -> [usize; 4] {
-        const MASK: u64 = 64 * BLOCK_WORDS as u64 - 1;
-        [0, 9, 18, 27].map(|shift| usize::try_from(self.0 >> shift & MASK).expect("nine bits"))
+    /// The key's six bits in its word, chosen by the low bits of the hash. The high bits select the
+    /// word.
+    fn bits(self) -> u64 {
+        (0..6).fold(0, |bits, number| bits | 1 << (self.0 >> (6 * number) & 63))
+    }
+
+    fn is_in(self, word: u64) -> bool {
+        self.bits() & !word == 0
     }
 }
 

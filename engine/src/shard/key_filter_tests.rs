@@ -22,7 +22,7 @@ fn inserted_keys_are_found_and_false_positives_are_rare() {
     let false_positives =
         (keys..3 * keys).filter(|number| filter.may_have(filter.order(&order(*number))));
     let mistaken = false_positives.count() as u64;
-    assert!(mistaken * 20 < 2 * keys, "{mistaken} of {}", 2 * keys);
+    assert!(mistaken * 100 < 2 * keys, "{mistaken} of {}", 2 * keys);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::shard::Shard;
 use crate::shard::key_filter::{CHUNK_KEYS, Filters};
 
 /// The filters are rebuilt when one has more levels than this. Each level adds a cache miss, and up
-/// to 0.3 % to the false positive rate. The key count can grow about tenfold between rebuilds.
+/// to 0.4 % to the false positive rate. The key count can grow about tenfold between rebuilds.
 const LEVELS_MAX: usize = 3;
 
 /// The filters are rebuilt if they hold more than this many times the keys of the current orders.
