@@ -74,8 +74,12 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     }
     let rest = chunks.remainder();
     if !rest.is_empty() {
-        let bytes = rest.iter().map(|byte| u64::from(*byte));
-        let tail = bytes.rfold(0, |tail, byte| tail << 8 | byte);
+        let tail = match bytes.last_chunk() {
+            Some(last) => u64::from_le_bytes(*last) >> (64 - 8 * rest.len()),
+            None => rest
+                .iter()
+                .rfold(0, |tail, byte| tail << 8 | u64::from(*byte)),
+        };
         hash = (hash ^ tail).wrapping_mul(M);
     }
     hash ^= hash >> R;

@@ -19,7 +19,7 @@ use crate::money::Refund;
 use crate::waiting_list::Listing;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct EncodedOrder {
+pub(crate) struct EncodedOrder {
     order_id: OrderId,
     buyer: Option<Buyer>,
     items: GrantedItems,

@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 
 pub(crate) use self::additions::{LineUnits, PricedUnits};
 pub use self::checkout::{Checkout, EarlierUnpaid, Reuse};
-use self::encoding::EncodedOrder;
+pub(crate) use self::encoding::EncodedOrder;
 pub use self::extras::{Addition, OrderExtras};
 pub use self::link::{CartRole, SubOrderLink};
 pub(crate) use self::lots::amounts_between;

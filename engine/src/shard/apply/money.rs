@@ -62,9 +62,10 @@ impl Shard {
         let number = self.number(promotion_id)?;
         self.mark_dirty(number);
         let promotion = &mut self.promotions[number];
-        let before = digest::revenue_term(promotion);
         change(&mut promotion.revenue);
         let after = digest::revenue_term(promotion);
+        let derived = self.promotions.derived_mut(number);
+        let before = std::mem::replace(&mut derived.revenue_digest, after);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
         Ok(())
     }

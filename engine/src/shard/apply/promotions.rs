@@ -20,10 +20,11 @@ impl Shard {
             return Err(ApplyError::PromotionThere(promotion.id.clone()));
         }
         let number = self.promotions.insert(promotion.clone());
-        let term = digest::promotion_term(promotion);
-        let both = term.wrapping_add(digest::revenue_term(promotion));
+        let derived = self.promotions.derived_mut(number);
+        derived.digest = digest::promotion_term(promotion);
+        derived.revenue_digest = digest::revenue_term(promotion);
+        let both = derived.digest.wrapping_add(derived.revenue_digest);
         self.digest = self.digest.wrapping_add(both);
-        self.promotions.derived_mut(number).digest = term;
         self.promotions.update_price(number);
         self.promotions.attempts(number).reset();
         self.watch_refunds(number);
@@ -44,8 +45,8 @@ impl Shard {
             return Err(ApplyError::HasOrders(promotion_id.clone()));
         }
         self.mark_dirty(number);
-        let term = self.promotions.derived(number).digest;
-        let both = term.wrapping_add(digest::revenue_term(&self.promotions[number]));
+        let derived = self.promotions.derived(number);
+        let both = derived.digest.wrapping_add(derived.revenue_digest);
         self.digest = self.digest.wrapping_sub(both);
         self.promotions.remove(number);
         self.buyers.remove_promotion(number, &mut self.discards);

@@ -11,7 +11,7 @@ use crate::codec::{self, DecodeError, Since};
 use crate::erasure::PinHash;
 use crate::ids::{PromotionId, TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
-use crate::order::SubOrder;
+use crate::order::{EncodedOrder, SubOrder};
 use crate::plan::Statement;
 use crate::promotion::Promotion;
 use crate::protocol;
@@ -180,9 +180,10 @@ impl Shard {
         {
             let mut slots = from..self.orders.end();
             let taken = self.orders.slots_in(slots.by_ref());
-            let block: Vec<SubOrder> = taken
+            // Encoding a `SubOrder` would clone it first.
+            let block: Vec<EncodedOrder> = taken
                 .take(BLOCK_ORDERS)
-                .map(|slot| self.order_at(slot).to_sub_order())
+                .map(|slot| self.order_at(slot).to_sub_order().into())
                 .collect();
             if block.is_empty() {
                 *cursor = SaveCursor::Done;

@@ -110,6 +110,8 @@ struct Slot {
 pub(crate) struct Derived {
     /// What the promotion adds to the digest, without its revenue.
     pub(crate) digest: u64,
+    /// What its revenue adds to the digest.
+    pub(crate) revenue_digest: u64,
     /// The number of its current price. See `prices`.
     pub(crate) price: PriceNumber,
     /// Whether the promotion is in `Shard::dirty`.
