@@ -8,7 +8,9 @@ use std::hint::black_box;
 use std::time::Duration;
 use std::{io, thread};
 
-use libmimalloc_sys::{mi_collect, mi_option_purge_delay, mi_option_set_default};
+use libmimalloc_sys::{
+    mi_collect, mi_option_arena_purge_immediate_size, mi_option_purge_delay, mi_option_set_default,
+};
 
 // The request path allocates and frees small things on many threads; see
 // docs/internals/decisions.md#libraries.
@@ -21,6 +23,9 @@ const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 /// Other threads return free memory only after this delay, so the separate thread is always first.
 const PURGE_DELAY_MS: i32 = 60_000;
 
+/// A block of this size would be returned by the thread that frees it. No block is this large.
+const PURGE_AT_ONCE_KIB: i32 = 1 << 30;
+
 /// Starts the thread that returns free memory to the kernel. It runs until the process exits. Call
 /// this before starting other threads.
 ///
@@ -28,8 +33,13 @@ const PURGE_DELAY_MS: i32 = 60_000;
 /// If the thread cannot be created.
 #[expect(unsafe_code, reason = "the mimalloc crate wraps neither function")]
 pub fn start_returning_memory() -> io::Result<()> {
-    // SAFETY: this only stores an integer, and no other thread reads it yet.
-    unsafe { mi_option_set_default(mi_option_purge_delay, PURGE_DELAY_MS.into()) };
+    for (option, value) in [
+        (mi_option_purge_delay, PURGE_DELAY_MS),
+        (mi_option_arena_purge_immediate_size, PURGE_AT_ONCE_KIB),
+    ] {
+        // SAFETY: this only stores an integer, and no other thread reads it yet.
+        unsafe { mi_option_set_default(option, value.into()) };
+    }
     let run = || {
         // mimalloc ignores the calls of a thread that has never allocated.
         drop(black_box(Box::new(0_u8)));

@@ -248,7 +248,7 @@ fn raise_file_limit(config: &mut NodeConfig) {
     }
 }
 
-/// Disables transparent huge pages. The allocator requests them, and they keep megabytes of mostly
+/// Disables transparent huge pages. The system may enable them, and they keep megabytes of mostly
 /// unused memory resident. Call this before starting threads, so that it applies to every thread.
 #[cfg(target_os = "linux")]
 fn disable_huge_pages() {
