@@ -24,10 +24,8 @@ const LOG_BLOCK_BYTES: usize = 32 << 10;
 /// A table file is synced incrementally after this many bytes. One large sync at the end of a flush
 /// would delay WAL syncs.
 const BACKGROUND_SYNC_BYTES: u64 = 1 << 20;
-/// The pace of a flush, in bytes per second. All nodes flush at the same log entry, so no quorum
-/// could hide a burst that delays the WAL's syncs. While flushes cannot keep up, RocksDB raises the
-/// pace by 5 % a second.
-const FLUSH_BYTES_PER_SECOND: i64 = 64 << 20;
+/// The lowest pace of a flush, in bytes per second.
+const PACE_BYTES_MIN: i64 = 64 << 20;
 /// RocksDB's rate limiter is given its highest rate, which is this many times its lowest.
 const PACE_RANGE: i64 = 20;
 /// A paced flush writes a little at this interval, in microseconds.
@@ -247,16 +245,23 @@ fn general_options(options: &Options) -> rocksdb::Options {
     general.set_paranoid_checks(true);
     general.set_max_background_jobs(2);
     general.set_bytes_per_sync(BACKGROUND_SYNC_BYTES);
-    general.set_auto_tuned_ratelimiter(
-        PACE_RANGE * FLUSH_BYTES_PER_SECOND,
-        PACE_INTERVAL_US,
-        PACE_FAIRNESS,
-    );
+    pace_flushes(&mut general, options.memtable_bytes);
     general.set_writable_file_max_buffer_size(FILE_BUFFER_BYTES);
     general.set_max_open_files(512);
     general.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, on_message));
     general.set_stats_dump_period_sec(0);
     general
+}
+
+/// Spreads a flush over about half a second. All nodes flush at the same log entry, so no quorum
+/// could hide a burst that delays the WAL's syncs.
+///
+/// RocksDB starts ten times as fast, and drops to this pace after a few seconds without a flush.
+/// While flushes cannot keep up, it raises the pace by 5 % a second.
+fn pace_flushes(general: &mut rocksdb::Options, memtable_bytes: usize) {
+    let memtable_bytes = u32::try_from(memtable_bytes).unwrap_or(u32::MAX);
+    let pace = PACE_BYTES_MIN.max(2 * i64::from(memtable_bytes));
+    general.set_auto_tuned_ratelimiter(PACE_RANGE * pace, PACE_INTERVAL_US, PACE_FAIRNESS);
 }
 
 /// Forwards RocksDB's messages to the node's log, instead of a `LOG` file in the data directory.

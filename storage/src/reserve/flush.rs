@@ -4,7 +4,8 @@
 //! memtables are flushed: for a table file, and for the next WAL file. A flush that finds no space
 //! faults the store.
 //!
-//! Invariant: space that the reserve gives up for a flush is used at once.
+//! Invariant: the reserve gives up space only for a flush that starts at once. A flush is paced, so
+//! another program has half a second to take that space. The table file needs less than half of it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
