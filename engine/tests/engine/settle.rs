@@ -66,9 +66,7 @@ impl SaleScript {
                 None => commands(&format!("cancel {} downstream", settle.order_id)).remove(0),
             };
             let refusal = match self.batch(vec![command]).0.remove(0) {
-                Ok(Answer::Order(order)) => {
-                    return Some(wanted.settlement(&settle.payment, *order));
-                }
+                Ok(Answer::Order(order)) => return Some(wanted.settlement(&settle.payment, order)),
                 Err(Refusal::Rejected(refusal)) => refusal,
                 other => panic!("{other:?}"),
             };
@@ -77,7 +75,7 @@ impl SaleScript {
                 return None;
             };
             if refusal.code == Code::OrderConfirmed {
-                return Some(settlement(&settle.payment, *order));
+                return Some(settlement(&settle.payment, order));
             }
             let has_pool = |member: &PromotionId, pool: &PromotionId| {
                 let mut links = order.extras().pools.iter();

@@ -88,7 +88,7 @@ impl Wanted {
     }
 
     /// The result, with the reasons that the loop has met.
-    pub fn settlement(&self, payment: &Payment, order: Order) -> Settlement {
+    pub fn settlement(&self, payment: &Payment, order: Box<Order>) -> Settlement {
         let mut settled = settlement(payment, order);
         let ids = settled.unsold.iter().map(|line| &line.promotion_id);
         let reasons = ids.filter_map(|id| Some((id.clone(), *self.reasons.get(id)?)));
@@ -138,7 +138,7 @@ fn reason_of_line(refusal: &Rejection, line: &SettledLine, order: &Order) -> Uns
 }
 
 /// The result without reasons, from the paid lines and the final order.
-pub fn settlement(payment: &Payment, order: Order) -> Settlement {
+pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
     let (mut sold, mut unsold) = (Vec::new(), Vec::new());
     for paid in lines_of(payment) {
         let part = sold_part(&paid, &order);

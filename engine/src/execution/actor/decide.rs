@@ -218,7 +218,7 @@ impl DecideJob {
                 .shard_set(actors, task)
                 .answer_to_replace(*order, false),
             (Answer::Order(order), Command::Settle(settle)) => {
-                refused.answer(settle, *order, context)
+                refused.answer(settle, order, context)
             }
             (answer, _) => answer,
         }))

@@ -35,7 +35,7 @@ impl RefusedLines {
     pub(crate) fn answer(
         &self,
         settle: &Settle,
-        order: Order,
+        order: Box<Order>,
         context: &DecisionContext,
     ) -> Answer {
         let mut settlement = settle.settlement(order);
@@ -70,12 +70,12 @@ impl ShardSet<'_> {
         let found = likely.and_then(|item| self.order_with(&settle.order_id, &item.promotion_id));
         let first = found.map_or_else(|| self.find(&settle.order_id, None), Ok)?;
         if let OrderState::Confirmed { .. } = self.order_at(first).state() {
-            let settlement = settle.settlement(self.order_response(first));
+            let settlement = settle.settlement(Box::new(self.order_response(first)));
             return Ok(Decision::Answer(Answer::Settled(settlement)));
         }
         Ok(match self.pay_or_cancel(first, settle, refused, context)? {
             Decision::Answer(Answer::Order(order)) => {
-                Decision::Answer(refused.answer(settle, *order, context))
+                Decision::Answer(refused.answer(settle, order, context))
             }
             change => change,
         })

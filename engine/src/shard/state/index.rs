@@ -37,9 +37,6 @@ const SPILL: usize = 16;
 /// seven eighths full, and shrinks when it is less than one eighth full.
 const HOMES_MIN: usize = 16;
 
-/// The entries of one cache line.
-const LINE_ENTRIES: usize = 64 / size_of::<u64>();
-
 /// How many cache lines a typical search or insertion reads, starting at the key's home position.
 const LINES_AHEAD: usize = 2;
 
@@ -134,6 +131,7 @@ impl Search<'_> {
 
     /// Prefetches the entries that a typical search or insertion reads.
     pub(crate) fn prefetch_entries(self) -> u64 {
+        const LINE_ENTRIES: usize = 64 / size_of::<u64>();
         let home = self.partition.home(self.tag);
         let word = |line| self.partition.entries.get(home + line * LINE_ENTRIES);
         (0..LINES_AHEAD)
@@ -319,10 +317,6 @@ impl Partition {
         // Every entry with a smaller tag is less than `least`. A gap is never less than it.
         let least = u64::from(tag) << 32;
         let mut position = self.home(tag);
-        // Most searches end within a few entries. Counting those avoids a mispredicted branch.
-        if let Some(first) = self.entries.get(position..position + LINE_ENTRIES) {
-            position += first.iter().filter(|entry| **entry < least).count();
-        }
         while self
             .entries
             .get(position)

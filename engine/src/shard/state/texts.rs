@@ -172,7 +172,6 @@ impl Texts {
     }
 
     /// The bytes at `text`.
-    #[inline]
     pub(crate) fn get(&self, text: TextAddress) -> &[u8] {
         let class = text.class();
         let width = width_of(class);

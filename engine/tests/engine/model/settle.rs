@@ -20,11 +20,11 @@ impl Model {
         let order = Box::new(self.shown(&self.orders[id]));
         let answer = |settled| Answer::Settled(Box::new(settled));
         if ends.is_empty() || self.protocol < protocol::UNSOLD_REASONS {
-            return Ok(answer(settlement(&settle.payment, *order)));
+            return Ok(answer(settlement(&settle.payment, order)));
         }
         let results = ends
             .iter()
-            .map(|end| end.settlement(&settle.payment, *order.clone()));
+            .map(|end| end.settlement(&settle.payment, order.clone()));
         self.other_answers = results.map(answer).collect();
         Ok(self.other_answers.pop().unwrap())
     }

@@ -47,10 +47,9 @@ pub(crate) async fn serve(
         _ => SaleList::Mixed,
     };
     let results = requests.iter().map(|it| result_bytes(it.operation));
-    let (mut out, mut expected_bytes) = (b"{\"results\":[".to_vec(), results.sum());
+    let mut out = Vec::with_capacity(16 + results.sum::<usize>());
+    out.extend_from_slice(b"{\"results\":[");
     let encode = |result| {
-        // Allocate only after the wait. The previous response's memory is then free, and cached.
-        out.reserve(std::mem::take(&mut expected_bytes));
         write_result(result, || context.service.now(), &mut out);
         out.push(b',');
     };

@@ -15,7 +15,7 @@ use crate::frontend::connection::stream::ClientStream;
 /// has read some responses.
 const WRITE_BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// An empty write buffer is freed if it is larger. The next connection can then use its memory.
+/// The capacity that an empty write buffer keeps.
 const WRITE_BUFFER_BYTES_KEPT: usize = 16 << 10;
 
 /// Whether the socket has data to read.
@@ -108,7 +108,8 @@ impl BufferedSocket {
             self.sent = 0;
             self.write_buffer.clear();
             if self.write_buffer.capacity() > WRITE_BUFFER_BYTES_KEPT {
-                self.write_buffer = Vec::new();
+                // `shrink_to` would copy the old bytes.
+                self.write_buffer = Vec::with_capacity(WRITE_BUFFER_BYTES_KEPT);
             }
         }
     }

@@ -209,7 +209,7 @@ section! {
         /// accepted for compatibility.
         logs: u16 = 0,
         /// The size of one RocksDB memtable, and so roughly of one write-ahead log file. Up to
-        /// four memtables exist when the disk falls behind.
+        /// four memtables exist when the flushes fall behind.
         memtable_bytes: usize as "bytes" = qiang_storage::Options::default().memtable_bytes,
         /// The number of write-ahead log files kept for reuse. Overwriting a file makes a sync
         /// several times cheaper than appending to it.
