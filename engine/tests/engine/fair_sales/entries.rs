@@ -61,7 +61,7 @@ pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
         assert_eq!(scanned, expected);
     };
     let has_pools = scan_change_set(entry, |scanned, times| {
-        (0..times).for_each(|_| check_next(scanned))
+        (0..times).for_each(|_| check_next(scanned));
     });
     assert_eq!(records.next(), None);
     let takes_from_pools = |event: &ChangeEvent| match event {
