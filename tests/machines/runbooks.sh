@@ -84,8 +84,6 @@ three_zones() {
     local init
     second=10.2.0.1 second_id=3 other_ids='2, 3' voters='1 in a, 1 in b, 1 in witness'
     init=$(sed -n 's/^    qiang init/qiang init/p' "${repository%/old}/docs/operations/production.md")
-    # Up to 0.5.0, the archiver's default machine is the witness.
-    [[ $repository != */old ]] || init+=' --archiver 10.1.0.1'
     production "s/^qiang init .*/$init/"
 }
 

@@ -399,7 +399,7 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let manual = read("docs/operations/upgrade.md");
     for release in [
-        "b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3",
+        "b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36",
     ] {
         let released = read(&format!("tests/upgrade/settings-{release}.toml"));
         load(&released, &[], &[]).expect("released settings still work");
