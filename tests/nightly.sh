@@ -224,7 +224,7 @@ test_upgrade() {
     fi
     [[ -x $old ]] || die "$old is not executable"
     output=$(OLD_QIANG=$old run_cargo test --workspace --test black_box -- \
-        --ignored --nocapture cluster::upgrade) || die "the upgrade failed: $output"
+        --ignored --nocapture --test-threads 1 cluster::upgrade) || die "the upgrade failed: $output"
     printf '%s\n' "$output"
     pause_ms=$(sed -n 's/.*longest pause: \([0-9]*\) ms.*/\1/p' <<<"$output")
     [[ -n $pause_ms ]] || die "no upgrade was run"

@@ -700,7 +700,8 @@ restore_everything() {
 
 # The previous release has made the cluster and its directory, and the folder `new` has the package under test.
 upgrade() {
-    local m process
+    local m process old_protocol
+    old_protocol=$(qiang status -o json | jq -e .protocol)
     for m in $machines; do blocks toml operations/upgrade >>"cluster/$m/node.toml"; done
     mkdir old
     mv qiang_*.deb old
@@ -712,7 +713,9 @@ upgrade() {
     prints "^$process$" ssh root@10.0.0.1 'systemctl reload qiang && systemctl show --property MainPID qiang'
     page 'upgrade#Rolling upgrade' '' 2
     page 'production#Start monitoring'
-    prints 'a rollback is possible until' qiang status
+    # Between releases with the same protocol, nothing ends the time for a rollback.
+    [[ $(qiang status -o json | jq -e .upgrade.newest_protocol) == "$old_protocol" ]] ||
+        prints 'a rollback is possible until' qiang status
     sell
 
     # Without a package, a rollback replaces only the binary.

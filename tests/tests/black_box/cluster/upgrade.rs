@@ -1,10 +1,13 @@
 //! A rolling upgrade under load, a rollback, and a final upgrade.
 //!
 //! The cluster starts on the binary that the variable `OLD_QIANG` names. `./dev upgrade` sets it,
-//! runs this test, and checks the printed pause.
+//! runs these tests, and checks the printed pause.
 
+use super::primary::wait_for_state;
 use super::{FAILS_OVER_WITHIN, buyers, groups, wait_for_failover};
-use qiang_tests::{Buyers, Cluster, Gap, Node, Random, Sale, binary, wait_until};
+use qiang_tests::{
+    Buyers, Cluster, Gap, Node, NodeBuilder, Random, Sale, binary, skip, wait_until,
+};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,9 +15,20 @@ use std::path::{Path, PathBuf};
 /// The newest protocol of the binary under test.
 const PROTOCOL: u64 = 19;
 
-/// The first protocols with a reserve and with a settle.
+/// The first protocols with a primary, with a reserve and with a settle.
+const PRIMARY_SINCE: u64 = 16;
 const RESERVES_SINCE: u64 = 17;
 const SETTLES_SINCE: u64 = 18;
+
+fn old_binary() -> PathBuf {
+    PathBuf::from(std::env::var_os("OLD_QIANG").expect("OLD_QIANG names a binary"))
+}
+
+/// With frequent snapshots, each binary starts from a snapshot that the other has written.
+fn on_old_binary(node: NodeBuilder) -> NodeBuilder {
+    node.binary(&old_binary())
+        .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "200")
+}
 
 fn protocol(node: &Node) -> u64 {
     let shown = node.get("/v1/cluster?local=true").expect(200);
@@ -87,6 +101,39 @@ fn transfer(cluster: &Cluster, buyers: &Buyers, from: u64, to: u64) {
     buyers.wait_for_sales(100);
 }
 
+/// Makes `node` the leader, kills it, and restarts it once the others sell.
+#[track_caller]
+fn crash_as_leader(cluster: &mut Cluster, buyers: &Buyers, node: u64) {
+    lead_from(cluster, node);
+    cluster.node_mut(node).kill();
+    wait_for_failover(cluster, node);
+    buyers.wait_for_sales(100);
+    cluster.node_mut(node).restart();
+    cluster.settle();
+}
+
+/// Upgrades the `first` nodes, injects the faults, and rolls those nodes back. Then it upgrades all
+/// nodes. If that switches no protocol, all of them can still be rolled back.
+#[track_caller]
+fn upgrade_with_faults(mut cluster: Cluster, first: &[u64], faults: fn(&mut Cluster, &Buyers)) {
+    let all: Vec<u64> = cluster.running().map(Node::id).collect();
+    let promotions = cluster.promotions();
+    let old_protocol = protocol(cluster.any());
+    let load = buyers(&cluster, "mixed", &promotions, &Random::from_environment());
+    rolling_restart(&mut cluster, &load, &binary(), first);
+    faults(&mut cluster, &load);
+    rolling_restart(&mut cluster, &load, &old_binary(), first);
+    rolling_restart(&mut cluster, &load, &binary(), &all);
+    wait_for_protocol(&cluster, PROTOCOL);
+    if old_protocol == PROTOCOL {
+        rolling_restart(&mut cluster, &load, &old_binary(), &all);
+    }
+    let (sold, failed) = load.stop();
+    assert!(failed.is_empty(), "{failed:?}");
+    cluster.assert_has_sales(&sold);
+    println!("{} sales, none lost", sold.len());
+}
+
 /// How many of the sales were reserved, and how many were settled.
 fn checkouts(sales: &[Sale]) -> (usize, usize) {
     let reserved = sales.iter().filter(|sale| sale.body["replace"] == true);
@@ -121,13 +168,8 @@ fn a_new_cluster_has_no_upgrade_to_hold_or_to_finalize() {
 #[ignore = "needs a second binary; run ./dev upgrade"]
 fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     const TEN_YEARS_MS: u64 = 315_360_000_000;
-    let old = PathBuf::from(std::env::var_os("OLD_QIANG").expect("OLD_QIANG names a binary"));
-    let (new, random) = (binary(), Random::from_environment());
-    // With frequent snapshots, each binary starts from a snapshot that the other has written.
-    let mut cluster = Cluster::of_four_with(|node| {
-        node.binary(&old)
-            .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "200")
-    });
+    let (old, new, random) = (old_binary(), binary(), Random::from_environment());
+    let mut cluster = Cluster::of_four_with(on_old_binary);
     let promotions = cluster.promotions();
     let old_protocol = protocol(cluster.any());
 
@@ -135,12 +177,7 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
     let load = buyers(&cluster, "crashes", &promotions, &random);
     rolling_restart(&mut cluster, &load, &new, &[1, 3]);
     for leader in [2, 1] {
-        lead_from(&cluster, leader);
-        cluster.node_mut(leader).kill();
-        wait_for_failover(&cluster, leader);
-        load.wait_for_sales(100);
-        cluster.node_mut(leader).restart();
-        cluster.settle();
+        crash_as_leader(&mut cluster, &load, leader);
     }
     let (sold_during_crashes, failed) = load.stop();
     assert!(failed.is_empty(), "{failed:?}");
@@ -202,4 +239,49 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
         "{} sales, {reserved} reserved, {settled} settled, none lost; longest pause: {pause_ms} ms",
         sold.len()
     );
+}
+
+#[test]
+#[ignore = "needs a second binary; run ./dev upgrade"]
+fn an_upgrade_and_a_rollback_in_three_zones_lose_no_grab() {
+    let mut cluster = Cluster::of_one(on_old_binary(Node::builder()));
+    for (id, dc) in [(2, "b"), (3, "witness")] {
+        cluster.add_with(on_old_binary(Node::builder().node_id(id, dc)));
+    }
+    cluster.settle();
+    upgrade_with_faults(cluster, &[1, 3], |cluster, load| {
+        for leader in [2, 1] {
+            crash_as_leader(cluster, load, leader);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a second binary; run ./dev upgrade"]
+fn an_upgrade_and_a_rollback_with_a_primary_lose_no_grab() {
+    let cluster = Cluster::of_four_with(on_old_binary);
+    if protocol(cluster.any()) < PRIMARY_SINCE {
+        return skip("the old release has no primary data centre");
+    }
+    let primary = json!({"dc": "a", "timeout_ms": 4000});
+    cluster
+        .node(1)
+        .post("/v1/cluster/primary", &primary)
+        .expect(200);
+    // The primary continues alone under a leader of each version.
+    upgrade_with_faults(cluster, &[1, 3], |cluster, load| {
+        for leader in [2, 1] {
+            lead_from(cluster, leader);
+            for id in [3, 4] {
+                cluster.node_mut(id).kill();
+            }
+            wait_for_state(cluster.node(leader), "alone");
+            load.wait_for_sales(100);
+            for id in [3, 4] {
+                cluster.node_mut(id).restart();
+            }
+            wait_for_state(cluster.node(leader), "both");
+            cluster.settle();
+        }
+    });
 }
