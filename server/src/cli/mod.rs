@@ -169,7 +169,7 @@ enum TopLevelCommand {
         COMMIT is the number of entries that a node knows to be committed; LAG is how many of those it has not applied \
         yet. Both are summed over the node's groups. ADDRESS is the node's HTTP address. JSON also shows every shard.\n\
         There are two Raft groups: sales, the log shared by all shards, and meta, the cluster's metadata.\n\
-        Warnings go to stderr. During an upgrade, a line there says whether a rollback is possible."
+        Warnings go to stderr. During an upgrade to a newer protocol, a line there says whether a rollback is possible."
     )]
     Status(raft::StatusArgs),
     /// Save the state of the whole cluster to a file

@@ -41,6 +41,14 @@ fn format(node: &Node) -> u64 {
     identity["format"].as_u64().expect("a number")
 }
 
+fn newest_snapshot(node: &Node) -> Option<PathBuf> {
+    let files = fs::read_dir(node.data_dir().join("snapshots/0")).ok()?;
+    let paths = files.map(|file| file.expect("a readable entry").path());
+    paths
+        .filter(|path| path.extension() == Some("snapshot".as_ref()))
+        .max()
+}
+
 /// Waits until all nodes use this protocol version, and asserts that their data format matches it.
 #[track_caller]
 fn wait_for_protocol(cluster: &Cluster, wanted: u64) {
@@ -121,7 +129,19 @@ fn upgrade_with_faults(mut cluster: Cluster, first: &[u64], faults: fn(&mut Clus
     let old_protocol = protocol(cluster.any());
     let load = buyers(&cluster, "mixed", &promotions, &Random::from_environment());
     rolling_restart(&mut cluster, &load, &binary(), first);
+    let old_snapshot = newest_snapshot(cluster.node(first[0]));
     faults(&mut cluster, &load);
+    wait_until(
+        FAILS_OVER_WITHIN,
+        "the new binary writes a snapshot",
+        || {
+            load.wait_for_sales(20);
+            let newest = newest_snapshot(cluster.node(first[0]));
+            (newest > old_snapshot)
+                .then_some(())
+                .ok_or(format!("{newest:?}"))
+        },
+    );
     rolling_restart(&mut cluster, &load, &old_binary(), first);
     rolling_restart(&mut cluster, &load, &binary(), &all);
     wait_for_protocol(&cluster, PROTOCOL);
@@ -259,7 +279,7 @@ fn an_upgrade_and_a_rollback_in_three_zones_lose_no_grab() {
 #[test]
 #[ignore = "needs a second binary; run ./dev upgrade"]
 fn an_upgrade_and_a_rollback_with_a_primary_lose_no_grab() {
-    let cluster = Cluster::of_four_with(on_old_binary);
+    let cluster = Cluster::of_four_with(|node| on_old_binary(node).slow_to_elect());
     if protocol(cluster.any()) < PRIMARY_SINCE {
         return skip("the old release has no primary data centre");
     }
