@@ -85,7 +85,7 @@ const CHINESE = {
   "{} is stopped, so it will not start": "{0} 已暂停，不会开始",
   "Add stock to it or to its pools": "给它或它的库存池追加库存",
   "{} has no units to sell": "{0} 没有可售库存",
-  "{} starts while its pool {} is {}": "{0} 开始时，它的库存池 {1} {2}",
+  "{} cannot sell while its pool {} is {}": "库存池 {1} {2}时，{0} 无法售卖",
   "Resume or extend the pool": "恢复或延长库存池",
   "{} ends before its pool {} starts": "{0} 结束时，它的库存池 {1} 还未开始",
   "Start the pool earlier": "提前库存池的开始时间",

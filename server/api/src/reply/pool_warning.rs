@@ -21,7 +21,7 @@ impl fmt::Display for PoolWarning {
         match self.code.as_str() {
             NOT_STARTED => write!(f, "ends before its pool {pool} starts"),
             state @ ("stopped" | "ended" | "deleted") => {
-                write!(f, "starts while its pool {pool} is {state}")
+                write!(f, "cannot sell while its pool {pool} is {state}")
             }
             // A newer node may know more codes.
             code => write!(f, "has the warning {code} about its pool {pool}"),

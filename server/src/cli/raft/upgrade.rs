@@ -29,12 +29,14 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
         ))?;
     }
     let response = client.post("/v1/cluster/finalize-upgrade", None).await?;
-    let progress = Progress::new(format!("switching to protocol {newest}"), "steps");
-    let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
-    wait(client, 0, progress, |view| {
-        Ok(Stage::of(has_switched(view), 1))
-    })
-    .await?;
+    if active < newest {
+        let progress = Progress::new(format!("switching to protocol {newest}"), "steps");
+        let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
+        wait(client, 0, progress, |view| {
+            Ok(Stage::of(has_switched(view), 1))
+        })
+        .await?;
+    }
     if out.is_json() {
         return out.json(response.text()?);
     }

@@ -105,7 +105,7 @@ fn the_command_line_warns_on_stderr_and_asks_nothing() {
     let node = node_with_hall();
     let times = format!("--starts-at {} --ends-at {}", at(20), at(25));
     let created = promo(&node, &format!("create a --quantity 5 --pool hall {times}"));
-    let warning = "starts while its pool hall is ended\n";
+    let warning = "cannot sell while its pool hall is ended\n";
     assert_eq!(created.stderr, format!("warning: promotion a {warning}"));
     assert!(!created.stdout.contains("warning"), "{created}");
     let times = format!("--starts-at {} --ends-at {}", at(1), at(2));
