@@ -149,10 +149,16 @@ sets_aside() {
     prints "^$id$" file_id "$machine" 'lost+found/old-*/identity.json'
 }
 
+# Usage: is_ready MACHINE. A node that has just rejoined may get the leadership back, and is not ready during that transfer.
+is_ready() {
+    local health=(qiang health --server "https://$1:7400")
+    "${health[@]}" 2>unready || { prints 'its new leader has not applied' cat unready && eventually "${health[@]}"; }
+}
+
 # Usage: empty_node MACHINE
 empty_node() {
     sets_aside "$1" page 'membership#Empty a node' "s/10.0.0.1/$1/"
-    qiang health --server "https://$1:7400"
+    is_ready "$1"
 }
 
 # Usage: replace_machine MACHINE [new_machine | new_machine_with_volume | new_volume]. Only stand-ins.sh has those.
@@ -160,7 +166,7 @@ replace_machine() {
     destroy "$1"
     "${2:-new_machine}" "$1"
     page 'membership#Replace a machine' "s/10.0.0.1/$1/"
-    qiang health --server "https://$1:7400"
+    is_ready "$1"
 }
 
 # Usage: rotate NAME FILE. Gives a reader a new token, and revokes its old one.
