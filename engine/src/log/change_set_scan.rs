@@ -1,6 +1,6 @@
 //! A fast scan of an encoded change set, for readers that count orders and units. It skips the ids
-//! in the [records of a purchase](PurchaseRecord) and in their order details. It also reports a run
-//! of equal grants or payments at once.
+//! in the records of a purchase (`PurchaseRecord`) and in their order details. It also reports a
+//! run of equal grants or payments at once.
 //!
 //! Invariant: the scan reports the same values as [`ChangeSet::decode`], without the bookings.
 
