@@ -20,7 +20,7 @@ use crate::control::recover::{Coordinator, RecoverError, Recovered};
 use crate::control::upgrade::Upgrade;
 use crate::discovery::MemberDiscovery;
 use crate::group::groups::Groups;
-use crate::lineage::{Lineage, LineageState, LineageStatus};
+use crate::lineage::{Lineage, LineageState};
 use crate::messages::{MetaRequest, MetaResponse};
 use crate::status::Reporter;
 use crate::status::sites::Confirmation;
@@ -137,15 +137,18 @@ impl Admin {
 
     /// What a take-over commits, or why it is refused.
     fn take_over_record(&self) -> Result<LineageRecord, String> {
-        let status = self.lineage.status();
-        if let Some(why) = status.as_ref().and_then(LineageStatus::older_source) {
+        let Some(status) = self.lineage.status() else {
+            let why = "this node does not know its generation yet: try again when it is ready";
+            return Err(why.to_owned());
+        };
+        if let Some(why) = status.older_source() {
             return Err(why);
         }
         let mut verdicts = self.lineage.read(LineageState::reversals);
         if !self.groups.shards.permit.is_refused() {
             verdicts.clear();
         }
-        let replacement = status.filter(|it| it.replacement.is_some());
+        let replacement = status.replacement.is_some().then_some(status);
         let needed = match (verdicts.is_empty(), &replacement) {
             (false, _) => protocol::GENERATIONS,
             (true, Some(_)) => protocol::EARLY_TAKE_OVER,

@@ -2,6 +2,7 @@
 
 use qiang_api::reply::cluster_view::ClusterView;
 use qiang_api::reply::generation_view::{GenerationView, OtherGenerationView, StandingView};
+use qiang_engine::protocol;
 use qiang_programs::program::Failure;
 use qiang_programs::program::terminal::printable;
 
@@ -28,6 +29,12 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     } = session;
     client.require_one_node("qiang raft take-over")?;
     let view = client.cluster(true).await?;
+    if awaits_generation(&view) {
+        return Err(Failure::Refused(format!(
+            "node {} does not know its generation yet: try again when it is ready",
+            view.told_by
+        )));
+    }
     let Some(question) = confirmation_text(&view) else {
         return Err(Failure::Refused(format!(
             "no other generation keeps node {} from selling, and its cluster replaces none, so nothing is reversed",
@@ -44,6 +51,12 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
         "generation {} sells. The nodes of the other side stop as soon as they reach one of its nodes",
         printable(&own.id)
     ))
+}
+
+/// Whether the responding node has yet to learn its generation. The first leader after a restore or
+/// a recovery commits it. Until then, the node cannot tell whether it replaces another cluster.
+pub(super) fn awaits_generation(view: &ClusterView) -> bool {
+    view.generation.is_none() && view.protocol >= Some(protocol::GENERATIONS)
 }
 
 /// What a take-over discards. `None` if there is nothing to take over from.

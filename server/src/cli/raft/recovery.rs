@@ -13,6 +13,7 @@ use qiang_programs::program::Failure;
 use qiang_raft::Recovered;
 use serde_json::json;
 
+use super::generations::awaits_generation;
 use super::listed;
 use super::primary::recovery_note;
 use super::wait::wait;
@@ -55,7 +56,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
     let recovered = response.read()?;
     let progress = Progress::new("groups elect their leaders".to_owned(), "groups");
     wait(client, before.revision, progress, |view| {
-        Ok(writable_groups(view))
+        Ok(recovered_groups(view))
     })
     .await?;
     if out.is_json() {
@@ -125,10 +126,12 @@ async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failu
     )))
 }
 
-/// Counts the groups that have a quorum again.
-pub(super) fn writable_groups(view: &ClusterView) -> Stage {
-    let decide = view.groups().filter(|group| group.has_quorum == Some(true));
-    Stage::of(decide.count(), view.groups_count())
+/// Counts the groups that have a quorum again. The meta group must also have committed the new
+/// generation, because the operator's next steps depend on it: the status and a take-over.
+pub(super) fn recovered_groups(view: &ClusterView) -> Stage {
+    let writable = view.groups().filter(|group| group.has_quorum == Some(true));
+    let recovered = writable.filter(|group| group.shard.is_some() || !awaits_generation(view));
+    Stage::of(recovered.count(), view.groups_count())
 }
 
 pub(super) fn summary(recovered: &Recovered) -> String {

@@ -513,7 +513,20 @@ fn recovery_lists_excluded_nodes_before_and_after() {
     );
     let mut cluster = cluster();
     cluster["meta"]["has_quorum"] = json!(false);
-    assert_eq!(recovery::writable_groups(&view(&cluster)).done, 2);
+    assert_eq!(recovery::recovered_groups(&view(&cluster)).done, 2);
+}
+
+#[test]
+fn a_recovery_ends_only_when_the_node_knows_its_new_generation() {
+    let is_over = |cluster: &Value| recovery::recovered_groups(&view(cluster)).is_over();
+    let mut cluster = cluster();
+    cluster["shards"][1] = group(Some(1), Some(1), &[1, 2, 3, 4]);
+    cluster["protocol"] = json!(15);
+    assert!(is_over(&cluster), "this protocol has no generations");
+    cluster["protocol"] = json!(16);
+    assert!(!is_over(&cluster));
+    cluster["generation"] = json!({"id": "c-2", "history": "h", "has_changes": false, "orders": 0});
+    assert!(is_over(&cluster));
 }
 
 #[test]

@@ -360,6 +360,8 @@ fn a_majority_that_a_forced_recovery_has_abandoned_sells_nothing_when_it_returns
     }
     let recover = ["raft", "recover", "--dc", "b", "--force", "--yes"];
     cluster.node(3).cli(&recover).ok();
+    let view = cluster.node(3).get("/v1/cluster?local=true").expect(200);
+    assert_eq!(view["replacement"]["old_side_can_win"], true, "{view}");
     sell(cluster.node(3), "new");
     assert!(warns_of_old_side(cluster.node(3)));
     for id in [1, 2] {

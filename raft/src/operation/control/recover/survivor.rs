@@ -271,6 +271,7 @@ pub(super) fn successor_of(lineage: &Lineage) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::messages::MetaResponse;
     use crate::testing::start_node;
 
     #[tokio::test(flavor = "multi_thread")]
@@ -311,6 +312,22 @@ mod tests {
         }
         assert_eq!(survivor.resume(7, Vec::new()).await, Ok(()));
         assert!(!status.report().is_in_recovery());
+        node.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_take_over_during_a_recovery_is_told_to_try_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = start_node(&dir, protocol::NEWEST).await;
+        let survivor = &node.inner.control.survivor;
+        let incarnation = node.groups().store.identity().incarnation;
+        let fenced = survivor.fence(incarnation + 1, 7, None).await;
+        fenced.expect("the incarnation is new");
+        let response = node.admin().take_over().await;
+        assert!(
+            matches!(&response, Err(MetaResponse::Refused(why)) if why.contains("try again")),
+            "{response:?}"
+        );
         node.stop().await;
     }
 }
