@@ -138,7 +138,7 @@ impl Admin {
     /// What a take-over commits, or why it is refused.
     fn take_over_record(&self) -> Result<LineageRecord, String> {
         let Some(status) = self.lineage.status() else {
-            let why = "this node does not know its generation yet: try again when it is ready";
+            let why = "this node does not know its generation yet: try again, and see `qiang status` if that persists";
             return Err(why.to_owned());
         };
         if let Some(why) = status.older_source() {

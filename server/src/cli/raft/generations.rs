@@ -31,7 +31,7 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     let view = client.cluster(true).await?;
     if awaits_generation(&view) {
         return Err(Failure::Refused(format!(
-            "node {} does not know its generation yet: try again when it is ready",
+            "node {} does not know its generation yet: try again, and see `qiang status` if that persists",
             view.told_by
         )));
     }

@@ -130,8 +130,12 @@ async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failu
 /// generation, because the operator's next steps depend on it: the status and a take-over.
 pub(super) fn recovered_groups(view: &ClusterView) -> Stage {
     let writable = view.groups().filter(|group| group.has_quorum == Some(true));
-    let recovered = writable.filter(|group| group.shard.is_some() || !awaits_generation(view));
-    Stage::of(recovered.count(), view.groups_count())
+    let is_pending = awaits_generation(view);
+    let recovered = writable.filter(|group| group.shard.is_some() || !is_pending);
+    Stage {
+        blocked_by: is_pending.then(|| "the new generation is not committed yet".to_owned()),
+        ..Stage::of(recovered.count(), view.groups_count())
+    }
 }
 
 pub(super) fn summary(recovered: &Recovered) -> String {
