@@ -39,8 +39,9 @@ min-replicas-to-write 1
 min-replicas-max-lag 10
 ";
 
-/// The default is 30 s.
-const DOWN_AFTER_MS: u64 = 1000;
+/// The default is 30 s. A Sentinel reconnects only once a second, on a timer of up to 100 ms, even
+/// if the primary has changed. A timeout of 1 s can expire first, and depose a healthy new primary.
+const DOWN_AFTER_MS: u64 = 1200;
 
 /// After a split vote, Sentinel waits twice this long. The default is three minutes.
 const FAILOVER_TIMEOUT_MS: u64 = 2000;
