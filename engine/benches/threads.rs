@@ -53,33 +53,23 @@ struct Row {
 }
 
 const ROWS: [Row; 7] = [
-    Row::leader("spread: 1,000 promotions", 1_000, |row, number| {
-        row.grab(number, 1)
-    }),
+    Row::leader("spread: 1,000 promotions", 1_000, |row, number| row.grab(number, 1)),
     Row {
         is_follower: true,
-        ..Row::leader("follower: 1,000 promotions", 1_000, |row, number| {
-            row.grab(number, 1)
-        })
+        ..Row::leader("follower: 1,000 promotions", 1_000, |row, number| row.grab(number, 1))
     },
     Row::leader("few: 64 promotions", 64, |row, number| row.grab(number, 1)),
     Row::leader("hot: one promotion", 1, |row, number| row.grab(number, 1)),
     Row::leader("carts: 10 % of 2 to 4 items", 1_000, |row, number| {
         row.grab(number, if number % 10 == 0 { 2 + number % 3 } else { 1 })
     }),
-    Row::leader("large: all carts of 16", 1_000, |row, number| {
-        row.grab(number, 16)
-    }),
+    Row::leader("large: all carts of 16", 1_000, |row, number| row.grab(number, 16)),
     Row::leader("confirms: 20 %, by order id", 1_000, |row, number| {
         if number % 5 < 4 {
             return row.grab(number, 1);
         }
         let order_id = order_id(number / 10 * 5);
-        Command::Confirm {
-            order_id,
-            promotion_hint: None,
-            payment: Since(None),
-        }
+        Command::Confirm { order_id, promotion_hint: None, payment: Since(None) }
     }),
 ];
 
@@ -93,34 +83,20 @@ struct Options {
 
 fn main() {
     let options = options();
-    print!(
-        "{:<30}{:>8}",
-        format!("million/s, batches of {}", options.batch),
-        "serial"
-    );
+    print!("{:<30}{:>8}", format!("million/s, batches of {}", options.batch), "serial");
     for threads in &options.threads {
         print!("{:>16}", format!("{threads} threads"));
     }
     println!();
     for row in ROWS.iter().filter(|row| row.name.contains(&options.row)) {
-        let round = |_| {
-            options
-                .threads
-                .iter()
-                .map(|threads| row.run(*threads, &options))
-                .collect()
-        };
+        let round = |_| options.threads.iter().map(|threads| row.run(*threads, &options)).collect();
         let rounds: Vec<Vec<Measured>> = (0..options.rounds).map(round).collect();
         let serial = median(rounds.iter().map(|round| round[0].serial_share));
         print!("{:<30}{:>6.1} %", row.name, 100.0 * serial);
         for column in 0..options.threads.len() {
             let rate = median(rounds.iter().map(|round| round[column].per_second));
             let ratio = |round: &Vec<Measured>| round[column].per_second / round[0].per_second;
-            print!(
-                "{:>8.2} {:>5.2} ×",
-                rate / 1e6,
-                median(rounds.iter().map(ratio))
-            );
+            print!("{:>8.2} {:>5.2} ×", rate / 1e6, median(rounds.iter().map(ratio)));
         }
         println!();
     }
@@ -129,10 +105,7 @@ fn main() {
 fn options() -> Options {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut options = Options {
-        threads: [1, 2, 4, 8, 16]
-            .into_iter()
-            .filter(|threads| *threads <= cores)
-            .collect(),
+        threads: [1, 2, 4, 8, 16].into_iter().filter(|threads| *threads <= cores).collect(),
         batch: 1_000,
         rounds: 5,
         commands: 400_000,
@@ -172,12 +145,7 @@ impl Row {
         promotions: usize,
         command: fn(&Row, usize) -> Command,
     ) -> Self {
-        Row {
-            name,
-            promotions,
-            is_follower: false,
-            command,
-        }
+        Row { name, promotions, is_follower: false, command }
     }
 
     fn promotion_id(&self, number: usize) -> PromotionId {
@@ -185,10 +153,7 @@ impl Row {
     }
 
     fn grab(&self, number: usize, items: usize) -> Command {
-        let item = |offset| Item {
-            promotion_id: self.promotion_id(number + offset),
-            quantity: 1,
-        };
+        let item = |offset| Item { promotion_id: self.promotion_id(number + offset), quantity: 1 };
         Command::Grab(Grab {
             order_id: order_id(number),
             pin: Pin::new(&format!("p{number:09}")).expect("a valid pin"),
@@ -203,10 +168,7 @@ impl Row {
 
     fn run(&self, threads: usize, options: &Options) -> Measured {
         let (mut leader, mut follower) = (Node::new(threads), Node::new(threads));
-        leader
-            .sequencer
-            .handle_blank(1, Some(1))
-            .expect("nothing is pending");
+        leader.sequencer.handle_blank(1, Some(1)).expect("nothing is pending");
         for number in 0..self.promotions {
             let promotion_id = self.promotion_id(number);
             let shard = shard_of(&promotion_id).shard_index();
@@ -245,10 +207,7 @@ impl Row {
                 time(&mut || drop(leader.lead(std::mem::take(&mut chunks))));
             }
             let mut outcomes = leader.replies.drain(..).flatten();
-            assert!(
-                outcomes.all(|outcome| outcome.is_ok()),
-                "all commands succeed"
-            );
+            assert!(outcomes.all(|outcome| outcome.is_ok()), "all commands succeed");
         }
         for entry in log {
             time(&mut || follower.follow(entry.clone()));
@@ -265,18 +224,11 @@ fn order_id(number: usize) -> OrderId {
 }
 
 fn create(promotion_id: PromotionId) -> Command {
-    let limits = Limits {
-        per_pin: Some(1),
-        per_ip: Some(100),
-        ..Limits::default()
-    };
+    let limits = Limits { per_pin: Some(1), per_ip: Some(100), ..Limits::default() };
     Command::CreatePromotion {
         promotion_id,
         quantity: 1 << 30,
-        terms: Box::new(Terms {
-            limits,
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { limits, ..Terms::default() }),
     }
 }
 
@@ -306,16 +258,13 @@ impl Node {
 
     /// Decides and commits one batch, and returns its log entry.
     fn lead(&mut self, chunks: Vec<CommandChunk>) -> Bytes {
-        self.sequencer
-            .begin_batch(DecisionContext::at(UnixMs(1_750_000_000_000)));
+        self.sequencer.begin_batch(DecisionContext::at(UnixMs(1_750_000_000_000)));
         for chunk in chunks {
             self.sequencer.submit(chunk, ());
         }
         self.sequencer.decide().expect("the state is sound");
         self.sequencer.end_batch(true);
-        let entry = self
-            .perform_actions()
-            .expect("the batch accepted something");
+        let entry = self.perform_actions().expect("the batch accepted something");
         self.follow(entry.clone());
         entry
     }
@@ -323,9 +272,7 @@ impl Node {
     /// Handles a committed log entry.
     fn follow(&mut self, entry: Bytes) {
         let index = self.sequencer.applied_index() + 1;
-        self.sequencer
-            .handle_change_sets(&[(index, entry)])
-            .expect("the entry is sound");
+        self.sequencer.handle_change_sets(&[(index, entry)]).expect("the entry is sound");
         self.perform_actions();
     }
 
@@ -361,10 +308,7 @@ impl TimedPool {
     fn measured(&self, work: impl FnOnce()) -> (Duration, Duration) {
         self.in_jobs_ns.store(0, Ordering::Relaxed);
         let took = time(work);
-        (
-            took,
-            Duration::from_nanos(self.in_jobs_ns.load(Ordering::Relaxed)),
-        )
+        (took, Duration::from_nanos(self.in_jobs_ns.load(Ordering::Relaxed)))
     }
 
     #[inline(never)]
@@ -380,8 +324,7 @@ impl Executor for TimedPool {
 
     fn run(&self, job: Arc<dyn Job>, extra_threads: usize) {
         let took = time(|| self.in_parallel(job, extra_threads));
-        self.in_jobs_ns
-            .fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
+        self.in_jobs_ns.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 }
 

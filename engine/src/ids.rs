@@ -67,11 +67,7 @@ pub fn check_id(text: &str) -> Result<(), IdError> {
 
 /// Checks eight bytes at a time, without branches. The last eight may overlap the others.
 fn is_visible_ascii(text: &[u8]) -> bool {
-    let all = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .fold(true, |all, byte| all & byte.is_ascii_graphic())
-    };
+    let all = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & byte.is_ascii_graphic());
     match text.last_chunk::<8>() {
         Some(last) => all(last) && text.as_chunks::<8>().0.iter().all(|chunk| all(chunk)),
         None => all(text),

@@ -23,11 +23,7 @@ pub struct LogLayout {
 impl LogLayout {
     /// The assignment for `logs` logs. `None` if the shards cannot be divided evenly.
     pub const fn over(logs: u16) -> Option<Self> {
-        if logs > 0 && SHARDS.is_multiple_of(logs) {
-            Some(LogLayout { logs })
-        } else {
-            None
-        }
+        if logs > 0 && SHARDS.is_multiple_of(logs) { Some(LogLayout { logs }) } else { None }
     }
 
     pub fn logs(self) -> u16 {
@@ -76,9 +72,7 @@ pub fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     if !rest.is_empty() {
         let tail = match bytes.last_chunk() {
             Some(last) => u64::from_le_bytes(*last) >> (64 - 8 * rest.len()),
-            None => rest
-                .iter()
-                .rfold(0, |tail, byte| tail << 8 | u64::from(*byte)),
+            None => rest.iter().rfold(0, |tail, byte| tail << 8 | u64::from(*byte)),
         };
         hash = (hash ^ tail).wrapping_mul(M);
     }

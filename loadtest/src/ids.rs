@@ -115,11 +115,7 @@ pub fn push_number(number: u64, out: &mut Vec<u8>) {
 fn number<N: FromStr>(text: &str) -> Option<N> {
     let plain = text.bytes().all(|byte| byte.is_ascii_digit());
     let leading_zero = text.len() > 1 && text.starts_with('0');
-    if plain && !leading_zero {
-        text.parse().ok()
-    } else {
-        None
-    }
+    if plain && !leading_zero { text.parse().ok() } else { None }
 }
 
 #[cfg(test)]
@@ -152,14 +148,7 @@ mod tests {
         assert_eq!(run.parse_order(&other.order(1)), None);
         assert_eq!(run.parse_order(&run.promotion(1)), None);
         assert_eq!(run.parse_promotion(&run.order(1)), None);
-        for name in [
-            "",
-            "o-1",
-            "0000005-",
-            "0000005-01",
-            "0000005-+1",
-            "0000005-x",
-        ] {
+        for name in ["", "o-1", "0000005-", "0000005-01", "0000005-+1", "0000005-x"] {
             assert_eq!(run.parse_order(name), None, "{name:?}");
         }
     }

@@ -63,12 +63,8 @@ const GRAB_RESULTS: [GrabResult; 5] = [
     GrabResult::Unknown,
     GrabResult::Contradicted,
 ];
-const REQUEST_RESULTS: [RequestResult; 4] = [
-    RequestResult::Unsent,
-    RequestResult::Done,
-    RequestResult::Refused,
-    RequestResult::Unknown,
-];
+const REQUEST_RESULTS: [RequestResult; 4] =
+    [RequestResult::Unsent, RequestResult::Done, RequestResult::Refused, RequestResult::Unknown];
 const GRAB_MASK: u8 = 0b111;
 const CONFIRM_SHIFT: u8 = 3;
 const CANCEL_SHIFT: u8 = 5;
@@ -154,11 +150,7 @@ impl WorkerLedger {
     /// workers`, and so on.
     pub fn new(worker: u64, workers: u64) -> Self {
         assert!(worker < workers, "workers are numbered from 0");
-        Self {
-            worker,
-            workers,
-            entries: Vec::new(),
-        }
+        Self { worker, workers, entries: Vec::new() }
     }
 
     /// Allocates the next order number.
@@ -211,10 +203,7 @@ impl RunLedger {
 
     /// An exclusive upper bound for the allocated order numbers.
     pub fn end(&self) -> u64 {
-        let ends = self
-            .stripes
-            .iter()
-            .map(|stripe| stripe.entries.len() as u64 * stripe.workers);
+        let ends = self.stripes.iter().map(|stripe| stripe.entries.len() as u64 * stripe.workers);
         ends.max().unwrap_or(0)
     }
 }
@@ -248,11 +237,7 @@ mod tests {
         entry.on_confirm(RequestResult::Refused);
         assert_eq!(
             (entry.grab(), entry.confirm(), entry.cancel()),
-            (
-                GrabResult::Granted,
-                RequestResult::Done,
-                RequestResult::Refused
-            )
+            (GrabResult::Granted, RequestResult::Done, RequestResult::Refused)
         );
     }
 

@@ -34,10 +34,8 @@ pub fn preload_qiang(
     orders: u64,
     progress: &mut impl ProgressObserver,
 ) -> Result<(), LoadTestError> {
-    let batches = Workload {
-        cart_percent: CART_PERCENT,
-        ..workload(WorkloadKind::Batch, measured, orders)
-    };
+    let batches =
+        Workload { cart_percent: CART_PERCENT, ..workload(WorkloadKind::Batch, measured, orders) };
     let credentials = &measured.targets[0].credentials;
     let plan = LoadPlan {
         workload: Arc::new(batches),
@@ -67,10 +65,7 @@ pub fn plan_of_grabs(measured: &LoadPlan, orders: u64) -> LoadPlan {
 fn workload(kind: WorkloadKind, measured: &LoadPlan, orders: u64) -> Workload {
     let workload = Workload::new(kind, measured.workload.seed);
     let promotions = orders.div_ceil(ORDERS_PER_PROMOTION_MIN);
-    Workload {
-        promotions: promotions.min(workload.promotions.into()) as u32,
-        ..workload
-    }
+    Workload { promotions: promotions.min(workload.promotions.into()) as u32, ..workload }
 }
 
 /// Checks that the preload got all its orders.
@@ -83,9 +78,8 @@ pub fn check(load: &DriveResult, orders: u64) -> Result<(), LoadTestError> {
         return Ok(());
     }
     let counts = responses.by_frequency().into_iter();
-    let counts: Vec<String> = counts
-        .map(|(code, count)| format!("{count} {}", code.as_str()))
-        .collect();
+    let counts: Vec<String> =
+        counts.map(|(code, count)| format!("{count} {}", code.as_str())).collect();
     Err(LoadTestError::Server(format!(
         "cannot preload {orders} orders; the responses were: {}",
         counts.join(", ")

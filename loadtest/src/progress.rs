@@ -25,25 +25,13 @@ pub struct RunProgress {
 impl RunProgress {
     /// Creates the display for a run called `title`.
     pub fn new(title: &str, limit: RunLimit) -> Self {
-        let bar = std::io::stderr()
-            .is_terminal()
-            .then(|| bar(title, length(limit)));
-        Self {
-            limit,
-            from: None,
-            bar,
-            line_after: LINE_EVERY_SECONDS,
-        }
+        let bar = std::io::stderr().is_terminal().then(|| bar(title, length(limit)));
+        Self { limit, from: None, bar, line_after: LINE_EVERY_SECONDS }
     }
 
     /// Creates a display that prints nothing.
     pub fn hidden(limit: RunLimit) -> Self {
-        Self {
-            limit,
-            from: None,
-            bar: None,
-            line_after: usize::MAX,
-        }
+        Self { limit, from: None, bar: None, line_after: usize::MAX }
     }
 
     /// Removes the progress bar.
@@ -104,15 +92,9 @@ mod tests {
 
     #[test]
     fn bar_shows_title_percentage_and_message() {
-        let bar = bar("spread", 10)
-            .with_position(3)
-            .with_message("warming up");
+        let bar = bar("spread", 10).with_position(3).with_message("warming up");
         let text = qiang_testkit::render(&bar);
-        let expected = format!(
-            "spread [{}{}]  30 % warming up, ",
-            "█".repeat(9),
-            "░".repeat(21)
-        );
+        let expected = format!("spread [{}{}]  30 % warming up, ", "█".repeat(9), "░".repeat(21));
         assert!(text.starts_with(&expected), "{text}");
     }
 

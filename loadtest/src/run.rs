@@ -74,9 +74,8 @@ pub fn measure(
     let load = drive()?;
     let (own_after, after) = (ProcessUsage::own(), sample());
     let own = own_before.zip(own_after);
-    let client_cpu_seconds = own.map_or(f64::NAN, |(before, after)| {
-        after.cpu_seconds - before.cpu_seconds
-    });
+    let client_cpu_seconds =
+        own.map_or(f64::NAN, |(before, after)| after.cpu_seconds - before.cpu_seconds);
     let used = before.zip(after).map(|(before, after)| ServerUsage {
         cpu_seconds: after.0.cpu_seconds - before.0.cpu_seconds,
         disk_bytes: after.1.zip(before.1).map(|(after, before)| after - before),
@@ -104,21 +103,14 @@ pub fn run(
         && let Some(leader) = runtime.block_on(sale::leader(nodes))
     {
         // The first target gets the grabs.
-        plan.targets
-            .sort_by_key(|at| at.target != *leader.address());
+        plan.targets.sort_by_key(|at| at.target != *leader.address());
     }
     let plan = &plan;
     run_with(runtime, nodes, plan, monitored, |run| {
         if plan.workload.name != WorkloadKind::Opening {
             return drive_api(run, plan, progress);
         }
-        let mut opener = SaleOpener {
-            runtime,
-            node: &nodes[0],
-            run,
-            progress,
-            result: Ok(()),
-        };
+        let mut opener = SaleOpener { runtime, node: &nodes[0], run, progress, result: Ok(()) };
         let load = drive_api(run, plan, &mut opener)?;
         opener.result.map(|()| load)
     })
@@ -164,29 +156,15 @@ pub fn run_with(
     let cursors = runtime.block_on(audit::Cursors::at_end(&nodes[0]));
     runtime.block_on(sale::create(&nodes[0], &run, &plan.workload))?;
     let (load, client_cpu_seconds, server) = measure(monitored, || drive(run))?;
-    let client = audit::ClientView {
-        run: &run,
-        workload: &plan.workload,
-        ledger: &load.ledger,
-    };
+    let client = audit::ClientView { run: &run, workload: &plan.workload, ledger: &load.ledger };
     let findings = runtime.block_on(async {
         let node = sale::first_ready(nodes).await?;
         audit::run(node, cursors, client).await
     })?;
-    Ok(RunResult {
-        run,
-        load,
-        client_cpu_seconds,
-        server,
-        findings,
-    })
+    Ok(RunResult { run, load, client_cpu_seconds, server, findings })
 }
 
 /// Responses per second.
 pub fn rate(responses: u64, measured: Duration) -> f64 {
-    if measured.is_zero() {
-        0.0
-    } else {
-        responses as f64 / measured.as_secs_f64()
-    }
+    if measured.is_zero() { 0.0 } else { responses as f64 / measured.as_secs_f64() }
 }

@@ -67,10 +67,7 @@ fn made() -> u64 {
 }
 
 fn document() -> Cluster {
-    let member = |number, duty| Member {
-        info: info(number),
-        duty,
-    };
+    let member = |number, duty| Member { info: info(number), duty };
     Cluster {
         revision: 300,
         nodes: BTreeMap::from([
@@ -81,10 +78,7 @@ fn document() -> Cluster {
         ]),
         removed: BTreeSet::from([2]),
         preferred_dc: "a".to_owned(),
-        placement: Placement {
-            voters: vec![1, made()],
-            leader: Some(1),
-        },
+        placement: Placement { voters: vec![1, made()], leader: Some(1) },
         history: codec::Since(None),
         restored_from: codec::Since(None),
         primary: codec::Since(None),
@@ -104,10 +98,7 @@ fn the_commands_and_the_state_of_the_cluster_keep_their_bytes() {
     let speak = MetaCommand::SetProtocol { protocol: 13 };
     golden_value("speak", &speak);
 
-    let mut state = MetaState {
-        cluster: document().into(),
-        ..MetaState::default()
-    };
+    let mut state = MetaState { cluster: document().into(), ..MetaState::default() };
     for (name, command) in [("state", put_config), ("state_with_protocol", speak)] {
         state.execute(command);
         assert_golden(name, &state.encode());
@@ -127,11 +118,7 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
             command,
         }))
     };
-    let next = ConfigVersion {
-        version: 0,
-        at,
-        document: r#"{"degraded":true}"#.to_owned(),
-    };
+    let next = ConfigVersion { version: 0, at, document: r#"{"degraded":true}"#.to_owned() };
     let put_config = audited(None, MetaCommand::PutConfig { expected: 0, next });
     let (node_id, drain) = (1, true);
     let request = ClusterChange::Drain { node_id, drain };
@@ -140,11 +127,7 @@ fn audited_commands_and_their_trail_keep_their_bytes() {
     golden_value("audited_put_config", &put_config);
     golden_value("audited_put_cluster", &put_cluster);
 
-    let mut state = MetaState {
-        cluster: document().into(),
-        protocol: 14,
-        ..MetaState::default()
-    };
+    let mut state = MetaState { cluster: document().into(), protocol: 14, ..MetaState::default() };
     // The repeated commands lose the compare-and-set, so they are not recorded.
     for command in [&put_config, &put_cluster, &put_config, &put_cluster] {
         state.execute(command.clone());
@@ -159,10 +142,7 @@ fn a_take_over_and_a_finalized_upgrade_are_audited_once_and_keep_their_bytes() {
     let [winner, loser] = ["a", "b"].map(|name| Generation::implicit(name, 1));
     let take_over = MetaCommand::Lineage(vec![verdict(1, &winner, &loser)].into());
     let finalize = MetaCommand::SetProtocol { protocol: 16 };
-    let mut state = MetaState {
-        protocol: 15,
-        ..MetaState::default()
-    };
+    let mut state = MetaState { protocol: 15, ..MetaState::default() };
     for command in [&finalize, &take_over, &finalize, &take_over] {
         state.execute(MetaCommand::Audited(Box::new(AuditedMetaCommand {
             requester: Requester { by: None },
@@ -174,14 +154,8 @@ fn a_take_over_and_a_finalized_upgrade_are_audited_once_and_keep_their_bytes() {
     let entries = state.audit.entries(0, Direction::OldestFirst);
     let changes: Vec<MetaChange> = entries.map(|entry| entry.unwrap().change).collect();
     let expected = [
-        MetaChange::Upgrade {
-            before: 15,
-            after: 16,
-        },
-        MetaChange::TakeOver {
-            winner: "a-1".to_owned(),
-            losers: vec!["b-1".to_owned()],
-        },
+        MetaChange::Upgrade { before: 15, after: 16 },
+        MetaChange::TakeOver { winner: "a-1".to_owned(), losers: vec!["b-1".to_owned()] },
     ];
     assert_eq!(changes, expected);
     golden_value("audited_switches", &expected);
@@ -196,10 +170,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
         replaces: vec!["0123456789abcdef".to_owned()],
         entry: (3, made(), 70_000),
     });
-    golden_value(
-        "put_cluster_with_history",
-        &MetaCommand::PutCluster { next },
-    );
+    golden_value("put_cluster_with_history", &MetaCommand::PutCluster { next });
     let mut report = NodeReport {
         node_id: made(),
         info: info(2),
@@ -228,10 +199,8 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     let mut loading = report.clone();
     loading.snapshot_progress.0 = Some(70_000);
     golden_value("report_with_snapshot_progress", &loading);
-    report.certificate.0 = Some(crate::CertificateExpiry {
-        name: "peer".to_owned(),
-        at: UnixMs(1_789_516_800_000),
-    });
+    report.certificate.0 =
+        Some(crate::CertificateExpiry { name: "peer".to_owned(), at: UnixMs(1_789_516_800_000) });
     report.sinks.0 = Some([("kafka".to_owned(), UnixMs(7))].into());
     golden_value("report_with_certificate", &report);
     let mut with_archivers = report.clone();
@@ -243,10 +212,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     });
     golden_value("report_with_archivers", &with_archivers);
     let mut with_disk = with_archivers;
-    with_disk.disk.0 = Some(crate::DiskStatus {
-        free_bytes: 70_000,
-        is_full: true,
-    });
+    with_disk.disk.0 = Some(crate::DiskStatus { free_bytes: 70_000, is_full: true });
     golden_value("report_with_disk", &with_disk);
     with_disk.sink_lags_ms.0 = Some([("kafka".to_owned(), 9)].into());
     golden_value("report_with_sink_lags", &with_disk);
@@ -271,10 +237,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
 #[test]
 fn votes_and_memberships_keep_their_bytes() {
     let vote = VoteOf::<TypeConfig> {
-        leader_id: LeaderId {
-            term: 300,
-            node_id: made(),
-        },
+        leader_id: LeaderId { term: 300, node_id: made() },
         committed: true,
     };
     golden_value("vote", &vote);
@@ -287,10 +250,7 @@ fn votes_and_memberships_keep_their_bytes() {
     let membership = Membership::new(voters, nodes).unwrap();
     let stored = StoredMembership::new(Some(log_id(5)), membership.clone());
     golden_value("snapshot_head", &(Some(log_id(9)), stored));
-    let entry = Entry {
-        log_id: log_id(5),
-        payload: EntryPayload::Membership(membership),
-    };
+    let entry = Entry { log_id: log_id(5), payload: EntryPayload::Membership(membership) };
     assert_golden("membership_entry", &encode_entry(&entry));
     assert_eq!(decode_entry(5, &encode_entry(&entry)).unwrap(), entry);
 }
@@ -350,21 +310,13 @@ fn a_heartbeat_with_an_uptime_record_or_a_full_disk_keeps_its_encoding() {
     };
     golden_value("heartbeat_uptime", &heartbeat);
     let is_disk_full = codec::Since(Some(true));
-    let heartbeat = NodeHeartbeat {
-        is_disk_full,
-        ..heartbeat
-    };
+    let heartbeat = NodeHeartbeat { is_disk_full, ..heartbeat };
     golden_value("heartbeat_disk_full", &heartbeat);
 }
 
 #[test]
 fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
-    let disk = DiskHealth {
-        is_slow: false,
-        is_blocked: true,
-        is_hanging: true,
-        is_stalled: true,
-    };
+    let disk = DiskHealth { is_slow: false, is_blocked: true, is_hanging: true, is_stalled: true };
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
         is_memory_full: codec::Since(None),
@@ -381,10 +333,7 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
     let health = |cause: Cause| NodeHealth {
         disk,
         silent_nodes: vec![3, 4],
-        not_selling: Some(NotSelling {
-            cause,
-            detail: cause.as_str().to_owned(),
-        }),
+        not_selling: Some(NotSelling { cause, detail: cause.as_str().to_owned() }),
     };
     let causes = [
         (Cause::OutOfCluster, "out_of_cluster"),
@@ -403,16 +352,11 @@ fn the_health_in_heartbeats_and_reports_keeps_its_encoding() {
 
 #[test]
 fn the_source_of_a_restored_cluster_keeps_its_encoding() {
-    let cluster = Cluster {
-        restored_from: codec::Since(Some("93f7".to_owned())),
-        ..Cluster::default()
-    };
+    let cluster =
+        Cluster { restored_from: codec::Since(Some("93f7".to_owned())), ..Cluster::default() };
     golden_value("restored_cluster", &cluster);
-    let identity = crate::peer::PeerIdentity {
-        cluster_id: "93f7".to_owned(),
-        incarnation: 1,
-        node_id: 3,
-    };
+    let identity =
+        crate::peer::PeerIdentity { cluster_id: "93f7".to_owned(), incarnation: 1, node_id: 3 };
     let address = String::new();
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
@@ -458,10 +402,8 @@ fn generations_and_verdicts_keep_their_encoding() {
 fn a_replacement_keeps_its_encoding() {
     let new = child("93f8", 1_000);
     let history = "93f7".to_owned();
-    let replaced = Replaced {
-        nonces: vec![7],
-        rebuilt_from: Some(TablesEnd { history, index: 9 }),
-    };
+    let replaced =
+        Replaced { nonces: vec![7], rebuilt_from: Some(TablesEnd { history, index: 9 }) };
     let command = MetaCommand::Lineage(LineageRecord {
         replaced: codec::Since(Some(replaced)),
         ..new.clone().into()
@@ -531,15 +473,8 @@ fn sku_lookups_keep_their_encoding() {
     use crate::messages::ShardRequest;
     use crate::{SkuLookup, SkuSelection};
 
-    let current = SkuSelection::Current {
-        now: UnixMs(1_000),
-        starts_by: UnixMs(2_000),
-        limit: 10,
-    };
-    let all = SkuSelection::All {
-        after: "A".parse().ok(),
-        limit: 100,
-    };
+    let current = SkuSelection::Current { now: UnixMs(1_000), starts_by: UnixMs(2_000), limit: 10 };
+    let all = SkuSelection::All { after: "A".parse().ok(), limit: 100 };
     let requests = [current, all].map(|selection| {
         let sku_ids = vec!["tea".to_owned()];
         ShardRequest::SkuLookup(SkuLookup { sku_ids, selection })
@@ -550,20 +485,11 @@ fn sku_lookups_keep_their_encoding() {
 #[test]
 fn a_primary_and_its_switches_keep_their_encoding() {
     let mut next = document();
-    next.primary.0 = Some(crate::Primary {
-        dc: "a".to_owned(),
-        timeout_ms: 5_000,
-    });
-    golden_value(
-        "put_cluster_with_primary",
-        &MetaCommand::PutCluster { next },
-    );
+    next.primary.0 = Some(crate::Primary { dc: "a".to_owned(), timeout_ms: 5_000 });
+    golden_value("put_cluster_with_primary", &MetaCommand::PutCluster { next });
     let at = UnixMs(1_781_740_800_000);
     let switch = SiteSwitch {
-        mode: SiteMode::Alone(LoneSite {
-            dc: "a".to_owned(),
-            since: at,
-        }),
+        mode: SiteMode::Alone(LoneSite { dc: "a".to_owned(), since: at }),
         at,
         by: Some("ops".to_owned()),
     };

@@ -23,20 +23,14 @@ use crate::{DiscoveryOptions, Environment, Node, NodeOptions, Policy, StartMode}
 pub fn empty_store() -> (TempDir, Store) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let identity = Identity::new("tested", 1, 16);
-    let options = Options {
-        wal_warm_bytes: 0,
-        ..Options::default()
-    };
+    let options = Options { wal_warm_bytes: 0, ..Options::default() };
     let store = Store::open(dir.path(), &identity, &options).expect("an empty directory opens");
     (dir, store)
 }
 
 /// The log id of this index, in term 1 with node 1 as leader.
 pub fn log_id(index: u64) -> LogId {
-    let leader_id = LeaderId {
-        term: 1,
-        node_id: 1,
-    };
+    let leader_id = LeaderId { term: 1, node_id: 1 };
     LogId::new(leader_id, index)
 }
 
@@ -75,16 +69,11 @@ pub async fn start_node(dir: &TempDir, newest: u16) -> Node {
         snapshot_entries: 1_000,
         entries_kept: 100,
         shard_threads: 1,
-        timing: Timing {
-            election_ms_min: 2_000,
-        },
+        timing: Timing { election_ms_min: 2_000 },
         version: "test".to_owned(),
         holds_upgrade: false,
         protocols: protocol::OLDEST..=newest,
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..qiang_storage::Options::default()
-        },
+        storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     };
     let policy = Policy {
         default_rate: None,

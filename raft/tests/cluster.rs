@@ -128,9 +128,7 @@ impl Cluster {
         let by = cluster.addresses[&1].clone();
         until("the first node bootstraps the cluster", async || {
             let revision = cluster.nodes[&1].cluster().revision;
-            (revision > 0)
-                .then_some(())
-                .ok_or_else(|| "not yet".to_owned())
+            (revision > 0).then_some(()).ok_or_else(|| "not yet".to_owned())
         })
         .await;
         for id in 2..=count {
@@ -174,9 +172,7 @@ impl Cluster {
             snapshot_entries: 300,
             entries_kept: 100,
             shard_threads: 2,
-            timing: Timing {
-                election_ms_min: self.election_ms_min,
-            },
+            timing: Timing { election_ms_min: self.election_ms_min },
             version: "test".to_owned(),
             holds_upgrade: self.holds_upgrade,
             protocols: self.protocols.clone(),
@@ -192,10 +188,7 @@ impl Cluster {
             flow_retention_ms: u64::MAX / 2,
             expiry: Some(qiang_raft::ExpiryPolicy::default()),
         };
-        let environment = Environment {
-            dial: self.dial.clone(),
-            ..Environment::default()
-        };
+        let environment = Environment { dial: self.dial.clone(), ..Environment::default() };
         let node = Node::start(options, policy, environment).await?;
         node.serve_peers(listener);
         self.nodes.insert(id, node);
@@ -203,10 +196,7 @@ impl Cluster {
     }
 
     async fn add(&self, by: u64, id: u64) {
-        let added = self.nodes[&by]
-            .admin()
-            .add_node(id, &self.addresses[&id], dc(id), false)
-            .await;
+        let added = self.nodes[&by].admin().add_node(id, &self.addresses[&id], dc(id), false).await;
         assert!(added.is_ok(), "{added:?}");
     }
 
@@ -242,11 +232,8 @@ impl Cluster {
     async fn create(&self, by: u64, id: &str, quantity: u64) {
         let promotion_id = promotion(id);
         let shard = shard_of(&promotion_id);
-        let create = Command::CreatePromotion {
-            promotion_id,
-            quantity,
-            terms: Box::new(Terms::default()),
-        };
+        let create =
+            Command::CreatePromotion { promotion_id, quantity, terms: Box::new(Terms::default()) };
         let answer = self.nodes[&by].execute_one(shard, create, deadline()).await;
         assert!(matches!(answer, Ok(Answer::Promotion { .. })), "{answer:?}");
     }
@@ -275,9 +262,7 @@ impl Cluster {
     /// The first page of promotion states that node 2 gets from node 1.
     async fn first_states_page(&self) -> (Vec<(PromotionId, PromotionState)>, Option<PromotionId>) {
         until("node 1 sends a page", async || {
-            let page = self.nodes[&2]
-                .replica()
-                .remote_states_page(self.nodes[&1].node_id(), None);
+            let page = self.nodes[&2].replica().remote_states_page(self.nodes[&1].node_id(), None);
             page.await.ok_or_else(|| "the request timed out".to_owned())
         })
         .await
@@ -285,10 +270,7 @@ impl Cluster {
 
     async fn grab(&self, by: u64, order: &str, id: &str) -> Result<Granted, Refusal> {
         let shard = shard_of(&promotion(id));
-        match self.nodes[&by]
-            .execute_one(shard, grab(order, id), deadline())
-            .await?
-        {
+        match self.nodes[&by].execute_one(shard, grab(order, id), deadline()).await? {
             Answer::Granted(granted) => Ok(granted),
             other => panic!("a grab was answered {other:?}"),
         }
@@ -306,9 +288,8 @@ impl Cluster {
         for node in self.nodes.values() {
             until("every replica shows the same", async || {
                 let stale = node.replica().stale_promotion(&promotion(id)).await;
-                let shown = stale
-                    .and_then(|stale| stale.promotion)
-                    .map(|shown| shown.counters.remaining);
+                let shown =
+                    stale.and_then(|stale| stale.promotion).map(|shown| shown.counters.remaining);
                 (shown == Some(remaining))
                     .then_some(())
                     .ok_or_else(|| format!("node {}: {shown:?}", node.node_id()))
@@ -323,10 +304,7 @@ fn promotion(id: &str) -> PromotionId {
 }
 
 fn grab(order: &str, id: &str) -> Command {
-    let item = Item {
-        promotion_id: promotion(id),
-        quantity: 1,
-    };
+    let item = Item { promotion_id: promotion(id), quantity: 1 };
     Command::Grab(Grab {
         order_id: OrderId::new(order).expect("an id"),
         pin: Pin::new("alice").expect("an id"),
@@ -351,9 +329,7 @@ async fn grabs_that_wait_for_a_new_leader_are_decided_in_their_order() {
     cluster.stop(node_number(leader.expect("a leader"))).await;
     // All grabs have the same order id, so only the first to be decided succeeds.
     let grabs: Vec<_> = ids.iter().map(|id| grab("o-1", id)).collect();
-    let outcomes = cluster.nodes[&3]
-        .execute(ListKind::Transaction, grabs, deadline())
-        .await;
+    let outcomes = cluster.nodes[&3].execute(ListKind::Transaction, grabs, deadline()).await;
     let granted: Vec<usize> = (0..ids.len()).filter(|at| outcomes[*at].is_ok()).collect();
     assert_eq!(granted, [0], "{outcomes:?}");
 }
@@ -417,16 +393,10 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     let mut cluster = Cluster::of(4).await;
     cluster.create(1, "A", 100).await;
     for number in 0..30 {
-        cluster
-            .grab(1 + number % 4, &format!("o-{number}"), "A")
-            .await
-            .expect("a grab");
+        cluster.grab(1 + number % 4, &format!("o-{number}"), "A").await.expect("a grab");
     }
-    let early = cluster.nodes[&3]
-        .admin()
-        .recover("b", &[], false)
-        .await
-        .expect_err("a quorum is alive");
+    let early =
+        cluster.nodes[&3].admin().recover("b", &[], false).await.expect_err("a quorum is alive");
     assert!(early.to_string().contains("answers"), "{early}");
     let history = cluster.nodes[&3].history();
     cluster.stop(1).await;
@@ -434,18 +404,12 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     // For a moment the survivors still consider the lost nodes alive and the quorum intact.
     let recovered = cluster.nodes[&3].admin().recover("b", &[], false).await;
     let recovered = recovered.expect("recovery waits for that");
-    assert_eq!(
-        (recovered.incarnation, recovered.survivors),
-        (2, vec![3, 4])
-    );
+    assert_eq!((recovered.incarnation, recovered.survivors), (2, vec![3, 4]));
     assert_eq!(recovered.abandoned, [1, 2]);
     assert_eq!(recovered.groups, usize::from(SHARDS) + 1);
     cluster.settle().await;
     for number in 0..30 {
-        let again = cluster
-            .grab(4, &format!("o-{number}"), "A")
-            .await
-            .expect("a replay");
+        let again = cluster.grab(4, &format!("o-{number}"), "A").await.expect("a replay");
         assert!(again.replayed);
     }
     cluster.grab(3, "o-30", "A").await.expect("a new grab");
@@ -454,12 +418,7 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     cluster.start(1, StartMode::Existing).await;
     let abandoned = cluster.nodes[&1].clone();
     until("the abandoned node learns that it is fenced", async || {
-        abandoned
-            .status()
-            .report()
-            .fenced
-            .map(drop)
-            .ok_or_else(|| "not yet".to_owned())
+        abandoned.status().report().fenced.map(drop).ok_or_else(|| "not yet".to_owned())
     })
     .await;
     let asked = tokio::time::timeout(WAIT_TIMEOUT / 6, cluster.grab(1, "o-31", "A"));
@@ -476,24 +435,18 @@ async fn the_cluster_recovers_from_a_lost_data_centre_and_fences_it() {
     for id in [1, 2] {
         cluster.start(id, StartMode::Existing).await;
     }
-    until(
-        "recovery is refused because a node knows a newer incarnation",
-        async || {
-            let refused = cluster.nodes[&2].admin().recover("a", &[], false).await;
-            let refused = refused.expect_err("a newer incarnation exists").to_string();
-            let names_it = refused.contains("incarnation 2");
-            names_it.then_some(()).ok_or(refused)
-        },
-    )
+    until("recovery is refused because a node knows a newer incarnation", async || {
+        let refused = cluster.nodes[&2].admin().recover("a", &[], false).await;
+        let refused = refused.expect_err("a newer incarnation exists").to_string();
+        let names_it = refused.contains("incarnation 2");
+        names_it.then_some(()).ok_or(refused)
+    })
     .await;
     let forced = cluster.nodes[&2].admin().recover("a", &[], true).await;
     let begun = forced.map(|recovered| recovered.incarnation);
     assert_eq!(begun, Ok(3), "above the newest known incarnation");
     let of_what_is_left = cluster.nodes[&1].history();
-    assert_ne!(
-        of_what_is_left, history,
-        "the flows of the newer incarnation are abandoned"
-    );
+    assert_ne!(of_what_is_left, history, "the flows of the newer incarnation are abandoned");
     cluster.has_history(&[2], &of_what_is_left);
     for id in [1, 2] {
         cluster.stop(id).await;
@@ -540,9 +493,7 @@ async fn a_node_that_lost_its_disk_does_not_vote_whichever_node_it_joins_through
         assert!(again.expect("a replay").replayed);
     }
     until("the old node 2 counts as gone", async || {
-        let added = cluster.nodes[&3]
-            .admin()
-            .add_node(2, &cluster.addresses[&2], dc(2), false);
+        let added = cluster.nodes[&3].admin().add_node(2, &cluster.addresses[&2], dc(2), false);
         added.await.map_err(|answer| format!("{answer:?}"))
     })
     .await;
@@ -565,13 +516,7 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
         nodes.map(|node| node.store().format()).collect()
     };
     // Node 1 is upgraded, rolled back, and upgraded again.
-    let steps = [
-        (1, &newer),
-        (2, &newer),
-        (1, &older),
-        (3, &newer),
-        (1, &newer),
-    ];
+    let steps = [(1, &newer), (2, &newer), (1, &older), (3, &newer), (1, &newer)];
     for (step, (id, protocols)) in steps.into_iter().enumerate() {
         assert_eq!(formats(&cluster), [FIRST_START_FORMAT; 3], "step {step}");
         cluster.stop(id).await;
@@ -593,15 +538,10 @@ async fn a_rolling_upgrade_activates_the_newer_protocol_once_all_nodes_support_i
     cluster.protocols = older;
     let refused = cluster.try_start(3, StartMode::Existing, dc(3)).await;
     let refused = refused.expect_err("it would not know what the others write");
-    assert!(
-        matches!(refused, StartError::OlderProgram { .. }),
-        "{refused}"
-    );
+    assert!(matches!(refused, StartError::OlderProgram { .. }), "{refused}");
     let by = cluster.addresses[&1].clone();
     cluster.start(4, StartMode::Join(vec![by])).await;
-    let added = cluster.nodes[&1]
-        .admin()
-        .add_node(4, &cluster.addresses[&4], dc(4), false);
+    let added = cluster.nodes[&1].admin().add_node(4, &cluster.addresses[&4], dc(4), false);
     let refused = format!("{:?}", added.await.expect_err("it is an older binary"));
     assert!(refused.contains("speaks protocol"), "{refused}");
     cluster.protocols = newer;
@@ -666,15 +606,12 @@ async fn who_was_away_when_a_node_joined_recovers_with_it() {
     }
     cluster.start(3, StartMode::Existing).await;
     assert!(cluster.nodes[&3].cluster().find(7).is_err());
-    until(
-        "recovery is refused because node 7 is missing",
-        async || {
-            let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
-            let refused = refused.expect_err("it is needed").to_string();
-            let names_it = refused.contains("node 7 of data centre \"b\" does not answer");
-            names_it.then_some(()).ok_or(refused)
-        },
-    )
+    until("recovery is refused because node 7 is missing", async || {
+        let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
+        let refused = refused.expect_err("it is needed").to_string();
+        let names_it = refused.contains("node 7 of data centre \"b\" does not answer");
+        names_it.then_some(()).ok_or(refused)
+    })
     .await;
     cluster.start(7, StartMode::Existing).await;
     let recovered = until("the recovery is accepted", async || {
@@ -701,9 +638,7 @@ async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation
         cluster.stop(id).await;
     }
     let node = &cluster.nodes[&3];
-    let adding = node
-        .admin()
-        .add_node(7, &cluster.addresses[&7], dc(7), false);
+    let adding = node.admin().add_node(7, &cluster.addresses[&7], dc(7), false);
     let recovering = until("the recovery is accepted", async || {
         let recovered = node.admin().recover("b", &[], false).await;
         recovered.map_err(|error| error.to_string())
@@ -718,10 +653,7 @@ async fn a_node_being_added_during_a_recovery_does_not_join_the_next_incarnation
     let has_recovered = recovered.survivors.contains(&7);
     assert_eq!(node.cluster().find(7).is_ok(), has_recovered, "{added:?}");
     if !has_recovered {
-        let again = node
-            .admin()
-            .add_node(7, &cluster.addresses[&7], dc(7), false)
-            .await;
+        let again = node.admin().add_node(7, &cluster.addresses[&7], dc(7), false).await;
         let told = format!("{again:?}");
         assert!(told.contains("empty its data directory"), "{told}");
     }
@@ -743,25 +675,16 @@ async fn the_last_node_can_be_recovered_alone_with_force() {
     let refused = refused.expect_err("node 4 may be there").to_string();
     assert!(refused.contains("node 4"), "{refused}");
     let unnamed = cluster.nodes[&3].admin().recover("b", &[], true).await;
-    assert!(
-        unnamed.is_err(),
-        "force alone does not abandon a node that may return"
-    );
+    assert!(unnamed.is_err(), "force alone does not abandon a node that may return");
     let recovered = until("the recovery is accepted", async || {
-        let recovered = cluster.nodes[&3]
-            .admin()
-            .recover("b", &[1, 2, 4], true)
-            .await;
+        let recovered = cluster.nodes[&3].admin().recover("b", &[1, 2, 4], true).await;
         recovered.map_err(|error| error.to_string())
     })
     .await;
     assert_eq!(recovered.survivors, [3]);
     // An earlier, interrupted attempt may already have removed the first two.
     let abandoned = &recovered.abandoned;
-    assert!(
-        !abandoned.is_empty() && [1, 2, 4].ends_with(abandoned),
-        "{recovered:?}"
-    );
+    assert!(!abandoned.is_empty() && [1, 2, 4].ends_with(abandoned), "{recovered:?}");
     let removed = cluster.nodes[&3].cluster().removed;
     let numbers: Vec<u64> = removed.iter().copied().map(node_number).collect();
     assert!(numbers.starts_with(&[1, 2]), "{numbers:?}");
@@ -784,13 +707,7 @@ async fn a_node_that_waits_to_be_added_does_not_bootstrap_its_own_cluster() {
     cluster.stop(2).await;
     cluster.start(2, StartMode::Bootstrap).await;
     let leads = |group: &GroupStatus| group.leads;
-    assert!(
-        !cluster.nodes[&2]
-            .status()
-            .group_statuses()
-            .iter()
-            .any(leads)
-    );
+    assert!(!cluster.nodes[&2].status().group_statuses().iter().any(leads));
     cluster.add(1, 2).await;
     cluster.settle().await;
 }
@@ -896,15 +813,12 @@ async fn grabs_that_b_lacks() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_that_only_the_witness_has_survive_the_loss_of_a_data_centre() {
     let mut cluster = grabs_that_b_lacks().await;
-    let refused = until(
-        "recovery is refused because a majority is lost",
-        async || {
-            let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
-            let refused = refused.expect_err("a majority is lost").to_string();
-            let is_why = refused.contains("nodes 1, 2, 9, a majority");
-            is_why.then_some(refused.clone()).ok_or(refused)
-        },
-    )
+    let refused = until("recovery is refused because a majority is lost", async || {
+        let refused = cluster.nodes[&3].admin().recover("b", &[], false).await;
+        let refused = refused.expect_err("a majority is lost").to_string();
+        let is_why = refused.contains("nodes 1, 2, 9, a majority");
+        is_why.then_some(refused.clone()).ok_or(refused)
+    })
     .await;
     assert!(refused.contains("--force"), "{refused}");
     // The witness leads until the others have its entries.
@@ -953,10 +867,7 @@ async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     let by = cluster.addresses[&1].clone();
     cluster.start(3, StartMode::Join(vec![by])).await;
     let (listener, is_learner) = (&cluster.addresses[&3], true);
-    let added = cluster.nodes[&1]
-        .admin()
-        .add_node(3, listener, dc(3), is_learner)
-        .await;
+    let added = cluster.nodes[&1].admin().add_node(3, listener, dc(3), is_learner).await;
     assert!(added.is_ok(), "{added:?}");
     until("node 2 knows of it", async || {
         let is_known = cluster.nodes[&2].cluster().find(3).is_ok();
@@ -968,10 +879,7 @@ async fn losing_a_data_centre_with_only_learners_needs_no_recovery() {
     let refused = refused.expect_err("nothing is lost").to_string();
     assert!(refused.contains("remove-node"), "{refused}");
     cluster.create(2, "A", 1).await;
-    cluster
-        .grab(1, "o-1", "A")
-        .await
-        .expect("every group still works");
+    cluster.grab(1, "o-1", "A").await.expect("every group still works");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -1003,10 +911,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
         cluster.start(away, StartMode::Existing).await;
         cluster.settle().await;
         // A snapshot replaces the missed entries, and backfill then fetches them.
-        until("the log has no gap", async || {
-            has_all(&log(&cluster.nodes[&away]), 0)
-        })
-        .await;
+        until("the log has no gap", async || has_all(&log(&cluster.nodes[&away]), 0)).await;
     }
 
     let query = |after, limit, order_id| FlowQuery {
@@ -1054,10 +959,7 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
 
         for order in orders.iter().step_by(400) {
             let order_id = OrderId::new(order).expect("an id");
-            let of_order = node
-                .flows()
-                .read(query(0, 10, Some(order_id)), || true)
-                .await;
+            let of_order = node.flows().read(query(0, 10, Some(order_id)), || true).await;
             assert_eq!(of_order.expect("flows").len(), 1, "node {id}, {order}");
         }
     }
@@ -1067,40 +969,22 @@ async fn every_node_has_all_flows_although_each_was_offline_for_a_while() {
         let forgotten = log(&cluster.nodes[&id]).delete_below(5);
         forgotten.expect("they are below the floor");
     }
-    let page = cluster.nodes[&2]
-        .flows()
-        .read(query(1, 5, None), || true)
-        .await;
+    let page = cluster.nodes[&2].flows().read(query(1, 5, None), || true).await;
     assert_eq!(page.expect("node 1 has them"), all[..5]);
     let feed = async |node: &Node, after: u64| {
         let chunk = node.feed().chunk(after).await?;
-        let flows = chunk
-            .entries
-            .iter()
-            .map(|entry| entry.flows().expect("intact"));
+        let flows = chunk.entries.iter().map(|entry| entry.flows().expect("intact"));
         Ok::<_, FlowError>(flows.flatten().take(5).collect::<Vec<Flow>>())
     };
     assert_eq!(feed(&cluster.nodes[&2], 1).await, Ok(all[..5].to_vec()));
     cluster.stop(1).await;
-    let page = cluster.nodes[&2]
-        .flows()
-        .read(query(1, 5, None), || true)
-        .await;
+    let page = cluster.nodes[&2].flows().read(query(1, 5, None), || true).await;
     let unasked = matches!(&page, Err(FlowError::NodeUnreachable { node: 1, .. }));
-    assert!(
-        unasked,
-        "the flows must not be reported as deleted: {page:?}"
-    );
-    let page = cluster.nodes[&2]
-        .flows()
-        .read(query(0, 5, None), || true)
-        .await;
+    assert!(unasked, "the flows must not be reported as deleted: {page:?}");
+    let page = cluster.nodes[&2].flows().read(query(0, 5, None), || true).await;
     let left: Vec<Flow> = all.into_iter().filter(|flow| flow.index >= 5).collect();
     assert_eq!(page.expect("what is left"), left[..5]);
-    let unasked = FlowError::NodeUnreachable {
-        node: 1,
-        oldest: None,
-    };
+    let unasked = FlowError::NodeUnreachable { node: 1, oldest: None };
     assert_eq!(feed(&cluster.nodes[&2], 1).await, Err(unasked));
     assert_eq!(feed(&cluster.nodes[&2], 0).await, Ok(left[..5].to_vec()));
 
@@ -1144,11 +1028,7 @@ async fn flows_survive_the_replacement_of_every_node() {
         cluster.grab(1, &order, "A").await.expect("a grab");
     }
     until("a snapshot replaces the entries", async || {
-        let floor = cluster.nodes[&1]
-            .store()
-            .log(group)
-            .expect("its log")
-            .floor();
+        let floor = cluster.nodes[&1].store().log(group).expect("its log").floor();
         let is_past = floor.as_ref().is_some_and(|(floor, _)| *floor > 100);
         is_past.then_some(()).ok_or_else(|| format!("{floor:?}"))
     })
@@ -1169,10 +1049,7 @@ async fn flows_survive_the_replacement_of_every_node() {
         cluster.add(1, id).await;
     }
     for id in 1..=4 {
-        let remove = ClusterChange::Remove {
-            node_id: id,
-            force: false,
-        };
+        let remove = ClusterChange::Remove { node_id: id, force: false };
         let removed = cluster.nodes[&8].admin().change_cluster(remove).await;
         removed.expect("it may leave");
         until("the node has left", async || {

@@ -55,10 +55,7 @@ fn open(dir: &Path, options: &Options) -> Store {
 /// Overwrites and syncs a plain file. This is the disk's upper bound for a single writer.
 fn probe_file(base: &Path) {
     println!("bare file, overwritten in place, fdatasync after each write");
-    println!(
-        "{:>12} {:>10} {:>9} {:>9} {:>9}",
-        "bytes", "syncs/s", "p50 us", "p99 us", "max us"
-    );
+    println!("{:>12} {:>10} {:>9} {:>9} {:>9}", "bytes", "syncs/s", "p50 us", "p99 us", "max us");
     let dir = scratch(base);
     let path = dir.path().join("file");
     for bytes in [256, 4096, 65_536] {
@@ -83,12 +80,7 @@ fn probe_file(base: &Path) {
         let rate = taken.len() as f64 / begun.elapsed().as_secs_f64();
         taken.sort();
         let at = |percent: usize| taken[(taken.len() - 1) * percent / 100].as_micros();
-        println!(
-            "{bytes:>12} {rate:>10.0} {:>9} {:>9} {:>9}",
-            at(50),
-            at(99),
-            at(100)
-        );
+        println!("{bytes:>12} {rate:>10.0} {:>9} {:>9} {:>9}", at(50), at(99), at(100));
     }
 }
 
@@ -125,20 +117,10 @@ fn open_times(base: &Path) {
 
 /// Measures appends of one entry each, with a fixed number in flight over all groups.
 fn append_tables(base: &Path) {
-    let cold = Options {
-        wal_warm_bytes: 0,
-        recycled_wals: 0,
-        ..Options::default()
-    };
-    let unsynced = Options {
-        sync: false,
-        ..Options::default()
-    };
+    let cold = Options { wal_warm_bytes: 0, recycled_wals: 0, ..Options::default() };
+    let unsynced = Options { sync: false, ..Options::default() };
     for (name, options) in [
-        (
-            "files overwritten in place (the default)",
-            Options::default(),
-        ),
+        ("files overwritten in place (the default)", Options::default()),
         ("files that grow", cold),
         ("without sync: the cost of everything else", unsynced),
     ] {
@@ -167,9 +149,8 @@ fn append_tables(base: &Path) {
 }
 
 fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Duration) {
-    let logs: Vec<GroupLog> = (0..GROUPS)
-        .map(|group| store.log(GroupId(group)).expect("a new store"))
-        .collect();
+    let logs: Vec<GroupLog> =
+        (0..GROUPS).map(|group| store.log(GroupId(group)).expect("a new store")).collect();
     let value = Bytes::from(vec![42; ENTRY_BYTES]);
     let pending = Arc::new((Mutex::new(0_u64), Condvar::new()));
     let begun = Instant::now();
@@ -177,10 +158,8 @@ fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Du
     while begun.elapsed() < duration {
         for (log, next) in logs.iter().zip(&mut next) {
             let waiting = pending.0.lock().expect("no panics");
-            let mut count = pending
-                .1
-                .wait_while(waiting, |count| *count >= pending_max)
-                .expect("no panics");
+            let mut count =
+                pending.1.wait_while(waiting, |count| *count >= pending_max).expect("no panics");
             *count += 1;
             drop(count);
             let pending = pending.clone();
@@ -199,12 +178,7 @@ fn append_for(store: &Store, pending_max: u64, duration: Duration) -> (Stats, Du
         }
     }
     let waiting = pending.0.lock().expect("no panics");
-    drop(
-        pending
-            .1
-            .wait_while(waiting, |count| *count > 0)
-            .expect("no panics"),
-    );
+    drop(pending.1.wait_while(waiting, |count| *count > 0).expect("no panics"));
     (store.stats(), begun.elapsed())
 }
 
@@ -234,22 +208,17 @@ const KEPT: u64 = 375_000;
 
 fn report_store(base: &Path, entries: u64) {
     let dir = scratch(base);
-    let options = Options {
-        wal_warm_bytes: 0,
-        ..Options::default()
-    };
+    let options = Options { wal_warm_bytes: 0, ..Options::default() };
     let store = open(dir.path(), &options);
-    let logs: Vec<GroupLog> = (0..GROUPS)
-        .map(|group| store.log(GroupId(group)).expect("a new store"))
-        .collect();
+    let logs: Vec<GroupLog> =
+        (0..GROUPS).map(|group| store.log(GroupId(group)).expect("a new store")).collect();
     let begun = (Instant::now(), written_bytes());
     let per_group = entries / u64::from(GROUPS);
     let outstanding = Arc::new(AtomicU64::new(0));
     for first in (0..per_group).step_by(PER_APPEND as usize) {
         for log in &logs {
-            let values = (first..first + PER_APPEND)
-                .map(|index| Bytes::from(entry(index)))
-                .collect();
+            let values =
+                (first..first + PER_APPEND).map(|index| Bytes::from(entry(index))).collect();
             outstanding.fetch_add(1, Ordering::Relaxed);
             let outstanding = outstanding.clone();
             let done = move |result: Result<(), _>| {
@@ -261,8 +230,7 @@ fn report_store(base: &Path, entries: u64) {
         let end = first + PER_APPEND;
         if end.is_multiple_of(RETENTION_STEP) && end > KEPT {
             for log in &logs {
-                log.purge(end - KEPT, Bytes::from_static(b"marker"))
-                    .expect("a healthy disk");
+                log.purge(end - KEPT, Bytes::from_static(b"marker")).expect("a healthy disk");
                 log.delete_below(end - KEPT).expect("a healthy disk");
             }
         }
@@ -323,15 +291,11 @@ fn report_style(base: &Path, style: Style, entries: u64) {
         let end = first + PER_APPEND;
         if end.is_multiple_of(RETENTION_STEP) && end > KEPT {
             for group in 0..GROUPS {
-                let (from, to) = (
-                    key(group, end - KEPT - RETENTION_STEP),
-                    key(group, end - KEPT),
-                );
+                let (from, to) = (key(group, end - KEPT - RETENTION_STEP), key(group, end - KEPT));
                 let mut batch = WriteBatch::default();
                 batch.delete_range(from, to);
                 db.write_opt(batch, &unsynced).expect("a healthy disk");
-                db.delete_file_in_range(key(group, 0), to)
-                    .expect("a healthy disk");
+                db.delete_file_in_range(key(group, 0), to).expect("a healthy disk");
             }
         }
     }
@@ -343,10 +307,7 @@ fn report_style(base: &Path, style: Style, entries: u64) {
         let end = per_group - KEPT + 1_000_000 / u64::from(GROUPS);
         let mut iterator = db.raw_iterator();
         iterator.seek(key(group, per_group - KEPT));
-        while iterator
-            .key()
-            .is_some_and(|found| found < &key(group, end)[..])
-        {
+        while iterator.key().is_some_and(|found| found < &key(group, end)[..]) {
             count += 1;
             iterator.next();
         }

@@ -60,13 +60,7 @@ pub(crate) enum WriteStatus {
 
 impl Batcher {
     pub(crate) fn new(core: Arc<StoreCore>, sync: bool, batch_bytes_max: usize) -> Self {
-        Self {
-            core,
-            sync,
-            batch_bytes_max,
-            encoded: Vec::new(),
-            unsynced: false,
-        }
+        Self { core, sync, batch_bytes_max, encoded: Vec::new(), unsynced: false }
     }
 
     /// Builds a batch from `first` and the operations that `next` returns, until there are no more
@@ -85,10 +79,8 @@ impl Batcher {
             waiting = if full { None } else { next() };
         }
         let core = self.core.clone();
-        let mut open_batch = OpenBatch {
-            batch: core.database.batch(entry_bytes),
-            summary: BatchSummary::default(),
-        };
+        let mut open_batch =
+            OpenBatch { batch: core.database.batch(entry_bytes), summary: BatchSummary::default() };
         let meta = core.database.meta();
         for operation in taken {
             self.add(&mut open_batch, meta, operation);
@@ -99,14 +91,7 @@ impl Batcher {
     fn add(&mut self, open_batch: &mut OpenBatch, meta: Family<'_>, operation: &WriteOperation) {
         let OpenBatch { batch, summary } = open_batch;
         match operation {
-            WriteOperation::Append {
-                group,
-                first,
-                values,
-                begins,
-                epoch,
-                ..
-            } => {
+            WriteOperation::Append { group, first, values, begins, epoch, .. } => {
                 summary.awaited = true;
                 if *begins {
                     let key = meta_key(group.id, MetaKind::First);
@@ -116,9 +101,7 @@ impl Batcher {
                 summary.entries += values.len() as u64;
                 group.on_written(*epoch, first + values.len() as u64);
             }
-            WriteOperation::Change {
-                group, edits, end, ..
-            } => {
+            WriteOperation::Change { group, edits, end, .. } => {
                 summary.awaited = true;
                 for edit in edits {
                     self.add_edit(batch, meta, group, edit);
@@ -164,9 +147,7 @@ impl Batcher {
         while saved != 0 {
             let number = saved.trailing_zeros();
             saved &= saved - 1;
-            let group = core.groups[number as usize]
-                .get()
-                .expect("only a loaded group saves");
+            let group = core.groups[number as usize].get().expect("only a loaded group saves");
             if let Some((index, marker)) = group.written_committed() {
                 let key = meta_key(group.id, MetaKind::Committed);
                 let payload = index_and_marker(index, &marker);
@@ -210,13 +191,7 @@ impl Batcher {
         let sync = self.sync && (summary.awaited || self.unsynced);
         self.unsynced = !sync;
         let database = &self.core.database;
-        database
-            .write(batch, sync)
-            .map_err(|error| self.core.on_failure("writing", &error))?;
-        Ok(if sync {
-            WriteStatus::Synced
-        } else {
-            WriteStatus::Unsynced
-        })
+        database.write(batch, sync).map_err(|error| self.core.on_failure("writing", &error))?;
+        Ok(if sync { WriteStatus::Synced } else { WriteStatus::Unsynced })
     }
 }

@@ -141,15 +141,8 @@ impl OpenError {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 Self::NoSpace { path, cause }
             }
-            io::ErrorKind::NotADirectory => Self::NotADataDirectory {
-                dir: path,
-                detail: cause,
-            },
-            _ => Self::Io {
-                action,
-                path,
-                cause,
-            },
+            io::ErrorKind::NotADirectory => Self::NotADataDirectory { dir: path, detail: cause },
+            _ => Self::Io { action, path, cause },
         }
     }
 
@@ -164,16 +157,9 @@ impl OpenError {
         } else if matches!(error.kind(), rocksdb::ErrorKind::Corruption)
             || cause.contains("No such file or directory")
         {
-            Self::Corrupt {
-                file: path,
-                detail: cause,
-            }
+            Self::Corrupt { file: path, detail: cause }
         } else {
-            Self::Io {
-                action,
-                path,
-                cause,
-            }
+            Self::Io { action, path, cause }
         }
     }
 }
@@ -327,15 +313,10 @@ impl SnapshotError {
     pub(crate) fn from_io(action: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_path_buf();
         match source.kind() {
-            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => Self::Corrupt {
-                path,
-                detail: source.to_string(),
-            },
-            _ => Self::Io {
-                action,
-                path,
-                source,
-            },
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                Self::Corrupt { path, detail: source.to_string() }
+            }
+            _ => Self::Io { action, path, source },
         }
     }
 }

@@ -170,10 +170,9 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     }
     let path = root.join(IDENTITY);
     let text = fs::read_to_string(&path).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => OpenError::Corrupt {
-            file: path.clone(),
-            detail: error.to_string(),
-        },
+        io::ErrorKind::InvalidData => {
+            OpenError::Corrupt { file: path.clone(), detail: error.to_string() }
+        }
         _ => OpenError::from_io("reading", &path, &error),
     })?;
     let corrupt = |error: serde_json::Error| OpenError::Corrupt {
@@ -189,11 +188,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
         });
     }
     let file: IdentityFile = serde_json::from_str(&text).map_err(corrupt)?;
-    let format = if file.is_becoming {
-        INTEGRITY_MARKS_FORMAT - 1
-    } else {
-        format
-    };
+    let format = if file.is_becoming { INTEGRITY_MARKS_FORMAT - 1 } else { format };
     let identity = Identity {
         cluster_id: file.cluster_id,
         node_id: file.node_id,

@@ -22,11 +22,7 @@ pub fn new_node_id(number: u64, random: u64) -> Option<u64> {
 
 #[must_use]
 pub fn node_number(id: u64) -> u64 {
-    if id & IS_GENERATED == 0 {
-        id
-    } else {
-        (id & !IS_GENERATED) >> RANDOM_BITS
-    }
+    if id & IS_GENERATED == 0 { id } else { (id & !IS_GENERATED) >> RANDOM_BITS }
 }
 
 #[cfg(test)]

@@ -83,22 +83,13 @@ impl WriteOperation {
     /// Updates the log's durable end and runs the callback.
     pub(crate) fn finish(self, result: Result<(), WriteError>) {
         match self {
-            Self::Append {
-                group,
-                first,
-                values,
-                epoch,
-                done,
-                ..
-            } => {
+            Self::Append { group, first, values, epoch, done, .. } => {
                 if result.is_ok() {
                     group.state().on_durable(epoch, first + values.len() as u64);
                 }
                 done(result);
             }
-            Self::Change {
-                group, end, done, ..
-            } => {
+            Self::Change { group, end, done, .. } => {
                 if let (Ok(()), Some((epoch, end))) = (&result, end) {
                     group.state().on_durable(epoch, end);
                 }

@@ -119,9 +119,7 @@ impl Store {
         disk.register_process(process);
         let mut inner = StoreHandle::new(core, Some(sender), None, options);
         inner.simulation = Some(simulation);
-        Ok(Self {
-            inner: Arc::new(inner),
-        })
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Writes the queued operations as one batch, within the real batch limits and without a sync.
@@ -151,9 +149,7 @@ impl Store {
 impl StoreHandle {
     /// Whether this store's simulated process has ended. Always false for a real store.
     pub(crate) fn has_ended(&self) -> bool {
-        self.simulation
-            .as_ref()
-            .is_some_and(|simulation| simulation.memory().has_ended())
+        self.simulation.as_ref().is_some_and(|simulation| simulation.memory().has_ended())
     }
 
     /// Notifies the simulation that an operation was queued. A real writer thread waits on the
@@ -216,11 +212,7 @@ impl SimulatedWriter {
             on_disk: self.memory().written(),
             last_change: self.core.database.last_change(),
         });
-        Some(WrittenBatch {
-            process_number: self.memory().process_number(),
-            number,
-            awaits_sync,
-        })
+        Some(WrittenBatch { process_number: self.memory().process_number(), number, awaits_sync })
     }
 
     fn sync(&self, written: &WrittenBatch, is_disk_tested: bool) {
@@ -240,9 +232,7 @@ impl SimulatedWriter {
     }
 
     fn take_pending(&self, number: u64) -> Option<PendingBatch> {
-        self.state()
-            .pending
-            .pop_front_if(|oldest| oldest.number <= number)
+        self.state().pending.pop_front_if(|oldest| oldest.number <= number)
     }
 
     fn sync_one(&self, pending: &PendingBatch) -> Result<(), WriteError> {

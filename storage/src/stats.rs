@@ -71,10 +71,8 @@ impl WriterCounters {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.entries.fetch_add(entries, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.latency.observe(
-            &LATENCY_BOUNDS_US,
-            u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
-        );
+        self.latency
+            .observe(&LATENCY_BOUNDS_US, u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         self.batch.observe(&ENTRIES_BOUNDS, entries);
     }
 
@@ -116,11 +114,7 @@ impl<const N: usize> AtomicBuckets<N> {
     fn read(&self, bounds: &'static [u64]) -> Histogram {
         Histogram {
             bounds,
-            counts: self
-                .counts
-                .iter()
-                .map(|count| count.load(Ordering::Relaxed))
-                .collect(),
+            counts: self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
             sum: self.sum.load(Ordering::Relaxed),
             max: self.max.load(Ordering::Relaxed),
         }
@@ -146,10 +140,7 @@ mod tests {
         assert_eq!((stats.syncs, stats.entries, stats.bytes), (3, 10_001, 30));
         assert_eq!(stats.sync_latency_us.counts[..2], [1, 1]);
         assert_eq!(stats.sync_latency_us.counts.last(), Some(&1));
-        assert_eq!(
-            (stats.sync_latency_us.count(), stats.sync_latency_us.max),
-            (3, 5_000_000)
-        );
+        assert_eq!((stats.sync_latency_us.count(), stats.sync_latency_us.max), (3, 5_000_000));
         assert_eq!(stats.sync_latency_us.quantile(0.5), 100);
         assert_eq!(stats.sync_latency_us.quantile(1.0), 5_000_000);
         assert_eq!(stats.entries_per_sync.counts[..2], [1, 1]);

@@ -111,9 +111,8 @@ impl WriterThread {
     /// Then runs the callbacks.
     fn run_batch(&mut self, operation: Option<WriteOperation>) {
         let queue = &self.queue;
-        let mut open_batch = self
-            .batcher
-            .collect(&mut self.taken, operation, || queue.try_recv().ok());
+        let mut open_batch =
+            self.batcher.collect(&mut self.taken, operation, || queue.try_recv().ok());
         if self.taken.is_empty() || self.last_committed_write.elapsed() >= COMMITTED_WRITE_INTERVAL
         {
             self.last_committed_write = Instant::now();
@@ -132,9 +131,7 @@ impl WriterThread {
             }
         }
         if summary.awaited && matches!(status, Ok(WriteStatus::Unsynced | WriteStatus::Synced)) {
-            self.core
-                .stats
-                .on_sync(begun.elapsed(), summary.entries, summary.bytes);
+            self.core.stats.on_sync(begun.elapsed(), summary.entries, summary.bytes);
         }
         let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
         let is_disk_tested = !needs_test || self.core.test_disk();
@@ -154,8 +151,6 @@ impl Drop for PanicGuard {
         if !std::thread::panicking() {
             return;
         }
-        self.0
-            .fault
-            .get_or_init(|| "the writer thread panicked".into());
+        self.0.fault.get_or_init(|| "the writer thread panicked".into());
     }
 }

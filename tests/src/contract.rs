@@ -130,9 +130,10 @@ fn operation(method: &str, path: &str) -> Option<&'static Value> {
 
 fn resolved(value: &'static Value) -> &'static Value {
     match value["$ref"].as_str() {
-        Some(path) => path.split('/').skip(1).fold(&*DOCUMENT, |parent, name| {
-            parent.get(name).expect("the $ref resolves")
-        }),
+        Some(path) => path
+            .split('/')
+            .skip(1)
+            .fold(&*DOCUMENT, |parent, name| parent.get(name).expect("the $ref resolves")),
         None => value,
     }
 }
@@ -142,9 +143,7 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
     let keywords = schema.as_object().into_iter().flatten();
     for (keyword, rule) in keywords {
         let within = |bound: &Value, is: fn(f64, f64) -> bool| {
-            value
-                .as_f64()
-                .is_none_or(|number| is(number, bound.as_f64().expect("a number")))
+            value.as_f64().is_none_or(|number| is(number, bound.as_f64().expect("a number")))
         };
         let is_valid = match keyword.as_str() {
             "$ref" => {
@@ -177,9 +176,8 @@ fn validate(schema: &'static Value, value: &Value) -> Result<(), String> {
             }
             "required" => {
                 let names = rule.as_array().expect("names");
-                let missing = names
-                    .iter()
-                    .find(|name| value.get(name.as_str().expect("a name")).is_none());
+                let missing =
+                    names.iter().find(|name| value.get(name.as_str().expect("a name")).is_none());
                 if let Some(name) = missing.filter(|_| value.is_object()) {
                     return Err(format!(" lacks {name}"));
                 }
@@ -300,26 +298,15 @@ mod tests {
         let get = |text| validate_response("GET", "/v1/cluster/moves", &response(200, json, text));
         assert_eq!(get(r#"{"revision":1,"moves":[]}"#), Ok(()));
         assert!(get(r#"{"revision":1}"#).unwrap_err().contains("moves"));
-        assert!(
-            get(r#"{"revision":"1","moves":[]}"#)
-                .unwrap_err()
-                .starts_with(".revision")
-        );
-        assert!(
-            get(r#"{"revision":1,"moves":[],"odd":1}"#)
-                .unwrap_err()
-                .contains("odd")
-        );
+        assert!(get(r#"{"revision":"1","moves":[]}"#).unwrap_err().starts_with(".revision"));
+        assert!(get(r#"{"revision":1,"moves":[],"odd":1}"#).unwrap_err().contains("odd"));
         assert!(wrong("GET", "/v1/cluster/moves", &response(201, json, "{}")).contains("201"));
         assert!(
             wrong("GET", "/v1/cluster/moves", &response(200, "text/plain", ""))
                 .contains("text/plain")
         );
         assert!(wrong("GET", "/nowhere", &response(200, json, "{}")).contains("no such operation"));
-        assert_eq!(
-            validate_response("POST", "/v1/grabs", &refusal("sold_out")),
-            Ok(())
-        );
+        assert_eq!(validate_response("POST", "/v1/grabs", &refusal("sold_out")), Ok(()));
         assert!(
             wrong("POST", "/v1/grabs", &refusal("promotion_exists")).contains("promotion_exists")
         );
@@ -344,10 +331,7 @@ mod tests {
         let id = |method, path| {
             operation(method, path).map(|operation| operation["operationId"].as_str().unwrap())
         };
-        assert_eq!(
-            id("POST", "/v1/promotions/import"),
-            Some("importPromotions")
-        );
+        assert_eq!(id("POST", "/v1/promotions/import"), Some("importPromotions"));
         assert_eq!(id("GET", "/v1/promotions/import"), Some("getPromotion"));
         assert_eq!(id("POST", "/v1/promotions/A/stop"), Some("stopPromotion"));
         assert_eq!(id("POST", "/v1/promotions/A"), None);

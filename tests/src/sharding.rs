@@ -45,10 +45,7 @@ fn murmur64a(bytes: &[u8]) -> u64 {
     }
     let rest = chunks.remainder();
     if !rest.is_empty() {
-        let tail = rest
-            .iter()
-            .rev()
-            .fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
+        let tail = rest.iter().rev().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
         hash = (hash ^ tail).wrapping_mul(M);
     }
     hash ^= hash >> R;

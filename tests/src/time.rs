@@ -8,9 +8,7 @@ const MS_PER_DAY: i64 = 86_400_000;
 
 /// Milliseconds from the Unix epoch to `time`.
 pub fn millis_since_epoch(time: SystemTime) -> i64 {
-    let since = time
-        .duration_since(UNIX_EPOCH)
-        .expect("tests run after 1970");
+    let since = time.duration_since(UNIX_EPOCH).expect("tests run after 1970");
     i64::try_from(since.as_millis()).expect("tests run before the year 292,000,000")
 }
 
@@ -73,11 +71,7 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
         (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
+    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
     let year = era * 400 + year_of_era + i64::from(month <= 2);
     (year, month, day_of_year - (153 * shifted_month + 2) / 5 + 1)
 }

@@ -24,12 +24,7 @@ pub fn grab(number: usize, promotion: &PromotionId, orders_per_ip: usize) -> Gra
         pin: Pin::new(&format!("p{number:09}")).expect("an id"),
         ip: IpAddr::V4(Ipv4Addr::from_bits(ip)),
         channel: Channel::App,
-        items: [Item {
-            promotion_id: promotion.clone(),
-            quantity: 1,
-        }]
-        .into_iter()
-        .collect(),
+        items: [Item { promotion_id: promotion.clone(), quantity: 1 }].into_iter().collect(),
         caller_limits: CallerLimits::default(),
         options: Since::default(),
         flags: Since(None),
@@ -37,9 +32,7 @@ pub fn grab(number: usize, promotion: &PromotionId, orders_per_ip: usize) -> Gra
 }
 
 pub fn grabs(from: usize, count: usize, promotion: &PromotionId) -> Vec<Command> {
-    (from..from + count)
-        .map(|number| Command::Grab(grab(number, promotion, 8)))
-        .collect()
+    (from..from + count).map(|number| Command::Grab(grab(number, promotion, 8))).collect()
 }
 
 /// The indexes `0..ORDERS` in a cache-unfriendly order, using a stride that is coprime to `ORDERS`.
@@ -48,25 +41,13 @@ pub fn scattered() -> impl Iterator<Item = usize> {
 }
 
 pub fn create(name: &str, quantity: u64, limits: Limits) -> Command {
-    let terms = Terms {
-        limits,
-        ..Terms::default()
-    };
-    Command::CreatePromotion {
-        promotion_id: promotion_id(name),
-        quantity,
-        terms: Box::new(terms),
-    }
+    let terms = Terms { limits, ..Terms::default() };
+    Command::CreatePromotion { promotion_id: promotion_id(name), quantity, terms: Box::new(terms) }
 }
 
 /// Limits that every grab is checked against. Only a pin's second grab exceeds them.
 pub fn limits() -> Limits {
-    Limits {
-        per_order: Some(2),
-        per_pin: Some(1),
-        per_ip: Some(100),
-        ..Limits::default()
-    }
+    Limits { per_order: Some(2), per_pin: Some(1), per_ip: Some(100), ..Limits::default() }
 }
 
 /// Decides a command as the actor does, without applying it.

@@ -36,22 +36,11 @@ impl Full {
         ];
         let grabs = grabs(0, ORDERS, &promotion_id("A"));
         let mut records: Vec<FlowRecord> = Vec::new();
-        records.extend(
-            sales
-                .iter()
-                .map(|command| accept(&mut shard, command, &context)),
-        );
-        records.extend(
-            grabs
-                .iter()
-                .map(|command| accept(&mut shard, command, &context)),
-        );
+        records.extend(sales.iter().map(|command| accept(&mut shard, command, &context)));
+        records.extend(grabs.iter().map(|command| accept(&mut shard, command, &context)));
         let mut last_change_set = ChangeSetId::default();
         let change_sets = records.chunks(BATCH).map(|records| {
-            let change_set_id = ChangeSetId {
-                write_session: 1,
-                seq: last_change_set.seq + 1,
-            };
+            let change_set_id = ChangeSetId { write_session: 1, seq: last_change_set.seq + 1 };
             let change_set = ChangeSet {
                 change_set_id,
                 prev_id: std::mem::replace(&mut last_change_set, change_set_id),
@@ -62,11 +51,7 @@ impl Full {
             };
             change_set.encode()
         });
-        Full {
-            change_sets: change_sets.collect(),
-            shard,
-            grabs,
-        }
+        Full { change_sets: change_sets.collect(), shard, grabs }
     }
 
     /// Times deciding and applying these commands on `shard`, collecting the records in change sets
@@ -76,11 +61,7 @@ impl Full {
         let mut records = Vec::with_capacity(BATCH);
         let took = clock(|| {
             for commands in commands.chunks(BATCH) {
-                records.extend(
-                    commands
-                        .iter()
-                        .map(|command| accept(shard, command, &context)),
-                );
+                records.extend(commands.iter().map(|command| accept(shard, command, &context)));
                 black_box(&records);
                 records.clear();
             }
@@ -89,30 +70,21 @@ impl Full {
     }
 
     pub fn fresh_grabs(&self) -> (usize, Duration) {
-        Self::clock_accepted(
-            &mut self.shard.clone(),
-            &grabs(ORDERS, ROUND, &promotion_id("A")),
-        )
+        Self::clock_accepted(&mut self.shard.clone(), &grabs(ORDERS, ROUND, &promotion_id("A")))
     }
 
     /// The full shard after another round of grabs, and their records.
     fn fuller(&self) -> (Shard, Vec<FlowRecord>) {
         let (mut shard, context) = (self.shard.clone(), DecisionContext::at(NOW));
         let commands = grabs(ORDERS, ROUND, &promotion_id("A"));
-        let records = commands
-            .iter()
-            .map(|command| accept(&mut shard, command, &context));
+        let records = commands.iter().map(|command| accept(&mut shard, command, &context));
         let records = records.collect();
         (shard, records)
     }
 
     pub fn grabs_from_empty(&self) -> (usize, Duration) {
         let mut shard = Shard::new(1);
-        accept(
-            &mut shard,
-            &create("A", 1 << 30, limits()),
-            &DecisionContext::at(NOW),
-        );
+        accept(&mut shard, &create("A", 1 << 30, limits()), &DecisionContext::at(NOW));
         Self::clock_accepted(&mut shard, &self.grabs)
     }
 
@@ -195,9 +167,7 @@ impl Full {
         let took = clock(|| {
             for (index, bytes) in (1..).zip(&self.change_sets) {
                 let change_set = ChangeSet::decode(bytes).expect("a batch");
-                replica
-                    .apply_change_set(index, &change_set)
-                    .expect("it was applied before");
+                replica.apply_change_set(index, &change_set).expect("it was applied before");
             }
         });
         assert_eq!(replica.shard(ShardIndex(0)).digest(), self.shard.digest());

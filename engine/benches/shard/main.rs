@@ -46,14 +46,9 @@ fn main() {
         println!("{orders} orders");
         return;
     }
-    let wanted = std::env::args()
-        .skip(1)
-        .find(|argument| !argument.starts_with('-'));
+    let wanted = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     let row = |name: &str, target: &str, round: &dyn Fn() -> (usize, Duration)| {
-        if wanted
-            .as_ref()
-            .is_none_or(|wanted| name.contains(wanted.as_str()))
-        {
+        if wanted.as_ref().is_none_or(|wanted| name.contains(wanted.as_str())) {
             measure(name, target, round);
         }
     };
@@ -62,22 +57,12 @@ fn main() {
         "million a second", "slowest", "median", "fastest", "ns each"
     );
     let full = Full::new();
-    row("fresh grabs, 1,000,000 orders present", "4", &|| {
-        full.fresh_grabs()
-    });
-    row("fresh grabs, from empty to 1,000,000", "", &|| {
-        full.grabs_from_empty()
-    });
+    row("fresh grabs, 1,000,000 orders present", "4", &|| full.fresh_grabs());
+    row("fresh grabs, from empty to 1,000,000", "", &|| full.grabs_from_empty());
     row("  yardstick: two bare maps, growing", "", &|| bare_maps(0));
-    row("  yardstick: two bare maps, presized", "", &|| {
-        bare_maps(ORDERS)
-    });
-    row("sold-out refusals, no limits", "20", &|| {
-        full.sold_out("gone")
-    });
-    row("sold-out refusals, limits per pin and ip", "", &|| {
-        full.sold_out("gone-limited")
-    });
+    row("  yardstick: two bare maps, presized", "", &|| bare_maps(ORDERS));
+    row("sold-out refusals, no limits", "20", &|| full.sold_out("gone"));
+    row("sold-out refusals, limits per pin and ip", "", &|| full.sold_out("gone-limited"));
     row("retries replayed, in random order", "", &|| full.replayed());
     row("pin-limit refusals", "", &|| full.pin_limit());
     row("apply alone", "", &|| full.apply_alone());
@@ -85,9 +70,7 @@ fn main() {
     row("encode, batches of 1,000", "", &|| full.encode());
     row("decode and apply, batches of 1,000", "2", &|| full.fold());
     row("confirm, in random order", "", &|| full.confirm());
-    row("expiry of 1,000,000 orders due at once", "", &|| {
-        full.expire()
-    });
+    row("expiry of 1,000,000 orders due at once", "", &|| full.expire());
     drop(full);
     for (name, placement) in [
         ("placed with a response: grabs", Placement::Grab),
@@ -96,15 +79,8 @@ fn main() {
     ] {
         row(name, "", &|| placement.place(ORDERS));
     }
-    row(
-        "positions in a list of 1,000,000",
-        "",
-        &waiting_list::positions,
-    );
-    println!(
-        "\n{:<44} {:>9}  target",
-        "bytes a held order, resident", "bytes"
-    );
+    row("positions in a list of 1,000,000", "", &waiting_list::positions);
+    println!("\n{:<44} {:>9}  target", "bytes a held order, resident", "bytes");
     for (name, orders_per_ip, huge_pages) in [
         ("eight orders an ip", "8", "0"),
         ("every order its own ip", "1", "0"),

@@ -16,9 +16,7 @@ pub const MEMORY: &str = "QIANG_BENCH_MEMORY";
 pub fn memory(orders_per_ip: &str, huge_pages: &str) -> String {
     let measured = std::env::current_exe().and_then(|program| {
         let mut process = Process::new(program);
-        process
-            .env(MEMORY, orders_per_ip)
-            .env("MIMALLOC_ALLOW_THP", huge_pages);
+        process.env(MEMORY, orders_per_ip).env("MIMALLOC_ALLOW_THP", huge_pages);
         process.output()
     });
     match measured {
@@ -39,11 +37,7 @@ pub fn report_memory(orders_per_ip: usize) {
         return;
     };
     for number in 0..ORDERS {
-        accept(
-            &mut shard,
-            &Command::Grab(grab(number, &open, orders_per_ip)),
-            &context,
-        );
+        accept(&mut shard, &Command::Grab(grab(number, &open, orders_per_ip)), &context);
     }
     let after = resident_bytes().expect("it was known before");
     assert_eq!(shard.order_count(), ORDERS);

@@ -68,13 +68,8 @@ impl Placement {
         let command = |number| {
             let mut grab = grab(number, &promotion_id("A"), 8);
             let (wait, keys) = (self != Placement::Grab, Vec::new());
-            grab.options = Since(wait.then(|| {
-                Box::new(GrabOptions {
-                    wait,
-                    keys,
-                    replace: Since(None),
-                })
-            }));
+            grab.options =
+                Since(wait.then(|| Box::new(GrabOptions { wait, keys, replace: Since(None) })));
             Command::Grab(grab)
         };
         (0..count).map(command).collect()
@@ -93,10 +88,7 @@ fn measured(shard: &mut Shard, commands: &[Command]) {
 
 /// Times retries of waiting grabs in random order. Each looks up its position.
 pub fn positions() -> (usize, Duration) {
-    let (mut shard, commands) = (
-        Placement::Join.empty_shard(),
-        Placement::Join.commands(ORDERS),
-    );
+    let (mut shard, commands) = (Placement::Join.empty_shard(), Placement::Join.commands(ORDERS));
     measured(&mut shard, &commands);
     let context = DecisionContext::at(NOW);
     let took = clock(|| {

@@ -37,9 +37,7 @@ pub fn refuse(
     let known_keys = known_keys.filters();
     // The shard actor must decide if a change is uncommitted, or if the grab may be a retry.
     if published.has_uncommitted_change()
-        || known_keys
-            .orders()
-            .may_have(known_keys.orders().order(&grab.order_id))
+        || known_keys.orders().may_have(known_keys.orders().order(&grab.order_id))
     {
         return None;
     }
@@ -53,11 +51,7 @@ pub fn refuse(
             let remaining = published.counters().remaining;
             rejection.note_sell_out(grab, terms, remaining, context.protocol_version);
         }
-        Some(EarlyRefusal {
-            rejection,
-            counts_as_attempt: false,
-            overtakes_max: u64::MAX,
-        })
+        Some(EarlyRefusal { rejection, counts_as_attempt: false, overtakes_max: u64::MAX })
     };
     if let Err(code) = published.check_on_sale(grab, context.now) {
         return uncounted(code);
@@ -142,9 +136,7 @@ fn overtakes_max(
     }
     // Earlier grabs use up the rate window's attempts. They may all be from the same caller, too.
     // One attempt must remain for this grab.
-    let left = published
-        .attempts()
-        .left(terms, grab.caller_limits.attempts, context);
+    let left = published.attempts().left(terms, grab.caller_limits.attempts, context);
     let left = left.into_iter().chain(caller_attempts).min();
     left.map_or(u64::MAX, |left| left.saturating_sub(1))
 }

@@ -58,9 +58,8 @@ impl Executor for SingleThread {
 /// How many extra threads are worth waking. `loads` has each shard's load, and `per_thread` is the
 /// load that justifies one thread. The busiest shard is left out: it needs one thread anyway.
 pub(crate) fn extra_threads_for(loads: impl Iterator<Item = usize>, per_thread: usize) -> usize {
-    let (total, largest) = loads.fold((0, 0), |(total, largest), load| {
-        (total + load, load.max(largest))
-    });
+    let (total, largest) =
+        loads.fold((0, 0), |(total, largest), load| (total + load, load.max(largest)));
     (total - largest) / per_thread
 }
 

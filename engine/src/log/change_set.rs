@@ -115,12 +115,7 @@ impl EncodedRecords {
         by: Option<String>,
         change: Option<AuditedChange>,
     ) -> usize {
-        let mark = AuditMark {
-            records: self.count - records..self.count,
-            at,
-            by,
-            change,
-        };
+        let mark = AuditMark { records: self.count - records..self.count, at, by, change };
         let start = self.audit.len();
         codec::put(&mark, &mut self.audit);
         self.audit.len() - start
@@ -177,10 +172,7 @@ impl ChangeSet {
     fn encode_with(&self, marks: &[(ShardIndex, AuditMark)]) -> Bytes {
         let encode = |section: &ShardRecords| {
             let mut encoded = EncodedRecords::default();
-            section
-                .records
-                .iter()
-                .for_each(|record| encoded.push(record));
+            section.records.iter().for_each(|record| encoded.push(record));
             for (shard, mark) in marks {
                 if *shard == section.shard_index && mark.records.start < encoded.count {
                     codec::put(mark, &mut encoded.audit);
@@ -204,17 +196,9 @@ impl ChangeSet {
             by_shard.entry(*shard).or_default().push(record.clone());
         }
         let sections = by_shard.into_iter();
-        let sections = sections
-            .map(|(shard_index, records)| ShardRecords {
-                shard_index,
-                records,
-            })
-            .collect();
-        ChangeSet {
-            change_set_id,
-            prev_id,
-            sections,
-        }
+        let sections =
+            sections.map(|(shard_index, records)| ShardRecords { shard_index, records }).collect();
+        ChangeSet { change_set_id, prev_id, sections }
     }
 
     /// Joins the records that the shards have encoded into one encoded change set.
@@ -231,12 +215,9 @@ impl ChangeSet {
         let mut out =
             Vec::with_capacity(HEADER_BYTES + sections.clone().map(section_bytes).sum::<usize>());
         out.push(VERSION);
-        for number in [
-            change_set_id.write_session,
-            change_set_id.seq,
-            prev_id.write_session,
-            prev_id.seq,
-        ] {
+        for number in
+            [change_set_id.write_session, change_set_id.seq, prev_id.write_session, prev_id.seq]
+        {
             out.extend_from_slice(&number.to_le_bytes());
         }
         for (shard, records) in sections {
@@ -271,27 +252,17 @@ impl ChangeSet {
             let (shard_index, bytes) = section?;
             if wanted(shard_index) {
                 let records = decode_records(bytes)?;
-                sections.push(ShardRecords {
-                    shard_index,
-                    records,
-                });
+                sections.push(ShardRecords { shard_index, records });
             }
         }
-        Ok(ChangeSet {
-            change_set_id,
-            prev_id,
-            sections,
-        })
+        Ok(ChangeSet { change_set_id, prev_id, sections })
     }
 
     /// All records in the order of the sections, each with its shard.
     pub fn records(&self) -> impl Iterator<Item = (ShardIndex, &FlowRecord)> {
         self.sections.iter().flat_map(|section| {
             let shard_index = section.shard_index;
-            section
-                .records
-                .iter()
-                .map(move |record| (shard_index, record))
+            section.records.iter().map(move |record| (shard_index, record))
         })
     }
 
@@ -331,10 +302,7 @@ impl ChangeSet {
         };
         let number =
             |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("eight bytes"));
-        let change_set_id = |at| ChangeSetId {
-            write_session: number(at),
-            seq: number(at + 8),
-        };
+        let change_set_id = |at| ChangeSetId { write_session: number(at), seq: number(at + 8) };
         Ok((change_set_id(1), change_set_id(17)))
     }
 }
@@ -505,10 +473,7 @@ mod tests {
 
     #[test]
     fn an_id_does_not_repeat_when_its_position_overflows() {
-        let last = ChangeSetId {
-            write_session: 7,
-            seq: (1 << POSITION_BITS) - 1,
-        };
+        let last = ChangeSetId { write_session: 7, seq: (1 << POSITION_BITS) - 1 };
         assert!(last.next(7, 0).seq > last.seq);
     }
 }

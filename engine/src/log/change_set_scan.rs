@@ -23,17 +23,9 @@ const CURRENCY_BYTES: usize = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScannedRecord<'a> {
     /// An order of one item was granted.
-    Grant {
-        promotion_id: &'a str,
-        quantity: u32,
-        at: UnixMs,
-    },
+    Grant { promotion_id: &'a str, quantity: u32, at: UnixMs },
     /// A held order with one item on this shard was paid.
-    Payment {
-        promotion_id: &'a str,
-        quantity: u32,
-        at: UnixMs,
-    },
+    Payment { promotion_id: &'a str, quantity: u32, at: UnixMs },
     /// Any other record.
     Record(&'a FlowRecord),
 }
@@ -100,17 +92,9 @@ fn take_run<'a>(
     let promotion_id = str::from_utf8(promotion_id).ok()?;
     (*bytes, *records_left) = (rest, left);
     let record = if is_grant {
-        ScannedRecord::Grant {
-            promotion_id,
-            quantity,
-            at,
-        }
+        ScannedRecord::Grant { promotion_id, quantity, at }
     } else {
-        ScannedRecord::Payment {
-            promotion_id,
-            quantity,
-            at,
-        }
+        ScannedRecord::Payment { promotion_id, quantity, at }
     };
     Some((record, times))
 }
@@ -173,10 +157,8 @@ mod tests {
 
     fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
         let id = "[a-z抢]{1,40}";
-        let item = (id, 0..32_u32).prop_map(|(id, bits)| Item {
-            promotion_id: id.parse().unwrap(),
-            quantity: 1 << bits,
-        });
+        let item = (id, 0..32_u32)
+            .prop_map(|(id, bits)| Item { promotion_id: id.parse().unwrap(), quantity: 1 << bits });
         (
             id,
             vec(item, 1..3),
@@ -213,16 +195,9 @@ mod tests {
     #[test]
     fn a_booking_of_any_size_is_followed_by_the_next_record() {
         let booked = |paid| {
-            let total = Total {
-                currency: Currency(*b"CNY"),
-                paid: Cents(paid),
-                refunded: Cents(0),
-            };
-            let amount = Amount {
-                promotion_id: "a".parse().unwrap(),
-                total,
-                moved: 0,
-            };
+            let total =
+                Total { currency: Currency(*b"CNY"), paid: Cents(paid), refunded: Cents(0) };
+            let amount = Amount { promotion_id: "a".parse().unwrap(), total, moved: 0 };
             let booking = Booking {
                 order_id: "1".parse().unwrap(),
                 amounts: [amount].into(),
@@ -231,10 +206,7 @@ mod tests {
             };
             (ShardIndex(0), FlowRecord::Booked(Box::new(booking)))
         };
-        let item = Item {
-            promotion_id: "a".parse().unwrap(),
-            quantity: 2,
-        };
+        let item = Item { promotion_id: "a".parse().unwrap(), quantity: 2 };
         let payment = FlowRecord::Confirmed {
             order_id: "1".parse().unwrap(),
             lines: [item].into(),

@@ -109,10 +109,8 @@ impl<'a> NewDetails<'a> {
                 more: MoreDetails::Nothing,
             }),
             Answer::Order(order) => {
-                let is_change = matches!(
-                    first,
-                    FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_)
-                );
+                let is_change =
+                    matches!(first, FlowRecord::OrderChanged(_) | FlowRecord::OrderReplaced(_));
                 let record_lists_all = order.extras.is_none()
                     && matches!(first, FlowRecord::Confirmed { lines, .. } | FlowRecord::Returned { lines, .. }
                         if lines.len() == order.items.len());
@@ -135,13 +133,9 @@ impl<'a> NewDetails<'a> {
 
 fn release_of(command: &Command) -> Option<Release> {
     let Command::ChangeOrder(change) = command else {
-        return command.states_items().then_some(Release {
-            reason: ReturnReason::User,
-            restocked: true,
-        });
+        return command
+            .states_items()
+            .then_some(Release { reason: ReturnReason::User, restocked: true });
     };
-    Some(Release {
-        reason: change.reason,
-        restocked: change.restock,
-    })
+    Some(Release { reason: change.reason, restocked: change.restock })
 }

@@ -42,10 +42,7 @@ impl PlannedPromotion {
     /// Whether the promotion exists, and has neither ended nor been deleted.
     pub fn is_open(&self, now: UnixMs) -> bool {
         let state = self.promotion.as_ref().map(|own| own.state(now));
-        !matches!(
-            state,
-            None | Some(PromotionState::Ended | PromotionState::Deleted)
-        )
+        !matches!(state, None | Some(PromotionState::Ended | PromotionState::Deleted))
     }
 
     /// The version of the statement that replaces this one.

@@ -24,11 +24,7 @@ pub struct WaitingList {
 impl WaitingList {
     /// A list of this size, without options.
     pub const fn of(max: u32) -> Self {
-        WaitingList {
-            max,
-            strict: false,
-            payment_timeout_ms: None,
-        }
+        WaitingList { max, strict: false, payment_timeout_ms: None }
     }
 }
 
@@ -148,10 +144,7 @@ pub struct Listing {
 impl Listing {
     /// The listing of an order that has just joined a list with this ticket.
     pub(crate) fn joined_with(ticket: Ticket) -> Self {
-        Listing {
-            in_draw: ticket == Ticket::DRAW,
-            ..Listing::default()
-        }
+        Listing { in_draw: ticket == Ticket::DRAW, ..Listing::default() }
     }
 }
 
@@ -191,10 +184,7 @@ impl From<(bool, Stage)> for Listing {
             Stage::ShrunkOffer => (4, None),
             Stage::ShrunkTo { units, is_offer } => (3 + u8::from(is_offer), Some(units)),
         };
-        Listing {
-            served_units,
-            ..(in_draw, number).into()
-        }
+        Listing { served_units, ..(in_draw, number).into() }
     }
 }
 

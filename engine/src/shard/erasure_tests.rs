@@ -18,19 +18,14 @@ const FEW_GROUPS: u32 = 2;
 const MANY: usize = 260 * FEW_GROUPS as usize;
 
 fn transfer(shard: &mut Shard, order: &str, pin: &str) {
-    let change = OrderChange {
-        pin: Some(pin.parse().unwrap()),
-        ..OrderChange::of(&order.parse().unwrap())
-    };
+    let change =
+        OrderChange { pin: Some(pin.parse().unwrap()), ..OrderChange::of(&order.parse().unwrap()) };
     execute(shard, &Command::ChangeOrder(Box::new(change))).unwrap();
 }
 
 fn erase(shard: &mut Shard, pin: &str) -> Result<Answer, Rejection> {
-    let erase = Command::ErasePin {
-        pin: pin.parse().unwrap(),
-        is_resumed: false,
-        may_complete: false,
-    };
+    let erase =
+        Command::ErasePin { pin: pin.parse().unwrap(), is_resumed: false, may_complete: false };
     execute(shard, &erase)
 }
 
@@ -88,10 +83,7 @@ fn an_erasure_reads_only_the_changed_orders_that_were_granted_to_its_account() {
         hold(&mut shard, "A", &name, &name);
         transfer(&mut shard, &name, "bob");
     }
-    let visited = shard
-        .orders
-        .with_traces_of(&"other-1999".parse().unwrap())
-        .count();
+    let visited = shard.orders.with_traces_of(&"other-1999".parse().unwrap()).count();
     assert_eq!(visited, 1);
     assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(1)));
     assert_eq!(erase(&mut shard, "other-1999"), Ok(erased(0)));
@@ -108,11 +100,7 @@ fn an_account_keeps_all_its_orders_in_short_chains_whichever_are_removed() {
             hold(&mut shard, "A", &format!("o-{turn}"), "alice");
         }
         if turn >= 200 {
-            let position = if turn % 5 == 0 {
-                turn * 31 % kept.len()
-            } else {
-                0
-            };
+            let position = if turn % 5 == 0 { turn * 31 % kept.len() } else { 0 };
             let order = kept.remove(position);
             let ((), work) = count_work(|| remove(&mut shard, &order));
             assert!(work < 300, "{work} in turn {turn}");
@@ -251,16 +239,10 @@ fn assert_orders_are_found(shard: &Shard, pin: &str) {
     let open: BTreeSet<_> = open.map(|order| order.order_id).collect();
     let units = own().flat_map(|order| order.items).count();
     let counted = shard.pin_units().filter(|(_, of, _)| of.as_str() == pin);
-    assert_eq!(
-        counted.map(|(.., units)| units as usize).sum::<usize>(),
-        units
-    );
+    assert_eq!(counted.map(|(.., units)| units as usize).sum::<usize>(), units);
     let mut shard = shard.clone();
     match erase(&mut shard, pin) {
-        Err(Rejection {
-            basis: Basis::Holders(listed),
-            ..
-        }) => {
+        Err(Rejection { basis: Basis::Holders(listed), .. }) => {
             assert_eq!(listed.len(), open.len().min(LISTED_MAX));
             assert!(listed.iter().all(|order_id| open.contains(order_id)));
         }

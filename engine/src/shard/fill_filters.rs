@@ -45,21 +45,13 @@ impl Shard {
 
     /// Starts a rebuild: from now on, new orders are also inserted into `filters`.
     pub(crate) fn begin_next_filters(&mut self, filters: &Filters, shard_index: ShardIndex) {
-        self.orders
-            .filters_mut()
-            .begin_next((shard_index, filters.orders().clone()));
-        self.buyers
-            .filters_mut()
-            .begin_next(filters.buyers(shard_index).clone());
+        self.orders.filters_mut().begin_next((shard_index, filters.orders().clone()));
+        self.buyers.filters_mut().begin_next(filters.buyers(shard_index).clone());
     }
 
     /// Inserts the orders in `slots` into the next filters.
     pub(crate) fn fill_next_filters(&self, slots: Range<u32>) {
-        let next = self
-            .orders
-            .filters()
-            .next()
-            .zip(self.buyers.filters().next());
+        let next = self.orders.filters().next().zip(self.buyers.filters().next());
         let Some(((shard, orders), buyers)) = next else {
             return;
         };

@@ -111,10 +111,7 @@ fn remove(shard: &mut Shard, order: &str) {
 fn change_of_limits(id: &str, limits: Limits) -> Command {
     Command::ChangePromotion {
         promotion_id: id.parse().unwrap(),
-        change: Box::new(PromotionChange {
-            limits: Some(limits),
-            ..PromotionChange::default()
-        }),
+        change: Box::new(PromotionChange { limits: Some(limits), ..PromotionChange::default() }),
     }
 }
 
@@ -138,11 +135,7 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
         ..Terms::default()
     };
     create(&mut shard, "member", 0, terms);
-    let options = GrabOptions {
-        wait: true,
-        keys: Vec::new(),
-        replace: Since(None),
-    };
+    let options = GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) };
     for order in ["o-1", "o-2"] {
         let mut order = grab("member", order, "alice");
         order.options = Since(Some(Box::new(options.clone())));
@@ -151,10 +144,7 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
     hold_others(&mut shard, "B");
     for id in ["member", "pool"] {
         for (ignores_waiting, expected) in [(true, 0), (false, 2)] {
-            let limits = Limits {
-                ignores_waiting,
-                ..Limits::default()
-            };
+            let limits = Limits { ignores_waiting, ..Limits::default() };
             let work = set_limits(&mut shard, id, limits);
             assert!(work < 500, "{work} for {id}");
             let own = shard.pin_units().filter(|(of, ..)| of.as_str() == id);
@@ -166,10 +156,7 @@ fn a_change_of_count_waiting_reads_only_the_orders_of_its_promotion() {
 #[test]
 fn a_new_ipv6_prefix_reads_no_addresses_that_were_purged() {
     let mut shard = shard_with(&["A", "B"]);
-    let from = |order, ip: &str| Grab {
-        ip: ip.parse().unwrap(),
-        ..grab("A", order, order)
-    };
+    let from = |order, ip: &str| Grab { ip: ip.parse().unwrap(), ..grab("A", order, order) };
     hold_others(&mut shard, "B");
     assert_eq!(refusal_of(&mut shard, from("o-1", "2001:db8::1")), None);
     // With more orders than addresses, the recount reads the addresses.
@@ -177,11 +164,7 @@ fn a_new_ipv6_prefix_reads_no_addresses_that_were_purged() {
     for number in 0..OTHERS {
         remove(&mut shard, &format!("other-{number}"));
     }
-    let limits = Limits {
-        per_ip: Some(1),
-        ipv6_prefix: Some(64),
-        ..Limits::default()
-    };
+    let limits = Limits { per_ip: Some(1), ipv6_prefix: Some(64), ..Limits::default() };
     let work = set_limits(&mut shard, "A", limits);
     assert!(work < 500, "{work}");
     let refusal = refusal_of(&mut shard, from("o-2", "2001:db8::2"));
@@ -194,11 +177,7 @@ fn a_new_period_reads_only_the_orders_of_its_promotion() {
     hold(&mut shard, "A", "o-0", "bob");
     hold_others(&mut shard, "B");
     hold(&mut shard, "A", "o-1", "alice");
-    let limits = Limits {
-        per_pin: Some(1),
-        period_ms: Some(60_000),
-        ..Limits::default()
-    };
+    let limits = Limits { per_pin: Some(1), period_ms: Some(60_000), ..Limits::default() };
     let work = set_limits(&mut shard, "A", limits);
     assert!(work < 500, "{work}");
     let refusal = refusal_of(&mut shard, grab("A", "o-2", "alice"));
@@ -208,17 +187,10 @@ fn a_new_period_reads_only_the_orders_of_its_promotion() {
 #[test]
 fn a_new_ipv6_prefix_reads_only_the_addresses_of_its_promotion() {
     let mut shard = shard_with(&["A", "B"]);
-    let from = |order, ip: &str| Grab {
-        ip: ip.parse().unwrap(),
-        ..grab("A", order, order)
-    };
+    let from = |order, ip: &str| Grab { ip: ip.parse().unwrap(), ..grab("A", order, order) };
     assert_eq!(refusal_of(&mut shard, from("o-1", "2001:db8::1")), None);
     hold_others(&mut shard, "B");
-    let limits = Limits {
-        per_ip: Some(1),
-        ipv6_prefix: Some(64),
-        ..Limits::default()
-    };
+    let limits = Limits { per_ip: Some(1), ipv6_prefix: Some(64), ..Limits::default() };
     let work = set_limits(&mut shard, "A", limits);
     assert!(work < 500, "{work}");
     let refusal = refusal_of(&mut shard, from("o-2", "2001:db8::2"));
@@ -257,10 +229,7 @@ fn the_work_of_finding_the_newest_orders_does_not_grow_with_the_older_ones() {
     (1..=2_048).for_each(|number| hold_at(&mut shard, number));
     let (_, work_at_first) = newest(&mut shard, None);
     (2_049..=8_192).for_each(|number| hold_at(&mut shard, number));
-    assert_eq!(
-        newest(&mut shard, None),
-        ("o-8192".to_owned(), work_at_first)
-    );
+    assert_eq!(newest(&mut shard, None), ("o-8192".to_owned(), work_at_first));
 
     // After a purge, the newest order has one of the first slots.
     remove(&mut shard, "o-7");
@@ -294,13 +263,7 @@ fn a_search_and_a_call_off_read_only_the_paid_orders_of_their_promotion() {
 
     execute(&mut shard, &Command::EndPromotion { promotion_id }).unwrap();
     let (found, work) = count_work(|| {
-        find_holders(
-            &shard.promotions,
-            &shard.orders,
-            PromotionNumber(0),
-            true,
-            OrderSlot::MIN,
-        )
+        find_holders(&shard.promotions, &shard.orders, PromotionNumber(0), true, OrderSlot::MIN)
     });
     assert!(matches!(found, Answer::Holders { order_ids, next: None } if order_ids.len() == 2));
     assert!(work < 500, "{work}");
@@ -362,24 +325,15 @@ fn reverting_the_removal_of_limits_reads_no_orders() {
 #[test]
 fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
     let mut shard = Shard::new(1);
-    let ids: Vec<String> = (0..4 * PROMOTIONS_SCAN_BUDGET)
-        .map(|number| format!("p-{number:05}"))
-        .collect();
+    let ids: Vec<String> =
+        (0..4 * PROMOTIONS_SCAN_BUDGET).map(|number| format!("p-{number:05}")).collect();
     let is_sold_out = |number: &usize| number % 1_500 == 1_023;
     for (number, id) in ids.iter().enumerate() {
-        create(
-            &mut shard,
-            id,
-            (!is_sold_out(&number)).into(),
-            Terms::default(),
-        );
+        create(&mut shard, id, (!is_sold_out(&number)).into(), Terms::default());
     }
     let list = |after: Option<PromotionId>, protocol_version| {
         let (state, shards) = (Some(PromotionState::SoldOut), ShardSet::new([&shard]));
-        let context = DecisionContext {
-            protocol_version,
-            ..context()
-        };
+        let context = DecisionContext { protocol_version, ..context() };
         list_promotions(&shard, &shards, state, None, after.as_ref(), 9, &context)
     };
     let (mut found, mut after) = (Vec::new(), None);
@@ -397,15 +351,8 @@ fn a_list_by_state_ends_at_its_scan_limit_and_is_resumed_without_a_loss() {
             break;
         }
     }
-    let found_ids: Vec<_> = found
-        .iter()
-        .map(|view| view.promotion.id.as_str())
-        .collect();
+    let found_ids: Vec<_> = found.iter().map(|view| view.promotion.id.as_str()).collect();
     assert_eq!(found_ids, ["p-01023", "p-02523", "p-04023"]);
     let older = list(None, protocol::SCAN_LIMITS - 1);
-    assert_eq!(
-        older,
-        Answer::Promotions(found),
-        "older nodes know no limit"
-    );
+    assert_eq!(older, Answer::Promotions(found), "older nodes know no limit");
 }

@@ -65,11 +65,7 @@ impl KnownKeys {
     /// Empty filters for `shards` shards. `hash_seed` must be unknown to clients.
     pub fn new(shards: usize, hash_seed: u64) -> Self {
         KnownKeys {
-            filters: Arc::new(ShardedLock::new(Filters::new(
-                0,
-                &vec![0; shards],
-                hash_seed,
-            ))),
+            filters: Arc::new(ShardedLock::new(Filters::new(0, &vec![0; shards], hash_seed))),
             shards,
         }
     }
@@ -108,10 +104,7 @@ impl Filters {
         let average = buyers.iter().sum::<usize>() / buyers.len().max(1);
         Filters {
             orders: filter(orders),
-            buyers: buyers
-                .iter()
-                .map(|keys| filter(average.max(*keys)))
-                .collect(),
+            buyers: buyers.iter().map(|keys| filter(average.max(*keys))).collect(),
         }
     }
 
@@ -169,9 +162,7 @@ pub struct KeyFilter {
 
 impl std::fmt::Debug for KeyFilter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyFilter")
-            .field("keys", &self.keys)
-            .finish_non_exhaustive()
+        f.debug_struct("KeyFilter").field("keys", &self.keys).finish_non_exhaustive()
     }
 }
 
@@ -259,14 +250,8 @@ impl KeyFilter {
     }
 
     fn len(&self) -> u64 {
-        let counters = self
-            .uncounted
-            .iter()
-            .map(|counter| &**counter)
-            .chain([&self.keys]);
-        counters
-            .map(|counter| counter.load(Ordering::Relaxed))
-            .sum()
+        let counters = self.uncounted.iter().map(|counter| &**counter).chain([&self.keys]);
+        counters.map(|counter| counter.load(Ordering::Relaxed)).sum()
     }
 
     /// Prepares the next level, or switches to it, after `keys` insertions.
@@ -299,9 +284,7 @@ impl KeyFilter {
 
     /// The levels that may have keys.
     fn used_levels(&self) -> impl Iterator<Item = &Level> {
-        self.levels[..=self.newest()]
-            .iter()
-            .filter_map(OnceLock::get)
+        self.levels[..=self.newest()].iter().filter_map(OnceLock::get)
     }
 
     /// The word for `key` in the newest level. An insertion does not look for its key in the older

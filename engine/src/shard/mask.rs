@@ -65,9 +65,6 @@ impl BitOrAssign for ShardMask {
 
 impl FromIterator<ShardIndex> for ShardMask {
     fn from_iter<I: IntoIterator<Item = ShardIndex>>(shards: I) -> Self {
-        shards
-            .into_iter()
-            .map(Self::of)
-            .fold(Self::NONE, Self::bitor)
+        shards.into_iter().map(Self::of).fold(Self::NONE, Self::bitor)
     }
 }

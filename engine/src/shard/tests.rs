@@ -11,10 +11,7 @@ use crate::record::FlowRecord;
 
 fn accept(shard: &mut Shard, command: &Command) -> FlowRecord {
     let all = ShardSet::new(std::slice::from_ref(shard));
-    match all
-        .decide(ShardIndex(0), command, &DecisionContext::at(UnixMs(1_000)))
-        .unwrap()
-    {
+    match all.decide(ShardIndex(0), command, &DecisionContext::at(UnixMs(1_000))).unwrap() {
         Decision::Records(mut records) | Decision::Paid(mut records, _) => {
             let (_, record) = records.pop().expect("one shard");
             shard.apply(&record).unwrap();
@@ -57,9 +54,7 @@ fn assert_nothing_is_kept(shard: &Shard) {
 
 #[test]
 fn a_grab_on_a_full_shard_counts_as_an_attempt_on_all_its_promotions() {
-    let Command::Grab(grab) = grab(0) else {
-        unreachable!("a grab")
-    };
+    let Command::Grab(grab) = grab(0) else { unreachable!("a grab") };
     let full = Rejection::new(Code::ShardFull, None);
     assert_eq!(attempts_of(&grab, Err(&full)), grab.items.len());
 }
@@ -123,10 +118,7 @@ fn the_size_estimate_follows_the_orders_that_are_kept() {
 #[test]
 fn reverted_orders_leak_no_memory() {
     let mut shard = Shard::new(1);
-    let mut records = vec![
-        accept(&mut shard, &create("A")),
-        accept(&mut shard, &create("B")),
-    ];
+    let mut records = vec![accept(&mut shard, &create("A")), accept(&mut shard, &create("B"))];
     records.extend((0..100).map(|number| accept(&mut shard, &grab(number))));
     assert_eq!(
         (shard.buyers.key_count(), shard.buyers.ip_count()),
@@ -148,11 +140,7 @@ fn purged_orders_leak_no_memory() {
         accept(&mut shard, &grab(number));
         let order_id = OrderId::new(&format!("order-{number}")).unwrap();
         let close = if number % 2 == 0 {
-            Command::Confirm {
-                order_id,
-                promotion_hint: None,
-                payment: Since(None),
-            }
+            Command::Confirm { order_id, promotion_hint: None, payment: Since(None) }
         } else {
             let (reason, refund, promotion_ids) = (ReturnReason::User, false, Vec::new());
             Command::Cancel {
@@ -176,12 +164,7 @@ fn purged_orders_leak_no_memory() {
     };
     accept(&mut shard, &tombstone);
     for name in ["A", "B"] {
-        accept(
-            &mut shard,
-            &Command::DeletePromotion {
-                promotion_id: promotion_id(name),
-            },
-        );
+        accept(&mut shard, &Command::DeletePromotion { promotion_id: promotion_id(name) });
     }
     let all = ShardSet::new(std::slice::from_ref(&shard));
     let (purged, _) =

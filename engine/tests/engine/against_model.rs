@@ -33,10 +33,7 @@ impl Listener for ModelChecker {
         let mut answer = answer.clone();
         match &mut answer {
             Ok(Answer::Holders { order_ids, .. })
-            | Err(Rejection {
-                basis: Basis::Holders(order_ids),
-                ..
-            }) => order_ids.sort(),
+            | Err(Rejection { basis: Basis::Holders(order_ids), .. }) => order_ids.sort(),
             Ok(Answer::FoundOrders { orders, state, .. }) => {
                 *state = 0;
                 let held = orders.iter().map_while(|order| {
@@ -48,11 +45,7 @@ impl Listener for ModelChecker {
             }
             _ => {}
         }
-        assert_eq!(
-            answer,
-            self.0.execute(command, context),
-            "{command:?} at {context:?}"
-        );
+        assert_eq!(answer, self.0.execute(command, context), "{command:?} at {context:?}");
     }
 
     fn on_due(&mut self, order_id: &OrderId, now: UnixMs) {
@@ -93,14 +86,8 @@ fn same_promotions(shard: &Shard, model: &Model, context: &DecisionContext) {
         assert_eq!(view, model.view(promotion_id, context));
         let counters = view.promotion.counters;
         assert!(counters.balanced(), "{counters:?}");
-        let offered = counters
-            .original
-            .checked_add_signed(counters.added)
-            .unwrap();
-        assert!(
-            counters.held + counters.confirmed <= offered,
-            "oversold: {counters:?}"
-        );
+        let offered = counters.original.checked_add_signed(counters.added).unwrap();
+        assert!(counters.held + counters.confirmed <= offered, "oversold: {counters:?}");
     }
 }
 
@@ -124,34 +111,13 @@ fn same_usage(shard: &Shard, model: &Model) {
         );
     }
     for (promotion_id, ip, units) in shard.ip_units() {
-        assert_eq!(
-            u64::from(units),
-            model.ip_units(&promotion_id, ip),
-            "{ip} in {promotion_id}"
-        );
+        assert_eq!(u64::from(units), model.ip_units(&promotion_id, ip), "{ip} in {promotion_id}");
     }
-    let live = model
-        .orders
-        .values()
-        .filter(|order| !matches!(order.state, OrderState::Returned { .. }));
-    let live: u64 = live
-        .flat_map(|order| &order.items)
-        .map(|item| u64::from(item.quantity))
-        .sum();
-    assert_eq!(
-        live,
-        shard
-            .pin_units()
-            .map(|(_, _, units)| u64::from(units))
-            .sum::<u64>()
-    );
-    assert_eq!(
-        live,
-        shard
-            .ip_units()
-            .map(|(_, _, units)| u64::from(units))
-            .sum::<u64>()
-    );
+    let live =
+        model.orders.values().filter(|order| !matches!(order.state, OrderState::Returned { .. }));
+    let live: u64 = live.flat_map(|order| &order.items).map(|item| u64::from(item.quantity)).sum();
+    assert_eq!(live, shard.pin_units().map(|(_, _, units)| u64::from(units)).sum::<u64>());
+    assert_eq!(live, shard.ip_units().map(|(_, _, units)| u64::from(units)).sum::<u64>());
 }
 
 proptest! {

@@ -28,10 +28,7 @@ fn restock(promotion: &str, units: i64) -> Command {
         title: Some("more".to_owned()),
         ..PromotionChange::default()
     };
-    Command::ChangePromotion {
-        promotion_id: promotion_id(promotion),
-        change: Box::new(change),
-    }
+    Command::ChangePromotion { promotion_id: promotion_id(promotion), change: Box::new(change) }
 }
 
 /// Audited commands between others. The cart is on three shards.
@@ -58,12 +55,7 @@ fn an_entry_has_the_old_and_new_values_and_no_buyer() {
         AuditedChange::Order(order) => {
             let items = order.items.iter().map(|item| {
                 let cents = item.price.map_or(0, |price| price.cents);
-                format!(
-                    "{}:{}-{}@{cents}",
-                    item.promotion_id,
-                    item.after,
-                    item.before - item.after
-                )
+                format!("{}:{}-{}@{cents}", item.promotion_id, item.after, item.before - item.after)
             });
             let items = items.collect::<Vec<_>>().join(" ");
             let flags = (order.is_refund(), order.restocked, order.is_handed_over);
@@ -97,10 +89,7 @@ fn units_that_a_member_takes_from_a_pool_are_not_listed_as_an_item() {
     let member = Command::CreatePromotion {
         promotion_id: promotion_id("M"),
         quantity: 10,
-        terms: Box::new(Terms {
-            pools: vec![promotion_id("D")],
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { pools: vec![promotion_id("D")], ..Terms::default() }),
     };
     leader.decide(&[member]);
     leader.decide(&[grab_of("cart", &[("M", 3), ("D", 2)])]);
@@ -130,11 +119,7 @@ fn exactly_the_events_of_audited_commands_have_a_name() {
     let named = events.filter_map(|(event, by)| Some(format!("{} {}", event.type_name(), by?)));
     let mut named: Vec<String> = named.collect();
     named.sort();
-    let expected = [
-        "order.changed li.lei",
-        "order.returned han.mei",
-        "promotion.changed li.lei",
-    ];
+    let expected = ["order.changed li.lei", "order.returned han.mei", "promotion.changed li.lei"];
     assert_eq!(named, expected);
 }
 
@@ -143,10 +128,7 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
     let mut leader = Leader::with_promotions(protocol::FAIR_SALES);
     let mut follower = leader.driver.replica().clone();
     let change_set = leader.decide(&commands()).unwrap();
-    assert_eq!(
-        golden(RECORDS, "change_set_with_audit", &change_set),
-        change_set
-    );
+    assert_eq!(golden(RECORDS, "change_set_with_audit", &change_set), change_set);
     // The second copy does not follow the last change set, so it is skipped.
     let log = [(3, change_set.clone()), (4, change_set)];
     follower.apply_entries(&log, &SingleThread).unwrap();
@@ -169,12 +151,8 @@ fn a_follower_and_a_snapshot_have_the_trail_of_the_leader() {
 fn a_change_that_is_never_committed_leaves_no_entry() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
     let driver = &mut leader.driver;
-    let pending_and_audited = |driver: &Driver| {
-        (
-            driver.sequencer.pending(),
-            driver.replica().audit.last_seq(),
-        )
-    };
+    let pending_and_audited =
+        |driver: &Driver| (driver.sequencer.pending(), driver.replica().audit.last_seq());
     driver.begin_batch(leader.context);
     driver.decide(&[restock("C", 5).audited(BY)]);
     driver.end_batch();
@@ -282,10 +260,7 @@ fn typical_entries_are_small_enough_for_the_documented_counts() {
     // A large sequence number takes four more bytes.
     let bytes = found.iter().map(|entry| codec::encode(entry).len() + 4);
     let limits = [16 << 20, 4 << 20, 16 << 20];
-    let counts: Vec<usize> = bytes
-        .zip(limits)
-        .map(|(bytes, limit)| limit / bytes)
-        .collect();
+    let counts: Vec<usize> = bytes.zip(limits).map(|(bytes, limit)| limit / bytes).collect();
     let is_enough = counts[0] >= 70_000 && counts[1] >= 35_000 && counts[2] >= 150_000;
     assert!(is_enough, "{counts:?}");
 }

@@ -128,9 +128,7 @@ fn run_in_own_process() {
 /// The numbers in the manual's row that starts with `name`.
 fn rule(name: &str) -> Vec<usize> {
     let page = fs::read_to_string("../docs/operations/capacity.md").unwrap();
-    let row = page
-        .lines()
-        .find(|row| row.starts_with(&format!("| {name}")));
+    let row = page.lines().find(|row| row.starts_with(&format!("| {name}")));
     let cells = row.expect(name).split_terminator('|').skip(2);
     let number = |cell: &str| cell.trim().replace(',', "").parse().unwrap();
     cells.map(number).collect()
@@ -180,11 +178,7 @@ fn buy(sale: &mut SaleScript, carts: &[&str], buyers: Range<u32>) -> usize {
         };
         // The libraries use the time in microseconds as the revision.
         for (revision, cart) in (BEGINNING.0 * 1_000..).zip(carts) {
-            let card = if cart.ends_with(OTHER_CARD) {
-                ""
-            } else {
-                " card="
-            };
+            let card = if cart.ends_with(OTHER_CARD) { "" } else { " card=" };
             send(&|id| {
                 let ip = Ipv4Addr::from(id);
                 format!("grab {id:036} {id:036} {ip} {cart}{card}{id} revision={revision}")

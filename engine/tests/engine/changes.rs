@@ -76,11 +76,7 @@ pub fn grab_of(order: &str, items: &[(&str, u32)]) -> Command {
 }
 
 pub fn confirm(order: &str) -> Command {
-    Command::Confirm {
-        order_id: order_id(order),
-        promotion_hint: None,
-        payment: Since(None),
-    }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
 }
 
 pub fn refund(order: &str) -> Command {
@@ -242,27 +238,15 @@ fn no_cut_puts_units_on_sale_that_were_not_restocked() {
 fn every_call_off_that_has_an_effect_has_one_event() {
     let mut leader = Leader::with_promotions(protocol::CALL_OFFS - 1);
     leader.decide(&[grab_of("x", &[("A", 1)]), confirm("x")]);
-    let call_off = |refund| Command::CallOff {
-        promotion_id: promotion_id("A"),
-        refund,
-    };
+    let call_off = |refund| Command::CallOff { promotion_id: promotion_id("A"), refund };
     assert_eq!(call_off(true).min_protocol_version(), protocol::CALL_OFFS);
     assert_eq!(leader.decide(&[call_off(false)]), None);
     leader.context.protocol_version = protocol::CALL_OFFS;
-    let mut shard = leader
-        .driver
-        .replica()
-        .shard(shard_index_of(&promotion_id("A")))
-        .clone();
+    let mut shard = leader.driver.replica().shard(shard_index_of(&promotion_id("A"))).clone();
     let open = shard.digest();
 
-    let entry = leader
-        .decide(&[call_off(false), call_off(false), call_off(true)])
-        .unwrap();
-    assert_eq!(
-        summary(&entry),
-        ["promotion.closed", "promotion.called_off"]
-    );
+    let entry = leader.decide(&[call_off(false), call_off(false), call_off(true)]).unwrap();
+    assert_eq!(summary(&entry), ["promotion.closed", "promotion.called_off"]);
     let entry = ChangeSet::decode(&entry).unwrap();
     let records = &entry.sections[0].records;
     for record in records {
@@ -308,11 +292,7 @@ fn summary(change_set: &[u8]) -> Vec<String> {
         }
         line
     };
-    events_in(change_set)
-        .unwrap()
-        .into_iter()
-        .map(line)
-        .collect()
+    events_in(change_set).unwrap().into_iter().map(line).collect()
 }
 
 /// Cursors number the events, so their order must never change.
@@ -337,10 +317,7 @@ fn a_change_set_of_version_3_has_the_same_events_in_every_version() {
 
 #[test]
 fn details_are_not_written_before_their_protocol_and_change_no_record() {
-    let (old, new) = (
-        mixed_change_set(BEFORE_DETAILS),
-        mixed_change_set(protocol::FAIR_SALES),
-    );
+    let (old, new) = (mixed_change_set(BEFORE_DETAILS), mixed_change_set(protocol::FAIR_SALES));
     assert_eq!(old[0], 2);
     assert_eq!(ChangeSet::decode(&new).unwrap().encode(), old);
     let expected = [
@@ -355,10 +332,7 @@ fn details_are_not_written_before_their_protocol_and_change_no_record() {
 #[test]
 fn legacy_orders_that_share_ids_in_opposite_order_all_have_their_events() {
     let confirmed = |(shard, order, promotion): (u8, &str, &str)| {
-        let item = Item {
-            promotion_id: promotion_id(promotion),
-            quantity: 1,
-        };
+        let item = Item { promotion_id: promotion_id(promotion), quantity: 1 };
         let record = FlowRecord::Confirmed {
             order_id: order_id(order),
             lines: [item].into(),

@@ -21,10 +21,7 @@ fn create(channels: Channels) -> Command {
     Command::CreatePromotion {
         promotion_id: promotion_id("A"),
         quantity: 9,
-        terms: Box::new(Terms {
-            channels,
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { channels, ..Terms::default() }),
     }
 }
 
@@ -37,10 +34,7 @@ fn grab_on(name: &str) -> Command {
 
 /// The context of the protocol that added declared channels.
 fn with_fair_sales(now: u64) -> DecisionContext {
-    DecisionContext {
-        protocol_version: protocol::FAIR_SALES,
-        ..DecisionContext::at(UnixMs(now))
-    }
+    DecisionContext { protocol_version: protocol::FAIR_SALES, ..DecisionContext::at(UnixMs(now)) }
 }
 
 #[test]
@@ -118,9 +112,6 @@ fn a_create_without_channels_is_a_retry_whichever_channels_are_declared_by_then(
             driven.at(1, &create(Channels::by_default(later))).unwrap();
         }
         let named = create(set_of(&["app", "wechat", "qq", "web", "phone"]));
-        assert_eq!(
-            driven.at(1, &named).unwrap_err().code,
-            Code::PromotionExists
-        );
+        assert_eq!(driven.at(1, &named).unwrap_err().code, Code::PromotionExists);
     }
 }

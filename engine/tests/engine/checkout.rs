@@ -15,10 +15,7 @@ use crate::support::RECORDS;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub fn commands(lines: &str) -> Vec<Command> {
-    lines
-        .split(';')
-        .map(|line| ScriptLine::of(line).command())
-        .collect()
+    lines.split(';').map(|line| ScriptLine::of(line).command()).collect()
 }
 
 impl SaleScript {
@@ -67,19 +64,9 @@ fn a_late_payment_has_the_old_price_and_passes_the_end_and_the_limits_on_attempt
     let [ChangeEvent::Order(granted), ChangeEvent::Order(paid)] = &events[..] else {
         panic!("{events:?}")
     };
-    assert_eq!(
-        (granted.amounts.len(), paid.amounts[0].total.paid.0),
-        (0, 10)
-    );
-    assert_eq!(
-        request_starts(&entry).unwrap(),
-        [0, 0],
-        "a restore keeps both or neither"
-    );
-    assert_eq!(
-        golden(RECORDS, "change_set_of_a_late_payment", &entry),
-        entry
-    );
+    assert_eq!((granted.amounts.len(), paid.amounts[0].total.paid.0), (0, 10));
+    assert_eq!(request_starts(&entry).unwrap(), [0, 0], "a restore keeps both or neither");
+    assert_eq!(golden(RECORDS, "change_set_of_a_late_payment", &entry), entry);
     assert!(sale.accepts("confirm o paid=A:1 totals=10").is_empty());
 }
 
@@ -89,9 +76,7 @@ fn a_replace_and_its_retry_show_the_current_stock() {
     sale.accepts("create A quantity=100");
     for (revision, units) in [(1, 2), (2, 1), (2, 1), (3, 5)] {
         let result = sale.result(&format!("grab o ann ::1 A:{units} revision={revision}"));
-        let Ok(Answer::Granted(granted)) = result else {
-            panic!("{result:?}")
-        };
+        let Ok(Answer::Granted(granted)) = result else { panic!("{result:?}") };
         assert_eq!(granted.items[0].remaining, 100 - units);
     }
 }
@@ -110,11 +95,7 @@ fn a_late_payment_passes_no_stock_limit_or_waiting_order() {
     let sold_out = Code::SoldOut { remaining: 0 };
     for (terms, rival, expected) in [
         ("", "bob 10.0.0.2 A:2", sold_out),
-        (
-            "list=9 strict",
-            "cy 10.0.0.3 A:1; grab next bob 10.0.0.2 A:2 wait",
-            sold_out,
-        ),
+        ("list=9 strict", "cy 10.0.0.3 A:1; grab next bob 10.0.0.2 A:2 wait", sold_out),
         ("per_pin=2", "ann 10.0.0.2 A:2", Code::PinLimit),
         ("per_ip=2", "bob 10.0.0.1 A:2", Code::IpLimit),
         ("per_card=2", "bob 10.0.0.2 A:2 card=c", Code::KeyLimit),
@@ -154,15 +135,9 @@ fn a_late_payment_passes_no_decision_of_an_operator_before_or_after_the_end() {
 fn a_call_off_after_the_end_is_stored_and_lasts_until_the_sale_is_reopened() {
     let mut sale = expired("ends=+100");
     let entry = sale.accepts("call-off A recorded");
-    assert_eq!(
-        golden(RECORDS, "change_set_of_a_call_off_after_the_end", &entry),
-        entry
-    );
+    assert_eq!(golden(RECORDS, "change_set_of_a_call_off_after_the_end", &entry), entry);
     let promotion = codec::encode(&sale.result("promotion A"));
-    assert_eq!(
-        golden(RECORDS, "promotion_called_off_after_the_end", &promotion),
-        promotion
-    );
+    assert_eq!(golden(RECORDS, "promotion_called_off_after_the_end", &promotion), promotion);
     sale.accepts("change A ends=+500");
     sale.pass(1_000);
     sale.accepts("confirm o paid=A:2");
@@ -183,29 +158,14 @@ fn every_expiry_and_emptying_counts_as_unpaid_until_the_order_is_paid() {
 #[test]
 fn a_full_cart_can_be_swapped_for_another_and_a_small_one_can_change_for_ever() {
     let mut sale = SaleScript::new();
-    let creates: Vec<_> = (0..64)
-        .map(|id| format!("create P{id} quantity=9 price=1"))
-        .collect();
+    let creates: Vec<_> = (0..64).map(|id| format!("create P{id} quantity=9 price=1")).collect();
     sale.accepts(&creates.join(";"));
     let cart = |revision: u32, ids: std::ops::Range<u32>| {
         let items: Vec<_> = ids.map(|id| format!("P{id}:1")).collect();
-        format!(
-            "grab o ann 10.0.0.1 {} revision={revision}",
-            items.join(" ")
-        )
+        format!("grab o ann 10.0.0.1 {} revision={revision}", items.join(" "))
     };
-    sale.accepts(
-        &[
-            cart(1, 0..32),
-            cart(2, 32..64),
-            cart(3, 0..0),
-            cart(4, 0..32),
-        ]
-        .join(";"),
-    );
-    let edits: Vec<_> = (5..60)
-        .map(|revision| cart(revision, 0..revision % 3))
-        .collect();
+    sale.accepts(&[cart(1, 0..32), cart(2, 32..64), cart(3, 0..0), cart(4, 0..32)].join(";"));
+    let edits: Vec<_> = (5..60).map(|revision| cart(revision, 0..revision % 3)).collect();
     sale.accepts(&edits.join(";"));
 }
 
@@ -216,20 +176,13 @@ fn the_options_are_sent_and_written_only_with_their_protocol() {
     sale.accepts("create A quantity=9 ends=+100; create B quantity=9 pools=A");
     sale.accepts("grab o ann 10.0.0.1 A:2; patch o keep=A:1");
     for line in ["o ann ::1 A:2", "new ann ::1 A:1", "new ann ::1 B:1"] {
-        assert_eq!(
-            sale.result(&format!("grab {line} revision=1")),
-            Err(Refusal::Unavailable)
-        );
+        assert_eq!(sale.result(&format!("grab {line} revision=1")), Err(Refusal::Unavailable));
     }
     let replay = sale.result("grab o ann 10.0.0.1 A:2");
     assert!(matches!(replay, Ok(Answer::Granted(granted)) if granted.current.0.is_none()));
     sale.pass(200);
     let entry = ChangeSet::decode(&sale.accepts("call-off A recorded")).unwrap();
-    assert!(
-        entry
-            .records()
-            .all(|(_, record)| record.min_protocol_version() < protocol::CHECKOUT)
-    );
+    assert!(entry.records().all(|(_, record)| record.min_protocol_version() < protocol::CHECKOUT));
     for command in commands("grab o ann ::1 revision=1; confirm o paid=A:1") {
         assert_eq!(command.min_protocol_version(), protocol::CHECKOUT);
     }

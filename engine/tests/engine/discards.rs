@@ -18,10 +18,7 @@ fn discard(promotion: &str) -> Command {
 }
 
 fn change(change: PromotionChange) -> Command {
-    Command::ChangePromotion {
-        promotion_id: promotion_id("A"),
-        change: Box::new(change),
-    }
+    Command::ChangePromotion { promotion_id: promotion_id("A"), change: Box::new(change) }
 }
 
 fn sale_after(lines: &str) -> SaleScript {
@@ -46,14 +43,8 @@ fn a_discard_frees_the_id_but_a_delete_does_not() {
     assert_eq!(outcome(&mut sale, create("B", 2)), Err(Code::Deleted));
     for id in ["A", "B"] {
         assert_eq!(outcome(&mut sale, discard(id)), Ok(PromotionState::Deleted));
-        assert_eq!(
-            outcome(&mut sale, discard(id)),
-            Err(Code::PromotionNotFound)
-        );
-        assert_eq!(
-            outcome(&mut sale, create(id, 2)),
-            Ok(PromotionState::Active)
-        );
+        assert_eq!(outcome(&mut sale, discard(id)), Err(Code::PromotionNotFound));
+        assert_eq!(outcome(&mut sale, create(id, 2)), Ok(PromotionState::Active));
     }
 }
 

@@ -13,10 +13,7 @@ const WAITING: usize = 3_000;
 const UNITS: usize = 2_000;
 
 fn commands(lines: &str) -> Vec<Command> {
-    lines
-        .split(';')
-        .map(|line| ScriptLine::of(line).command())
-        .collect()
+    lines.split(';').map(|line| ScriptLine::of(line).command()).collect()
 }
 
 fn granted_in(entry: &[u8]) -> Vec<String> {
@@ -24,11 +21,7 @@ fn granted_in(entry: &[u8]) -> Vec<String> {
         ("order.granted", ChangeEvent::Order(order)) => Some(order.order_id.to_string()),
         _ => None,
     };
-    events_in(entry)
-        .unwrap()
-        .into_iter()
-        .filter_map(granted)
-        .collect()
+    events_in(entry).unwrap().into_iter().filter_map(granted).collect()
 }
 
 #[test]

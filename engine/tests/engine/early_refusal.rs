@@ -36,10 +36,8 @@ impl Listener for EarlyRefusalChecker {
             return;
         };
         let mut shard_shown = shard.clone();
-        let mut published = shard_shown
-            .publish_all()
-            .into_iter()
-            .map(|change| change.promotion().0.clone());
+        let mut published =
+            shard_shown.publish_all().into_iter().map(|change| change.promotion().0.clone());
         let Some(published) = published.find(|published| *published.id() == item.promotion_id)
         else {
             return;
@@ -65,11 +63,7 @@ impl Listener for EarlyRefusalChecker {
             (self.refused.take(), self.attempts.take())
         {
             let after = shard.view(&promotion_id, context).unwrap().attempts;
-            assert_eq!(
-                after,
-                before + u64::from(refused.counts_as_attempt),
-                "{refused:?}"
-            );
+            assert_eq!(after, before + u64::from(refused.counts_as_attempt), "{refused:?}");
         }
     }
 }
@@ -100,31 +94,19 @@ fn scenarios_cover_every_early_refusal_code() {
             return;
         }
     }
-    panic!(
-        "{rare:?} were reached fewer than 10 times: {:?}",
-        early.reached
-    );
+    panic!("{rare:?} were reached fewer than 10 times: {:?}", early.reached);
 }
 
 /// How many undecided grabs the refusal of two units may overtake, after one unit was sold.
 fn overtakes_max(quantity: u64, attempts: Option<u64>) -> u64 {
-    let rate = attempts.map(|attempts| Rate {
-        attempts,
-        window_ms: 1_000,
-    });
+    let rate = attempts.map(|attempts| Rate { attempts, window_ms: 1_000 });
     let create = Command::CreatePromotion {
         promotion_id: promotion_id("A"),
         quantity,
-        terms: Box::new(Terms {
-            rate,
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { rate, ..Terms::default() }),
     };
     let mut driven = DrivenShard::new(1);
-    for command in [
-        create,
-        Command::Grab(grab("1", "a", "1.2.3.4", &[("A", 1)])),
-    ] {
+    for command in [create, Command::Grab(grab("1", "a", "1.2.3.4", &[("A", 1)]))] {
         driven.at(100_000, &command).unwrap();
     }
     let updates = driven.shard.publish_all();
@@ -146,15 +128,9 @@ fn a_refusal_overtakes_no_grab_that_could_take_a_unit_or_needs_its_attempt() {
 }
 
 fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
-    let key = RequestKey {
-        name: "card".to_owned(),
-        value: card.to_string(),
-    };
-    let options = GrabOptions {
-        wait: false,
-        keys: [key].into_iter().collect(),
-        replace: Since(None),
-    };
+    let key = RequestKey { name: "card".to_owned(), value: card.to_string() };
+    let options =
+        GrabOptions { wait: false, keys: [key].into_iter().collect(), replace: Since(None) };
     let order = format!("{promotion}-{buyer}-{card}");
     let ip = format!("203.0.113.{buyer}");
     Grab {
@@ -165,10 +141,7 @@ fn grab_with_card(promotion: &str, buyer: u8, card: u8) -> Grab {
 
 #[test]
 fn only_the_buyers_and_keys_of_the_same_promotion_lose_the_early_refusal() {
-    let card = KeyLimit {
-        name: "card".to_owned(),
-        units: 1,
-    };
+    let card = KeyLimit { name: "card".to_owned(), units: 1 };
     let limits = Limits {
         per_pin: Some(1),
         per_ip: Some(1),
@@ -183,10 +156,7 @@ fn only_the_buyers_and_keys_of_the_same_promotion_lose_the_early_refusal() {
         let create = Command::CreatePromotion {
             promotion_id: promotion_id(id),
             quantity: 1,
-            terms: Box::new(Terms {
-                limits: limits.clone(),
-                ..Terms::default()
-            }),
+            terms: Box::new(Terms { limits: limits.clone(), ..Terms::default() }),
         };
         driven.at(100_000, &create).unwrap();
         let first = Command::Grab(grab_with_card(id, buyer, buyer));
@@ -201,20 +171,12 @@ fn only_the_buyers_and_keys_of_the_same_promotion_lose_the_early_refusal() {
         let code = |grab: Grab| {
             let context = DecisionContext::at(UnixMs(100_000));
             let keys = (known_keys, ShardIndex(0));
-            Some(
-                early_refusal::refuse(published, &grab, keys, &context)?
-                    .rejection
-                    .code,
-            )
+            Some(early_refusal::refuse(published, &grab, keys, &context)?.rejection.code)
         };
         let is_sold_out = |code| matches!(code, Some(Code::SoldOut { .. }));
         assert!(is_sold_out(code(grab_with_card("A", 2, 2))), "B's buyer");
         assert_eq!(code(grab_with_card("A", 1, 3)), None, "A's buyer");
         assert_eq!(code(grab_with_card("A", 3, 1)), None, "A's card");
-        assert_eq!(
-            code(grab("o", "p", "1.2.3.4", &[("A", 1)])),
-            None,
-            "no card"
-        );
+        assert_eq!(code(grab("o", "p", "1.2.3.4", &[("A", 1)])), None, "no card");
     }
 }

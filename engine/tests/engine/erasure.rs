@@ -24,11 +24,7 @@ use crate::support::{DrivenShard, RECORDS, create, grab, ip, order_id, pin, prom
 const IP: [u8; 4] = [1, 2, 3, 4];
 
 fn erase(account: &str) -> Command {
-    Command::ErasePin {
-        pin: pin(account),
-        is_resumed: false,
-        may_complete: true,
-    }
+    Command::ErasePin { pin: pin(account), is_resumed: false, may_complete: true }
 }
 
 /// A leader and its log.
@@ -59,14 +55,9 @@ impl Cluster {
     fn erase(&mut self, account: &str) -> Vec<Vec<String>> {
         let step = || match &self.decide(&[erase(account)])[..] {
             [] => None,
-            [ChangeEvent::BuyerErased(event)] => Some(
-                event
-                    .ids
-                    .order_ids
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
-            ),
+            [ChangeEvent::BuyerErased(event)] => {
+                Some(event.ids.order_ids.iter().map(ToString::to_string).collect())
+            }
             events => panic!("not one event: {events:?}"),
         };
         std::iter::from_fn(step).collect()
@@ -113,10 +104,7 @@ impl Cluster {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut saved = Vec::new();
-        self.state()
-            .clone()
-            .save(&mut saved, &SingleThread)
-            .unwrap();
+        self.state().clone().save(&mut saved, &SingleThread).unwrap();
         saved
     }
 }
@@ -191,10 +179,7 @@ fn an_account_with_many_carts_is_erased_in_bounded_steps() {
     for (number, id) in ids.iter().enumerate() {
         // Some orders lack the first promotion, so their erasure cuts the others' chains.
         let items = &names.map(|name| (name, 1))[number % 3..];
-        cluster.decide(&[
-            Command::Grab(grab(id, "alice", "1.2.3.4", items)),
-            confirm(id),
-        ]);
+        cluster.decide(&[Command::Grab(grab(id, "alice", "1.2.3.4", items)), confirm(id)]);
     }
     let steps = cluster.erase("alice");
     assert!(steps.len() > 3 && steps.iter().all(|step| step.len() <= 256));
@@ -211,10 +196,7 @@ fn an_account_that_buys_again_is_shown_from_then_on() {
     cluster.decide(&[buy("old", "1.2.3.4"), refund("old")]);
     cluster.decide(&[erase("alice")]);
     cluster.decide(&[erase("alice"), buy("new", "5.6.7.8")]);
-    let expected = [
-        (Pin::erased(), Some(ERASED_IP)),
-        (pin("alice"), Some(ip("5.6.7.8"))),
-    ];
+    let expected = [(Pin::erased(), Some(ERASED_IP)), (pin("alice"), Some(ip("5.6.7.8")))];
     assert_eq!(cluster.buyers_in_flows(), expected);
 }
 
@@ -229,11 +211,7 @@ fn a_former_owner_is_redacted_although_no_order_names_it() {
     assert!(cluster.erase("bob").is_empty());
     let shown = cluster.events();
     assert!(!shown.contains("bob"), "{shown}");
-    assert!(
-        ["alice", "1.2.3.4", "carol"]
-            .iter()
-            .all(|kept| shown.contains(kept))
-    );
+    assert!(["alice", "1.2.3.4", "carol"].iter().all(|kept| shown.contains(kept)));
 }
 
 #[test]
@@ -243,11 +221,7 @@ fn a_hand_over_in_the_batch_of_the_first_step_is_redacted() {
         Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1)])),
         change("o", &[], true, Some("bob")),
     ]);
-    let first_step = Command::ErasePin {
-        pin: pin("bob"),
-        is_resumed: false,
-        may_complete: false,
-    };
+    let first_step = Command::ErasePin { pin: pin("bob"), is_resumed: false, may_complete: false };
     cluster.decide(&[change("o", &[], true, Some("carol")), first_step]);
     let through = cluster.erased_pins().through(PinHash::of("bob"));
     assert_eq!(through, None, "this step cannot cover its own entry");
@@ -266,18 +240,11 @@ fn nothing_is_erased_before_the_cluster_has_switched_its_protocol() {
 #[test]
 fn erased_units_count_towards_no_ipv6_network() {
     let mut driven = DrivenShard::new(1);
-    let limits = Limits {
-        per_ip: Some(1),
-        ipv6_prefix: Some(64),
-        ..Limits::default()
-    };
+    let limits = Limits { per_ip: Some(1), ipv6_prefix: Some(64), ..Limits::default() };
     let create = Command::CreatePromotion {
         promotion_id: promotion_id("A"),
         quantity: 9,
-        terms: Box::new(Terms {
-            limits,
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { limits, ..Terms::default() }),
     };
     let buy = |id, account| Command::Grab(grab(id, account, "::1", &[("A", 1)]));
     for command in [create, buy("o-1", "alice"), confirm("o-1"), erase("alice")] {
@@ -299,26 +266,14 @@ fn a_replica_that_misses_an_erasure_has_another_digest() {
         driven.at(1_000, &erase("alice")).unwrap();
         assert!(digests.insert(driven.shard.digest()));
     }
-    assert!(
-        driven
-            .shard
-            .order(&order_id("o"))
-            .unwrap()
-            .buyer
-            .unwrap()
-            .pin
-            .is_erased()
-    );
+    assert!(driven.shard.order(&order_id("o")).unwrap().buyer.unwrap().pin.is_erased());
 }
 
 #[test]
 fn only_the_binary_encoding_accepts_the_placeholder() {
     let erased = Pin::erased();
     assert!(Pin::new(erased.as_str()).is_err());
-    assert_eq!(
-        codec::decode::<Pin>(&codec::encode(&erased)).unwrap(),
-        erased
-    );
+    assert_eq!(codec::decode::<Pin>(&codec::encode(&erased)).unwrap(), erased);
     let text = serde::de::value::StrDeserializer::<serde::de::value::Error>::new(erased.as_str());
     assert!(<Pin as serde::Deserialize>::deserialize(text).is_err());
 }
@@ -327,13 +282,7 @@ fn only_the_binary_encoding_accepts_the_placeholder() {
 fn a_snapshot_with_an_erased_buyer_loads_as_it_was_written() {
     let mut driven = DrivenShard::new(1);
     let buy = Command::Grab(grab("o", "alice", "1.2.3.4", &[("A", 1)]));
-    for command in [
-        create("A", 1),
-        buy,
-        confirm("o"),
-        erase("alice"),
-        erase("alice"),
-    ] {
+    for command in [create("A", 1), buy, confirm("o"), erase("alice"), erase("alice")] {
         let context = DecisionContext {
             log_index: 7,
             protocol_version: protocol::FAIR_SALES,
@@ -348,10 +297,7 @@ fn a_snapshot_with_an_erased_buyer_loads_as_it_was_written() {
     let loaded = Replica::load(&mut stored.as_slice(), 2, &SingleThread).unwrap();
     assert!(loaded.shards().eq(replica.shards()));
     let hash = PinHash::of("alice");
-    assert_eq!(
-        loaded.shard(ShardIndex(0)).erased_pins().through(hash),
-        Some(7)
-    );
+    assert_eq!(loaded.shard(ShardIndex(0)).erased_pins().through(hash), Some(7));
     // The output of `printf qiang-erased:alice | sha256sum`.
     assert_eq!(
         hash.to_string(),

@@ -44,11 +44,7 @@ fn a_log_entry_of_a_fair_sale_is_encoded_and_replayed_as_it_was_written() {
 
 #[test]
 fn a_log_entry_with_list_options_is_encoded_and_replayed_as_it_was_written() {
-    check_entry(
-        "change_set_with_list_options",
-        BATCH_WITH_OPTIONS,
-        protocol::LIST_OPTIONS,
-    );
+    check_entry("change_set_with_list_options", BATCH_WITH_OPTIONS, protocol::LIST_OPTIONS);
 }
 
 #[test]
@@ -73,15 +69,10 @@ pub fn check_entry(name: &str, batch: &str, protocol_version: u16) {
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     let entry = entry.unwrap();
     let stored = golden(RECORDS, name, &entry);
-    assert_eq!(
-        ChangeSet::decode(&stored).unwrap(),
-        ChangeSet::decode(&entry).unwrap()
-    );
+    assert_eq!(ChangeSet::decode(&stored).unwrap(), ChangeSet::decode(&entry).unwrap());
     assert_eq!(events_in(&stored).unwrap(), events_in(&entry).unwrap());
     assert!(stored == entry, "the encoding has changed");
     let mut replayed = Replica::new(SHARDS.into(), 9);
-    replayed
-        .apply_entries(&[(2, stored.into())], &SingleThread)
-        .unwrap();
+    replayed.apply_entries(&[(2, stored.into())], &SingleThread).unwrap();
     assert!(replayed.shards().eq(sale.driver.replica().shards()));
 }

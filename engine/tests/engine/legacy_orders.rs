@@ -40,13 +40,8 @@ enum Stage {
     Refunded,
 }
 
-const STAGES: [Stage; 5] = [
-    Stage::Absent,
-    Stage::Tentative,
-    Stage::Held,
-    Stage::Confirmed,
-    Stage::Refunded,
-];
+const STAGES: [Stage; 5] =
+    [Stage::Absent, Stage::Tentative, Stage::Held, Stage::Confirmed, Stage::Refunded];
 
 /// The first shard's progress on one order, and how far each other shard lags.
 #[derive(Debug, Clone)]
@@ -57,10 +52,7 @@ struct LegacyOrder {
 
 fn left() -> impl Strategy<Value = Vec<LegacyOrder>> {
     let one = (0..STAGES.len(), [0..STAGES.len(), 0..STAGES.len()]);
-    let one = one.prop_map(|(first_shard, other_shards)| LegacyOrder {
-        first_shard,
-        other_shards,
-    });
+    let one = one.prop_map(|(first_shard, other_shards)| LegacyOrder { first_shard, other_shards });
     proptest::collection::vec(one, CARTS.len())
 }
 
@@ -108,13 +100,9 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
         quantity: 1,
     }]);
     let role = if is_home {
-        CartRole::First {
-            items: items_of(order),
-        }
+        CartRole::First { items: items_of(order) }
     } else {
-        CartRole::Other {
-            first_promotion: promotion_id(PROMOTIONS[CARTS[order][0]]),
-        }
+        CartRole::Other { first_promotion: promotion_id(PROMOTIONS[CARTS[order][0]]) }
     };
     let cart = SubOrderLink {
         legacy: Some(Box::new(TwoPhaseCommit {
@@ -141,11 +129,7 @@ fn records(order: usize, at: usize, stage: Stage) -> Vec<FlowRecord> {
             lines: lines.clone(),
             pay_by: AT.plus_ms(50_000),
             pay_by_before: AT.plus_ms(60_000),
-            items: if is_home {
-                items_of(order)
-            } else {
-                GrantedItems::new()
-            },
+            items: if is_home { items_of(order) } else { GrantedItems::new() },
             at: AT,
         },
         FlowRecord::Confirmed {
@@ -173,9 +157,7 @@ fn shards(left: &[LegacyOrder]) -> Vec<Shard> {
         let created = create(name, OFFERED);
         let all = ShardSet::new(&shards);
         let decided = all.decide(shard_index_of(number), &created, &DecisionContext::at(AT));
-        let Ok(Decision::Records(records)) = decided else {
-            panic!("it is new: {decided:?}")
-        };
+        let Ok(Decision::Records(records)) = decided else { panic!("it is new: {decided:?}") };
         for (shard_index, record) in records {
             shards[shard_index.index()].apply(&record).unwrap();
         }
@@ -216,11 +198,7 @@ fn later_leaders_do_not_settle_an_order_again() {
         settle_at(&mut driver, now);
         for order in (0..CARTS.len()).filter(|_| confirms) {
             let (order_id, promotion_hint) = (id(order), None);
-            let confirm = Command::Confirm {
-                order_id,
-                promotion_hint,
-                payment: Since(None),
-            };
+            let confirm = Command::Confirm { order_id, promotion_hint, payment: Since(None) };
             driver.decide(&[confirm]);
         }
         assert_eq!(driver.end_batch().is_some(), decides);

@@ -72,9 +72,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let all: Vec<usize> = (0..PROMOTIONS.len()).collect();
     let kept =
         (proptest::sample::subsequence(all, 0..=2), 0..=1u32).prop_map(|(shard_indexes, keeps)| {
-            let kept = shard_indexes
-                .into_iter()
-                .map(|shard_index| (shard_index, keeps));
+            let kept = shard_indexes.into_iter().map(|shard_index| (shard_index, keeps));
             kept.collect::<GeneratedItems>()
         });
     let step = prop_oneof![
@@ -124,10 +122,7 @@ impl Shop {
             deleted: BTreeMap::new(),
         };
         for name in PROMOTIONS {
-            let mut terms = Terms {
-                payment_timeout_ms: PAY_MS,
-                ..Terms::default()
-            };
+            let mut terms = Terms { payment_timeout_ms: PAY_MS, ..Terms::default() };
             terms.limits.per_pin = (name == "E").then_some(PER_PIN);
             let create = Command::CreatePromotion {
                 promotion_id: promotion_id(name),
@@ -181,20 +176,16 @@ impl Shop {
             Step::Delete(at) => {
                 let name = PROMOTIONS[*at];
                 let promotion_id = promotion_id(name);
-                let deleted = self.ask(
-                    shard_index_of(name),
-                    &Command::DeletePromotion { promotion_id },
-                );
+                let deleted =
+                    self.ask(shard_index_of(name), &Command::DeletePromotion { promotion_id });
                 if deleted.is_ok() {
                     self.deleted.entry(*at).or_insert(self.now);
                 }
             }
             Step::Grab(order, pin, items) => {
                 let expected = self.expect_grab(*order, *pin, items);
-                let named: Vec<(&str, u32)> = items
-                    .iter()
-                    .map(|(at, quantity)| (PROMOTIONS[*at], *quantity))
-                    .collect();
+                let named: Vec<(&str, u32)> =
+                    items.iter().map(|(at, quantity)| (PROMOTIONS[*at], *quantity)).collect();
                 let command = Command::Grab(grab(&id(*order), PINS[*pin], "1.2.3.4", &named));
                 let refuses = self.refuses;
                 let answer = self.ask(shard_index_of(named[0].0), &command);
@@ -209,26 +200,21 @@ impl Shop {
                 let expected = match self.orders.get(order).map(|known| known.state) {
                     None => Err(Code::OrderNotFound),
                     Some(OrderState::Returned { .. }) => Err(Code::OrderReturned),
-                    Some(_) => Ok(OrderState::Confirmed {
-                        at: UnixMs(self.now),
-                    }),
+                    Some(_) => Ok(OrderState::Confirmed { at: UnixMs(self.now) }),
                 };
                 self.close(*order, &command, expected);
             }
             Step::Cancel(order, refund, named) => self.cancel(*order, *refund, named),
             Step::Change(order, kept, restock, pin) => self.change(*order, kept, *restock, *pin),
             Step::Read(order) => {
-                let command = Command::GetOrder {
-                    order_id: order_id(&id(*order)),
-                    promotion_hint: None,
-                };
+                let command =
+                    Command::GetOrder { order_id: order_id(&id(*order)), promotion_hint: None };
                 match (self.ask(ShardIndex(3), &command), self.orders.get(order)) {
                     (Ok(Answer::Order(found)), Some(known)) => {
                         assert_eq!(found.state, known.state);
                         let items = found.items.iter();
-                        let items: Vec<_> = items
-                            .map(|item| (item.promotion_id.as_str(), item.quantity))
-                            .collect();
+                        let items: Vec<_> =
+                            items.map(|item| (item.promotion_id.as_str(), item.quantity)).collect();
                         let left = known.items.iter();
                         let left: Vec<_> = left.map(|(at, n)| (PROMOTIONS[*at], *n)).collect();
                         assert_eq!(items, left);
@@ -326,17 +312,11 @@ impl Shop {
             order_id: order_id(&id(order)),
             reason: ReturnReason::User,
             refund,
-            promotion_ids: named
-                .iter()
-                .map(|at| promotion_id(PROMOTIONS[*at]))
-                .collect(),
+            promotion_ids: named.iter().map(|at| promotion_id(PROMOTIONS[*at])).collect(),
             promotion_hint: None,
             scope: Since(None),
         };
-        let returned = OrderState::Returned {
-            at: UnixMs(self.now),
-            reason: ReturnReason::User,
-        };
+        let returned = OrderState::Returned { at: UnixMs(self.now), reason: ReturnReason::User };
         let Some(known) = self.orders.get(&order) else {
             if named.is_empty() {
                 return self.close(order, &command, Err(Code::OrderNotFound));
@@ -372,9 +352,7 @@ impl Shop {
     }
 
     fn change(&mut self, order: usize, kept: &GeneratedItems, restock: bool, pin: Option<usize>) {
-        let named = kept
-            .iter()
-            .map(|(at, quantity)| (PROMOTIONS[*at], *quantity));
+        let named = kept.iter().map(|(at, quantity)| (PROMOTIONS[*at], *quantity));
         let named: Vec<_> = named.collect();
         let command = change(order, &named, restock, pin.map(|pin| PINS[pin]));
         let expected = self.expect_change(order, kept, restock, pin);
@@ -413,21 +391,12 @@ impl Shop {
             let has_none = |(at, wanted): &(usize, u32)| {
                 let mut items = known.items.iter().filter(|(other, _)| other == at);
                 let is_back = |(_, quantity): &(usize, u32)| restock || *quantity == 0;
-                *wanted == 0
-                    && if is_tombstone {
-                        restock
-                    } else {
-                        items.any(is_back)
-                    }
+                *wanted == 0 && if is_tombstone { restock } else { items.any(is_back) }
             };
             let is_named = |at: &usize| kept.iter().any(|(named, _)| named == at);
             let names_all = !kept.is_empty() && had.all(|(at, _)| is_named(at));
             let is_done = kept.iter().all(has_none) && (pin.is_none() || names_all);
-            return if is_done {
-                Ok(known)
-            } else {
-                Err(Code::OrderReturned)
-            };
+            return if is_done { Ok(known) } else { Err(Code::OrderReturned) };
         }
         let before = known.items.clone();
         for (at, quantity) in kept {
@@ -442,10 +411,7 @@ impl Shop {
             if restock {
                 known.items = before;
             }
-            known.state = OrderState::Returned {
-                at: UnixMs(self.now),
-                reason: ReturnReason::User,
-            };
+            known.state = OrderState::Returned { at: UnixMs(self.now), reason: ReturnReason::User };
             return Ok(known);
         }
         if let Some(pin) = pin.filter(|pin| *pin != known.pin) {
@@ -504,10 +470,8 @@ impl Shop {
                 for (at, quantity) in &known.items {
                     self.left[*at] += quantity;
                 }
-                known.state = OrderState::Returned {
-                    at: UnixMs(self.now),
-                    reason: ReturnReason::Expired,
-                };
+                known.state =
+                    OrderState::Returned { at: UnixMs(self.now), reason: ReturnReason::Expired };
             }
         }
         let (now, deleted) = (self.now, &self.deleted);
@@ -533,23 +497,12 @@ impl Shop {
     /// All parts of an order are in the state that the model knows, and no unit is lost.
     fn check(&self) {
         let mut parts = BTreeMap::new();
-        for order in self
-            .driver
-            .follower()
-            .shards()
-            .flat_map(qiang_engine::Shard::orders)
-        {
-            parts
-                .entry(order.order_id)
-                .or_insert_with(Vec::new)
-                .push(order.state);
+        for order in self.driver.follower().shards().flat_map(qiang_engine::Shard::orders) {
+            parts.entry(order.order_id).or_insert_with(Vec::new).push(order.state);
         }
         assert_eq!(parts.len(), self.orders.len());
         for (order, known) in &self.orders {
-            let shards = known
-                .items
-                .iter()
-                .map(|(at, _)| shard_index_of(PROMOTIONS[*at]));
+            let shards = known.items.iter().map(|(at, _)| shard_index_of(PROMOTIONS[*at]));
             let shards: std::collections::BTreeSet<ShardIndex> = shards.collect();
             let states = &parts[&order_id(&id(*order))];
             assert_eq!(*states, vec![known.state; shards.len()]);
@@ -584,10 +537,7 @@ proptest! {
 
 #[test]
 fn the_promotions_of_these_tests_are_on_four_shards() {
-    assert_eq!(
-        PROMOTIONS.map(|name| shard_index_of(name).0),
-        [4, 4, 5, 8, 9]
-    );
+    assert_eq!(PROMOTIONS.map(|name| shard_index_of(name).0), [4, 4, 5, 8, 9]);
 }
 
 #[test]
@@ -689,8 +639,7 @@ fn units_of_an_already_returned_order_cannot_be_withdrawn_from_sale() {
     let broken = |order| change(order, &none_left, false, None);
     shop.ask(ShardIndex(0), &broken(0)).unwrap();
     shop.ask(ShardIndex(0), &cancel(1, &[])).unwrap();
-    shop.ask(ShardIndex(0), &change(2, &none_left, true, None))
-        .unwrap();
+    shop.ask(ShardIndex(0), &change(2, &none_left, true, None)).unwrap();
     // The last one expires.
     shop.now += 2 * PAY_MS;
     shop.batch(None);
@@ -740,10 +689,7 @@ fn a_change_can_be_retried_after_the_rest_of_the_order_was_returned() {
 
 /// How many order parts a scan of `A`'s shard purges after `ms` milliseconds.
 fn purged_after(shop: &Shop, ms: u64, orders_max: usize) -> usize {
-    let retention = Retention {
-        closed_ms: 1_000,
-        while_open_ms: 10_000,
-    };
+    let retention = Retention { closed_ms: 1_000, while_open_ms: 10_000 };
     let all = ShardSet::new(shop.driver.replica().shards());
     let now = UnixMs(shop.now + ms);
     let (records, _) = all.purge_records(shard_index_of("A"), 0, now, retention, orders_max);
@@ -776,9 +722,7 @@ fn the_id_of_a_cancelled_order_is_kept_for_longer_while_its_promotion_sells() {
         shop.ask(ShardIndex(0), &cancel(order, &["A"])).unwrap();
     }
     let promotion_id = promotion_id("A");
-    let end = Command::EndPromotion {
-        promotion_id: promotion_id.clone(),
-    };
+    let end = Command::EndPromotion { promotion_id: promotion_id.clone() };
     let delete = Command::DeletePromotion { promotion_id };
     assert_eq!(purged_after(&shop, 9_999, 10), 0);
     assert_eq!(purged_after(&shop, 10_000, 10), 2);
@@ -797,19 +741,10 @@ fn the_id_of_a_paid_order_is_kept_for_longer_while_its_promotion_can_be_reopened
     let of_a = Command::Grab(grab(&id(0), "alice", "1.2.3.4", &[("A", 1)]));
     shop.ask(shard_index_of("A"), &of_a).unwrap();
     let (order_id, promotion_hint) = (order_id(&id(0)), None);
-    shop.ask(
-        ShardIndex(0),
-        &Command::Confirm {
-            order_id,
-            promotion_hint,
-            payment: Since(None),
-        },
-    )
-    .unwrap();
+    shop.ask(ShardIndex(0), &Command::Confirm { order_id, promotion_hint, payment: Since(None) })
+        .unwrap();
     let promotion_id = promotion_id("A");
-    let end = Command::EndPromotion {
-        promotion_id: promotion_id.clone(),
-    };
+    let end = Command::EndPromotion { promotion_id: promotion_id.clone() };
     shop.ask(shard_index_of("A"), &end).unwrap();
     assert_eq!(purged_after(&shop, 9_999, 10), 0);
     assert_eq!(purged_after(&shop, 10_000, 10), 1);
@@ -826,8 +761,7 @@ fn all_parts_of_an_order_count_towards_the_purge_budget() {
         let items = [("A", 1), ("C", 1), ("D", 1)];
         let cart = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &items));
         shop.ask(shard_index_of("A"), &cart).unwrap();
-        shop.ask(ShardIndex(0), &cancel(order, &["A", "C", "D"]))
-            .unwrap();
+        shop.ask(ShardIndex(0), &cancel(order, &["A", "C", "D"])).unwrap();
     }
     for (orders_max, purged) in [(0, 0), (1, 3), (3, 3), (4, 6), (100, 9)] {
         assert_eq!(purged_after(&shop, 10_000, orders_max), purged);
@@ -843,14 +777,10 @@ fn commands_that_overfill_one_entry_are_split_into_two() {
         terms: Box::default(),
     };
     shop.ask(shard_index_of("F"), &create).unwrap();
-    shop.driver
-        .begin_batch(DecisionContext::at(UnixMs(shop.now)));
+    shop.driver.begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=BATCH_RECORDS_MAX {
         let of_f = Command::Grab(grab(&id(order), "alice", "1.2.3.4", &[("F", 1)]));
-        assert_eq!(
-            shop.driver.sequencer.batch_full(),
-            order == BATCH_RECORDS_MAX
-        );
+        assert_eq!(shop.driver.sequencer.batch_full(), order == BATCH_RECORDS_MAX);
         if shop.driver.sequencer.batch_full() {
             shop.driver.end_batch();
         }
@@ -876,8 +806,7 @@ fn changes_of_many_items_fill_an_entry_as_their_grabs_do() {
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     let full = BATCH_ITEMS_MAX / ITEMS_MAX;
     shop.grab_all((0..=full).map(|order| grab(&id(order), "alice", "1.2.3.4", &items)));
-    shop.driver
-        .begin_batch(DecisionContext::at(UnixMs(shop.now)));
+    shop.driver.begin_batch(DecisionContext::at(UnixMs(shop.now)));
     for order in 0..=full {
         assert_eq!(shop.driver.sequencer.batch_full(), order == full);
         let handed_on = change(order, &[], true, Some("bob"));
@@ -896,10 +825,7 @@ fn cart_expiry_keeps_up_with_new_grabs() {
     };
     let names: Vec<String> = (0..SHARDS).filter_map(on_shard).collect();
     for name in &names {
-        let terms = Terms {
-            payment_timeout_ms: PAY_MS,
-            ..Terms::default()
-        };
+        let terms = Terms { payment_timeout_ms: PAY_MS, ..Terms::default() };
         let create = Command::CreatePromotion {
             promotion_id: promotion_id(name),
             quantity: CARTS as u64,
@@ -907,8 +833,7 @@ fn cart_expiry_keeps_up_with_new_grabs() {
         };
         shop.ask(shard_index_of(name), &create).unwrap();
     }
-    shop.ask(shard_index_of("Z"), &create("Z", 1_000_000))
-        .unwrap();
+    shop.ask(shard_index_of("Z"), &create("Z", 1_000_000)).unwrap();
     let items: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     for half in [0, CARTS / 2] {
         let carts = (half..half + CARTS / 2).map(|cart| format!("cart-{cart}"));

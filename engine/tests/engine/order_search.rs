@@ -16,10 +16,7 @@ fn find(
     pay_before: Option<UnixMs>,
 ) -> (Vec<String>, Option<Position>) {
     let search = OrderSearch {
-        filter: OrderFilter {
-            pay_before,
-            ..OrderFilter::default()
-        },
+        filter: OrderFilter { pay_before, ..OrderFilter::default() },
         after: None,
         from,
         wanted: usize::MAX,
@@ -42,11 +39,7 @@ fn a_search_from_an_invalid_position_ends_without_results() {
     driven.at(1_000, &held).unwrap();
     for shard_index in [0, 1, 16, 255].map(ShardIndex) {
         for (bucket, slot) in [(u64::MAX, None), (u64::MAX, Some(u32::MAX))] {
-            let due = Position::Due {
-                bucket,
-                shard_index,
-                slot,
-            };
+            let due = Position::Due { bucket, shard_index, slot };
             assert_eq!(find(&mut driven, Some(due), None), (vec![], None));
         }
         let slot = u32::MAX;
@@ -95,10 +88,7 @@ fn an_order_is_found_although_a_new_one_lifts_its_run_between_two_steps() {
         panic!("{next:?}");
     };
     let search = OrderSearch {
-        filter: OrderFilter {
-            pin: "quiet".parse().ok(),
-            ..OrderFilter::default()
-        },
+        filter: OrderFilter { pin: "quiet".parse().ok(), ..OrderFilter::default() },
         after: None,
         from: Some(Position::Newest(next)),
         wanted: 1,
@@ -119,21 +109,11 @@ fn find_waiting(
         state: Some(OrderStage::Waiting),
         ..OrderFilter::default()
     };
-    let search = OrderSearch {
-        filter,
-        after: None,
-        from,
-        wanted: 40,
-    };
-    match sale
-        .batch(vec![Command::FindOrders(Box::new(search))])
-        .0
-        .remove(0)
-    {
-        Ok(Answer::FoundOrders { orders, next, .. }) => (
-            orders.iter().map(|order| order.extras().position).collect(),
-            next,
-        ),
+    let search = OrderSearch { filter, after: None, from, wanted: 40 };
+    match sale.batch(vec![Command::FindOrders(Box::new(search))]).0.remove(0) {
+        Ok(Answer::FoundOrders { orders, next, .. }) => {
+            (orders.iter().map(|order| order.extras().position).collect(), next)
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -142,24 +122,15 @@ fn find_waiting(
 fn the_orders_of_a_list_are_found_by_position_but_only_after_the_draw() {
     let mut sale = SaleScript::new();
     let joins = (0..70).map(|n| format!("; grab w{n} p{n} 10.0.0.1 A:1 wait"));
-    sale.play(&format!(
-        "create A quantity=0 list=99 draw=+5{}",
-        joins.collect::<String>()
-    ));
+    sale.play(&format!("create A quantity=0 list=99 draw=+5{}", joins.collect::<String>()));
     let by_rank = Some(Position::Waiting { rank: [0; 2] });
     assert_eq!(find_waiting(&mut sale, by_rank), (vec![], None));
-    assert!(matches!(
-        find_waiting(&mut sale, None).1,
-        Some(Position::Slot { .. })
-    ));
+    assert!(matches!(find_waiting(&mut sale, None).1, Some(Position::Slot { .. })));
     sale.play("wait 5");
     sale.play("grab late ann 10.0.0.1 A:1 wait; patch w33 front");
     let (first, next) = find_waiting(&mut sale, None);
     assert_eq!(first, (1..=40).map(Some).collect::<Vec<_>>());
     // Serving ten orders changes the positions, but the next page skips no order.
     sale.play("change A add=10");
-    assert_eq!(
-        find_waiting(&mut sale, next),
-        ((31..=61).map(Some).collect(), None)
-    );
+    assert_eq!(find_waiting(&mut sale, next), ((31..=61).map(Some).collect(), None));
 }

@@ -20,10 +20,7 @@ pub fn statement(version: u64, end: u64) -> Statement {
     Statement {
         plan: "weekly".parse().unwrap(),
         quantity: 1,
-        terms: Arc::new(Terms {
-            ends_at: Some(UnixMs(end)),
-            ..Terms::default()
-        }),
+        terms: Arc::new(Terms { ends_at: Some(UnixMs(end)), ..Terms::default() }),
         is_kept: false,
         version,
     }
@@ -36,13 +33,7 @@ pub fn write(
     command: Option<Command>,
 ) -> Command {
     let (promotion_id, command) = (promotion_id("N"), command.map(Box::new));
-    PlanCommand::Write {
-        promotion_id,
-        expected_version,
-        statement,
-        command,
-    }
-    .into()
+    PlanCommand::Write { promotion_id, expected_version, statement, command }.into()
 }
 
 pub fn stated_version(shard: &Shard) -> Option<u64> {
@@ -70,14 +61,8 @@ fn a_stale_write_or_a_refused_command_changes_nothing() {
     driven.at(1, &planned_create()).unwrap();
     let before = driven.shard.clone();
     for (command, code) in [
-        (
-            write(None, None, Some(discard())),
-            Code::VersionConflict { version: 1 },
-        ),
-        (
-            write(Some(1), None, Some(create("N", 2))),
-            Code::PromotionExists,
-        ),
+        (write(None, None, Some(discard())), Code::VersionConflict { version: 1 }),
+        (write(Some(1), None, Some(create("N", 2))), Code::PromotionExists),
     ] {
         assert_eq!(driven.at(1, &command).unwrap_err().code, code);
         assert!(driven.shard == before);
@@ -89,9 +74,7 @@ fn a_restore_to_any_cursor_has_a_promotion_and_its_statement_or_neither() {
     let mut leader = Leader::with_promotions(protocol::NEWEST);
     let before = leader.driver.replica().clone();
     let prune = write(Some(1), None, Some(discard()));
-    let entry = leader
-        .decide(&[planned_create(), prune, planned_create()])
-        .unwrap();
+    let entry = leader.decide(&[planned_create(), prune, planned_create()]).unwrap();
     let id = promotion_id("N");
     for (position, exists) in [(0, true), (1, false), (2, true)] {
         let mut replica = before.clone();
@@ -143,22 +126,12 @@ fn a_search_among_closed_promotions_stops_at_its_budget_and_continues() {
         let id = format!("P{number:04}");
         driven.at(1, &create(&id, 1)).unwrap();
         let promotion_id = promotion_id(&id);
-        driven
-            .at(1, &Command::EndPromotion { promotion_id })
-            .unwrap();
+        driven.at(1, &Command::EndPromotion { promotion_id }).unwrap();
     }
     let text = format!("p{PROMOTIONS_SCAN_BUDGET}");
-    let search = Since(Some(Box::new(PromotionSearch {
-        text,
-        from: None,
-        to: None,
-    })));
-    let list = |after| Command::ListPromotions {
-        state: None,
-        after,
-        limit: 9,
-        search: search.clone(),
-    };
+    let search = Since(Some(Box::new(PromotionSearch { text, from: None, to: None })));
+    let list =
+        |after| Command::ListPromotions { state: None, after, limit: 9, search: search.clone() };
     let Ok(Answer::PromotionsUpTo { views, scanned_to }) = driven.at(1, &list(None)) else {
         panic!("the scan had no limit");
     };

@@ -20,11 +20,7 @@ use crate::script::ScriptLine;
 use crate::support::{grab, pin, promotion_id};
 
 const LIST: WaitingList = WaitingList::of(9);
-const CALLER_RATE: CallerRate = CallerRate {
-    window_ms: 1_000,
-    per_pin: Some(1),
-    per_ip: None,
-};
+const CALLER_RATE: CallerRate = CallerRate { window_ms: 1_000, per_pin: Some(1), per_ip: None };
 
 fn with<T: Default>(set: impl FnOnce(&mut T)) -> T {
     let mut value = T::default();
@@ -41,10 +37,7 @@ fn create(set: impl FnOnce(&mut Terms)) -> Command {
 }
 
 fn change_terms(set: impl FnOnce(&mut PromotionChange)) -> Command {
-    Command::ChangePromotion {
-        promotion_id: promotion_id("B"),
-        change: Box::new(with(set)),
-    }
+    Command::ChangePromotion { promotion_id: promotion_id("B"), change: Box::new(with(set)) }
 }
 
 fn change_extras(set: impl FnOnce(&mut ExtraTermsChange)) -> Command {
@@ -76,10 +69,7 @@ fn newer_writes() -> Vec<Command> {
     let Command::ChangeOrder(mut exchange) = change("o-1", &[], true, None) else {
         unreachable!("a change of an order")
     };
-    let item = Item {
-        promotion_id: promotion_id("C"),
-        quantity: 1,
-    };
+    let item = Item { promotion_id: promotion_id("C"), quantity: 1 };
     exchange.exchange = Since(Some(with(|it: &mut Exchange| it.take.push(item))));
     let mut commands = vec![
         create(|terms| terms.waiting_list = Some(LIST)),
@@ -95,16 +85,9 @@ fn newer_writes() -> Vec<Command> {
         change_extras(|extras| extras.caller_rate = Some(Some(CALLER_RATE))),
         change_terms(|change| change.channels = Some(channels)),
         Command::ChangeOrder(exchange),
-        Command::ErasePin {
-            pin: pin("alice"),
-            is_resumed: false,
-            may_complete: true,
-        },
+        Command::ErasePin { pin: pin("alice"), is_resumed: false, may_complete: true },
     ];
-    let card = KeyLimit {
-        name: "card".to_owned(),
-        units: 1,
-    };
+    let card = KeyLimit { name: "card".to_owned(), units: 1 };
     for limits in [
         with(|limits: &mut Limits| limits.per_key = vec![card]),
         with(|limits: &mut Limits| limits.period_ms = Some(1_000)),
@@ -119,10 +102,7 @@ fn newer_writes() -> Vec<Command> {
 /// Commands that need protocol 14 to be decoded, although they write no newer record by themselves.
 fn newer_messages() -> Vec<Command> {
     let options = |options: GrabOptions| Since(Some(Box::new(options)));
-    let card = RequestKey {
-        name: "card".to_owned(),
-        value: "7".to_owned(),
-    };
+    let card = RequestKey { name: "card".to_owned(), value: "7".to_owned() };
     vec![
         grab_with(|grab| grab.options = options(with(|it: &mut GrabOptions| it.wait = true))),
         grab_with(|grab| grab.options = options(with(|it: &mut GrabOptions| it.keys.push(card)))),
@@ -215,13 +195,8 @@ fn a_search_follows_the_order_of_a_list_only_with_protocol_15() {
         };
         search.filter.promotion_id = Some(promotion_id("A"));
         let (results, _) = sale.batch(vec![Command::FindOrders(search.clone())]);
-        let Ok(Answer::FoundOrders { next, .. }) = results[0] else {
-            panic!("{results:?}")
-        };
-        assert_eq!(
-            matches!(next, Some(Position::Waiting { .. })),
-            version == 15
-        );
+        let Ok(Answer::FoundOrders { next, .. }) = results[0] else { panic!("{results:?}") };
+        assert_eq!(matches!(next, Some(Position::Waiting { .. })), version == 15);
         search.from = next;
         assert_eq!(Command::FindOrders(search).min_protocol_version(), version);
     }
@@ -257,9 +232,7 @@ fn a_swap_that_protocol_15_books_as_a_refund_is_read_as_an_exchange() {
         assert_eq!(needed.max() == Some(16), version == 16);
 
         let events = events_in(&entry).unwrap();
-        let [ChangeEvent::Order(swap)] = &events[..] else {
-            panic!("{events:?}")
-        };
+        let [ChangeEvent::Order(swap)] = &events[..] else { panic!("{events:?}") };
         let mut moved: Vec<i128> = swap.amounts.iter().map(|amount| amount.moved).collect();
         moved.sort_unstable();
         assert_eq!(moved, [-30, 30]);

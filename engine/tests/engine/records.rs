@@ -43,14 +43,9 @@ fn terms() -> Terms {
             ipv6_prefix: None,
             ..Limits::default()
         },
-        rate: Some(Rate {
-            window_ms: 60_000,
-            attempts: 70_000,
-        }),
+        rate: Some(Rate { window_ms: 60_000, attempts: 70_000 }),
         payment_timeout_ms: 1_200_000,
-        channels: [Channel::App, Channel::Web]
-            .into_iter()
-            .collect::<Channels>(),
+        channels: [Channel::App, Channel::Web].into_iter().collect::<Channels>(),
         price: Some(Price {
             original_cents: 499_900,
             promotion_cents: 449_900,
@@ -61,18 +56,11 @@ fn terms() -> Terms {
 }
 
 fn item(promotion: &str, quantity: u32) -> Item {
-    Item {
-        promotion_id: promotion_id(promotion),
-        quantity,
-    }
+    Item { promotion_id: promotion_id(promotion), quantity }
 }
 
 fn granted_item(promotion: &str, quantity: u32, remaining: u64) -> GrantedItem {
-    GrantedItem {
-        promotion_id: promotion_id(promotion),
-        quantity,
-        remaining,
-    }
+    GrantedItem { promotion_id: promotion_id(promotion), quantity, remaining }
 }
 
 fn first_shard() -> SubOrderLink {
@@ -83,9 +71,7 @@ fn first_shard() -> SubOrderLink {
             told: Told::Nothing,
         })),
         role: CartRole::First {
-            items: [granted_item("A", 1, 0), granted_item("B", 2, 0)]
-                .into_iter()
-                .collect(),
+            items: [granted_item("A", 1, 0), granted_item("B", 2, 0)].into_iter().collect(),
         },
     }
 }
@@ -95,9 +81,7 @@ fn together() -> SubOrderLink {
     SubOrderLink {
         legacy: None,
         role: CartRole::First {
-            items: [granted_item("A", 1, 99), granted_item("B", 2, 7)]
-                .into_iter()
-                .collect(),
+            items: [granted_item("A", 1, 99), granted_item("B", 2, 7)].into_iter().collect(),
         },
     }
 }
@@ -105,11 +89,7 @@ fn together() -> SubOrderLink {
 fn order(state: OrderState) -> SubOrder {
     SubOrder {
         order_id: order_id("order-0000000001"),
-        buyer: Some(Buyer {
-            pin: pin("alice"),
-            ip: ip("2001:db8::7"),
-            channel: Channel::Wechat,
-        }),
+        buyer: Some(Buyer { pin: pin("alice"), ip: ip("2001:db8::7"), channel: Channel::Wechat }),
         items: [granted_item("A", 1, 99)].into_iter().collect(),
         granted_at: AT,
         pay_by: UnixMs(AT.0 + 1_200_000),
@@ -124,10 +104,8 @@ fn order(state: OrderState) -> SubOrder {
 
 /// An order that has another pin and fewer units than it was granted with.
 fn changed_order(cart: Option<Box<SubOrderLink>>) -> SubOrder {
-    let as_granted = AsGranted {
-        pin: pin("bob"),
-        items: [granted_item("A", 3, 97)].into_iter().collect(),
-    };
+    let as_granted =
+        AsGranted { pin: pin("bob"), items: [granted_item("A", 3, 97)].into_iter().collect() };
     SubOrder {
         cart,
         as_granted: Some(Box::new(as_granted)),
@@ -176,9 +154,7 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         })
     };
     let other_shard = SubOrderLink {
-        role: CartRole::Other {
-            first_promotion: promotion_id("Z"),
-        },
+        role: CartRole::Other { first_promotion: promotion_id("Z") },
         ..first_shard()
     };
     let returned = |reason, from| FlowRecord::Returned {
@@ -189,12 +165,8 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         from,
         at: AT,
     };
-    let confirmed = |from| FlowRecord::Confirmed {
-        order_id: order_id("o-1"),
-        lines: lines(),
-        from,
-        at: AT,
-    };
+    let confirmed =
+        |from| FlowRecord::Confirmed { order_id: order_id("o-1"), lines: lines(), from, at: AT };
     let o_1 = || order_id("o-1");
     let closed = |reason, before| FlowRecord::PromotionClosed {
         promotion_id: promotion_id("A"),
@@ -207,37 +179,17 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         SubOrder {
             buyer: None,
             cart: None,
-            ..order(OrderState::Returned {
-                at: AT,
-                reason: ReturnReason::Stock,
-            })
+            ..order(OrderState::Returned { at: AT, reason: ReturnReason::Stock })
         },
     ];
     vec![
-        (
-            "promotion_created",
-            FlowRecord::PromotionCreated {
-                promotion: Box::new(promotion),
-            },
-        ),
-        (
-            "promotion_changed",
-            FlowRecord::PromotionChanged(Box::new(changed)),
-        ),
+        ("promotion_created", FlowRecord::PromotionCreated { promotion: Box::new(promotion) }),
+        ("promotion_changed", FlowRecord::PromotionChanged(Box::new(changed))),
         ("promotion_closed", closed(CloseReason::Ended, None)),
-        (
-            "promotion_closed_again",
-            closed(CloseReason::Deleted, Some((CloseReason::Ended, AT))),
-        ),
+        ("promotion_closed_again", closed(CloseReason::Deleted, Some((CloseReason::Ended, AT)))),
         ("granted", granted("203.0.113.9", None)),
-        (
-            "granted_at_home",
-            granted("2001:db8::7", Some(Box::new(first_shard()))),
-        ),
-        (
-            "granted_at_guest",
-            granted("203.0.113.9", Some(Box::new(other_shard))),
-        ),
+        ("granted_at_home", granted("2001:db8::7", Some(Box::new(first_shard())))),
+        ("granted_at_guest", granted("203.0.113.9", Some(Box::new(other_shard)))),
         (
             "granted_together",
             match granted("203.0.113.9", Some(Box::new(together()))) {
@@ -261,31 +213,16 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         ("confirmed", confirmed(OrderState::Held)),
         ("confirmed_at_guest", confirmed(OrderState::Tentative)),
         ("returned", returned(ReturnReason::User, ReturnedFrom::Held)),
-        (
-            "returned_expired",
-            returned(ReturnReason::Expired, ReturnedFrom::Tentative),
-        ),
-        (
-            "returned_refund",
-            returned(ReturnReason::Stock, ReturnedFrom::Confirmed { at: AT }),
-        ),
+        ("returned_expired", returned(ReturnReason::Expired, ReturnedFrom::Tentative)),
+        ("returned_refund", returned(ReturnReason::Stock, ReturnedFrom::Confirmed { at: AT })),
         (
             "returned_unknown",
             returned(
                 ReturnReason::Downstream,
-                ReturnedFrom::Unknown {
-                    promotion_id: promotion_id("A"),
-                },
+                ReturnedFrom::Unknown { promotion_id: promotion_id("A") },
             ),
         ),
-        (
-            "undone",
-            FlowRecord::Undone {
-                try_id: TryId(u64::MAX),
-                order: None,
-                at: AT,
-            },
-        ),
+        ("undone", FlowRecord::Undone { try_id: TryId(u64::MAX), order: None, at: AT }),
         (
             "undone_with_order",
             FlowRecord::Undone {
@@ -305,19 +242,9 @@ pub fn examples() -> Vec<(&'static str, FlowRecord)> {
         ),
         (
             "forgotten",
-            FlowRecord::Forgotten {
-                orders: forgotten,
-                tries: vec![(TryId(5), AT)],
-                at: AT,
-            },
+            FlowRecord::Forgotten { orders: forgotten, tries: vec![(TryId(5), AT)], at: AT },
         ),
-        (
-            "checkpoint",
-            FlowRecord::Checkpoint {
-                digest: 0xfedc_ba98_7654_3210,
-                at: AT,
-            },
-        ),
+        ("checkpoint", FlowRecord::Checkpoint { digest: 0xfedc_ba98_7654_3210, at: AT }),
     ]
 }
 
@@ -359,10 +286,7 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
         (
             "forgotten_changed",
             FlowRecord::Forgotten {
-                orders: vec![
-                    changed_order(None),
-                    changed_order(Some(Box::new(first_shard()))),
-                ],
+                orders: vec![changed_order(None), changed_order(Some(Box::new(first_shard())))],
                 tries: Vec::new(),
                 at: AT,
             },
@@ -424,20 +348,13 @@ fn later_examples() -> Vec<(&'static str, FlowRecord)> {
 fn erasure_examples() -> Vec<(&'static str, FlowRecord)> {
     let orders = OrdersErased {
         pin: pin("alice"),
-        orders: vec![ErasedOrder {
-            before: changed_order(None),
-            was_granted_to_pin: false,
-        }],
+        orders: vec![ErasedOrder { before: changed_order(None), was_granted_to_pin: false }],
         first_order: order_id("o-1"),
         order_count: 2,
         at: AT,
     };
-    let account = PinErased {
-        hash: PinHash::of("alice"),
-        through: 70_000,
-        before: Some(9),
-        at: AT,
-    };
+    let account =
+        PinErased { hash: PinHash::of("alice"), through: 70_000, before: Some(9), at: AT };
     vec![
         ("orders_erased", FlowRecord::OrdersErased(Box::new(orders))),
         ("pin_erased", FlowRecord::PinErased(Box::new(account))),
@@ -462,12 +379,7 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
     }));
     let booking = Booking {
         order_id: order_id("o-1"),
-        amounts: [Amount {
-            promotion_id: promotion_id("A"),
-            total,
-            moved: 0,
-        }]
-        .into(),
+        amounts: [Amount { promotion_id: promotion_id("A"), total, moved: 0 }].into(),
         refund: refund.clone(),
         at: AT,
     };
@@ -483,43 +395,25 @@ fn money_examples() -> Vec<(&'static str, FlowRecord)> {
     };
     promotion.revenue = Revenue::of([total], Coverage::Complete);
     let refunded = FlowRecord::Forgotten {
-        orders: vec![SubOrder {
-            refund,
-            ..changed_order(None)
-        }],
+        orders: vec![SubOrder { refund, ..changed_order(None) }],
         tries: Vec::new(),
         at: AT,
     };
     vec![
         ("booked", FlowRecord::Booked(Box::new(booking))),
-        (
-            "revenue_counted",
-            FlowRecord::RevenueCounted(Box::new(counted)),
-        ),
-        (
-            "promotion_forgotten_with_revenue",
-            FlowRecord::PromotionForgotten { promotion, at: AT },
-        ),
+        ("revenue_counted", FlowRecord::RevenueCounted(Box::new(counted))),
+        ("promotion_forgotten_with_revenue", FlowRecord::PromotionForgotten { promotion, at: AT }),
         ("forgotten_refunded", refunded),
     ]
 }
 
 #[test]
 fn records_of_version_1_decode_and_encode_as_they_were_written() {
-    for (name, record) in [
-        examples(),
-        later_examples(),
-        erasure_examples(),
-        money_examples(),
-    ]
-    .concat()
+    for (name, record) in
+        [examples(), later_examples(), erasure_examples(), money_examples()].concat()
     {
         let bytes = golden(RECORDS, name, &codec::encode(&record));
-        assert_eq!(
-            codec::decode::<FlowRecord>(&bytes).unwrap(),
-            record,
-            "{name} decoded"
-        );
+        assert_eq!(codec::decode::<FlowRecord>(&bytes).unwrap(), record, "{name} decoded");
         assert_eq!(codec::encode(&record), bytes, "{name} encoded");
     }
 }
@@ -553,11 +447,7 @@ fn records_of_protocol_16_decode_and_encode_as_they_were_written() {
         is_shrunk: true,
         served_units: Some(300),
     };
-    let bytes = golden(
-        RECORDS,
-        "listing_with_served_units",
-        &codec::encode(&listing),
-    );
+    let bytes = golden(RECORDS, "listing_with_served_units", &codec::encode(&listing));
     assert_eq!(codec::decode(&bytes).ok(), Some(listing));
     assert_eq!(codec::encode(&listing), bytes);
 }
@@ -588,24 +478,15 @@ fn missing_items_and_the_owners_of_keys_decode_from_their_golden_files() {
         missing: vec![promotion_id("A")],
         ..OrderExtras::default()
     };
-    let bytes = golden(
-        RECORDS,
-        "extras_with_missing_items_and_key_owners",
-        &codec::encode(&extras),
-    );
+    let bytes =
+        golden(RECORDS, "extras_with_missing_items_and_key_owners", &codec::encode(&extras));
     assert_eq!(codec::decode::<OrderExtras>(&bytes).unwrap(), extras);
     assert_eq!(codec::encode(&extras), bytes);
 }
 
 #[test]
 fn every_kind_of_record_has_a_golden_file() {
-    let examples = [
-        examples(),
-        later_examples(),
-        erasure_examples(),
-        money_examples(),
-    ]
-    .concat();
+    let examples = [examples(), later_examples(), erasure_examples(), money_examples()].concat();
     let kinds = examples.iter().map(|(_, record)| record.type_name());
     let kinds: BTreeSet<&str> = kinds.collect();
     let all = "promotion_created promotion_changed promotion_closed granted granted_together sealed \
@@ -619,10 +500,8 @@ fn a_change_set_of_version_1_decodes_as_the_only_shards() {
     let bytes = golden(RECORDS, "batch", &[]);
     assert_eq!(bytes[0], 1);
     let records = examples().into_iter().map(|(_, record)| record);
-    let sections = vec![ShardRecords {
-        shard_index: ShardIndex(0),
-        records: records.take(6).collect(),
-    }];
+    let sections =
+        vec![ShardRecords { shard_index: ShardIndex(0), records: records.take(6).collect() }];
     let decoded = ChangeSet::decode(&bytes).unwrap();
     assert_eq!(decoded.sections, sections);
     let peeked = ChangeSet::peek(&bytes).unwrap();
@@ -640,14 +519,8 @@ fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
         records: records.to_vec(),
     };
     let change_set = ChangeSet {
-        change_set_id: ChangeSetId {
-            write_session: 0x0102_0304_0506_0708,
-            seq: 2,
-        },
-        prev_id: ChangeSetId {
-            write_session: 9,
-            seq: u64::MAX,
-        },
+        change_set_id: ChangeSetId { write_session: 0x0102_0304_0506_0708, seq: 2 },
+        prev_id: ChangeSetId { write_session: 9, seq: u64::MAX },
         sections: vec![
             section(0, &records[..2]),
             section(1, &records[2..5]),
@@ -657,10 +530,7 @@ fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
     let bytes = golden(RECORDS, "batch_of_shards", &change_set.encode());
     assert_eq!(ChangeSet::decode(&bytes).unwrap(), change_set);
     assert_eq!(change_set.encode(), bytes);
-    assert_eq!(
-        ChangeSet::peek(&bytes).unwrap(),
-        (change_set.change_set_id, change_set.prev_id)
-    );
+    assert_eq!(ChangeSet::peek(&bytes).unwrap(), (change_set.change_set_id, change_set.prev_id));
     for section in &change_set.sections {
         let records = ChangeSet::records_of(section.shard_index, &bytes).unwrap();
         assert_eq!(records, section.records);
@@ -679,10 +549,7 @@ fn a_change_set_of_version_2_decodes_and_encodes_as_it_was_written() {
 fn an_invalid_record_gives_a_specific_error() {
     let (_, record) = examples().remove(4);
     let bytes = codec::encode(&record);
-    assert!(matches!(
-        codec::decode::<FlowRecord>(&[]),
-        Err(DecodeError::Empty)
-    ));
+    assert!(matches!(codec::decode::<FlowRecord>(&[]), Err(DecodeError::Empty)));
     let newer = [&[codec::VERSION + 1], &bytes[1..]].concat();
     let error = codec::decode::<FlowRecord>(&newer).unwrap_err();
     assert!(matches!(error, DecodeError::Newer { found: 2 }), "{error}");
@@ -694,16 +561,10 @@ fn an_invalid_record_gives_a_specific_error() {
     ));
     for length in 1..bytes.len() {
         let cut = codec::decode::<FlowRecord>(&bytes[..length]);
-        assert!(
-            matches!(cut, Err(DecodeError::Malformed(_))),
-            "cut to {length} bytes: {cut:?}"
-        );
+        assert!(matches!(cut, Err(DecodeError::Malformed(_))), "cut to {length} bytes: {cut:?}");
     }
     let no_kind = [codec::VERSION, 200];
-    assert!(matches!(
-        codec::decode::<FlowRecord>(&no_kind),
-        Err(DecodeError::Malformed(_))
-    ));
+    assert!(matches!(codec::decode::<FlowRecord>(&no_kind), Err(DecodeError::Malformed(_))));
 }
 
 #[test]
@@ -717,10 +578,7 @@ fn an_invalid_id_does_not_decode() {
     let mut bytes = codec::encode(&told);
     let at = bytes.windows(3).position(|found| found == b"o-1").unwrap();
     bytes[at + 1] = b'\n';
-    assert!(matches!(
-        codec::decode::<FlowRecord>(&bytes),
-        Err(DecodeError::Malformed(_))
-    ));
+    assert!(matches!(codec::decode::<FlowRecord>(&bytes), Err(DecodeError::Malformed(_))));
 }
 
 #[test]
@@ -735,22 +593,13 @@ fn an_invalid_change_set_gives_a_specific_error() {
     };
     let bytes = change_set.encode();
     assert!(matches!(ChangeSet::decode(&[]), Err(DecodeError::Empty)));
-    assert!(matches!(
-        ChangeSet::peek(&[9, 9]),
-        Err(DecodeError::Newer { found: 9 })
-    ));
+    assert!(matches!(ChangeSet::peek(&[9, 9]), Err(DecodeError::Newer { found: 9 })));
     const HEAD_BYTES: usize = 33;
     for length in (1..HEAD_BYTES).chain(HEAD_BYTES + 1..bytes.len()) {
-        assert!(
-            ChangeSet::decode(&bytes[..length]).is_err(),
-            "cut to {length} bytes"
-        );
+        assert!(ChangeSet::decode(&bytes[..length]).is_err(), "cut to {length} bytes");
     }
     let longer = [&bytes[..], &[1]].concat();
-    assert!(matches!(
-        ChangeSet::decode(&longer),
-        Err(DecodeError::Malformed(_))
-    ));
+    assert!(matches!(ChangeSet::decode(&longer), Err(DecodeError::Malformed(_))));
     let mut section_too_long = longer;
     section_too_long[HEAD_BYTES + 1] += 1;
     assert!(matches!(
@@ -762,9 +611,7 @@ fn an_invalid_change_set_gives_a_specific_error() {
 #[test]
 fn flow_consumers_can_group_sub_orders_by_attempt_id() {
     let try_of = |order: &str, first: &str| {
-        let role = CartRole::Other {
-            first_promotion: promotion_id(first),
-        };
+        let role = CartRole::Other { first_promotion: promotion_id(first) };
         let cart = SubOrderLink { legacy: None, role };
         let granted = GrantRecord {
             order_id: order_id(order),
@@ -777,11 +624,7 @@ fn flow_consumers_can_group_sub_orders_by_attempt_id() {
             cart: Some(Box::new(cart)),
             revision: None,
         };
-        match FlowRecord::GrantedTogether(granted)
-            .into_flows()
-            .into_iter()
-            .next()
-        {
+        match FlowRecord::GrantedTogether(granted).into_flows().into_iter().next() {
             Some(FlowRecord::Granted(granted)) => granted.cart.unwrap().legacy.unwrap().try_id,
             other => panic!("{other:?}"),
         }

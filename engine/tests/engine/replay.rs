@@ -22,14 +22,8 @@ struct RevertChecker {
 impl Listener for RevertChecker {
     fn on_record(&mut self, record: &FlowRecord, after: &Shard) {
         let mut reverted = after.clone();
-        reverted
-            .revert(record)
-            .unwrap_or_else(|error| panic!("{error}: {record:?}"));
-        assert_eq!(
-            reverted.digest(),
-            self.before.digest(),
-            "digest without {record:?}"
-        );
+        reverted.revert(record).unwrap_or_else(|error| panic!("{error}: {record:?}"));
+        assert_eq!(reverted.digest(), self.before.digest(), "digest without {record:?}");
         assert!(reverted == self.before, "state without {record:?}");
         reverted.apply(record).unwrap();
         assert!(reverted == *after, "state with {record:?} once more");
@@ -49,29 +43,18 @@ struct Follower {
 /// A change set part for the only shard.
 fn of_one(records: Vec<FlowRecord>) -> ShardRecords {
     let shard_index = ShardIndex(0);
-    ShardRecords {
-        shard_index,
-        records,
-    }
+    ShardRecords { shard_index, records }
 }
 
 impl Follower {
     fn new() -> Self {
         let (waiting, seq, restarts) = (Vec::new(), 0, 0);
-        Follower {
-            replica: Replica::new(1, 99),
-            waiting,
-            seq,
-            restarts,
-        }
+        Follower { replica: Replica::new(1, 99), waiting, seq, restarts }
     }
 
     fn apply_waiting(&mut self) {
         self.seq += 1;
-        let change_set_id = ChangeSetId {
-            write_session: 5,
-            seq: self.seq,
-        };
+        let change_set_id = ChangeSetId { write_session: 5, seq: self.seq };
         let change_set = ChangeSet {
             change_set_id,
             prev_id: self.replica.last_change_set,
@@ -84,10 +67,7 @@ impl Follower {
         );
         let decoded = ChangeSet::decode(&bytes).unwrap();
         assert_eq!(decoded, change_set);
-        assert_eq!(
-            self.replica.apply_change_set(self.seq, &decoded).unwrap(),
-            Applied::Effective
-        );
+        assert_eq!(self.replica.apply_change_set(self.seq, &decoded).unwrap(), Applied::Effective);
     }
 
     fn restart(&mut self) {
@@ -95,10 +75,7 @@ impl Follower {
         self.replica.save(&mut saved, &SingleThread).unwrap();
         self.restarts += 1;
         let loaded = Replica::load(&mut saved.as_slice(), self.restarts, &SingleThread).unwrap();
-        assert!(
-            loaded.shards().eq(self.replica.shards()),
-            "a saved state is loaded as it was"
-        );
+        assert!(loaded.shards().eq(self.replica.shards()), "a saved state is loaded as it was");
         assert_eq!(
             (loaded.last_change_set, &loaded.skipped_entries),
             (self.replica.last_change_set, &self.replica.skipped_entries)
@@ -118,10 +95,7 @@ impl Listener for Follower {
                 after.digest(),
                 "digest after {record:?}"
             );
-            assert!(
-                self.replica.shard(ShardIndex(0)) == after,
-                "state after {record:?}"
-            );
+            assert!(self.replica.shard(ShardIndex(0)) == after, "state after {record:?}");
         }
         if after.digest().is_multiple_of(7) {
             self.restart();
@@ -167,17 +141,13 @@ proptest! {
 }
 
 fn two_grabs(first: usize) -> DrivenShard {
-    let grabs = [
-        grab("o-1", "alice", "1.2.3.4", &[("A", 1)]),
-        grab("o-2", "bob", "1.2.3.4", &[("B", 2)]),
-    ];
+    let grabs =
+        [grab("o-1", "alice", "1.2.3.4", &[("A", 1)]), grab("o-2", "bob", "1.2.3.4", &[("B", 2)])];
     let mut driven = DrivenShard::new(first as u64);
     driven.at(1_000, &create("A", 5)).unwrap();
     driven.at(1_000, &create("B", 5)).unwrap();
     for position in [first, 1 - first] {
-        driven
-            .at(2_000, &qiang_engine::Command::Grab(grabs[position].clone()))
-            .unwrap();
+        driven.at(2_000, &qiang_engine::Command::Grab(grabs[position].clone())).unwrap();
     }
     driven
 }
@@ -194,18 +164,9 @@ fn a_checkpoint_of_another_state_stops_the_replica() {
     let mut driven = two_grabs(0);
     let here = driven.shard.digest();
     let at = UnixMs(3_000);
-    driven
-        .shard
-        .apply(&FlowRecord::Checkpoint { digest: here, at })
-        .unwrap();
+    driven.shard.apply(&FlowRecord::Checkpoint { digest: here, at }).unwrap();
     let recorded = here ^ 1;
-    let error = driven
-        .shard
-        .apply(&FlowRecord::Checkpoint {
-            digest: recorded,
-            at,
-        })
-        .unwrap_err();
+    let error = driven.shard.apply(&FlowRecord::Checkpoint { digest: recorded, at }).unwrap_err();
     assert_eq!(error, ApplyError::Diverged { here, recorded });
     assert!(error.to_string().contains("diverged"));
 }
@@ -220,35 +181,15 @@ fn a_change_set_that_does_not_follow_the_last_one_is_skipped() {
     };
     let mut replica = Replica::new(1, 0);
     let first = change_set(4, 1, ChangeSetId::default(), &records[0]);
-    assert_eq!(
-        replica.apply_change_set(1, &first).unwrap(),
-        Applied::Effective
-    );
+    assert_eq!(replica.apply_change_set(1, &first).unwrap(), Applied::Effective);
     // Its predecessor (4, 2) was refused and never came into the log.
-    let orphan = change_set(
-        4,
-        3,
-        ChangeSetId {
-            write_session: 4,
-            seq: 2,
-        },
-        &records[1],
-    );
+    let orphan = change_set(4, 3, ChangeSetId { write_session: 4, seq: 2 }, &records[1]);
     let before = replica.clone();
-    assert_eq!(
-        replica.apply_change_set(2, &orphan).unwrap(),
-        Applied::Skipped
-    );
+    assert_eq!(replica.apply_change_set(2, &orphan).unwrap(), Applied::Skipped);
     assert!(replica.shards().eq(before.shards()));
     let next = change_set(9, 1, first.change_set_id, &records[1]);
-    assert_eq!(
-        replica.apply_change_set(3, &next).unwrap(),
-        Applied::Effective
-    );
-    assert_eq!(
-        (replica.last_change_set, replica.skipped_entries),
-        (next.change_set_id, vec![2])
-    );
+    assert_eq!(replica.apply_change_set(3, &next).unwrap(), Applied::Effective);
+    assert_eq!((replica.last_change_set, replica.skipped_entries), (next.change_set_id, vec![2]));
 }
 
 #[test]
@@ -259,10 +200,7 @@ fn a_record_that_cannot_follow_the_state_is_an_error() {
     }
     let mut empty = Shard::new(0);
     let grant = records.last().unwrap();
-    assert!(matches!(
-        empty.apply(grant),
-        Err(ApplyError::NoPromotion(_))
-    ));
+    assert!(matches!(empty.apply(grant), Err(ApplyError::NoPromotion(_))));
     assert!(matches!(empty.revert(grant), Err(ApplyError::NoOrder(_))));
 }
 
@@ -300,10 +238,7 @@ fn a_saved_state_that_was_cut_or_changed_does_not_load() {
 fn many_promotions_with_all_their_skus_are_saved_and_loaded() {
     let mut driven = DrivenShard::new(0);
     let sku_ids: Vec<String> = (0..1024).map(|sku| format!("{sku:064}")).collect();
-    let terms = qiang_engine::promotion::Terms {
-        sku_ids,
-        ..Default::default()
-    };
+    let terms = qiang_engine::promotion::Terms { sku_ids, ..Default::default() };
     for number in 0..600 {
         let command = qiang_engine::Command::CreatePromotion {
             promotion_id: crate::support::promotion_id(&format!("p-{number}")),

@@ -92,14 +92,7 @@ fn unusual_shards() -> Vec<Shard> {
 }
 
 fn commands() -> impl Strategy<Value = Command> {
-    let orders = &[
-        "twice",
-        "shadowed",
-        "cart",
-        "no-primary",
-        "no-secondary",
-        "new",
-    ];
+    let orders = &["twice", "shadowed", "cart", "no-primary", "no-secondary", "new"];
     let promotion = || prop::sample::select(&PROMOTIONS);
     let parts = (
         0..5_u8,
@@ -112,15 +105,8 @@ fn commands() -> impl Strategy<Value = Command> {
         match kind {
             0 => grab_of(order, &promotions),
             1 => cancel(order, &promotions[1..], hint),
-            2 => Command::Confirm {
-                order_id,
-                promotion_hint,
-                payment: Since(None),
-            },
-            3 => Command::GetOrder {
-                order_id,
-                promotion_hint,
-            },
+            2 => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
+            3 => Command::GetOrder { order_id, promotion_hint },
             _ => Command::ChangeOrder(Box::new(OrderChange {
                 order_id,
                 promotion_hint,
@@ -140,10 +126,7 @@ fn commands() -> impl Strategy<Value = Command> {
 
 #[test]
 fn the_unusual_shards_have_an_ambiguous_order() {
-    let command = Command::GetOrder {
-        order_id: order_id("twice"),
-        promotion_hint: None,
-    };
+    let command = Command::GetOrder { order_id: order_id("twice"), promotion_hint: None };
     let Err(Refusal::Rejected(rejection)) = execute(&mut unusual_shards(), ShardIndex(0), &command)
     else {
         panic!("the order is not rejected");

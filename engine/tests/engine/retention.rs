@@ -73,11 +73,7 @@ impl Host {
     fn close_orders(&mut self, count: usize) {
         let orders = (0..count).map(|number| format!("o-{number}"));
         self.batch([Some(create("A", 1_000))]);
-        self.batch(
-            orders
-                .flat_map(|order| [buy(&order, "A"), cancel(&order)])
-                .map(Some),
-        );
+        self.batch(orders.flat_map(|order| [buy(&order, "A"), cancel(&order)]).map(Some));
         self.driver.commit();
     }
 
@@ -192,18 +188,12 @@ fn purging_a_cancelled_order_during_a_sale_keeps_counters_and_limits() {
         promotion_id: promotion_id("A"),
         quantity: 10,
         terms: Box::new(Terms {
-            limits: Limits {
-                per_pin: Some(3),
-                ..Limits::default()
-            },
+            limits: Limits { per_pin: Some(3), ..Limits::default() },
             ..Terms::default()
         }),
     };
-    let pay = Command::Confirm {
-        order_id: order_id("paid"),
-        promotion_hint: None,
-        payment: Since(None),
-    };
+    let pay =
+        Command::Confirm { order_id: order_id("paid"), promotion_hint: None, payment: Since(None) };
     let mut driven = DrivenShard::new(1);
     let (paid, cancelled) = (by_alice("paid", 2), by_alice("cancelled", 1));
     for command in [limited, paid, pay, cancelled, cancel("cancelled")] {
@@ -229,11 +219,7 @@ fn maintenance_purges_everything_in_bounded_steps() {
     let mut host = Host::leader();
     host.close_orders(5 * PURGE_BUDGET);
     let names = (0..4_000).map(|number| format!("P-{number}"));
-    host.batch(
-        names
-            .flat_map(|name| [create(&name, 1), delete(&name)])
-            .map(Some),
-    );
+    host.batch(names.flat_map(|name| [create(&name, 1), delete(&name)]).map(Some));
     host.driver.commit();
     while host.batch([None]) {}
     assert_eq!(host.shard().order_count(), 0);
@@ -298,10 +284,7 @@ fn growing_filters_are_rebuilt_with_one_level_and_keep_every_order() {
         host.driver.sequencer.rebuild_filters();
         orders += 100;
     }
-    assert_eq!(
-        (levels_max, host.driver.known_keys.filters().levels()),
-        (4, 1)
-    );
+    assert_eq!((levels_max, host.driver.known_keys.filters().levels()), (4, 1));
     assert!((0..orders).all(|number| host.may_know_order(&format!("o-{number}"))));
 }
 

@@ -10,19 +10,13 @@ use crate::support::promotion_id;
 
 fn importing(quantity: u64) -> PromotionChange {
     PromotionChange {
-        revision: Since(Some(Revision {
-            quantity: Some(quantity),
-            ..Revision::default()
-        })),
+        revision: Since(Some(Revision { quantity: Some(quantity), ..Revision::default() })),
         ..PromotionChange::default()
     }
 }
 
 fn command(change: PromotionChange) -> Command {
-    Command::ChangePromotion {
-        promotion_id: promotion_id("A"),
-        change: Box::new(change),
-    }
+    Command::ChangePromotion { promotion_id: promotion_id("A"), change: Box::new(change) }
 }
 
 fn promotion(leader: &Leader) -> Promotion {
@@ -34,10 +28,7 @@ fn promotion(leader: &Leader) -> Promotion {
 #[test]
 fn a_correction_keeps_manual_changes_and_sales_and_a_retry_adds_nothing() {
     let mut leader = Leader::with_promotions(15);
-    let by_hand = command(PromotionChange {
-        add_quantity: Some(20),
-        ..PromotionChange::default()
-    });
+    let by_hand = command(PromotionChange { add_quantity: Some(20), ..PromotionChange::default() });
     let [first, retry] = [150, 150].map(|quantity| command(importing(quantity)));
     leader.decide(&[grab_of("o-1", &[("A", 5)]), first, by_hand, retry]);
     assert_eq!(promotion(&leader).counters.remaining, 165);
@@ -52,10 +43,7 @@ fn a_correction_cannot_remove_units_that_are_sold() {
     let mut leader = Leader::with_promotions(15);
     leader.decide(&[grab_of("o-1", &[("A", 5)])]);
     let predicted = promotion(&leader).predict_change(&importing(4), UnixMs(0));
-    assert_eq!(
-        predicted,
-        Err(Code::InsufficientRemaining { remaining: 95 })
-    );
+    assert_eq!(predicted, Err(Code::InsufficientRemaining { remaining: 95 }));
     assert_eq!(leader.decide(&[command(importing(4))]), None);
     leader.decide(&[command(importing(5))]);
     assert_eq!(promotion(&leader).counters.remaining, 0);

@@ -29,16 +29,8 @@ const FROM_JEDIS: [(&str, u64, u16); 31] = [
     ("promotion:100012", 0xcafc_ac7c_cb6a_b7e8, 8),
     ("promotion:1000120", 0x0221_e7b6_6611_f391, 1),
     ("promotion:100012043978.618_A-b_", 0xc620_74ef_afd3_5688, 8),
-    (
-        "promotion:100012043978.618_A-b_c-and-more.for:64.bytes_of_an-id",
-        0xbbb2_dc53_af3e_9b2a,
-        10,
-    ),
-    (
-        "promotion:100012043978.618_A-b_c-and-more.for:64.bytes_of_an-id0",
-        0xe91b_a020_93e4_6595,
-        5,
-    ),
+    ("promotion:100012043978.618_A-b_c-and-more.for:64.bytes_of_an-id", 0xbbb2_dc53_af3e_9b2a, 10),
+    ("promotion:100012043978.618_A-b_c-and-more.for:64.bytes_of_an-id0", 0xe91b_a020_93e4_6595, 5),
     ("A", 0x012d_44af_7466_4564, 4),
     ("B", 0xdaed_2419_79bb_7f34, 4),
     ("C", 0x6203_d9da_fe85_d4b5, 5),
@@ -54,11 +46,7 @@ const FROM_JEDIS: [(&str, u64, u16); 31] = [
 #[test]
 fn hashes_are_those_of_jedis() {
     for (text, hash, shard) in FROM_JEDIS {
-        assert_eq!(
-            murmur_hash_64a(text.as_bytes(), SEED),
-            hash,
-            "hash of {text:?}"
-        );
+        assert_eq!(murmur_hash_64a(text.as_bytes(), SEED), hash, "hash of {text:?}");
         if let Ok(promotion_id) = PromotionId::new(text) {
             assert_eq!(shard_of(&promotion_id).0, shard, "shard of {text:?}");
         }
@@ -88,9 +76,6 @@ fn a_hundred_thousand_ids_spread_evenly_over_the_shards() {
     // 6,250 each are expected with a standard deviation of 77; five of those either way.
     let expected = IDS / u32::from(SHARDS);
     for (shard, count) in found.into_iter().enumerate() {
-        assert!(
-            count.abs_diff(expected) < 385,
-            "shard {shard} has {count} of {expected} ids"
-        );
+        assert!(count.abs_diff(expected) < 385, "shard {shard} has {count} of {expected} ids");
     }
 }

@@ -50,17 +50,13 @@ impl SaleScript {
             _ => command,
         };
         let commands: Vec<Command> = commands.into_iter().map(audited).collect();
-        let entry = self
-            .driver
-            .propose(&commands, context, Retention::of(1 << 40));
+        let entry = self.driver.propose(&commands, context, Retention::of(1 << 40));
         (self.driver.commit(), entry)
     }
 
     fn follow(&mut self, entry: &Bytes) {
         let before = self.follower.clone();
-        self.follower
-            .apply_entries(&[(self.driver.index, entry.clone())], &SingleThread)
-            .unwrap();
+        self.follower.apply_entries(&[(self.driver.index, entry.clone())], &SingleThread).unwrap();
         assert!(self.follower.shards().eq(self.driver.replica().shards()));
         let mut loaded = reloaded(&self.follower, 3);
         let change_set = ChangeSet::decode(entry).unwrap();
@@ -100,16 +96,10 @@ fn format_event(event: &ChangeEvent) -> Option<String> {
         return None;
     };
     let mut text = format!("| {} {}:", event.type_name(), order.order_id);
-    order
-        .items
-        .iter()
-        .for_each(|item| format_item(item, &mut text));
+    order.items.iter().for_each(|item| format_item(item, &mut text));
     if !order.pools.is_empty() {
         text.push_str(", pools");
-        order
-            .pools
-            .iter()
-            .for_each(|pool| format_item(pool, &mut text));
+        order.pools.iter().for_each(|pool| format_item(pool, &mut text));
     }
     Some(text)
 }

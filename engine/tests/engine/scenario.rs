@@ -158,10 +158,7 @@ pub fn run(
 ) -> DrivenShard {
     let mut told = ScenarioRunner {
         driven: DrivenShard::new(7),
-        context: DecisionContext {
-            default_rate,
-            ..DecisionContext::at(UnixMs(BEGINS_AT))
-        },
+        context: DecisionContext { default_rate, ..DecisionContext::at(UnixMs(BEGINS_AT)) },
         grabs: Vec::new(),
         listener,
     };
@@ -191,10 +188,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
             Step::Purge => self.purge(),
             Step::Checkpoint => {
                 let digest = self.driven.shard.digest();
-                self.apply(FlowRecord::Checkpoint {
-                    digest,
-                    at: self.context.now,
-                });
+                self.apply(FlowRecord::Checkpoint { digest, at: self.context.now });
             }
             Step::Retry { back } => {
                 if let Some(position) = self.grabs.len().checked_sub(back + 1) {
@@ -290,14 +284,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
         let order_at = |position: &usize| support::order_id(ORDERS[*position]);
         let promotion_at = |position: &usize| support::promotion_id(PROMOTIONS[*position]);
         let command = match step {
-            Step::Grab {
-                order,
-                pin,
-                ip,
-                channel,
-                items,
-                caller_limits,
-            } => Command::Grab(Grab {
+            Step::Grab { order, pin, ip, channel, items, caller_limits } => Command::Grab(Grab {
                 order_id: order_at(order),
                 pin: support::pin(PINS[*pin]),
                 ip: support::ip(IPS[*ip]),
@@ -312,12 +299,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 promotion_hint: None,
                 payment: Since(None),
             },
-            Step::Cancel {
-                order,
-                reason,
-                refund,
-                promotion,
-            } => Command::Cancel {
+            Step::Cancel { order, reason, refund, promotion } => Command::Cancel {
                 order_id: order_at(order),
                 reason: *reason,
                 refund: *refund,
@@ -325,23 +307,15 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 promotion_hint: None,
                 scope: Since(None),
             },
-            Step::GetOrder { order } => Command::GetOrder {
-                order_id: order_at(order),
-                promotion_hint: None,
-            },
+            Step::GetOrder { order } => {
+                Command::GetOrder { order_id: order_at(order), promotion_hint: None }
+            }
             Step::Erase { pin } => Command::ErasePin {
                 pin: support::pin(PINS[*pin]),
                 is_resumed: false,
                 may_complete: true,
             },
-            Step::ChangeOrder {
-                order,
-                items,
-                refund,
-                restock,
-                pay_by,
-                pin,
-            } => {
+            Step::ChangeOrder { order, items, refund, restock, pay_by, pin } => {
                 let item = |(position, quantity): (&usize, &u32)| Item {
                     promotion_id: promotion_at(position),
                     quantity: *quantity,
@@ -359,11 +333,7 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                     options: Since(None),
                 }))
             }
-            Step::Create {
-                promotion,
-                quantity,
-                terms,
-            } => Command::CreatePromotion {
+            Step::Create { promotion, quantity, terms } => Command::CreatePromotion {
                 promotion_id: promotion_at(promotion),
                 quantity: *quantity,
                 terms: Box::new(from_now(terms, self.context.now)),
@@ -372,45 +342,35 @@ impl<L: Listener> ScenarioRunner<'_, L> {
                 promotion_id: promotion_at(promotion),
                 change: Box::new(change_from_now(change, self.context.now)),
             },
-            Step::Stop { promotion, stopped } => Command::StopPromotion {
-                promotion_id: promotion_at(promotion),
-                stopped: *stopped,
-            },
-            Step::Delete { promotion } => Command::DeletePromotion {
-                promotion_id: promotion_at(promotion),
-            },
-            Step::End { promotion } => Command::EndPromotion {
-                promotion_id: promotion_at(promotion),
-            },
-            Step::Find {
-                promotion,
-                pin,
-                state,
-                pay_before,
-            } => Command::FindOrders(Box::new(OrderSearch {
-                filter: OrderFilter {
-                    promotion_id: promotion.as_ref().map(promotion_at),
-                    pin: pin.map(|position| support::pin(PINS[position])),
-                    state: *state,
-                    pay_before: pay_before.map(|ms| self.context.now.plus_ms(ms)),
-                },
-                after: None,
-                from: None,
-                wanted: usize::MAX,
-            })),
-            Step::Holders { promotion, paid } => Command::FindHolders {
-                promotion_id: promotion_at(promotion),
-                paid: *paid,
-                from: 0,
-            },
-            Step::Get { promotion } => Command::GetPromotion {
-                promotion_id: promotion_at(promotion),
-            },
-            Step::List {
-                state,
-                after,
-                limit,
-            } => Command::ListPromotions {
+            Step::Stop { promotion, stopped } => {
+                Command::StopPromotion { promotion_id: promotion_at(promotion), stopped: *stopped }
+            }
+            Step::Delete { promotion } => {
+                Command::DeletePromotion { promotion_id: promotion_at(promotion) }
+            }
+            Step::End { promotion } => {
+                Command::EndPromotion { promotion_id: promotion_at(promotion) }
+            }
+            Step::Find { promotion, pin, state, pay_before } => {
+                Command::FindOrders(Box::new(OrderSearch {
+                    filter: OrderFilter {
+                        promotion_id: promotion.as_ref().map(promotion_at),
+                        pin: pin.map(|position| support::pin(PINS[position])),
+                        state: *state,
+                        pay_before: pay_before.map(|ms| self.context.now.plus_ms(ms)),
+                    },
+                    after: None,
+                    from: None,
+                    wanted: usize::MAX,
+                }))
+            }
+            Step::Holders { promotion, paid } => {
+                Command::FindHolders { promotion_id: promotion_at(promotion), paid: *paid, from: 0 }
+            }
+            Step::Get { promotion } => {
+                Command::GetPromotion { promotion_id: promotion_at(promotion) }
+            }
+            Step::List { state, after, limit } => Command::ListPromotions {
                 search: Since(None),
                 state: *state,
                 after: after.as_ref().map(promotion_at),
@@ -551,11 +511,7 @@ prop_compose! {
 }
 
 fn reason() -> impl Strategy<Value = ReturnReason> {
-    prop_oneof![
-        Just(ReturnReason::User),
-        Just(ReturnReason::Stock),
-        Just(ReturnReason::Downstream)
-    ]
+    prop_oneof![Just(ReturnReason::User), Just(ReturnReason::Stock), Just(ReturnReason::Downstream)]
 }
 
 fn find() -> impl Strategy<Value = Step> {
@@ -639,10 +595,8 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// A scenario that starts with three promotions on sale.
 pub fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let plain = payment_timeout_ms().prop_map(|payment_timeout_ms| Terms {
-        payment_timeout_ms,
-        ..Terms::default()
-    });
+    let plain = payment_timeout_ms()
+        .prop_map(|payment_timeout_ms| Terms { payment_timeout_ms, ..Terms::default() });
     let terms = prop_oneof![plain, terms()].boxed();
     let sales = (0..3usize).map(|promotion| {
         (4..20u64, terms.clone()).prop_map(move |(quantity, terms)| Step::Create {
@@ -659,10 +613,7 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 pub fn default_rate() -> impl Strategy<Value = Option<Rate>> {
-    let rate = Rate {
-        window_ms: 1_000,
-        attempts: 10,
-    };
+    let rate = Rate { window_ms: 1_000, attempts: 10 };
     prop::option::weighted(0.2, Just(rate))
 }
 

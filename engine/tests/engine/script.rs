@@ -59,9 +59,7 @@ impl<'l> ScriptLine<'l> {
 
     /// The plain word at this position.
     pub fn word(&self, position: usize) -> &'l str {
-        self.plain
-            .get(position)
-            .unwrap_or_else(|| panic!("`{}` lacks a word", self.verb))
+        self.plain.get(position).unwrap_or_else(|| panic!("`{}` lacks a word", self.verb))
     }
 
     pub fn says(&self, word: &str) -> bool {
@@ -70,10 +68,7 @@ impl<'l> ScriptLine<'l> {
 
     pub fn text(&self, key: &str) -> Option<&'l str> {
         self.unread_keys.borrow_mut().retain(|it| *it != key);
-        self.pairs
-            .iter()
-            .find(|(name, _)| *name == key)
-            .map(|(_, value)| *value)
+        self.pairs.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
     }
 
     pub fn number<T: FromStr>(&self, key: &str) -> Option<T> {
@@ -82,19 +77,13 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn time(&self, key: &str) -> Option<UnixMs> {
-        let text = self
-            .text(key)?
-            .strip_prefix('+')
-            .expect("a time is written +N");
+        let text = self.text(key)?.strip_prefix('+').expect("a time is written +N");
         Some(BEGINNING.plus_ms(text.parse().expect("milliseconds")))
     }
 
     fn rate(&self) -> Option<Rate> {
         let (attempts, window_ms) = self.text("rate")?.split_once('/').expect("attempts/window");
-        Some(Rate {
-            window_ms: window_ms.parse().unwrap(),
-            attempts: attempts.parse().unwrap(),
-        })
+        Some(Rate { window_ms: window_ms.parse().unwrap(), attempts: attempts.parse().unwrap() })
     }
 
     fn limits(&self) -> Limits {
@@ -104,10 +93,9 @@ impl<'l> ScriptLine<'l> {
             per_ip: self.number("per_ip"),
             unpaid_per_pin: self.number("unpaid_per_pin"),
             ipv6_prefix: self.number("ipv6_prefix"),
-            per_key: Vec::from_iter(self.number("per_card").map(|units| KeyLimit {
-                name: "card".to_owned(),
-                units,
-            })),
+            per_key: Vec::from_iter(
+                self.number("per_card").map(|units| KeyLimit { name: "card".to_owned(), units }),
+            ),
             period_ms: self.number("period_ms"),
             unpaid_counts_cancels: self.number("counts_cancels").unwrap_or_default(),
             ignores_waiting: self.number("count_waiting") == Some(false),
@@ -127,23 +115,16 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn pools(&self) -> Option<Vec<PromotionId>> {
-        Some(
-            self.text("pools")?
-                .split_terminator(',')
-                .map(promotion_id)
-                .collect(),
-        )
+        Some(self.text("pools")?.split_terminator(',').map(promotion_id).collect())
     }
 
     /// `list=0` means no waiting list.
     fn waiting_list(&self) -> Option<WaitingList> {
-        self.number("list")
-            .filter(|max| *max > 0)
-            .map(|max| WaitingList {
-                max,
-                strict: self.says("strict"),
-                payment_timeout_ms: self.number("offer_ms"),
-            })
+        self.number("list").filter(|max| *max > 0).map(|max| WaitingList {
+            max,
+            strict: self.says("strict"),
+            payment_timeout_ms: self.number("offer_ms"),
+        })
     }
 
     fn items(&self, key: &str) -> Option<Items> {
@@ -151,15 +132,9 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn totals(&self) -> StatedTotals {
-        let totals = self
-            .text("totals")
-            .unwrap_or_default()
-            .split_terminator(',');
+        let totals = self.text("totals").unwrap_or_default().split_terminator(',');
         let total = |cents: &str| {
-            Some(LineTotal {
-                cents: cents.parse().ok()?,
-                currency: Currency::new("CNY")?,
-            })
+            Some(LineTotal { cents: cents.parse().ok()?, currency: Currency::new("CNY")? })
         };
         totals.map(total).collect()
     }
@@ -170,21 +145,16 @@ impl<'l> ScriptLine<'l> {
     }
 
     fn keys(&self) -> Vec<RequestKey> {
-        Vec::from_iter(self.text("card").map(|value| RequestKey {
-            name: "card".to_owned(),
-            value: value.to_owned(),
-        }))
+        Vec::from_iter(
+            self.text("card")
+                .map(|value| RequestKey { name: "card".to_owned(), value: value.to_owned() }),
+        )
     }
 
     fn order_change(&self) -> OrderChange {
-        let exchange = self.items("take").map(|take| Exchange {
-            take,
-            ..Exchange::default()
-        });
-        let options = ChangeOptions {
-            keep_price: self.says("keep-price"),
-            to_front: self.says("front"),
-        };
+        let exchange = self.items("take").map(|take| Exchange { take, ..Exchange::default() });
+        let options =
+            ChangeOptions { keep_price: self.says("keep-price"), to_front: self.says("front") };
         OrderChange {
             order_id: order_id(self.word(0)),
             promotion_hint: None,
@@ -254,31 +224,17 @@ impl<'l> ScriptLine<'l> {
                 quantity: self.number("quantity").expect("quantity="),
                 terms: Box::new(self.terms()),
             },
-            "change" => Command::ChangePromotion {
-                promotion_id: named(),
-                change: Box::new(self.change()),
-            },
-            "stop" => Command::StopPromotion {
-                promotion_id: named(),
-                stopped: true,
-            },
-            "resume" => Command::StopPromotion {
-                promotion_id: named(),
-                stopped: false,
-            },
-            "delete" => Command::DeletePromotion {
-                promotion_id: named(),
-            },
-            "call-off" if self.says("recorded") => Command::CallOff {
-                promotion_id: named(),
-                refund: false,
-            },
-            "call-off" => Command::EndPromotion {
-                promotion_id: named(),
-            },
-            "promotion" => Command::GetPromotion {
-                promotion_id: named(),
-            },
+            "change" => {
+                Command::ChangePromotion { promotion_id: named(), change: Box::new(self.change()) }
+            }
+            "stop" => Command::StopPromotion { promotion_id: named(), stopped: true },
+            "resume" => Command::StopPromotion { promotion_id: named(), stopped: false },
+            "delete" => Command::DeletePromotion { promotion_id: named() },
+            "call-off" if self.says("recorded") => {
+                Command::CallOff { promotion_id: named(), refund: false }
+            }
+            "call-off" => Command::EndPromotion { promotion_id: named() },
+            "promotion" => Command::GetPromotion { promotion_id: named() },
             "list" => Command::ListPromotions {
                 search: Since(None),
                 state: None,
@@ -319,10 +275,9 @@ impl<'l> ScriptLine<'l> {
     fn grab(&self) -> qiang_engine::command::Grab {
         let options = GrabOptions {
             wait: self.says("wait"),
-            replace: Since(self.number("revision").map(|revision| Replace {
-                revision,
-                totals: self.totals(),
-            })),
+            replace: Since(
+                self.number("revision").map(|revision| Replace { revision, totals: self.totals() }),
+            ),
             keys: self.keys(),
         };
         qiang_engine::command::Grab {
@@ -330,12 +285,7 @@ impl<'l> ScriptLine<'l> {
             pin: pin(self.word(1)),
             ip: ip(self.word(2)),
             channel: self.text("channel").map_or(Channel::App, channel),
-            items: items(
-                self.plain[3..]
-                    .iter()
-                    .copied()
-                    .filter(|word| *word != "wait"),
-            ),
+            items: items(self.plain[3..].iter().copied().filter(|word| *word != "wait")),
             caller_limits: CallerLimits::default(),
             options: Since((options != GrabOptions::default()).then(|| Box::new(options))),
             flags: Since(None),
@@ -350,18 +300,13 @@ fn channel(name: &str) -> Channel {
 fn reason(name: &str) -> ReturnReason {
     use ReturnReason::{Downstream, Expired, Stock, User};
     let all = [User, Stock, Downstream, Expired];
-    all.into_iter()
-        .find(|reason| reason.as_str() == name)
-        .expect("a reason")
+    all.into_iter().find(|reason| reason.as_str() == name).expect("a reason")
 }
 
 fn items<'t>(texts: impl Iterator<Item = &'t str>) -> Items {
     let item = |text: &str| {
         let (promotion, quantity) = text.rsplit_once(':').expect("promotion:quantity");
-        (
-            promotion_id(promotion),
-            quantity.parse().expect("a quantity"),
-        )
+        (promotion_id(promotion), quantity.parse().expect("a quantity"))
     };
     sum_items(texts.map(item)).unwrap()
 }
@@ -378,32 +323,19 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
         Answer::Order(order) => format_order(order),
         Answer::Erased(step) => format!("erased {step:?}"),
         Answer::Promotion { view, created } => {
-            format!(
-                "{}{}",
-                if *created { "created " } else { "" },
-                format_promotion(view, now)
-            )
+            format!("{}{}", if *created { "created " } else { "" }, format_promotion(view, now))
         }
         Answer::Planned { .. } => unreachable!("no script has a plan"),
         Answer::Settled(settled) => format_order(&settled.order),
         Answer::Promotions(views) | Answer::PromotionsUpTo { views, .. } => {
-            let views: Vec<String> = views
-                .iter()
-                .map(|view| format_promotion(view, now))
-                .collect();
+            let views: Vec<String> = views.iter().map(|view| format_promotion(view, now)).collect();
             views.join("\n")
         }
         Answer::Waiting(waiting) => format!(
             "{} {} at position {}",
-            if waiting.replayed {
-                "still waiting"
-            } else {
-                "waiting"
-            },
+            if waiting.replayed { "still waiting" } else { "waiting" },
             waiting.order_id,
-            waiting
-                .position
-                .map_or("unknown".to_owned(), |at| at.to_string()),
+            waiting.position.map_or("unknown".to_owned(), |at| at.to_string()),
         ),
         Answer::Done => "done".to_owned(),
         Answer::FoundOrders { orders, .. } => format!("{} orders", orders.len()),
@@ -412,10 +344,7 @@ pub fn answer(answer: &Answer, now: UnixMs) -> String {
 }
 
 pub fn rejection(rejection: &Rejection) -> String {
-    let about = rejection
-        .promotion_id
-        .as_ref()
-        .map(|id| format!(" about {id}"));
+    let about = rejection.promotion_id.as_ref().map(|id| format!(" about {id}"));
     format!("refused {:?}{}", rejection.code, about.unwrap_or_default())
 }
 
@@ -428,20 +357,13 @@ pub fn refusal(refusal: &Refusal) -> String {
 
 fn format_items(items: &[GrantedItem]) -> String {
     let item = |item: &GrantedItem| {
-        format!(
-            "{}:{} ({} left)",
-            item.promotion_id, item.quantity, item.remaining
-        )
+        format!("{}:{} ({} left)", item.promotion_id, item.quantity, item.remaining)
     };
     items.iter().map(item).collect::<Vec<_>>().join(", ")
 }
 
 fn format_granted(granted: &Granted) -> String {
-    let verb = if granted.replayed {
-        "granted before"
-    } else {
-        "granted"
-    };
+    let verb = if granted.replayed { "granted before" } else { "granted" };
     format!(
         "{verb} {}: {}, pay by {}",
         granted.order_id,
@@ -459,10 +381,7 @@ fn format_order(order: &Order) -> String {
             format!("returned at {} ({})", time(at), reason.as_str())
         }
     };
-    let buyer = order
-        .buyer
-        .as_ref()
-        .map_or("nobody".to_owned(), |buyer| buyer.pin.to_string());
+    let buyer = order.buyer.as_ref().map_or("nobody".to_owned(), |buyer| buyer.pin.to_string());
     let granted = |item: &OrderLine| GrantedItem {
         promotion_id: item.promotion_id.clone(),
         quantity: item.quantity,
@@ -483,10 +402,7 @@ fn format_order(order: &Order) -> String {
 fn format_promotion(view: &PromotionView, now: UnixMs) -> String {
     let (promotion, counters) = (&view.promotion, &view.promotion.counters);
     let waiting = view.waiting.0.map(|count| format!(", {count} waiting"));
-    let available = view
-        .pool_remaining
-        .0
-        .map(|_| format!(", {} available", view.available()));
+    let available = view.pool_remaining.0.map(|_| format!(", {} available", view.available()));
     format!(
         "{} {}: {}{:+} offered = {} remaining + {} held + {} confirmed; {} granted, {} returned, {} attempts, version {}{}{}",
         promotion.id,

@@ -81,8 +81,7 @@ impl Shared {
     }
 
     fn batch(&mut self, commands: Vec<(usize, Command)>) {
-        self.driver
-            .begin_batch(DecisionContext::at(UnixMs(self.now)));
+        self.driver.begin_batch(DecisionContext::at(UnixMs(self.now)));
         for (shard_index, command) in commands {
             let shard_index = ShardIndex(u8::try_from(shard_index).unwrap());
             self.driver.decide_on(shard_index, vec![command]);
@@ -107,11 +106,7 @@ impl Shared {
                 (std::mem::replace(&mut before, after) != after).then_some(after)
             });
             let change = changes.next();
-            assert_eq!(
-                published.has_uncommitted_change(),
-                change.is_some(),
-                "{id}: {change:?}"
-            );
+            assert_eq!(published.has_uncommitted_change(), change.is_some(), "{id}: {change:?}");
         }
     }
 
@@ -157,10 +152,7 @@ impl Shared {
             Event::Stop(shard_index, stopped) if self.driver.sequencer.ready() => {
                 let shard_index = usize::from(shard_index);
                 let promotion_id = promotion_id(&name(shard_index));
-                let command = Command::StopPromotion {
-                    promotion_id,
-                    stopped,
-                };
+                let command = Command::StopPromotion { promotion_id, stopped };
                 self.batch(vec![(shard_index, command)]);
             }
             Event::Batch(_) | Event::Stop(..) | Event::Commit => self.commit(),
@@ -268,9 +260,7 @@ fn every_shard_gets_a_checkpoint_of_its_own() {
     };
     let grabs = |first: u64| {
         let grab = |number| grab(&format!("c-{number}"), "b", "203.0.113.9", &[("many", 1)]);
-        (first..first + 8_000)
-            .map(|number| (2, Command::Grab(grab(number))))
-            .collect()
+        (first..first + 8_000).map(|number| (2, Command::Grab(grab(number)))).collect()
     };
     shared.batch(vec![(2, create("many", 100_000))]);
     shared.commit();
@@ -286,10 +276,7 @@ fn every_shard_gets_a_checkpoint_of_its_own() {
 #[test]
 fn an_unsettled_promotion_is_not_refused_early() {
     let mut shared = Shared::new();
-    let stop = |stopped| Command::StopPromotion {
-        promotion_id: promotion_id(&name(0)),
-        stopped,
-    };
+    let stop = |stopped| Command::StopPromotion { promotion_id: promotion_id(&name(0)), stopped };
     shared.batch(vec![(0, stop(true))]);
     shared.commit();
     let refuse = |shared: &Shared| {
@@ -323,10 +310,7 @@ fn records_for_an_unknown_shard_stop_the_replica() {
     let mut replica = Replica::new(1, 0);
     let decided = [(ShardIndex(1), crate::records::examples().remove(0).1)];
     let bytes = ChangeSet::of(
-        qiang_engine::ChangeSetId {
-            write_session: 1,
-            seq: 1,
-        },
+        qiang_engine::ChangeSetId { write_session: 1, seq: 1 },
         replica.last_change_set,
         &decided,
     )
@@ -367,10 +351,7 @@ fn a_batch_is_full_early_where_its_records_hold_terms() {
     let mut driver = Driver::with_follower(1);
     driver.begin_batch(DecisionContext::at(UnixMs(1_000)));
     let sku_ids: Vec<String> = (0..1_000).map(|sku| format!("{sku:060}")).collect();
-    let terms = Terms {
-        sku_ids,
-        ..Terms::default()
-    };
+    let terms = Terms { sku_ids, ..Terms::default() };
     let mut created = 0;
     while !driver.sequencer.batch_full() {
         created += 1;
@@ -385,22 +366,13 @@ fn a_batch_is_full_early_where_its_records_hold_terms() {
     assert_eq!(created, BATCH_TERMS_BYTES.div_ceil(2 * terms.bytes()));
     driver.end_batch();
     driver.begin_batch(DecisionContext::at(UnixMs(1_001)));
-    assert!(
-        !driver.sequencer.batch_full(),
-        "the next one begins from nothing"
-    );
+    assert!(!driver.sequencer.batch_full(), "the next one begins from nothing");
 }
 
 #[test]
 fn a_replay_reports_the_first_damaged_entry_of_any_shard() {
-    let wrong = FlowRecord::Checkpoint {
-        digest: 1,
-        at: UnixMs(0),
-    };
-    let change_set_id = |seq| qiang_engine::ChangeSetId {
-        write_session: u64::from(seq > 0),
-        seq,
-    };
+    let wrong = FlowRecord::Checkpoint { digest: 1, at: UnixMs(0) };
+    let change_set_id = |seq| qiang_engine::ChangeSetId { write_session: u64::from(seq > 0), seq };
     let entries = [(1, 3), (2, 0)].map(|(index, shard)| {
         let change_set = ChangeSet::of(
             change_set_id(index),
@@ -409,11 +381,6 @@ fn a_replay_reports_the_first_damaged_entry_of_any_shard() {
         );
         (index, change_set.encode())
     });
-    let error = Replica::new(4, 0)
-        .apply_entries(&entries, &SingleThread)
-        .unwrap_err();
-    assert!(
-        matches!(error, qiang_engine::Fatal::Apply { index: 1, .. }),
-        "{error}"
-    );
+    let error = Replica::new(4, 0).apply_entries(&entries, &SingleThread).unwrap_err();
+    assert!(matches!(error, qiang_engine::Fatal::Apply { index: 1, .. }), "{error}");
 }

@@ -25,20 +25,13 @@ impl SequencerScript {
     pub fn new() -> Self {
         let mut driver = Driver::new(Replica::new(1, 1), Schedule::Serial);
         driver.follower = Some(Replica::new(1, 2));
-        SequencerScript {
-            driver,
-            context: DecisionContext::at(BEGINNING),
-            callers: Vec::new(),
-        }
+        SequencerScript { driver, context: DecisionContext::at(BEGINNING), callers: Vec::new() }
     }
 
     /// `turn a: grab …; b: order …` is one batch with the commands of callers a and b.
     fn batch(&mut self, commands: &str) {
         self.driver.begin_batch(self.context);
-        for command in commands
-            .split(';')
-            .filter(|command| !command.trim().is_empty())
-        {
+        for command in commands.split(';').filter(|command| !command.trim().is_empty()) {
             let (caller, command) = command.split_once(':').expect("caller: command");
             let command = ScriptLine::of(command.trim()).command();
             self.callers.push(caller.trim().to_owned());
@@ -82,8 +75,7 @@ impl SequencerScript {
     }
 
     fn proposed_id(&self, name: &str) -> ChangeSetId {
-        self.proposal(name)
-            .map_or(change_set_id(name), |(_, id)| id)
+        self.proposal(name).map_or(change_set_id(name), |(_, id)| id)
     }
 
     fn say(&self, action: &Performed) -> String {
@@ -97,10 +89,7 @@ impl SequencerScript {
             }
             Performed::Propose(bytes) => {
                 let change_set = ChangeSet::decode(bytes).unwrap();
-                let records = change_set
-                    .sections
-                    .iter()
-                    .flat_map(|section| &section.records);
+                let records = change_set.sections.iter().flat_map(|section| &section.records);
                 let records: Vec<_> = records.map(FlowRecord::type_name).collect();
                 format!(
                     "propose {} after {}: {}",
@@ -123,9 +112,7 @@ impl SequencerScript {
 impl Script for SequencerScript {
     fn play(&mut self, line: &str) -> Vec<String> {
         // After these verbs, the line has commands with their own keys.
-        let verb = ["turn", "foreign", "snapshot"]
-            .into_iter()
-            .find(|verb| line.starts_with(verb));
+        let verb = ["turn", "foreign", "snapshot"].into_iter().find(|verb| line.starts_with(verb));
         let words = ScriptLine::of(verb.unwrap_or(line));
         let mut said = Vec::new();
         match words.verb {
@@ -142,10 +129,7 @@ impl Script for SequencerScript {
                 let passed_ms = words.number("known-to-have-passed").unwrap_or(0);
                 let latest = self.context.now.plus_ms(passed_ms);
                 self.driver.sequencer.undo_early_ends(latest).unwrap();
-                self.driver
-                    .sequencer
-                    .run_maintenance(Retention::of(10_000))
-                    .unwrap();
+                self.driver.sequencer.run_maintenance(Retention::of(10_000)).unwrap();
                 self.driver.end_batch();
             }
             "lease" => self.driver.has_lease = words.word(0) == "held",
@@ -168,50 +152,29 @@ impl Script for SequencerScript {
                 self.driver.sequencer.handle_unknown(id);
             }
             "foreign" => {
-                let (name, command) = line["foreign".len()..]
-                    .split_once(':')
-                    .expect("tag: command");
+                let (name, command) =
+                    line["foreign".len()..].split_once(':').expect("tag: command");
                 let bytes = self.foreign(change_set_id(name.trim()), command.trim());
                 said.push(self.append(&bytes));
             }
             "snapshot" => {
                 // Another node's state after one more entry that this one never saw.
                 let command = line["snapshot".len()..].trim();
-                let bytes = self.foreign(
-                    ChangeSetId {
-                        write_session: 99,
-                        seq: 1,
-                    },
-                    command,
-                );
-                let (index, follower) = (
-                    self.driver.index + 1,
-                    self.driver.follower.as_mut().unwrap(),
-                );
-                follower
-                    .apply_change_set(index, &ChangeSet::decode(&bytes).unwrap())
-                    .unwrap();
+                let bytes = self.foreign(ChangeSetId { write_session: 99, seq: 1 }, command);
+                let (index, follower) =
+                    (self.driver.index + 1, self.driver.follower.as_mut().unwrap());
+                follower.apply_change_set(index, &ChangeSet::decode(&bytes).unwrap()).unwrap();
                 self.driver.install(index, self.driver.follower().clone());
             }
             "pays" => {
-                let should_propose = self
-                    .driver
-                    .sequencer
-                    .should_propose(words.word(0).parse().unwrap());
+                let should_propose =
+                    self.driver.sequencer.should_propose(words.word(0).parse().unwrap());
                 said.push(if should_propose { "yes" } else { "no" }.to_owned());
             }
             "state" => said.push(format!(
                 "{}, {}, {} pending, {} entries void",
-                if self.driver.sequencer.deciding() {
-                    "deciding"
-                } else {
-                    "following"
-                },
-                if self.driver.sequencer.ready() {
-                    "ready"
-                } else {
-                    "not ready"
-                },
+                if self.driver.sequencer.deciding() { "deciding" } else { "following" },
+                if self.driver.sequencer.ready() { "ready" } else { "not ready" },
                 self.driver.sequencer.pending(),
                 self.driver.sequencer.replica().skipped_entries.len(),
             )),
@@ -228,16 +191,9 @@ impl Script for SequencerScript {
 /// `7.2` is the second change set of write session 7.
 fn change_set_id(name: &str) -> ChangeSetId {
     let (write_session, seq) = name.split_once('.').expect("session.seq");
-    ChangeSetId {
-        write_session: write_session.parse().unwrap(),
-        seq: seq.parse().unwrap(),
-    }
+    ChangeSetId { write_session: write_session.parse().unwrap(), seq: seq.parse().unwrap() }
 }
 
 fn format_tag(change_set_id: ChangeSetId) -> String {
-    format!(
-        "{}.{}",
-        change_set_id.write_session,
-        change_set_id.position()
-    )
+    format!("{}.{}", change_set_id.write_session, change_set_id.position())
 }

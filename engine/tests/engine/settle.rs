@@ -33,9 +33,7 @@ impl SaleScript {
     #[track_caller]
     fn settle(&mut self, payment: &str) -> String {
         let result = self.result(&format!("settle o {payment}"));
-        let Ok(Answer::Settled(settled)) = result else {
-            panic!("{result:?}")
-        };
+        let Ok(Answer::Settled(settled)) = result else { panic!("{result:?}") };
         assert!(!settled.order.is_reusable());
         let line = |line: &SettledLine| {
             let total = line.total.map(|total| format!("={}", total.cents));
@@ -89,9 +87,7 @@ impl SaleScript {
 
 #[track_caller]
 fn reasons_in(result: CommandResult) -> String {
-    let Ok(Answer::Settled(settled)) = result else {
-        panic!("{result:?}")
-    };
+    let Ok(Answer::Settled(settled)) = result else { panic!("{result:?}") };
     let reasons = settled.unsold_reasons.0.into_iter().flatten();
     let reasons = reasons.map(|(id, reason)| format!("{id}:{}", reason.as_str()));
     reasons.collect::<Vec<_>>().join(" ")
@@ -99,10 +95,9 @@ fn reasons_in(result: CommandResult) -> String {
 
 #[test]
 fn held_units_are_sold_after_a_price_cut_or_rise() {
-    for (first, second, expected) in [
-        (150, 100, "confirmed [A:2=300] [A:1=100]"),
-        (100, 150, "confirmed [A:2=200] [A:1=150]"),
-    ] {
+    for (first, second, expected) in
+        [(150, 100, "confirmed [A:2=300] [A:1=100]"), (100, 150, "confirmed [A:2=200] [A:1=150]")]
+    {
         let mut sale = SaleScript::of(&format!(
             "create A quantity=9 price={first}; grab o ann ::1 A:2 revision=1; \
              change A price={second}; grab o ann ::1 A:3 revision=2; grab o ann ::1 A:2 revision=3"
@@ -117,10 +112,7 @@ fn held_units_are_sold_after_a_price_cut_or_rise() {
 fn a_line_is_sold_only_if_it_is_paid_in_full() {
     for (payment, expected) in [
         ("paid=A:2,B:1", "confirmed [A:2 B:1] []"),
-        (
-            "paid=A:2,B:1 totals=25,6",
-            "confirmed [A:2=20] [A:0=5 B:1=6]",
-        ),
+        ("paid=A:2,B:1 totals=25,6", "confirmed [A:2=20] [A:0=5 B:1=6]"),
         ("paid=X:1,B:1 totals=3,7", "confirmed [B:1=7] [X:1=3]"),
         ("paid=A:2 totals=19", "returned [] [A:2=19]"),
     ] {
@@ -237,15 +229,10 @@ fn each_unsold_line_has_its_reason_and_a_retry_has_none() {
 fn a_total_in_another_currency_is_not_reported_as_too_low() {
     let mut sale = SaleScript::of("create A quantity=9 price=10; grab o ann ::1 A:1");
     let mut sent = commands("settle o paid=A:1 totals=9");
-    let Command::Settle(settle) = &mut sent[0] else {
-        panic!("{sent:?}")
-    };
+    let Command::Settle(settle) = &mut sent[0] else { panic!("{sent:?}") };
     let total = &mut std::sync::Arc::make_mut(settle).payment.totals[0];
     total.as_mut().unwrap().currency = Currency::new("EUR").unwrap();
-    assert_eq!(
-        reasons_in(sale.batch(sent).0.remove(0)),
-        "A:currency_mismatch"
-    );
+    assert_eq!(reasons_in(sale.batch(sent).0.remove(0)), "A:currency_mismatch");
 }
 
 #[test]
@@ -290,31 +277,15 @@ fn a_closed_order_is_a_reason_unless_a_settle_may_have_closed_it() {
         ("grab o ann ::1 A:1; cancel o stock", cancelled, cancelled),
         ("grab o ann ::1 A:1; cancel o downstream", "", ""),
         ("cancel o downstream of=A", cancelled, cancelled),
-        (
-            "grab o ann ::1 A:1; confirm o; cancel o downstream refund",
-            cancelled,
-            cancelled,
-        ),
-        (
-            "grab o ann ::1 A:1 revision=1; grab o ann ::1 revision=2",
-            cancelled,
-            cancelled,
-        ),
+        ("grab o ann ::1 A:1; confirm o; cancel o downstream refund", cancelled, cancelled),
+        ("grab o ann ::1 A:1 revision=1; grab o ann ::1 revision=2", cancelled, cancelled),
         ("grab o ann ::1 A:1", late, late),
-        (
-            "grab rival bob ::2 A:1; confirm rival; grab o ann ::1 A:1 wait",
-            "A:order_waiting",
-            "",
-        ),
+        ("grab rival bob ::2 A:1; confirm rival; grab o ann ::1 A:1 wait", "A:order_waiting", ""),
     ] {
         let mut sale = SaleScript::of("create A quantity=1 pay_ms=100 list=9");
         sale.accepts(steps);
         sale.pass(200);
-        assert_eq!(
-            [(); 2].map(|()| sale.reasons("paid=A:1")),
-            [first, retry],
-            "{steps}"
-        );
+        assert_eq!([(); 2].map(|()| sale.reasons("paid=A:1")), [first, retry], "{steps}");
     }
 }
 
@@ -377,9 +348,7 @@ fn cart() -> impl Strategy<Value = Vec<(&'static str, u64, u64)>> {
     let line = || (1..=3u64, select(&[7u64, 10, 10, 10, 15][..]));
     (ids.prop_shuffle(), [line(), line(), line()]).prop_map(|(ids, lines)| {
         let lines = ids.into_iter().zip(lines);
-        lines
-            .map(|(id, (units, cents))| (id, units, cents))
-            .collect()
+        lines.map(|(id, (units, cents))| (id, units, cents)).collect()
     })
 }
 
@@ -428,10 +397,7 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
             continue;
         };
         let [sale, looping, released] = &mut sales;
-        let (expected, before) = (
-            looping.settle_in_a_loop(settle, false),
-            sale.result("order o"),
-        );
+        let (expected, before) = (looping.settle_in_a_loop(settle, false), sale.result("order o"));
         let (found, before) = match (sale.batch(sent.clone()).0.remove(0), before) {
             (Ok(Answer::Settled(found)), Ok(Answer::Order(before))) => (*found, before),
             (refused, read) => {
@@ -458,10 +424,7 @@ fn compare_with_loops(steps: &[String], reached: &mut BTreeMap<String, u32>) {
         note(format!("{outcome} of {}", before.state.as_str()));
         let of_released = released
             .settle_in_a_loop(settle, true)
-            .map(|settled| Settlement {
-                unsold_reasons: found.unsold_reasons.clone(),
-                ..settled
-            });
+            .map(|settled| Settlement { unsold_reasons: found.unsold_reasons.clone(), ..settled });
         if of_released.as_ref() != Some(&found) {
             assert!(sells_above_its_share(&found), "{step} in {steps:?}");
             return note("the corrected result".to_owned());
@@ -486,10 +449,7 @@ fn a_settle_has_the_results_of_the_client_libraries() {
     let (mut runner, mut reached) = (TestRunner::deterministic(), BTreeMap::new());
     let steps = proptest::collection::vec(step(), 4..14);
     for _ in 0..600 {
-        compare_with_loops(
-            &steps.new_tree(&mut runner).unwrap().current(),
-            &mut reached,
-        );
+        compare_with_loops(&steps.new_tree(&mut runner).unwrap().current(), &mut reached);
     }
     let situations = ["held", "returned", "confirmed"]
         .iter()

@@ -24,11 +24,7 @@ pub struct Wanted {
 impl Wanted {
     pub fn of(paid: &Payment, shares_totals: bool) -> Self {
         let lines = lines_of(paid).collect();
-        Wanted {
-            lines,
-            shares_totals,
-            reasons: BTreeMap::new(),
-        }
+        Wanted { lines, shares_totals, reasons: BTreeMap::new() }
     }
 
     /// The next confirm. `None` if the order must be cancelled instead.
@@ -142,10 +138,10 @@ pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
     let (mut sold, mut unsold) = (Vec::new(), Vec::new());
     for paid in lines_of(payment) {
         let part = sold_part(&paid, &order);
-        let rest = paid.total.zip(part.total).map(|(paid, part)| LineTotal {
-            cents: paid.cents - part.cents,
-            ..paid
-        });
+        let rest = paid
+            .total
+            .zip(part.total)
+            .map(|(paid, part)| LineTotal { cents: paid.cents - part.cents, ..paid });
         if part.quantity < paid.quantity || rest.is_some_and(|rest| rest.cents > 0) {
             unsold.push(SettledLine {
                 quantity: paid.quantity - part.quantity,
@@ -155,12 +151,7 @@ pub fn settlement(payment: &Payment, order: Box<Order>) -> Settlement {
         }
         sold.extend((part.quantity > 0).then_some(part));
     }
-    Settlement {
-        sold: sold.into(),
-        unsold: unsold.into(),
-        order,
-        unsold_reasons: Since(None),
-    }
+    Settlement { sold: sold.into(), unsold: unsold.into(), order, unsold_reasons: Since(None) }
 }
 
 fn lines_of(payment: &Payment) -> impl Iterator<Item = SettledLine> {

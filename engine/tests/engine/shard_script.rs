@@ -81,12 +81,7 @@ impl Script for ShardScript {
 /// Formats a time-driven record.
 fn format_record(record: &FlowRecord) -> String {
     match record {
-        FlowRecord::Returned {
-            order_id,
-            reason,
-            from,
-            ..
-        } => {
+        FlowRecord::Returned { order_id, reason, from, .. } => {
             let from = match from {
                 ReturnedFrom::Held => "held",
                 ReturnedFrom::Waiting { .. } => "waiting",
@@ -94,16 +89,9 @@ fn format_record(record: &FlowRecord) -> String {
                 ReturnedFrom::Confirmed { .. } => "confirmed",
                 ReturnedFrom::Unknown { .. } => "unknown",
             };
-            format!(
-                "{order_id} returned ({}), was {from} | returned",
-                reason.as_str()
-            )
+            format!("{order_id} returned ({}), was {from} | returned", reason.as_str())
         }
-        FlowRecord::PromotionClosed {
-            promotion_id,
-            reason,
-            ..
-        } => {
+        FlowRecord::PromotionClosed { promotion_id, reason, .. } => {
             format!("{promotion_id} closed ({reason:?}) | promotion_closed")
         }
         FlowRecord::Forgotten { orders, .. } => {

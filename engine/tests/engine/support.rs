@@ -38,9 +38,7 @@ pub fn ip(text: &str) -> IpAddr {
 
 /// A grab by the app, of items as `(promotion, quantity)`.
 pub fn grab(order: &str, buyer: &str, from: &str, items: &[(&str, u32)]) -> Grab {
-    let items = items
-        .iter()
-        .map(|(promotion, quantity)| (promotion_id(promotion), *quantity));
+    let items = items.iter().map(|(promotion, quantity)| (promotion_id(promotion), *quantity));
     Grab {
         order_id: order_id(order),
         pin: pin(buyer),
@@ -115,9 +113,7 @@ impl DrivenShard {
     }
 
     pub fn apply(&mut self, record: FlowRecord) {
-        self.shard
-            .apply(&record)
-            .unwrap_or_else(|error| panic!("{error}: {record:?}"));
+        self.shard.apply(&record).unwrap_or_else(|error| panic!("{error}: {record:?}"));
         self.records.push(record);
     }
 }

@@ -40,10 +40,7 @@ fn play_all<S: Script>(kind: &str, new: fn() -> S) {
 /// Runs the commands of `golden` and returns the new transcript. Comments and blank lines are kept.
 fn play(file: &Path, golden: &str, script: &mut impl Script) -> String {
     let (file, mut played) = (file.display(), String::new());
-    assert!(
-        golden.lines().any(|line| line.starts_with('>')),
-        "{file} has no command"
-    );
+    assert!(golden.lines().any(|line| line.starts_with('>')), "{file} has no command");
     for (number, line) in (1..).zip(golden.lines()) {
         if line.is_empty() || line.starts_with('#') {
             played.extend([line, "\n"]);

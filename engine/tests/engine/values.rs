@@ -10,10 +10,7 @@ use qiang_engine::{Command, FlowRecord, OrderId, ShardIndex, UnixMs};
 
 use crate::support::{DrivenShard, create, grab, order_id, promotion_id};
 
-const KEPT: Retention = Retention {
-    closed_ms: 10_000,
-    while_open_ms: 10_000,
-};
+const KEPT: Retention = Retention { closed_ms: 10_000, while_open_ms: 10_000 };
 
 #[test]
 fn ids_accept_ordinary_strings() {
@@ -35,11 +32,7 @@ fn ids_accept_ordinary_strings() {
         assert_eq!(check_id(id), Ok(()), "{id:?}");
         assert_eq!(id.parse::<OrderId>().unwrap().as_str(), id);
     }
-    assert_ne!(
-        order_id("é"),
-        order_id("e\u{301}"),
-        "ids are not normalised"
-    );
+    assert_ne!(order_id("é"), order_id("e\u{301}"), "ids are not normalised");
 }
 
 #[test]
@@ -82,13 +75,8 @@ fn times_neither_overflow_nor_run_backwards() {
 
 #[test]
 fn a_set_of_channels_holds_what_was_put_in() {
-    let some: Channels = [Channel::Web, Channel::App, Channel::Web]
-        .into_iter()
-        .collect();
-    assert_eq!(
-        some.iter().collect::<Vec<_>>(),
-        [Channel::App, Channel::Web]
-    );
+    let some: Channels = [Channel::Web, Channel::App, Channel::Web].into_iter().collect();
+    assert_eq!(some.iter().collect::<Vec<_>>(), [Channel::App, Channel::Web]);
     assert!(!some.contains(Channel::Qq));
     assert_eq!(Channels::ALL.iter().collect::<Vec<_>>(), Channel::ALL);
 }
@@ -97,38 +85,17 @@ fn a_set_of_channels_holds_what_was_put_in() {
 fn counters_that_do_not_add_up_are_noticed() {
     let counters = Counters::offered(5);
     assert!(counters.balanced());
-    assert!(
-        !Counters {
-            remaining: 4,
-            ..counters
-        }
-        .balanced()
-    );
-    assert!(
-        !Counters {
-            granted: 1,
-            ..counters
-        }
-        .balanced()
-    );
-    assert!(
-        Counters {
-            added: -5,
-            remaining: 0,
-            ..counters
-        }
-        .balanced()
-    );
+    assert!(!Counters { remaining: 4, ..counters }.balanced());
+    assert!(!Counters { granted: 1, ..counters }.balanced());
+    assert!(Counters { added: -5, remaining: 0, ..counters }.balanced());
 }
 
 #[test]
 fn items_of_one_promotion_are_summed_where_it_was_first_named() {
     let named = [("B", 1), ("A", 2), ("B", 3), ("C", 1), ("A", 1)];
     let items = sum_items(named.map(|(id, quantity)| (promotion_id(id), quantity))).unwrap();
-    let summed: Vec<_> = items
-        .iter()
-        .map(|item| (item.promotion_id.as_str(), item.quantity))
-        .collect();
+    let summed: Vec<_> =
+        items.iter().map(|item| (item.promotion_id.as_str(), item.quantity)).collect();
     assert_eq!(summed, [("B", 4), ("A", 3), ("C", 1)]);
 }
 
@@ -156,10 +123,8 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
             payment_timeout_ms: Some(pay_ms),
             ..Default::default()
         };
-        let change = Command::ChangePromotion {
-            promotion_id: promotion_id("A"),
-            change: Box::new(change),
-        };
+        let change =
+            Command::ChangePromotion { promotion_id: promotion_id("A"), change: Box::new(change) };
         driven.at(1 + number, &change).unwrap();
         let order = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("A", 1)]);
         driven.at(1 + number, &Command::Grab(order)).unwrap();
@@ -167,19 +132,12 @@ fn no_deadline_is_early_and_none_is_later_than_its_bucket() {
     let mut expired = 0;
     for now in 0..1_000 {
         while let Some(slot) = driven.shard.first_due(UnixMs(now)) {
-            let records = driven
-                .alone()
-                .expiry_records(ShardIndex(0), slot, UnixMs(now));
+            let records = driven.alone().expiry_records(ShardIndex(0), slot, UnixMs(now));
             let record = records[0].1.clone();
-            let FlowRecord::Returned { order_id, .. } = &record else {
-                panic!("{record:?}")
-            };
+            let FlowRecord::Returned { order_id, .. } = &record else { panic!("{record:?}") };
             let pay_by = driven.shard.order(order_id).unwrap().pay_by.0;
             assert!(pay_by <= now, "{order_id} is early: {now} before {pay_by}");
-            assert!(
-                now <= pay_by + bucket_ms,
-                "{order_id} is late: {now} after {pay_by}"
-            );
+            assert!(now <= pay_by + bucket_ms, "{order_id} is late: {now} after {pay_by}");
             driven.apply(record);
             expired += 1;
         }
@@ -195,24 +153,10 @@ fn closed_with_orders(orders: usize) -> DrivenShard {
         driven.at(1_000, &Command::Grab(order)).unwrap();
         let order_id = order_id(&format!("o-{number}"));
         driven
-            .at(
-                1_000,
-                &Command::Confirm {
-                    order_id,
-                    promotion_hint: None,
-                    payment: Since(None),
-                },
-            )
+            .at(1_000, &Command::Confirm { order_id, promotion_hint: None, payment: Since(None) })
             .unwrap();
     }
-    driven
-        .at(
-            2_000,
-            &Command::DeletePromotion {
-                promotion_id: promotion_id("A"),
-            },
-        )
-        .unwrap();
+    driven.at(2_000, &Command::DeletePromotion { promotion_id: promotion_id("A") }).unwrap();
     driven
 }
 
@@ -231,25 +175,16 @@ fn purging_works_in_bounded_steps_and_reaches_every_order() {
     while driven.shard.order_count() > 0 {
         let (record, next) = purge(&driven, cursor, 12_000);
         if let Some(record) = record {
-            let FlowRecord::Forgotten { orders, .. } = &record else {
-                panic!("{record:?}")
-            };
+            let FlowRecord::Forgotten { orders, .. } = &record else { panic!("{record:?}") };
             assert!(orders.len() <= PURGE_BUDGET);
             driven.apply(record);
         }
         cursor = next;
         looks += 1;
-        assert!(
-            looks < 100,
-            "{} orders are left",
-            driven.shard.order_count()
-        );
+        assert!(looks < 100, "{} orders are left", driven.shard.order_count());
     }
     let promotion = driven.shard.promotion(&promotion_id("A")).unwrap();
-    assert_eq!(
-        promotion.counters.confirmed, 5_000,
-        "what was sold stays counted"
-    );
+    assert_eq!(promotion.counters.confirmed, 5_000, "what was sold stays counted");
     assert_eq!(driven.shard.pin_units().count(), 0);
 }
 
@@ -257,20 +192,8 @@ fn purging_works_in_bounded_steps_and_reaches_every_order() {
 fn open_orders_of_a_closed_promotion_are_not_purged() {
     let mut driven = closed_with_orders(1);
     driven.at(2_000, &create("B", 5)).unwrap();
-    driven
-        .at(
-            2_000,
-            &Command::Grab(grab("held", "bob", "1.2.3.4", &[("B", 1)])),
-        )
-        .unwrap();
-    driven
-        .at(
-            2_000,
-            &Command::DeletePromotion {
-                promotion_id: promotion_id("B"),
-            },
-        )
-        .unwrap();
+    driven.at(2_000, &Command::Grab(grab("held", "bob", "1.2.3.4", &[("B", 1)]))).unwrap();
+    driven.at(2_000, &Command::DeletePromotion { promotion_id: promotion_id("B") }).unwrap();
     let all = driven.alone();
     let (records, _) = all.purge_records(ShardIndex(0), 0, UnixMs(50_000), KEPT, PURGE_BUDGET);
     assert_eq!(records.len(), 1, "the paid order is purged");
@@ -291,9 +214,6 @@ fn memory_of_purged_orders_is_reused() {
         assert_eq!(driven.shard.pin_units().count(), 1);
         let record = driven.records.pop().unwrap();
         driven.shard.revert(&record).unwrap();
-        assert_eq!(
-            (driven.shard.order_count(), driven.shard.pin_units().count()),
-            (0, 0)
-        );
+        assert_eq!((driven.shard.order_count(), driven.shard.pin_units().count()), (0, 0));
     }
 }

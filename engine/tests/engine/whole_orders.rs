@@ -41,10 +41,7 @@ fn held(order: &Order) -> String {
 
 fn with_pools() -> SaleScript {
     let mut sale = SaleScript::new();
-    accept(
-        &mut sale,
-        "create hall quantity=999; create day quantity=999",
-    );
+    accept(&mut sale, "create hall quantity=999; create day quantity=999");
     sale
 }
 
@@ -52,10 +49,7 @@ fn with_pools() -> SaleScript {
 fn an_order_can_change_its_seat_any_number_of_times() {
     let mut sale = with_pools();
     for seat in 0..100 {
-        accept(
-            &mut sale,
-            &format!("create s{seat} quantity=1 pools=hall,day"),
-        );
+        accept(&mut sale, &format!("create s{seat} quantity=1 pools=hall,day"));
     }
     accept(&mut sale, "grab o ann 10.0.0.1 s0:1");
     // The second round takes the same seats again, after their lines were dropped.
@@ -88,10 +82,7 @@ fn an_order_can_grow_any_number_of_times_and_keeps_its_prices() {
         let priced = additions.filter(|added| added.price.unwrap().cents == cents);
         priced.map(|added| added.quantity).sum::<u32>()
     };
-    assert_eq!(
-        (held(&order), units_at(20), units_at(21)),
-        ("A:99".into(), 48, 50)
-    );
+    assert_eq!((held(&order), units_at(20), units_at(21)), ("A:99".into(), 48, 50));
 }
 
 #[test]
@@ -101,20 +92,14 @@ fn a_full_cart_can_swap_an_item_but_not_add_one() {
         accept(&mut sale, &format!("create p{item} quantity=1"));
     }
     let items: Vec<_> = (1..=ITEMS_MAX).map(|item| format!("p{item}:1")).collect();
-    accept(
-        &mut sale,
-        &format!("grab o ann 10.0.0.1 {}", items.join(" ")),
-    );
+    accept(&mut sale, &format!("grab o ann 10.0.0.1 {}", items.join(" ")));
     assert_eq!(refusal(&mut sale, "patch o take=p0:1"), Code::TooManyItems);
     accept(&mut sale, "patch o keep=p1:0 take=p0:1");
 }
 
 /// An order that was granted a unit of a pool, and has exchanged it for a member on another shard.
 fn moved_from_pool_to_member() -> (SaleScript, Order) {
-    assert_ne!(
-        shard_of(&"hall".parse().unwrap()),
-        shard_of(&"A".parse().unwrap())
-    );
+    assert_ne!(shard_of(&"hall".parse().unwrap()), shard_of(&"A".parse().unwrap()));
     let mut sale = with_pools();
     accept(&mut sale, "create A quantity=9 pools=hall price=10");
     accept(&mut sale, "grab o ann 10.0.0.1 hall:1");
@@ -136,9 +121,7 @@ fn an_order_keeps_its_first_promotion_when_that_becomes_the_pool_of_its_item() {
 fn older_nodes_decode_a_response_as_a_sub_order_with_the_buyers_items() {
     let (mut sale, _) = moved_from_pool_to_member();
     let (mut results, _) = sale.batch(vec![ScriptLine::of("order o").command()]);
-    let Ok(Answer::Order(order)) = results.remove(0) else {
-        panic!("no order")
-    };
+    let Ok(Answer::Order(order)) = results.remove(0) else { panic!("no order") };
     let older: SubOrder = codec::decode(&codec::encode(&order)).unwrap();
     assert_eq!(older.lines(), order.items);
     assert_eq!(older.extras, order.extras);
@@ -171,10 +154,7 @@ fn units_of_a_pool_keep_their_prices_when_the_order_takes_a_member() {
 fn swap_paid_seats(terms: fn(usize) -> String) -> (usize, Option<Refusal>) {
     let mut sale = SaleScript::new();
     let create = |seat| format!("create s{seat} quantity=1 {}", terms(seat));
-    accept(
-        &mut sale,
-        &format!("{}; grab o ann 10.0.0.1 s0:1; confirm o", create(0)),
-    );
+    accept(&mut sale, &format!("{}; grab o ann 10.0.0.1 s0:1; confirm o", create(0)));
     for seat in 1..=140 {
         let swap = format!("patch o keep=s{}:0 take=s{seat}:1 refund", seat - 1);
         let commands = [create(seat), swap].map(|line| ScriptLine::of(&line).command());
@@ -192,8 +172,5 @@ fn a_paid_order_forgets_emptied_lines_unless_they_have_a_refund() {
     assert_eq!(swap_paid_seats(|_| "price=10".to_owned()), (140, None));
     let cheaper = |seat| format!("price={}", 200 - seat);
     let full = Rejection::new(Code::TooManyItems, "s128".parse().ok());
-    assert_eq!(
-        swap_paid_seats(cheaper),
-        (ORDER_LINES_MAX, Some(Refusal::Rejected(full)))
-    );
+    assert_eq!(swap_paid_seats(cheaper), (ORDER_LINES_MAX, Some(Refusal::Rejected(full))));
 }

@@ -105,12 +105,8 @@ mod tests {
             workload: &Workload::new(WorkloadKind::Hot, 1),
             ledger: &RunLedger::new(vec![stripe]),
         });
-        let reported = PromotionCounters {
-            confirmed,
-            granted,
-            returned,
-            ..PromotionCounters::default()
-        };
+        let reported =
+            PromotionCounters { confirmed, granted, returned, ..PromotionCounters::default() };
         let mut found = Differences::default();
         acknowledged.check(&[reported], &mut found);
         let counter = |difference: &Difference| match difference {
@@ -123,13 +119,7 @@ mod tests {
     #[test]
     fn only_an_unknown_outcome_may_count_either_way() {
         assert!(wrong_counters(6, 2, 1).is_empty() && wrong_counters(6, 3, 1).is_empty());
-        assert_eq!(
-            wrong_counters(5, 1, 0),
-            ["granted", "confirmed", "returned"]
-        );
-        assert_eq!(
-            wrong_counters(7, 4, 2),
-            ["granted", "confirmed", "returned"]
-        );
+        assert_eq!(wrong_counters(5, 1, 0), ["granted", "confirmed", "returned"]);
+        assert_eq!(wrong_counters(7, 4, 2), ["granted", "confirmed", "returned"]);
     }
 }

@@ -192,11 +192,7 @@ impl Differences {
 
 impl fmt::Display for Differences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = if self.count == 1 {
-            "difference"
-        } else {
-            "differences"
-        };
+        let what = if self.count == 1 { "difference" } else { "differences" };
         write!(f, "the audit found {} {what}:", self.count)?;
         for difference in &self.kept {
             write!(f, "\n  {difference}")?;

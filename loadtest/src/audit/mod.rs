@@ -106,10 +106,7 @@ impl Cursors {
             |what: String| LoadTestError::Server(format!("{} returned {what}", node.address()));
         let mut lines = 0;
         let mut last = None;
-        for line in body
-            .split(|byte| *byte == b'\n')
-            .filter(|line| !line.is_empty())
-        {
+        for line in body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             replay.line(line).map_err(wrong)?;
             lines += 1;
             last = Some(line);
@@ -141,11 +138,7 @@ pub async fn run(
         let mut differences = replay.check(&reported);
         acknowledged.check(&reported, &mut differences);
         if differences.count() == 0 || Instant::now() > settle_until {
-            return Ok(Findings {
-                flows: replay.flows(),
-                differences,
-                took: started.elapsed(),
-            });
+            return Ok(Findings { flows: replay.flows(), differences, took: started.elapsed() });
         }
         tokio::time::sleep(SETTLE_PAUSE).await;
         cursors.read(node, &mut replay).await?;

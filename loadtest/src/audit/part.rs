@@ -63,13 +63,12 @@ impl OrderOnShard {
     pub(super) fn step(&mut self, to: PartState) -> Result<(), ()> {
         let allowed = matches!(
             (self.state(), to),
-            (
-                PartState::Nothing,
-                PartState::Tentative | PartState::Held | PartState::Returned
-            ) | (
-                PartState::Tentative,
-                PartState::Held | PartState::Nothing | PartState::Returned
-            ) | (PartState::Held, PartState::Confirmed | PartState::Returned)
+            (PartState::Nothing, PartState::Tentative | PartState::Held | PartState::Returned)
+                | (
+                    PartState::Tentative,
+                    PartState::Held | PartState::Nothing | PartState::Returned
+                )
+                | (PartState::Held, PartState::Confirmed | PartState::Returned)
                 | (PartState::Confirmed, PartState::Returned)
         );
         if !allowed {

@@ -92,9 +92,7 @@ impl<'a> FlowReplay<'a> {
     }
 
     fn on_created(&mut self, flow: &AuditedFlow<'_>) {
-        let Some(number) = flow
-            .promotion_id
-            .and_then(|id| self.client.run.parse_promotion(id))
+        let Some(number) = flow.promotion_id.and_then(|id| self.client.run.parse_promotion(id))
         else {
             return;
         };
@@ -133,8 +131,7 @@ impl<'a> FlowReplay<'a> {
         if number >= self.orders.len() as u64 || is_unsent(entry) {
             let order = self.client.run.order(number);
             let cursor = flow.cursor.to_owned();
-            self.differences
-                .push(Difference::NeverSent { order, cursor });
+            self.differences.push(Difference::NeverSent { order, cursor });
             return;
         }
         apply(self, flow, number, entry);
@@ -152,11 +149,7 @@ impl<'a> FlowReplay<'a> {
         } else {
             self.check_content(flow, number, &flow.items);
         }
-        let to = if cart {
-            PartState::Tentative
-        } else {
-            PartState::Held
-        };
+        let to = if cart { PartState::Tentative } else { PartState::Held };
         self.step(flow, number, "granted", to);
         self.change_all(flow, |counters, units| {
             counters.remaining -= units;
@@ -262,8 +255,7 @@ impl<'a> FlowReplay<'a> {
 
     fn granted_twice(&mut self, flow: &AuditedFlow<'_>, number: u64) {
         let (order, cursor) = (self.client.run.order(number), flow.cursor.to_owned());
-        self.differences
-            .push(Difference::GrantedTwice { order, cursor });
+        self.differences.push(Difference::GrantedTwice { order, cursor });
     }
 
     fn state(&self, number: u64, shard: u16) -> PartState {
@@ -290,18 +282,13 @@ impl<'a> FlowReplay<'a> {
         let found = number.and_then(|number| self.promotions.get_mut(number as usize)?.as_mut());
         let (promotion, cursor) = (id.to_owned(), flow.cursor.to_owned());
         let Some(counters) = found else {
-            self.differences
-                .push(Difference::UnknownPromotion { promotion, cursor });
+            self.differences.push(Difference::UnknownPromotion { promotion, cursor });
             return;
         };
         change(counters);
         let remaining = counters.remaining;
         if remaining < 0 {
-            self.differences.push(Difference::Oversold {
-                promotion,
-                remaining,
-                cursor,
-            });
+            self.differences.push(Difference::Oversold { promotion, remaining, cursor });
         }
     }
 
@@ -323,9 +310,7 @@ impl<'a> FlowReplay<'a> {
             format!("{promotion}:{}", item.quantity)
         });
         let requested = requested.collect::<Vec<_>>().join(" ");
-        let granted = granted
-            .iter()
-            .map(|item| format!("{}:{}", item.promotion_id, item.quantity));
+        let granted = granted.iter().map(|item| format!("{}:{}", item.promotion_id, item.quantity));
         self.differences.push(Difference::WrongItems {
             order: self.client.run.order(number),
             requested,

@@ -55,11 +55,7 @@ impl Scenario {
         for item in self.workload.items(order) {
             let (id, quantity) = (self.run.promotion(item.promotion), item.quantity);
             let comma = if text.is_empty() { "" } else { "," };
-            write!(
-                text,
-                r#"{comma}{{"promotion_id":"{id}","quantity":{quantity}}}"#
-            )
-            .unwrap();
+            write!(text, r#"{comma}{{"promotion_id":"{id}","quantity":{quantity}}}"#).unwrap();
         }
         format!("[{text}]")
     }
@@ -82,20 +78,13 @@ impl Scenario {
     /// `reported` changes them.
     fn audit_with(self, reported: impl FnOnce(&mut Vec<PromotionCounters>)) -> Vec<String> {
         let ledger = RunLedger::new(vec![self.stripe]);
-        let client = ClientView {
-            run: &self.run,
-            workload: &self.workload,
-            ledger: &ledger,
-        };
+        let client = ClientView { run: &self.run, workload: &self.workload, ledger: &ledger };
         let mut replay = FlowReplay::new(client);
         for line in &self.flows {
             replay.line(line.as_bytes()).unwrap();
         }
-        let mut counters: Vec<PromotionCounters> = replay
-            .promotions
-            .iter()
-            .map(|c| c.unwrap_or_default())
-            .collect();
+        let mut counters: Vec<PromotionCounters> =
+            replay.promotions.iter().map(|c| c.unwrap_or_default()).collect();
         reported(&mut counters);
         let found = replay.check(&counters);
         assert_eq!(found.count(), found.first().len() as u64);
@@ -110,10 +99,7 @@ impl Scenario {
 #[track_caller]
 fn assert_found(found: &[String], expected: &[&str]) {
     let fits = found.len() == expected.len()
-        && found
-            .iter()
-            .zip(expected)
-            .all(|(found, part)| found.contains(part));
+        && found.iter().zip(expected).all(|(found, part)| found.contains(part));
     assert!(fits, "expected {expected:?}, found {found:#?}");
 }
 
@@ -123,10 +109,7 @@ fn a_clean_run_has_no_differences() {
     let (paid, cancelled) = (scenario.granted(), scenario.granted());
     scenario.stripe.entry(paid).on_confirm(RequestResult::Done);
     scenario.order_flow(paid, "confirmed", r#","from":"held""#);
-    scenario
-        .stripe
-        .entry(cancelled)
-        .on_cancel(RequestResult::Done);
+    scenario.stripe.entry(cancelled).on_cancel(RequestResult::Done);
     scenario.order_flow(cancelled, "returned", r#","reason":"user","from":"held""#);
     let expired = scenario.granted();
     scenario.order_flow(expired, "returned", r#","reason":"expired","from":"held""#);
@@ -135,11 +118,7 @@ fn a_clean_run_has_no_differences() {
     scenario.send(GrabResult::Unknown);
     let unknown = scenario.send(GrabResult::Unknown);
     scenario.order_flow(unknown, "granted", "");
-    scenario.flow(
-        3,
-        "told",
-        r#""order_id":"x","before":"nothing","after":"sealed""#,
-    );
+    scenario.flow(3, "told", r#""order_id":"x","before":"nothing","after":"sealed""#);
     let found = scenario.audit_with(|counters| {
         let all: i64 = counters.iter().map(|c| c.granted).sum();
         let held: i64 = counters.iter().map(|c| c.held).sum();
@@ -161,9 +140,7 @@ fn a_dropped_flow_is_a_loss() {
     let name = scenario.run.order(lost);
     assert_found(
         &scenario.found(),
-        &[&format!(
-            "order {name} was granted to the client, but has no grant flow"
-        )],
+        &[&format!("order {name} was granted to the client, but has no grant flow")],
     );
 }
 
@@ -173,10 +150,7 @@ fn a_repeated_flow_is_a_double_grant() {
     let order = scenario.granted();
     scenario.order_flow(order, "granted", "");
     let name = scenario.run.order(order);
-    assert_found(
-        &scenario.found(),
-        &[&format!("order {name} is granted a second time")],
-    );
+    assert_found(&scenario.found(), &[&format!("order {name} is granted a second time")]);
 }
 
 #[test]
@@ -187,10 +161,7 @@ fn one_unit_too_many_is_an_oversell() {
         scenario.granted();
     }
     let name = scenario.run.promotion(0);
-    assert_found(
-        &scenario.found(),
-        &[&format!("promotion {name} has -1 units after flow")],
-    );
+    assert_found(&scenario.found(), &[&format!("promotion {name} has -1 units after flow")]);
 }
 
 #[test]
@@ -206,24 +177,15 @@ fn a_refused_order_must_not_be_granted() {
     let mut scenario = Scenario::new(WorkloadKind::Spread, 100);
     let order = scenario.send(GrabResult::Refused);
     scenario.order_flow(order, "granted", "");
-    assert_found(
-        &scenario.found(),
-        &["was refused to the client, but a flow grants it"],
-    );
+    assert_found(&scenario.found(), &["was refused to the client, but a flow grants it"]);
 }
 
 #[test]
 fn a_denied_grant_is_found() {
     let mut scenario = Scenario::new(WorkloadKind::Spread, 100);
     let order = scenario.granted();
-    scenario
-        .stripe
-        .entry(order)
-        .on_grab(GrabResult::Contradicted);
-    assert_found(
-        &scenario.found(),
-        &["was granted to the client and then denied"],
-    );
+    scenario.stripe.entry(order).on_grab(GrabResult::Contradicted);
+    assert_found(&scenario.found(), &["was granted to the client and then denied"]);
 }
 
 #[test]
@@ -249,10 +211,7 @@ fn a_cancel_that_was_acknowledged_must_have_happened() {
     let mut scenario = Scenario::new(WorkloadKind::Spread, 100);
     let order = scenario.granted();
     scenario.stripe.entry(order).on_cancel(RequestResult::Done);
-    assert_found(
-        &scenario.found(),
-        &["was acknowledged, but no flow returns it"],
-    );
+    assert_found(&scenario.found(), &["was acknowledged, but no flow returns it"]);
 }
 
 #[test]
@@ -260,10 +219,7 @@ fn a_confirm_that_was_acknowledged_must_have_happened() {
     let mut scenario = Scenario::new(WorkloadKind::Spread, 100);
     let order = scenario.granted();
     scenario.stripe.entry(order).on_confirm(RequestResult::Done);
-    assert_found(
-        &scenario.found(),
-        &["was acknowledged, but no flow confirms it"],
-    );
+    assert_found(&scenario.found(), &["was acknowledged, but no flow confirms it"]);
 }
 
 #[test]
@@ -274,10 +230,7 @@ fn an_order_is_closed_only_by_its_buyer_or_by_time() {
     scenario.order_flow(two, "confirmed", r#","from":"held""#);
     assert_found(
         &scenario.found(),
-        &[
-            "the client did not cancel it",
-            "the client did not confirm it",
-        ],
+        &["the client did not cancel it", "the client did not confirm it"],
     );
 }
 
@@ -308,19 +261,10 @@ fn an_order_cancelled_in_advance_is_never_granted() {
 fn an_invalid_flow_is_an_error() {
     let scenario = Scenario::new(WorkloadKind::Spread, 1);
     let ledger = RunLedger::new(vec![scenario.stripe]);
-    let client = ClientView {
-        run: &scenario.run,
-        workload: &scenario.workload,
-        ledger: &ledger,
-    };
+    let client = ClientView { run: &scenario.run, workload: &scenario.workload, ledger: &ledger };
     let mut replay = FlowReplay::new(client);
     let line = format!("{{\"order_id\":\"{}\"}}", scenario.run.order(1));
-    assert!(
-        replay
-            .line(line.as_bytes())
-            .unwrap_err()
-            .contains("an invalid flow")
-    );
+    assert!(replay.line(line.as_bytes()).unwrap_err().contains("an invalid flow"));
     // Flows of other runs are skipped without being parsed.
     assert_eq!(replay.line(b"no flow of this run"), Ok(()));
 }
@@ -338,22 +282,8 @@ fn cart(scenario: &mut Scenario, order: u64, shard: u16, kind: &str, item: usize
 
 fn granted_cart(scenario: &mut Scenario, result: GrabResult) -> u64 {
     let order = scenario.send(result);
-    cart(
-        scenario,
-        order,
-        1,
-        "granted",
-        0,
-        r#","cart":{"role":"home"}"#,
-    );
-    cart(
-        scenario,
-        order,
-        2,
-        "granted",
-        1,
-        r#","cart":{"role":"guest"}"#,
-    );
+    cart(scenario, order, 1, "granted", 0, r#","cart":{"role":"home"}"#);
+    cart(scenario, order, 2, "granted", 1, r#","cart":{"role":"guest"}"#);
     order
 }
 
@@ -361,14 +291,7 @@ fn sealed(scenario: &mut Scenario, order: u64, shards: &[u16]) {
     for shard in shards {
         let complete = format!(r#","order_items":{}"#, scenario.items(order));
         let more = if *shard == 1 { &complete[..] } else { "" };
-        cart(
-            scenario,
-            order,
-            *shard,
-            "sealed",
-            usize::from(*shard) - 1,
-            more,
-        );
+        cart(scenario, order, *shard, "sealed", usize::from(*shard) - 1, more);
     }
 }
 
@@ -382,22 +305,8 @@ fn a_cart_is_granted_by_its_sealing() {
     for _ in 0..2 {
         cart(&mut scenario, order, 1, "undone", 0, "");
         cart(&mut scenario, order, 2, "undone", 1, "");
-        cart(
-            &mut scenario,
-            order,
-            1,
-            "granted",
-            0,
-            r#","cart":{"role":"home"}"#,
-        );
-        cart(
-            &mut scenario,
-            order,
-            2,
-            "granted",
-            1,
-            r#","cart":{"role":"guest"}"#,
-        );
+        cart(&mut scenario, order, 1, "granted", 0, r#","cart":{"role":"home"}"#);
+        cart(&mut scenario, order, 2, "granted", 1, r#","cart":{"role":"guest"}"#);
     }
     cart(&mut scenario, order, 1, "undone", 0, "");
     cart(&mut scenario, order, 2, "undone", 1, "");
@@ -409,10 +318,7 @@ fn a_cart_that_stays_tentative_is_lost() {
     let mut scenario = Scenario::new(WorkloadKind::Cart, 100);
     granted_cart(&mut scenario, GrabResult::Granted);
     let found = scenario.found();
-    assert_found(
-        &found,
-        &["a lost grant", "shard 1 tentative, shard 2 tentative"],
-    );
+    assert_found(&found, &["a lost grant", "shard 1 tentative, shard 2 tentative"]);
 }
 
 #[test]
@@ -435,14 +341,7 @@ fn a_cart_sealed_twice_is_a_double_grant() {
 fn a_cart_without_one_of_its_parts_is_found() {
     let mut scenario = Scenario::new(WorkloadKind::Cart, 100);
     let order = scenario.send(GrabResult::Granted);
-    cart(
-        &mut scenario,
-        order,
-        1,
-        "granted",
-        0,
-        r#","cart":{"role":"home"}"#,
-    );
+    cart(&mut scenario, order, 1, "granted", 0, r#","cart":{"role":"home"}"#);
     sealed(&mut scenario, order, &[1]);
     assert_found(&scenario.found(), &["do not agree about order"]);
 }

@@ -31,9 +31,8 @@ impl<'a> StoredOrders<'a> {
     /// Checks one stored order.
     pub fn check_order(&mut self, id: &str, item: OrderItem, state: OrderState) {
         let number = self.client.run.parse_order(id);
-        let entry = number.map_or_else(LedgerEntry::default, |number| {
-            self.client.ledger.entry(number)
-        });
+        let entry =
+            number.map_or_else(LedgerEntry::default, |number| self.client.ledger.entry(number));
         let (confirm, cancel) = (entry.confirm(), entry.cancel());
         let is_state_possible = match state {
             OrderState::Held => confirm != RequestResult::Done && cancel != RequestResult::Done,
@@ -46,8 +45,7 @@ impl<'a> StoredOrders<'a> {
         if !is_right {
             let promotion = self.client.run.promotion(item.promotion);
             let stored = format!("{state:?} with {promotion}:{}", item.quantity);
-            self.differences
-                .push(wrong_record(id.to_owned(), &stored, entry));
+            self.differences.push(wrong_record(id.to_owned(), &stored, entry));
         }
         if let Some(is_stored) = number.and_then(|number| self.is_stored.get_mut(number as usize)) {
             *is_stored = true;
@@ -75,8 +73,7 @@ impl<'a> StoredOrders<'a> {
             let order = || self.client.run.order(number);
             match entry.grab() {
                 GrabResult::Granted if !self.is_stored[number as usize] => {
-                    self.differences
-                        .push(wrong_record(order(), "nothing", entry));
+                    self.differences.push(wrong_record(order(), "nothing", entry));
                 }
                 GrabResult::Contradicted => {
                     self.differences.push(Difference::Contradicted(order()));
@@ -111,11 +108,7 @@ mod tests {
     /// Audits a sale of 100 units. Order 0 was confirmed, order 1 cancelled, and order 2 refused.
     fn audit(stored: &[(u64, u32, OrderState)], stock: i64) -> String {
         let mut stripe = WorkerLedger::new(0, 1);
-        for grab in [
-            GrabResult::Granted,
-            GrabResult::Granted,
-            GrabResult::Refused,
-        ] {
+        for grab in [GrabResult::Granted, GrabResult::Granted, GrabResult::Refused] {
             let order = stripe.begin();
             stripe.entry(order).on_grab(grab);
         }
@@ -123,21 +116,10 @@ mod tests {
         stripe.entry(1).on_cancel(RequestResult::Done);
         let (run, ledger) = (&RunId::now(), &RunLedger::new(vec![stripe]));
         let workload = &Workload::new(WorkloadKind::Stampede, 1);
-        let mut audit = StoredOrders::new(ClientView {
-            run,
-            workload,
-            ledger,
-        });
+        let mut audit = StoredOrders::new(ClientView { run, workload, ledger });
         for &(order, quantity, state) in stored {
             let promotion = 0;
-            audit.check_order(
-                &run.order(order),
-                OrderItem {
-                    promotion,
-                    quantity,
-                },
-                state,
-            );
+            audit.check_order(&run.order(order), OrderItem { promotion, quantity }, state);
         }
         audit.check_stock(0, stock);
         audit.finish().to_string()
@@ -157,10 +139,7 @@ mod tests {
             (&[paid, cancelled], 98, "orders leave 99"),
         ] {
             let found = audit(stored, stock);
-            assert!(
-                found.contains("1 difference:") && found.contains(expected),
-                "{found}"
-            );
+            assert!(found.contains("1 difference:") && found.contains(expected), "{found}");
         }
     }
 }

@@ -22,14 +22,7 @@ use crate::drive::RunLimit;
 use crate::error::LoadTestError;
 
 /// The values of `--only` that select all rows with this prefix.
-const ROW_GROUPS: [&str; 6] = [
-    "cluster",
-    "cpu",
-    "sale",
-    "sql",
-    "instructions",
-    "tigerbeetle",
-];
+const ROW_GROUPS: [&str; 6] = ["cluster", "cpu", "sale", "sql", "instructions", "tigerbeetle"];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -103,11 +96,7 @@ pub(super) struct CompareArgs {
 
 fn row_names() -> clap::builder::PossibleValuesParser {
     let names = rows().into_iter().map(|row| row.name);
-    ROW_GROUPS
-        .into_iter()
-        .chain(names)
-        .collect::<Vec<_>>()
-        .into()
+    ROW_GROUPS.into_iter().chain(names).collect::<Vec<_>>().into()
 }
 
 pub(super) fn run(args: &CompareArgs) -> Result<(), LoadTestError> {
@@ -163,34 +152,17 @@ pub(super) fn default_directory() -> PathBuf {
     const TMPFS: i128 = 0x0102_1994;
     let directory = std::env::temp_dir();
     let is_memory = rustix::fs::statfs(&directory).is_ok_and(|at| i128::from(at.f_type) == TMPFS);
-    if is_memory {
-        PathBuf::from("/var/tmp")
-    } else {
-        directory
-    }
+    if is_memory { PathBuf::from("/var/tmp") } else { directory }
 }
 
 fn effort(args: &CompareArgs) -> Effort {
-    let effort = if args.quick {
-        Effort::QUICK
-    } else {
-        Effort::FULL
-    };
+    let effort = if args.quick { Effort::QUICK } else { Effort::FULL };
     let rounds = args.rounds.map_or(effort.rounds, |rounds| rounds as usize);
     if let Some(orders) = args.count {
-        return Effort {
-            rounds,
-            warm_up: Duration::ZERO,
-            limit: RunLimit::Orders(orders),
-            orders,
-        };
+        return Effort { rounds, warm_up: Duration::ZERO, limit: RunLimit::Orders(orders), orders };
     }
     let duration = args.duration_s.map(Duration::from_secs);
-    Effort {
-        rounds,
-        limit: duration.map_or(effort.limit, RunLimit::Duration),
-        ..effort
-    }
+    Effort { rounds, limit: duration.map_or(effort.limit, RunLimit::Duration), ..effort }
 }
 
 fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
@@ -205,9 +177,7 @@ fn chosen(args: &CompareArgs) -> Vec<ComparisonRow> {
 
 /// Returns the qiang binary that the user specified, or searches the default locations.
 pub(super) fn find_qiang(named: Option<&PathBuf>) -> Result<PathBuf, LoadTestError> {
-    let named = named
-        .cloned()
-        .or_else(|| std::env::var_os("QIANG_BINARY").map(PathBuf::from));
+    let named = named.cloned().or_else(|| std::env::var_os("QIANG_BINARY").map(PathBuf::from));
     if let Some(named) = named {
         return if named.is_file() {
             Ok(named)
@@ -238,14 +208,9 @@ pub(super) fn stop_on_signals(
     stop: &Arc<AtomicBool>,
 ) -> Result<(), LoadTestError> {
     let _entered = runtime.enter();
-    let handlers = (
-        signal(SignalKind::interrupt()),
-        signal(SignalKind::terminate()),
-    );
+    let handlers = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
-        return Err(LoadTestError::Server(
-            "cannot install the signal handlers".to_owned(),
-        ));
+        return Err(LoadTestError::Server("cannot install the signal handlers".to_owned()));
     };
     let stop = Arc::clone(stop);
     runtime.spawn(async move {

@@ -52,11 +52,7 @@ pub(super) struct RunArgs {
     workload: WorkloadKind,
     /// Address of a node, host:port or `https://host:port`; repeat it to spread the connections
     /// over several nodes
-    #[arg(
-        long = "target",
-        value_name = "ADDRESS",
-        default_value = "127.0.0.1:7400"
-    )]
+    #[arg(long = "target", value_name = "ADDRESS", default_value = "127.0.0.1:7400")]
     targets: Vec<TargetAddress>,
     /// Send the load in the Redis protocol to this address, host:port or `rediss://host:port`; may
     /// be repeated. Setup and audit still use --target
@@ -67,12 +63,7 @@ pub(super) struct RunArgs {
     ca: Option<PathBuf>,
     /// Admin token, if the nodes require tokens (a run creates promotions); @FILE reads the first
     /// token in a file
-    #[arg(
-        long,
-        env = "QIANG_TOKEN",
-        hide_env_values = true,
-        value_name = "TOKEN"
-    )]
+    #[arg(long, env = "QIANG_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     token: Option<String>,
     /// Total number of connections over all targets. Default: 64; 8 for `batch` and `library`; 1000
     /// for `opening`. `rush` and `library` open this many to each target
@@ -156,11 +147,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), LoadTestError> {
     let result = run::run(&runtime, &nodes, &plan, None, &mut progress);
     progress.end();
     let result = result?;
-    let targets: Vec<String> = plan
-        .targets
-        .iter()
-        .map(|at| at.target.to_string())
-        .collect();
+    let targets: Vec<String> = plan.targets.iter().map(|at| at.target.to_string()).collect();
     let summary = RunSummary::of(&plan, &targets, &result);
     if let Some(path) = &args.html {
         std::fs::write(path, page(&summary)).map_err(|error| {
@@ -197,11 +184,7 @@ fn require_a_purchase(summary: &RunSummary) -> Result<(), LoadTestError> {
     if summary.workload != WorkloadKind::Purchase || orders.begun == 0 || orders.confirmed > 0 {
         return Ok(());
     }
-    let step = if orders.granted > 0 {
-        "settle"
-    } else {
-        "reserve"
-    };
+    let step = if orders.granted > 0 { "settle" } else { "reserve" };
     Err(LoadTestError::Server(format!(
         "no {step} succeeded, so this run measured no purchase: see the response codes in the report. `purchase` needs qiang 0.5.0 or later on every node"
     )))
@@ -240,9 +223,7 @@ fn plan(args: &RunArgs, credentials: &Credentials) -> Result<LoadPlan, LoadTestE
     } else {
         &args.redis
     };
-    let targets = targets
-        .iter()
-        .map(|target| Endpoint::new(target, credentials));
+    let targets = targets.iter().map(|target| Endpoint::new(target, credentials));
     Ok(LoadPlan {
         workload: Arc::new(workload),
         targets: targets.collect::<Result<_, _>>()?,
@@ -266,12 +247,7 @@ fn credentials(args: &RunArgs) -> Result<Credentials, LoadTestError> {
     if let Some(token) = &args.token {
         credentials = credentials.with_token(token)?;
     }
-    if args
-        .targets
-        .iter()
-        .chain(&args.redis)
-        .any(TargetAddress::is_tls)
-    {
+    if args.targets.iter().chain(&args.redis).any(TargetAddress::is_tls) {
         credentials = credentials.trusting(args.ca.as_deref())?;
     }
     Ok(credentials)
@@ -279,10 +255,7 @@ fn credentials(args: &RunArgs) -> Result<Credentials, LoadTestError> {
 
 /// The runtime for admin requests and the audit. Each load worker has its own runtime.
 pub(super) fn runtime() -> Result<Runtime, LoadTestError> {
-    let built = Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build();
+    let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     built
         .map_err(|error| LoadTestError::Server(format!("cannot create the async runtime: {error}")))
 }

@@ -35,22 +35,15 @@ impl TargetAddress {
             ));
         }
         let bare = bare.strip_suffix('/').unwrap_or(bare);
-        let authority: Authority = bare
-            .parse()
-            .map_err(|_| format!("{text:?} is not host:port"))?;
+        let authority: Authority =
+            bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
         if bare.contains('@') {
             return Err("an address cannot contain a password: use --token".to_owned());
         }
         if authority.port_u16().is_none() || authority.host().is_empty() {
-            return Err(format!(
-                "{text:?} has no port: use host:port, such as 127.0.0.1:7400"
-            ));
+            return Err(format!("{text:?} has no port: use host:port, such as 127.0.0.1:7400"));
         }
-        Ok(Self {
-            authority,
-            is_redis,
-            is_tls,
-        })
+        Ok(Self { authority, is_redis, is_tls })
     }
 
     /// The same address, for the Redis protocol.
@@ -98,18 +91,13 @@ impl TargetAddress {
     /// # Errors
     /// [`LoadTestError::Connect`] if the host name cannot be resolved.
     pub fn resolve(&self) -> Result<SocketAddr, LoadTestError> {
-        let found = self
-            .as_str()
-            .to_socket_addrs()
-            .map(|mut found| found.next());
+        let found = self.as_str().to_socket_addrs().map(|mut found| found.next());
         match found {
             Ok(Some(address)) => Ok(address),
             Ok(None) => Err(LoadTestError::Connect(format!(
                 "cannot resolve {self}: the host name has no address"
             ))),
-            Err(error) => Err(LoadTestError::Connect(format!(
-                "cannot resolve {self}: {error}"
-            ))),
+            Err(error) => Err(LoadTestError::Connect(format!("cannot resolve {self}: {error}"))),
         }
     }
 }

@@ -51,11 +51,7 @@ impl AdminClient {
         let http = legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector);
-        Self {
-            http,
-            address,
-            authorization: credentials.authorization().cloned(),
-        }
+        Self { http, address, authorization: credentials.authorization().cloned() }
     }
 
     /// The node's address.
@@ -79,9 +75,7 @@ impl AdminClient {
         let body = self.get(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
             let address = &self.address;
-            LoadTestError::Server(format!(
-                "{address} returned invalid JSON for {path}: {error}"
-            ))
+            LoadTestError::Server(format!("{address} returned invalid JSON for {path}: {error}"))
         })
     }
 
@@ -124,17 +118,14 @@ impl AdminClient {
         body: Option<&Value>,
     ) -> Result<Bytes, LoadTestError> {
         let body = body.map(Value::to_string).unwrap_or_default();
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.address.url()));
+        let mut request =
+            Request::builder().method(method).uri(format!("{}{path}", self.address.url()));
         if let Some(value) = &self.authorization {
             request = request.header(AUTHORIZATION, value);
         }
-        let request = request
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| {
-                LoadTestError::Usage(format!("cannot build the request for {path}: {error}"))
-            })?;
+        let request = request.body(Full::new(Bytes::from(body))).map_err(|error| {
+            LoadTestError::Usage(format!("cannot build the request for {path}: {error}"))
+        })?;
         let address = &self.address;
         let exchange = async {
             let sent = self.http.request(request).await;
@@ -150,9 +141,7 @@ impl AdminClient {
         let completed = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
         let (status, body) = completed.map_err(|_| {
             let seconds = RESPONSE_TIMEOUT.as_secs();
-            LoadTestError::Server(format!(
-                "{address} did not respond to {path} within {seconds} s"
-            ))
+            LoadTestError::Server(format!("{address} did not respond to {path} within {seconds} s"))
         })??;
         if status.is_success() {
             Ok(body)

@@ -33,11 +33,9 @@ pub(super) fn read_batch(
         let result = &body[from..starts.peek().copied().unwrap_or(body.len())];
         let (digits, rest) = result.split_at(STATUS_DIGITS.min(result.len()));
         let digits = std::str::from_utf8(digits).ok();
-        let status: u16 = digits
-            .and_then(|digits| digits.parse().ok())
-            .ok_or_else(|| {
-                BadResponse("the status of a batch result is not a number".to_owned())
-            })?;
+        let status: u16 = digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| {
+            BadResponse("the status of a batch result is not a number".to_owned())
+        })?;
         let response = if status == 200 {
             order.clear();
             expected(index, &mut order);
@@ -74,14 +72,7 @@ mod tests {
             |index: usize, out: &mut Vec<u8>| out.extend_from_slice(format!("o{index}").as_bytes());
         let fields = FieldFinder::default();
         let has_settles = body.contains("unsold");
-        read_batch(
-            body.as_bytes(),
-            count,
-            has_settles,
-            expected,
-            &fields,
-            &mut responses,
-        )?;
+        read_batch(body.as_bytes(), count, has_settles, expected, &fields, &mut responses)?;
         let text = responses.iter().map(|a| (a.status, a.code.as_str()));
         Ok(text.collect())
     }
@@ -106,10 +97,7 @@ mod tests {
     fn a_settle_succeeds_only_if_it_sold_everything_of_its_order() {
         let sold = r#"{"results":[{"status":200,"sold":[{}],"unsold":[],"order":{"order_id":"o0","state":"confirmed"}}]}"#;
         assert_eq!(read(sold, 1), Ok(vec![(200, "ok")]));
-        for wrong in [
-            sold.replace("[]", "[{}]"),
-            sold.replace("confirmed", "held"),
-        ] {
+        for wrong in [sold.replace("[]", "[{}]"), sold.replace("confirmed", "held")] {
             assert_eq!(read(&wrong, 1), Ok(vec![(409, "unsold")]));
         }
         assert!(read(&sold.replace("o0", "o1"), 1).is_err());

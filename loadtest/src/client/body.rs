@@ -27,12 +27,7 @@ pub(super) struct BodyReader {
 
 impl BodyReader {
     pub(super) fn new(run: RunId) -> Self {
-        Self {
-            run,
-            id: Vec::new(),
-            fields: FieldFinder::default(),
-            checks_ids: true,
-        }
+        Self { run, id: Vec::new(), fields: FieldFinder::default(), checks_ids: true }
     }
 
     /// Reads the body of a successful response to `step`, which must not be a batch.

@@ -23,11 +23,7 @@ impl CommandCodec {
     /// Creates a codec. The workload must not send batches, which only HTTP has.
     pub fn new(run: RunId, workload: Arc<Workload>) -> Self {
         let bodies = BodyReader::new(run);
-        Self {
-            run,
-            workload,
-            bodies,
-        }
+        Self { run, workload, bodies }
     }
 }
 
@@ -107,10 +103,7 @@ mod tests {
     use crate::client::OrderState;
     use crate::workload::WorkloadKind;
 
-    const CONFIRM: LoadStep = LoadStep::Confirm {
-        order: 5,
-        promotion: 0,
-    };
+    const CONFIRM: LoadStep = LoadStep::Confirm { order: 5, promotion: 0 };
 
     fn decode(run: RunId, reply: &str) -> Result<ResponseStatus, BadResponse> {
         let mut codec = CommandCodec::new(run, Arc::new(Workload::new(WorkloadKind::Hot, 1)));
@@ -143,10 +136,7 @@ mod tests {
         ] {
             let response = decode(RunId::now(), reply).unwrap();
             assert!(!response.is_success());
-            assert_eq!(
-                (response.code.as_str(), response.is_unknown()),
-                (code, is_unknown)
-            );
+            assert_eq!((response.code.as_str(), response.is_unknown()), (code, is_unknown));
         }
     }
 }

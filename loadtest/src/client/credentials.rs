@@ -27,10 +27,7 @@ pub struct Credentials {
 impl Default for Credentials {
     fn default() -> Self {
         let tls = builder().with_root_certificates(RootCertStore::empty());
-        Self {
-            authorization: None,
-            tls: Arc::new(tls.with_no_client_auth()),
-        }
+        Self { authorization: None, tls: Arc::new(tls.with_no_client_auth()) }
     }
 }
 

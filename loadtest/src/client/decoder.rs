@@ -17,11 +17,7 @@ pub(super) struct HttpDecoder {
 
 impl HttpDecoder {
     pub(super) fn new(run: RunId) -> Self {
-        Self {
-            run,
-            heads: HeadParser::default(),
-            bodies: BodyReader::new(run),
-        }
+        Self { run, heads: HeadParser::default(), bodies: BodyReader::new(run) }
     }
 
     /// As [`super::Codec::decode`]. `is_batch` is true if `step` was sent to a batch route.
@@ -32,12 +28,7 @@ impl HttpDecoder {
         input: &[u8],
         responses: &mut Vec<ResponseStatus>,
     ) -> Result<Option<usize>, BadResponse> {
-        let Some(ResponseHead {
-            status,
-            body_at,
-            end,
-        }) = self.heads.parse(input)?
-        else {
+        let Some(ResponseHead { status, body_at, end }) = self.heads.parse(input)? else {
             return Ok(None);
         };
         let Some(body) = input.get(body_at..end) else {
@@ -54,14 +45,7 @@ impl HttpDecoder {
             };
             let count = step.responses() as u32;
             let has_settles = matches!(step, LoadStep::Settle { .. });
-            read_batch(
-                body,
-                count,
-                has_settles,
-                expected,
-                &self.bodies.fields,
-                responses,
-            )?;
+            read_batch(body, count, has_settles, expected, &self.bodies.fields, responses)?;
         } else {
             responses.push(self.bodies.read(step, body)?);
         }

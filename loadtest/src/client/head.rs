@@ -80,11 +80,7 @@ mod tests {
         let mut parser = HeadParser::default();
         for length in [1, 10, 1, 100, 10, 2, 3, 4, 5, 6, 1, 6] {
             let text = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n");
-            let head = ResponseHead {
-                status: 200,
-                body_at: text.len(),
-                end: text.len() + length,
-            };
+            let head = ResponseHead { status: 200, body_at: text.len(), end: text.len() + length };
             assert_eq!(parser.parse(text.as_bytes()), Ok(Some(head)));
             assert_eq!(parser.parse(&text.as_bytes()[..text.len() - 1]), Ok(None));
         }

@@ -82,11 +82,7 @@ impl HttpCodec {
         push_ip(self.workload.ip(order), out);
         out.extend_from_slice(b"\",\"channel\":\"app\",\"items\":");
         let mut between = b'[';
-        for OrderItem {
-            promotion,
-            quantity,
-        } in self.workload.items(order)
-        {
+        for OrderItem { promotion, quantity } in self.workload.items(order) {
             out.push(between);
             between = b',';
             out.extend_from_slice(b"{\"promotion_id\":\"");
@@ -115,11 +111,7 @@ impl Codec for HttpCodec {
                 out,
                 |this, out| this.push_grab(order, out),
             ),
-            LoadStep::Batch {
-                first,
-                count,
-                stride,
-            } => self.post(
+            LoadStep::Batch { first, count, stride } => self.post(
                 |out| out.extend_from_slice(b"/v1/grabs/batch"),
                 out,
                 |this, out| {

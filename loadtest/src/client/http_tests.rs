@@ -61,11 +61,7 @@ fn a_retry_is_the_same_request() {
 
 #[test]
 fn a_batch_holds_its_orders() {
-    let step = LoadStep::Batch {
-        first: 4,
-        count: 3,
-        stride: 2,
-    };
+    let step = LoadStep::Batch { first: 4, count: 3, stride: 2 };
     let text = request(&step);
     let body: serde_json::Value =
         serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();
@@ -80,10 +76,7 @@ fn a_batch_holds_its_orders() {
 
 #[test]
 fn a_cancel_in_advance_names_the_promotion() {
-    let item = OrderItem {
-        promotion: 7,
-        quantity: 1,
-    };
+    let item = OrderItem { promotion: 7, quantity: 1 };
     let ahead = |ahead| {
         let order = 1;
         request(&LoadStep::Cancel { order, item, ahead })
@@ -109,26 +102,17 @@ fn a_response_is_decoded_only_when_complete() {
     }
     let read = http.decode(&step, text.as_bytes(), &mut responses);
     assert_eq!(read, Ok(Some(whole)));
-    assert_eq!(
-        (responses[0].status, responses[0].code),
-        (200, ResponseCode::GRANTED)
-    );
+    assert_eq!((responses[0].status, responses[0].code), (200, ResponseCode::GRANTED));
 }
 
 #[test]
 fn a_refusal_is_identified_by_its_code() {
     let mut http = http();
-    let text = response(
-        "409 Conflict",
-        r#"{"title":"Sold out","status":409,"code":"sold_out"}"#,
-    );
+    let text = response("409 Conflict", r#"{"title":"Sold out","status":409,"code":"sold_out"}"#);
     let mut responses = Vec::new();
     let step = LoadStep::Grab { order: 5 };
     http.decode(&step, text.as_bytes(), &mut responses).unwrap();
-    assert_eq!(
-        (responses[0].status, responses[0].code),
-        (409, ResponseCode::SOLD_OUT)
-    );
+    assert_eq!((responses[0].status, responses[0].code), (409, ResponseCode::SOLD_OUT));
 }
 
 #[test]
@@ -136,11 +120,7 @@ fn a_grant_of_another_order_is_rejected() {
     let mut http = http();
     let body = format!("{{\"order_id\":\"{}\"}}", http.run.order(50));
     let text = response("200 OK", &body);
-    let read = http.decode(
-        &LoadStep::Grab { order: 5 },
-        text.as_bytes(),
-        &mut Vec::new(),
-    );
+    let read = http.decode(&LoadStep::Grab { order: 5 }, text.as_bytes(), &mut Vec::new());
     assert!(read.unwrap_err().to_string().contains("-5, but received"));
 }
 
@@ -148,11 +128,7 @@ fn a_grant_of_another_order_is_rejected() {
 fn a_batch_refused_as_a_whole_is_refused_for_each() {
     let mut http = http();
     let text = response("429 Too Many Requests", r#"{"code":"overloaded"}"#);
-    let step = LoadStep::Batch {
-        first: 0,
-        count: 3,
-        stride: 1,
-    };
+    let step = LoadStep::Batch { first: 0, count: 3, stride: 1 };
     let mut responses = Vec::new();
     http.decode(&step, text.as_bytes(), &mut responses).unwrap();
     assert_eq!(responses.len(), 3);

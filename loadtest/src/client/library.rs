@@ -199,11 +199,7 @@ mod tests {
 
     #[test]
     fn a_reserve_and_a_settle_state_the_same_priced_line() {
-        let orders = OrderRange {
-            first: 7,
-            count: 1,
-            stride: 1,
-        };
+        let orders = OrderRange { first: 7, count: 1, stride: 1 };
         let order = r#""order_id":"RUN-7","items":[{"promotion_id":"RUN-p0","quantity":1,"total_cents":100,"currency":"CNY"}]"#;
         let reserve = request(&LoadStep::Reserve { orders }, None);
         assert!(reserve.contains(&format!(r#"[{{"grab":{{{order},"pin":"b7","#)));

@@ -30,12 +30,7 @@ impl PostgresCodec {
     /// Creates a codec for a statement that inserts one order or none. Its parameters are the order
     /// id, the pin, the promotion id and a random unit.
     pub fn new(run: RunId, workload: Arc<Workload>, statement: &'static str) -> Self {
-        Self {
-            run,
-            workload,
-            statement,
-            is_prepared: false,
-        }
+        Self { run, workload, statement, is_prepared: false }
     }
 
     fn push_parameters(&self, order: u64, out: &mut Vec<u8>) {

@@ -156,13 +156,7 @@ mod tests {
             assert_eq!(RespReply::parse(text), Ok(Some((reply, text.len()))));
             assert!((0..text.len()).all(|end| RespReply::parse(&text[..end]) == Ok(None)));
         }
-        for wrong in [
-            "\n",
-            ":x\r\n",
-            "$-2\r\n",
-            "$1\r\nabc\r\n",
-            "HTTP/1.1 400\r\n",
-        ] {
+        for wrong in ["\n", ":x\r\n", "$-2\r\n", "$1\r\nabc\r\n", "HTTP/1.1 400\r\n"] {
             assert!(RespReply::parse(wrong.as_bytes()).is_err(), "{wrong:?}");
         }
     }

@@ -142,19 +142,12 @@ impl ResponseStatus {
     /// A result that shows no order.
     pub const fn new(status: u16, code: ResponseCode) -> Self {
         let state = None;
-        Self {
-            status,
-            code,
-            state,
-        }
+        Self { status, code, state }
     }
 
     /// A success that shows an order in `state`.
     pub fn of_order(state: OrderState) -> Self {
-        Self {
-            state: Some(state),
-            ..Self::new(200, ResponseCode::OK)
-        }
+        Self { state: Some(state), ..Self::new(200, ResponseCode::OK) }
     }
 
     /// The result for a Redis error. qiang starts its errors with their code in capitals. Any other
@@ -223,10 +216,7 @@ mod tests {
             (ResponseCode::OTHER, "other"),
             (ResponseCode::UNSOLD, "unsold"),
         ] {
-            assert_eq!(
-                (code.as_str(), ResponseCode::of(name.as_bytes())),
-                (name, code)
-            );
+            assert_eq!((code.as_str(), ResponseCode::of(name.as_bytes())), (name, code));
         }
         assert_eq!(ResponseCode::of(b"something_new"), ResponseCode::OTHER);
         assert!(ResponseCode::all().all(|code| ResponseCode::of(code.as_str().as_bytes()) == code));

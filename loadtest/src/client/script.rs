@@ -76,11 +76,7 @@ impl ScriptCall {
         push_bulk(b"EVALSHA", &mut start);
         push_bulk(sha.as_bytes(), &mut start);
         push_bulk(keys.len().to_string().as_bytes(), &mut start);
-        Self {
-            start,
-            keys,
-            arguments,
-        }
+        Self { start, keys, arguments }
     }
 
     /// Appends the call up to its first argument.
@@ -200,8 +196,7 @@ impl ScriptCodec {
     /// Appends one call of `hold_batch.lua`. All orders must be for the same promotion.
     fn push_hold_batch(&mut self, orders: OrderRange, out: &mut Vec<u8>) {
         let promotion = self.workload.items(orders.first)[0].promotion;
-        self.grab
-            .push_with(3 * orders.count as usize, self.run, promotion, out);
+        self.grab.push_with(3 * orders.count as usize, self.run, promotion, out);
         out.extend_from_slice(&self.limits);
         push_written(out, |out| push_number(self.now() + PAYMENT_MS / 1000, out));
         self.push_order_ids(orders, out);
@@ -276,17 +271,12 @@ impl Codec for ScriptCodec {
             LoadStep::Reserve { orders } if takes_batches => self.push_hold_batch(orders, out),
             LoadStep::Settle { orders, .. } if takes_batches => {
                 let promotion = self.workload.items(orders.first)[0].promotion;
-                self.confirm
-                    .push_with(orders.count as usize, run, promotion, out);
+                self.confirm.push_with(orders.count as usize, run, promotion, out);
                 self.push_order_ids(orders, out);
             }
             // The grabs of a preload are for different promotions, so each is a batch of its own.
             LoadStep::Grab { order } if takes_batches => {
-                let orders = OrderRange {
-                    first: order,
-                    count: 1,
-                    stride: 1,
-                };
+                let orders = OrderRange { first: order, count: 1, stride: 1 };
                 self.push_hold_batch(orders, out);
             }
             LoadStep::Grab { order } | LoadStep::Repeat { order } => self.push_grab(order, out),
@@ -301,8 +291,7 @@ impl Codec for ScriptCodec {
             }
             LoadStep::Settle { orders, .. } => {
                 for order in orders.numbers() {
-                    self.confirm
-                        .push(run, self.workload.items(order)[0].promotion, out);
+                    self.confirm.push(run, self.workload.items(order)[0].promotion, out);
                     push_written(out, |out| run.push_order(order, out));
                 }
             }

@@ -19,10 +19,7 @@ fn a_call_has_the_keys_and_arguments_of_its_script() {
     resp(RedisScript::Full, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
     let is_full = parts(&out);
     assert!(out.starts_with(b"*14\r\n"));
-    assert_eq!(
-        (is_full.len(), &is_full[2][..], &is_full[8][..]),
-        (14, "4", "b9")
-    );
+    assert_eq!((is_full.len(), &is_full[2][..], &is_full[8][..]), (14, "4", "b9"));
     out.clear();
     resp(RedisScript::Minimal, None).encode(&LoadStep::Grab { order: 9 }, &mut out);
     let minimal = parts(&out);
@@ -39,10 +36,7 @@ fn a_replicated_grab_needs_its_replicas() {
     let mut read = |input: &[u8]| {
         let mut responses = Vec::new();
         let end = resp.decode(&LoadStep::Grab { order: 0 }, input, &mut responses);
-        (
-            end,
-            responses.first().map(|response| response.code.as_str()),
-        )
+        (end, responses.first().map(|response| response.code.as_str()))
     };
     assert_eq!(read(b":1\r\n:2\r\n"), (Ok(Some(8)), Some("granted")));
     assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(8)), Some("not_replicated")));
@@ -55,11 +49,7 @@ fn a_replicated_grab_needs_its_replicas() {
 #[test]
 fn a_batch_of_reserves_has_no_result_before_its_replicas_have_it() {
     let mut resp = resp(RedisScript::Hold, Some(2));
-    let orders = OrderRange {
-        first: 0,
-        count: 2,
-        stride: 1,
-    };
+    let orders = OrderRange { first: 0, count: 2, stride: 1 };
     let (step, mut out) = (LoadStep::Reserve { orders }, Vec::new());
     resp.encode(&step, &mut out);
     assert_eq!(parts(&out)[24..], ["WAIT", "2", "5000"]);
@@ -73,11 +63,7 @@ fn a_batch_of_reserves_has_no_result_before_its_replicas_have_it() {
     assert_eq!(read(b":1\r\n:1\r\n:1\r\n"), ["not_replicated"; 2]);
 }
 
-const TWO_ORDERS: OrderRange = OrderRange {
-    first: 4,
-    count: 2,
-    stride: 3,
-};
+const TWO_ORDERS: OrderRange = OrderRange { first: 4, count: 2, stride: 3 };
 
 #[test]
 fn a_batch_script_gets_one_call_for_all_orders() {
@@ -95,10 +81,7 @@ fn a_batch_script_gets_one_call_for_all_orders() {
     let settle = call(LoadStep::Settle { orders, retries: 0 });
     assert_eq!(settle[5..7], ids);
     assert_eq!(settle[7..], ["WAIT", "2", "5000"]);
-    assert_eq!(
-        call(LoadStep::Grab { order: 4 })[10..13],
-        ["b4", "1", "WAIT"]
-    );
+    assert_eq!(call(LoadStep::Grab { order: 4 })[10..13], ["b4", "1", "WAIT"]);
 }
 
 #[test]
@@ -112,10 +95,7 @@ fn a_batch_script_replies_for_every_order_or_fails_them_all() {
     let whole = b"*2\r\n:1\r\n:-4\r\n:2\r\n";
     assert!((0..whole.len()).all(|end| read(&whole[..end]).unwrap().is_empty()));
     assert_eq!(read(whole).unwrap(), ["granted", "sold_out"]);
-    assert_eq!(
-        read(b"*2\r\n:1\r\n:1\r\n:1\r\n").unwrap(),
-        ["not_replicated"; 2]
-    );
+    assert_eq!(read(b"*2\r\n:1\r\n:1\r\n:1\r\n").unwrap(), ["not_replicated"; 2]);
     assert_eq!(read(b"-NOSCRIPT no\r\n:2\r\n").unwrap(), ["redis_error"; 2]);
     assert_eq!(read(b"*1\r\n:1\r\n:2\r\n"), None);
 }
@@ -130,17 +110,11 @@ fn a_round_of_grabs_waits_once_for_its_replicas() {
         resp.encode(&step, &mut out);
         parts(&out).contains(&"WAIT".to_owned())
     };
-    assert_eq!(
-        [waits(), waits(), waits(), waits()],
-        [false, true, false, true]
-    );
+    assert_eq!([waits(), waits(), waits(), waits()], [false, true, false, true]);
     let mut read = |input: &[u8]| {
         let mut responses = Vec::new();
         let end = resp.decode(&step, input, &mut responses);
-        (
-            end,
-            responses.first().map(|response| response.code.as_str()),
-        )
+        (end, responses.first().map(|response| response.code.as_str()))
     };
     assert_eq!(read(b":1\r\n:1\r\n"), (Ok(Some(4)), Some("granted")));
     assert_eq!(read(b":1\r\n"), (Ok(None), None));

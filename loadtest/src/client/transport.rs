@@ -72,13 +72,8 @@ impl Endpoint {
         } else {
             (socket, None)
         };
-        let mut transport = Transport {
-            socket,
-            tls,
-            unsent: Vec::new(),
-            written: 0,
-            ciphertext: Vec::new(),
-        };
+        let mut transport =
+            Transport { socket, tls, unsent: Vec::new(), written: 0, ciphertext: Vec::new() };
         if self.target.is_redis() {
             // Without a token, `PING` detects a server that requires one, or that expects TLS.
             let greeting = match self.credentials.token() {

@@ -187,7 +187,5 @@ fn start_bare(servers: &mut Servers) -> Result<SocketAddr, LoadTestError> {
     })?;
     servers.start(Command::new(own).arg("answer"))?;
     let dir = servers.dir().to_owned();
-    servers.wait("the bare server", || {
-        first_output_line(&dir)?.trim().parse().ok()
-    })
+    servers.wait("the bare server", || first_output_line(&dir)?.trim().parse().ok())
 }

@@ -18,21 +18,10 @@ const MINIMAL: [PeerSetup; 3] = [VALKEY_MINIMAL, VALKEY_MINIMAL_ALWAYS, REDIS_MI
 
 /// The rows, in the order of the report.
 pub fn rows() -> Vec<ComparisonRow> {
-    let grabs = case(
-        "qiang, one node",
-        Contender::OneNode,
-        WorkloadKind::Spread,
-        64,
-    );
-    let pipelined = Case {
-        pipeline: 16,
-        ..grabs
-    };
-    let checkout = Case {
-        workload: WorkloadKind::Checkout,
-        protection: Protection::TlsAndToken,
-        ..pipelined
-    };
+    let grabs = case("qiang, one node", Contender::OneNode, WorkloadKind::Spread, 64);
+    let pipelined = Case { pipeline: 16, ..grabs };
+    let checkout =
+        Case { workload: WorkloadKind::Checkout, protection: Protection::TlsAndToken, ..pipelined };
     let rush = row(
         "cpu-rush",
         "CPU time in a rush of 64 clients, on one core",
@@ -40,14 +29,7 @@ pub fn rows() -> Vec<ComparisonRow> {
         MINIMAL,
     );
     vec![
-        ComparisonRow {
-            goals: vec![Goal::MaxRatio {
-                of: 0,
-                to: 1,
-                most: 1.2,
-            }],
-            ..rush
-        },
+        ComparisonRow { goals: vec![Goal::MaxRatio { of: 0, to: 1, most: 1.2 }], ..rush },
         row(
             "cpu-checkout",
             "CPU time of a checkout with TLS and a token, 64 connections, 16 pipelined, on one core",

@@ -58,10 +58,7 @@ fn measure_latency(directory: &Path) -> io::Result<DiskLatency> {
     let recycled_us = median(&mut recycled, |file, round| {
         file.write_all_at(&block, round % RECYCLED_BLOCKS * WRITE_BYTES as u64)
     })?;
-    Ok(DiskLatency {
-        growing_us,
-        recycled_us,
-    })
+    Ok(DiskLatency { growing_us, recycled_us })
 }
 
 fn median(

@@ -74,10 +74,7 @@ impl Figures {
         let rate = rate(completed, sample.load.measured);
         let each = |all: f64| all / record.responses_total as f64;
         let server = |figure: fn(&ServerUsage) -> f64| {
-            sample
-                .server
-                .as_ref()
-                .map_or(f64::NAN, |used| each(figure(used)))
+            sample.server.as_ref().map_or(f64::NAN, |used| each(figure(used)))
         };
         Self {
             value: rate,
@@ -118,11 +115,7 @@ impl MinMedianMax {
         sorted.sort_by(f64::total_cmp);
         let (Some(&min), Some(&max)) = (sorted.first(), sorted.last()) else {
             let nothing = f64::NAN;
-            return Self {
-                min: nothing,
-                median: nothing,
-                max: nothing,
-            };
+            return Self { min: nothing, median: nothing, max: nothing };
         };
         let half = sorted.len() / 2;
         let median = if sorted.len().is_multiple_of(2) {

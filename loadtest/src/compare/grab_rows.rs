@@ -31,12 +31,7 @@ fn on_one_node(workload: WorkloadKind, connections: usize) -> Case {
 /// qiang on four nodes, with connections to all of them and without pipelining.
 fn on_four_nodes(connections: usize) -> Case {
     let nodes = Contender::FourNodes { target_count: 4 };
-    case(
-        "qiang, four nodes",
-        nodes,
-        WorkloadKind::Spread,
-        connections,
-    )
+    case("qiang, four nodes", nodes, WorkloadKind::Spread, connections)
 }
 
 /// The same load with all connections to the leader, as Redis clients all connect to the master.
@@ -47,10 +42,7 @@ fn on_leader(load: Case) -> Case {
 
 /// The same load with 16 pipelined requests.
 fn x16(load: Case) -> Case {
-    Case {
-        pipeline: 16,
-        ..load
-    }
+    Case { pipeline: 16, ..load }
 }
 
 /// The cases of a single-node row: qiang, two Redis setups, the bare server and Valkey.
@@ -66,11 +58,7 @@ fn grabs(workload: WorkloadKind, connections: usize) -> Vec<Case> {
 }
 
 fn one_node() -> Vec<ComparisonRow> {
-    let memory = |least| Goal::MinRatio {
-        of: 0,
-        to: 1,
-        least,
-    };
+    let memory = |least| Goal::MinRatio { of: 0, to: 1, least };
     vec![
         ComparisonRow {
             name: "grabs-64",
@@ -125,10 +113,7 @@ fn pipelined() -> Vec<ComparisonRow> {
     let four = vec![
         cluster,
         REDIS_REPLICATED.beside(cluster),
-        cluster.on(
-            "qiang, four nodes, the first by the script",
-            Contender::FourNodesViaScript,
-        ),
+        cluster.on("qiang, four nodes, the first by the script", Contender::FourNodesViaScript),
         on_leader(cluster),
         VALKEY_REPLICATED.beside(cluster),
     ];
@@ -165,11 +150,7 @@ fn four_nodes() -> Vec<ComparisonRow> {
             on_leader(qiang),
             VALKEY_REPLICATED.beside(qiang),
         ],
-        goals: vec![Goal::MinRatio {
-            of: 0,
-            to: 1,
-            least,
-        }],
+        goals: vec![Goal::MinRatio { of: 0, to: 1, least }],
     };
     vec![
         row(
@@ -189,12 +170,8 @@ fn four_nodes() -> Vec<ComparisonRow> {
 
 fn two_sites() -> [ComparisonRow; 2] {
     let row = |name, title, method, connections| {
-        let qiang = case(
-            "qiang, 2 + 2 nodes",
-            Contender::TwoSites,
-            WorkloadKind::Spread,
-            connections,
-        );
+        let qiang =
+            case("qiang, 2 + 2 nodes", Contender::TwoSites, WorkloadKind::Spread, connections);
         ComparisonRow {
             name,
             title,
@@ -232,11 +209,7 @@ fn sold_out() -> Vec<ComparisonRow> {
                 alone.on("bare hyper", Contender::Bare),
                 REDIS_MINIMAL.beside(alone),
             ],
-            goals: vec![Goal::MinRatio {
-                of: 0,
-                to: 1,
-                least: 0.8,
-            }],
+            goals: vec![Goal::MinRatio { of: 0, to: 1, least: 0.8 }],
         },
         ComparisonRow {
             name: "sold-out-x16",
@@ -310,10 +283,7 @@ fn written(
     connections: usize,
     pipeline: usize,
 ) -> ComparisonRow {
-    let qiang = Case {
-        pipeline,
-        ..on_one_node(WorkloadKind::Spread, connections)
-    };
+    let qiang = Case { pipeline, ..on_one_node(WorkloadKind::Spread, connections) };
     ComparisonRow {
         name,
         title,

@@ -108,9 +108,9 @@ fn measure(
             running.sample(env, &plan)?;
             let sample = running.sample(env, &plan)?;
             let mut figures = Figures::of(&sample);
-            figures.value = sample.server.map_or(f64::NAN, |used| {
-                used.resident_bytes as f64 / effort.orders as f64
-            });
+            figures.value = sample
+                .server
+                .map_or(f64::NAN, |used| used.resident_bytes as f64 / effort.orders as f64);
             Ok(figures)
         }
         MeasureMethod::Written => {
@@ -168,12 +168,7 @@ fn best_connections(
     };
     let mut best = (0.0, 1);
     for connections in postgres::CONNECTIONS.into_iter().filter(is_busy) {
-        let trial = LoadPlan {
-            connections,
-            warm_up: plan.warm_up / 4,
-            limit,
-            ..plan.clone()
-        };
+        let trial = LoadPlan { connections, warm_up: plan.warm_up / 4, limit, ..plan.clone() };
         let rate = Figures::of(&running.sample(env, &trial)?).rate;
         if rate > best.0 {
             best = (rate, connections);
@@ -192,11 +187,7 @@ fn open_loop(workload: &Workload, rate: f64) -> Pace {
 }
 
 fn by_orders(plan: LoadPlan, orders: u64) -> LoadPlan {
-    LoadPlan {
-        warm_up: Duration::ZERO,
-        limit: RunLimit::Orders(orders),
-        ..plan
-    }
+    LoadPlan { warm_up: Duration::ZERO, limit: RunLimit::Orders(orders), ..plan }
 }
 
 fn plan(env: &BenchEnv, case: &Case, effort: Effort) -> LoadPlan {

@@ -148,10 +148,7 @@ pub fn compare(
         plan.includes(case) && peer.is_none_or(|program| installed.contains(&program))
     };
     let is_sustained = |row: &&ComparisonRow| row.method == MeasureMethod::SustainedRate;
-    let rows = plan
-        .rows
-        .iter()
-        .chain(plan.rows.iter().filter(is_sustained));
+    let rows = plan.rows.iter().chain(plan.rows.iter().filter(is_sustained));
     let cases = rows.flat_map(|row| &row.cases);
     observer.on_plan(cases.filter(|case| is_measured(case)).count() * plan.effort.rounds);
     let mut compared = Vec::new();
@@ -222,8 +219,7 @@ fn check_tigerbeetle(
         observer.on_note(&setup.try_out(env)?);
     } else {
         observer.on_note(tigerbeetle::HOW_TO_NAME);
-        plan.rows
-            .retain(|row| !row.cases.iter().any(|case| case.contender.is_tigerbeetle()));
+        plan.rows.retain(|row| !row.cases.iter().any(|case| case.contender.is_tigerbeetle()));
     }
     Ok(())
 }

@@ -70,14 +70,7 @@ pub fn start_demo(
     let port = port.unwrap_or_else(|| free_ports(PEER_PORT_OFFSET + node_count));
     let mut command = Command::new(binary);
     command
-        .args([
-            "demo",
-            "--nodes",
-            &node_count.to_string(),
-            "-o",
-            "json",
-            "--data-dir",
-        ])
+        .args(["demo", "--nodes", &node_count.to_string(), "-o", "json", "--data-dir"])
         .arg(servers.dir().join("demo"))
         .envs(settings.iter().copied())
         .args(["--base-port", &port.to_string()]);
@@ -90,10 +83,8 @@ pub fn start_demo(
         http.trim_start_matches("http://").parse().ok()
     };
     let targets: Option<Vec<SocketAddr>> = nodes.iter().map(target).collect();
-    let pids: Option<Vec<u32>> = nodes
-        .iter()
-        .map(|node| node["pid"].as_u64().map(|pid| pid as u32))
-        .collect();
+    let pids: Option<Vec<u32>> =
+        nodes.iter().map(|node| node["pid"].as_u64().map(|pid| pid as u32)).collect();
     let (Some(targets), Some(pids)) = (targets, pids) else {
         return Err(LoadTestError::Server(format!(
             "cannot read the nodes from the output of qiang demo: {output}"
@@ -101,11 +92,7 @@ pub fn start_demo(
     };
     servers.track_grandchildren(&pids);
     for target in &targets {
-        wait_ready(
-            servers,
-            env,
-            &AdminClient::new((*target).into(), &Credentials::default()),
-        )?;
+        wait_ready(servers, env, &AdminClient::new((*target).into(), &Credentials::default()))?;
     }
     Ok((targets, pids))
 }
@@ -155,10 +142,7 @@ pub fn start_in_two_sites(
         nodes.push(node);
     }
     servers.wait("the cluster of four voters", || {
-        let cluster = env
-            .runtime
-            .block_on(nodes[0].get_json("/v1/cluster"))
-            .ok()?;
+        let cluster = env.runtime.block_on(nodes[0].get_json("/v1/cluster")).ok()?;
         let sales = &cluster["shards"][0];
         let has_voters = sales["voters"] == json!([1, 2, 3, 4]) && sales["changing"] == false;
         (has_voters && sales["leader"] == 1).then_some(())
@@ -172,9 +156,7 @@ pub fn redis_of_demo(servers: &Servers) -> Result<SocketAddr, LoadTestError> {
     let address = output["nodes"][0]["redis"].as_str();
     let address = address.and_then(|address| address.parse().ok());
     address.ok_or_else(|| {
-        LoadTestError::Server(format!(
-            "the output of qiang demo has no Redis port: {output}"
-        ))
+        LoadTestError::Server(format!("the output of qiang demo has no Redis port: {output}"))
     })
 }
 
@@ -183,7 +165,5 @@ fn wait_ready(
     env: &BenchEnv,
     node: &AdminClient,
 ) -> Result<(), LoadTestError> {
-    servers.wait("qiang", || {
-        env.runtime.block_on(node.get("/readyz")).ok().map(drop)
-    })
+    servers.wait("qiang", || env.runtime.block_on(node.get("/readyz")).ok().map(drop))
 }

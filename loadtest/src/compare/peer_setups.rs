@@ -21,13 +21,8 @@ pub const REDIS_MINIMAL: PeerSetup =
     PeerSetup::new("Redis q_min.lua, in memory", Redis, Minimal, Memory);
 pub const REDIS_MINIMAL_ALWAYS: PeerSetup =
     PeerSetup::new("Redis q_min.lua, always", Redis, Minimal, Always);
-pub const REDIS_REPLICATED: PeerSetup = PeerSetup::new(
-    "Redis q_min.lua, 1 + 3, always, WAIT 2",
-    Redis,
-    Minimal,
-    Always,
-)
-.replicated();
+pub const REDIS_REPLICATED: PeerSetup =
+    PeerSetup::new("Redis q_min.lua, 1 + 3, always, WAIT 2", Redis, Minimal, Always).replicated();
 /// For the rush, in which the client sends no `WAIT`.
 pub const REDIS_READ_REPLICAS: PeerSetup =
     PeerSetup::new("Redis q_min.lua, 1 + 3, always", Redis, Minimal, Always).replicated();
@@ -38,67 +33,31 @@ pub const VALKEY_MINIMAL: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, in memory", Valkey, Minimal, Memory);
 pub const VALKEY_MINIMAL_ALWAYS: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, always", Valkey, Minimal, Always);
-pub const VALKEY_REPLICATED: PeerSetup = PeerSetup::new(
-    "Valkey q_min.lua, 1 + 3, always, WAIT 2",
-    Valkey,
-    Minimal,
-    Always,
-)
-.replicated();
+pub const VALKEY_REPLICATED: PeerSetup =
+    PeerSetup::new("Valkey q_min.lua, 1 + 3, always, WAIT 2", Valkey, Minimal, Always).replicated();
 pub const VALKEY_READ_REPLICAS: PeerSetup =
     PeerSetup::new("Valkey q_min.lua, 1 + 3, always", Valkey, Minimal, Always).replicated();
-pub const VALKEY_TWO_SITES: PeerSetup = PeerSetup::new(
-    "Valkey q_min.lua, 2 + 2, always, WAIT 2",
-    Valkey,
-    Minimal,
-    Always,
-)
-.in_two_sites();
-pub const VALKEY_HOLD_REPLICATED: PeerSetup = PeerSetup::new(
-    "Valkey hold.lua, 1 + 3, always, WAIT 2",
-    Valkey,
-    Hold,
-    Always,
-)
-.replicated();
+pub const VALKEY_TWO_SITES: PeerSetup =
+    PeerSetup::new("Valkey q_min.lua, 2 + 2, always, WAIT 2", Valkey, Minimal, Always)
+        .in_two_sites();
+pub const VALKEY_HOLD_REPLICATED: PeerSetup =
+    PeerSetup::new("Valkey hold.lua, 1 + 3, always, WAIT 2", Valkey, Hold, Always).replicated();
 /// The classic design, which can lose acknowledged orders.
-pub const VALKEY_HOLD_ASYNCHRONOUS: PeerSetup = PeerSetup::new(
-    "Valkey hold.lua, 1 + 3, everysec",
-    Valkey,
-    Hold,
-    EverySecond,
-)
-.replicated();
-pub const VALKEY_HOLD_TWO_SITES: PeerSetup = PeerSetup::new(
-    "Valkey hold.lua, 2 + 2, always, WAIT 2",
-    Valkey,
-    Hold,
-    Always,
-)
-.in_two_sites();
-pub const VALKEY_BATCH_REPLICATED: PeerSetup = PeerSetup::new(
-    "Valkey hold_batch.lua, 1 + 3, always, WAIT 2",
-    Valkey,
-    HoldBatch,
-    Always,
-)
-.replicated();
-pub const VALKEY_BATCH_TWO_SITES: PeerSetup = PeerSetup::new(
-    "Valkey hold_batch.lua, 2 + 2, always, WAIT 2",
-    Valkey,
-    HoldBatch,
-    Always,
-)
-.in_two_sites();
+pub const VALKEY_HOLD_ASYNCHRONOUS: PeerSetup =
+    PeerSetup::new("Valkey hold.lua, 1 + 3, everysec", Valkey, Hold, EverySecond).replicated();
+pub const VALKEY_HOLD_TWO_SITES: PeerSetup =
+    PeerSetup::new("Valkey hold.lua, 2 + 2, always, WAIT 2", Valkey, Hold, Always).in_two_sites();
+pub const VALKEY_BATCH_REPLICATED: PeerSetup =
+    PeerSetup::new("Valkey hold_batch.lua, 1 + 3, always, WAIT 2", Valkey, HoldBatch, Always)
+        .replicated();
+pub const VALKEY_BATCH_TWO_SITES: PeerSetup =
+    PeerSetup::new("Valkey hold_batch.lua, 2 + 2, always, WAIT 2", Valkey, HoldBatch, Always)
+        .in_two_sites();
 pub const VALKEY_THREE: PeerSetup =
     PeerSetup::new("Valkey q3.lua, in memory", Valkey, ThreeCommands, Memory);
-pub const VALKEY_THREE_THREADED: PeerSetup = PeerSetup::new(
-    "Valkey q3.lua, in memory, io-threads 2",
-    Valkey,
-    ThreeCommands,
-    Memory,
-)
-.threaded();
+pub const VALKEY_THREE_THREADED: PeerSetup =
+    PeerSetup::new("Valkey q3.lua, in memory, io-threads 2", Valkey, ThreeCommands, Memory)
+        .threaded();
 pub const VALKEY_THREE_ALWAYS: PeerSetup =
     PeerSetup::new("Valkey q3.lua, always", Valkey, ThreeCommands, Always);
 

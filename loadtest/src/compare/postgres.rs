@@ -82,12 +82,7 @@ impl Postgres {
             command.current_dir(&data).args(["-D", "."]);
             command
         };
-        let options = [
-            "--username=postgres",
-            "--auth=trust",
-            "--no-locale",
-            "--no-sync",
-        ];
+        let options = ["--username=postgres", "--auth=trust", "--no-locale", "--no-sync"];
         output_of(unprivileged("initdb").args(options))?;
         let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)));
         let mut command = unprivileged("postgres");
@@ -118,10 +113,8 @@ impl Postgres {
         monitored: MonitoredServers<'_>,
     ) -> Result<MeasuredLoad, LoadTestError> {
         let run = RunId::now();
-        let workload = &Arc::new(Workload {
-            quantity: units_for(plan),
-            ..Workload::clone(&plan.workload)
-        });
+        let workload =
+            &Arc::new(Workload { quantity: units_for(plan), ..Workload::clone(&plan.workload) });
         let (id, units) = (run.promotion(0), workload.quantity);
         let (statement, create, remaining) = match self.design {
             SqlDesign::SkipLocked => (
@@ -147,11 +140,7 @@ impl Postgres {
                 "PostgreSQL sold all {units} units before the measurement ended; use --count"
             )));
         }
-        let client = ClientView {
-            run: &run,
-            workload,
-            ledger: &measured.0.ledger,
-        };
+        let client = ClientView { run: &run, workload, ledger: &measured.0.ledger };
         self.audit(client, remaining)?.require_none()?;
         Ok(measured)
     }
@@ -162,10 +151,7 @@ impl Postgres {
         let id = client.run.promotion(0);
         let orders = format!("SELECT order_id FROM orders WHERE promotion_id = '{id}'");
         for order in self.query(&[&orders])?.lines() {
-            let item = OrderItem {
-                promotion: 0,
-                quantity: 1,
-            };
+            let item = OrderItem { promotion: 0, quantity: 1 };
             stored.check_order(order, item, OrderState::Held);
         }
         let remaining = self.query(&[remaining])?;

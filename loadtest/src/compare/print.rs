@@ -81,10 +81,7 @@ impl ComparedRow {
             .filter_map(find)
             .max_by(|one, other| one.figure.median.total_cmp(&other.figure.median))
             .filter(|_| row.method.is_rate());
-        let goals = row
-            .goals
-            .iter()
-            .filter_map(|goal| evaluate_goal(*goal, find));
+        let goals = row.goals.iter().filter_map(|goal| evaluate_goal(*goal, find));
         Self {
             row: row.name,
             title: row.title,
@@ -131,12 +128,7 @@ fn evaluate_goal<'a>(
     match goal {
         Goal::MinRatio { of, to, least } => ratio(of, to, least, f64::ge),
         Goal::MaxRatio { of, to, most } => ratio(of, to, most, f64::le),
-        Goal::Max {
-            of,
-            what,
-            figure,
-            most,
-        } => {
+        Goal::Max { of, what, figure, most } => {
             let of = find(of)?;
             let figures = MinMedianMax::of(of.samples.iter().map(figure));
             let target = MinMedianMax::of(of.samples.iter().map(most)).median;
@@ -160,10 +152,7 @@ fn row_table(row: &ComparedRow) -> String {
     let median = |case: &ComparedCase, figure: fn(&Figures) -> f64| {
         number(MinMedianMax::of(case.samples.iter().map(figure)).median)
     };
-    let first = row
-        .cases
-        .first()
-        .map_or(f64::NAN, |case| case.figure.median);
+    let first = row.cases.first().map_or(f64::NAN, |case| case.figure.median);
     let cases: Vec<Vec<String>> = row
         .cases
         .iter()
@@ -217,12 +206,7 @@ fn row_table(row: &ComparedRow) -> String {
     }
     let failures = row.cases.iter().filter_map(|case| {
         let failed: u64 = case.samples.iter().map(|figures| figures.failed).sum();
-        (failed > 0).then(|| {
-            format!(
-                "\n{}: {failed} failed responses are not counted",
-                case.label
-            )
-        })
+        (failed > 0).then(|| format!("\n{}: {failed} failed responses are not counted", case.label))
     });
     text.extend(failures);
     text.extend(row.fastest_peer.as_ref().map(|peer| {
@@ -248,9 +232,7 @@ fn row_table(row: &ComparedRow) -> String {
 
 /// The result of one round of purchases. A median over the rounds would hide a slow one.
 pub(super) fn purchase_round(figures: &Figures) -> String {
-    let times = figures
-        .snapshots
-        .map(|times| (times.began_s, times.completed_s));
+    let times = figures.snapshots.map(|times| (times.began_s, times.completed_s));
     let snapshot = match times {
         None => String::new(),
         Some((None, _)) => "; no snapshot: raise --duration-s".to_owned(),

@@ -19,10 +19,7 @@ fn figures(value: f64) -> Figures {
         written_bytes: f64::NAN,
         record_bytes: f64::NAN,
         stored_bytes: f64::NAN,
-        disk: DiskLatency {
-            growing_us: 400,
-            recycled_us: 110,
-        },
+        disk: DiskLatency { growing_us: 400, recycled_us: 110 },
     }
 }
 
@@ -56,10 +53,7 @@ fn other_contenders_are_reported_without_redis() {
     let goals: Vec<_> = compared.goals.iter().map(|goal| &goal.goal[..]).collect();
     assert_eq!(goals, ["qiang, one node / bare hyper"]);
     let text = tables(&[compared]);
-    assert!(
-        text.contains("bare hyper") && text.contains("reached"),
-        "{text}"
-    );
+    assert!(text.contains("bare hyper") && text.contains("reached"), "{text}");
 }
 
 #[test]
@@ -91,11 +85,7 @@ fn a_loss_against_the_baseline_is_a_missed_goal() {
         let mut samples = vec![Vec::new(); row.cases.len()];
         samples[0].push(figures(current));
         samples.last_mut().unwrap().push(figures(baseline));
-        ComparedRow::new(&row, samples)
-            .goals
-            .last()
-            .unwrap()
-            .is_reached
+        ComparedRow::new(&row, samples).goals.last().unwrap().is_reached
     };
     assert!(is_reached("batch", 96.0, 100.0) && !is_reached("batch", 94.0, 100.0));
     assert!(is_reached("memory", 50.0, 100.0) && !is_reached("memory", 110.0, 100.0));

@@ -160,10 +160,7 @@ impl Servers {
             if let Some(up) = up() {
                 return Ok(up);
             }
-            let ended = self
-                .children
-                .iter_mut()
-                .any(|child| !matches!(child.try_wait(), Ok(None)));
+            let ended = self.children.iter_mut().any(|child| !matches!(child.try_wait(), Ok(None)));
             let why = if self.stop.load(Ordering::Relaxed) {
                 return Err(interrupted());
             } else if ended {
@@ -218,10 +215,7 @@ impl Drop for Servers {
 /// Whether a process is running. A zombie is not.
 fn is_running(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let state = stat
-        .rsplit(')')
-        .next()
-        .and_then(|rest| rest.trim_start().chars().next());
+    let state = stat.rsplit(')').next().and_then(|rest| rest.trim_start().chars().next());
     state.is_some_and(|state| !matches!(state, 'Z' | 'X'))
 }
 

@@ -21,10 +21,7 @@ use crate::workload::WorkloadKind::Purchase;
 /// The rows, in the order of the report.
 pub fn rows() -> [ComparisonRow; 2] {
     let leader = Contender::FourNodes { target_count: 1 };
-    let near = Case {
-        pipeline: 16,
-        ..case("qiang, four nodes", leader, Purchase, 64)
-    };
+    let near = Case { pipeline: 16, ..case("qiang, four nodes", leader, Purchase, 64) };
     // A purchase takes at least 22 ms, so these 4,096 callers can make 186,000 per second.
     let far = Case {
         pipeline: 32,
@@ -49,11 +46,7 @@ pub fn rows() -> [ComparisonRow; 2] {
             name: "headline",
             title: "Purchases of one promotion by 4,096 callers, TLS, simulated 10 ms round trip, simulated 1 ms sync",
             method: MeasureMethod::SustainedRate,
-            cases: vec![
-                far,
-                VALKEY_HOLD_TWO_SITES.beside(far),
-                VALKEY_BATCH_TWO_SITES.beside(far),
-            ],
+            cases: vec![far, VALKEY_HOLD_TWO_SITES.beside(far), VALKEY_BATCH_TWO_SITES.beside(far)],
             goals: vec![ahead_of(2, 1.0)],
         },
     ]

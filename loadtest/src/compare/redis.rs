@@ -24,12 +24,8 @@ const TUNING: [&str; 2] = ["--hash-max-listpack-entries", "8"];
 
 /// For purchases. The set of deadlines is tuned like the hashes. The log is first rewritten at the
 /// size at which qiang writes a snapshot, instead of at a quarter of it.
-const HOLD_TUNING: [&str; 4] = [
-    "--zset-max-listpack-entries",
-    "8",
-    "--auto-aof-rewrite-min-size",
-    "256mb",
-];
+const HOLD_TUNING: [&str; 4] =
+    ["--zset-max-listpack-entries", "8", "--auto-aof-rewrite-min-size", "256mb"];
 
 /// What Redis persists before it replies to a grab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,10 +77,7 @@ pub fn start(
     let tls_port = first + 1 + settings.replicas;
     let load_port = secrets.tls.as_ref().map_or(first, |_| tls_port);
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let slow_sync = settings
-        .has_two_sites
-        .then(|| build_slow_sync(servers.dir()))
-        .transpose()?;
+    let slow_sync = settings.has_two_sites.then(|| build_slow_sync(servers.dir())).transpose()?;
     for number in 0..=settings.replicas {
         let mut command = settings.program.command();
         let directory = servers.directory(&format!("redis-{number}"))?;

@@ -32,10 +32,7 @@ impl SetupConnection {
 
     /// Loads into qiang the published script, which takes the same arguments as `q.lua`.
     pub fn load_published(&mut self) -> io::Result<LoadedScripts> {
-        self.load_grab(
-            RedisScript::Full,
-            include_str!("../../../docs/redis/grab.lua"),
-        )
+        self.load_grab(RedisScript::Full, include_str!("../../../docs/redis/grab.lua"))
     }
 
     /// Creates the run's promotions and loads the scripts.
@@ -49,9 +46,7 @@ impl SetupConnection {
         let units = quantity.as_bytes();
         for promotion in 0..workload.promotions {
             let key = key(run, promotion, b'S');
-            self.call(&[
-                b"HSET", &key, b"o", units, b"b", units, b"c", b"0", b"w", b"0",
-            ])?;
+            self.call(&[b"HSET", &key, b"o", units, b"b", units, b"c", b"0", b"w", b"0"])?;
         }
         match script {
             RedisScript::Full => self.load_grab(script, include_str!("../../peers/redis/q.lua")),
@@ -77,8 +72,7 @@ impl SetupConnection {
 
     /// Waits until this many replicas have all earlier writes of this connection.
     pub fn wait_for_replicas(&mut self, replicas: u16) -> io::Result<()> {
-        self.call(&[b"WAIT", replicas.to_string().as_bytes(), b"0"])
-            .map(drop)
+        self.call(&[b"WAIT", replicas.to_string().as_bytes(), b"0"]).map(drop)
     }
 
     /// Reads every stored order and the stock, and compares them with the client's record.
@@ -113,14 +107,7 @@ impl SetupConnection {
                     }
                     _ => state,
                 };
-                stored.check_order(
-                    order,
-                    OrderItem {
-                        promotion,
-                        quantity,
-                    },
-                    state,
-                );
+                stored.check_order(order, OrderItem { promotion, quantity }, state);
             }
             let stock = self.call(&[b"HGET", &key(*client.run, promotion, b'S'), b"b"])?;
             stored.check_stock(promotion, stock.parse().map_err(io::Error::other)?);
@@ -274,9 +261,7 @@ mod tests {
             for deadline in 900..906 {
                 let size = rng.below(8) + 1;
                 let mut column = |prefix: &str, from: u64, values: u64| -> Vec<String> {
-                    (0..size)
-                        .map(|_| format!("{prefix}{}", from + rng.below(values)))
-                        .collect()
+                    (0..size).map(|_| format!("{prefix}{}", from + rng.below(values))).collect()
                 };
                 let (ids, pins, units) = (column("o", 0, 16), column("p", 0, 3), column("", 1, 2));
                 let mut expected: Vec<String> = (0..ids.len())
@@ -333,25 +318,15 @@ mod tests {
             let ports = redis::start(&mut servers, settings, &ServerSecrets::default()).unwrap();
             let mut setup = SetupConnection::connect(ports.setup, None).unwrap();
             let workload = Workload::new(WorkloadKind::Hot, 1);
-            let scripts = setup
-                .prepare(settings.script, RunId::now(), &workload)
-                .unwrap();
-            Some(Self {
-                setup,
-                scripts,
-                keys,
-                _servers: servers,
-            })
+            let scripts = setup.prepare(settings.script, RunId::now(), &workload).unwrap();
+            Some(Self { setup, scripts, keys, _servers: servers })
         }
 
         fn call(&mut self, call: &str) -> String {
             let (scripts, keys) = (&self.scripts, self.keys);
             let text = call
                 .replace("grab", &format!("EVALSHA {} {}", scripts.grab, keys[0]))
-                .replace(
-                    "confirm",
-                    &format!("EVALSHA {} {}", scripts.confirm, keys[1]),
-                )
+                .replace("confirm", &format!("EVALSHA {} {}", scripts.confirm, keys[1]))
                 .replace("cancel", &format!("EVALSHA {} 3 S P R", scripts.cancel));
             let parts: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
             self.setup.call(&parts).unwrap()
@@ -365,13 +340,8 @@ mod tests {
 
         /// The stock, the pins, the records and the deadlines, each as a set of pairs.
         fn data(&mut self) -> [BTreeSet<Vec<String>>; 4] {
-            [
-                "HGETALL S",
-                "HGETALL P",
-                "HGETALL R",
-                "ZRANGE D 0 -1 WITHSCORES",
-            ]
-            .map(|call| self.list(call).chunks(2).map(<[String]>::to_vec).collect())
+            ["HGETALL S", "HGETALL P", "HGETALL R", "ZRANGE D 0 -1 WITHSCORES"]
+                .map(|call| self.list(call).chunks(2).map(<[String]>::to_vec).collect())
         }
     }
 }

@@ -86,11 +86,7 @@ pub struct Case {
 impl Case {
     /// The same load on another contender.
     pub(super) fn on(self, label: &'static str, contender: Contender) -> Self {
-        Self {
-            label,
-            contender,
-            ..self
-        }
+        Self { label, contender, ..self }
     }
 
     /// The label, with a suffix for the baseline binary. It is unique within a row.
@@ -159,20 +155,10 @@ impl ComparisonRow {
                 continue;
             }
             let baseline = self.cases.len();
-            self.cases.push(Case {
-                is_baseline: true,
-                ..case
-            });
-            let (of, to) = if self.method.is_rate() {
-                (current, baseline)
-            } else {
-                (baseline, current)
-            };
-            self.goals.push(Goal::MinRatio {
-                of,
-                to,
-                least: 0.95,
-            });
+            self.cases.push(Case { is_baseline: true, ..case });
+            let (of, to) =
+                if self.method.is_rate() { (current, baseline) } else { (baseline, current) };
+            self.goals.push(Goal::MinRatio { of, to, least: 0.95 });
         }
     }
 
@@ -182,10 +168,7 @@ impl ComparisonRow {
         let mut indexes: Vec<usize> = (0..self.cases.len()).collect();
         indexes.sort_by_key(|index| {
             let case = &self.cases[*index];
-            let first = self
-                .cases
-                .iter()
-                .position(|other| other.label == case.label);
+            let first = self.cases.iter().position(|other| other.label == case.label);
             (first, case.is_baseline == round.is_multiple_of(2))
         });
         indexes
@@ -234,27 +217,16 @@ mod tests {
                     Goal::MinRatio { of, to, .. } | Goal::MaxRatio { of, to, .. } => [of, to],
                     Goal::Max { of, .. } => [of, of],
                 };
-                assert!(
-                    cases.iter().all(|case| *case < row.cases.len()),
-                    "{}",
-                    row.name
-                );
+                assert!(cases.iter().all(|case| *case < row.cases.len()), "{}", row.name);
                 let is_qiang = |case: &usize| row.cases[*case].contender.is_qiang();
-                assert!(
-                    cases.iter().any(is_qiang),
-                    "goals are qiang's: {}",
-                    row.name
-                );
+                assert!(cases.iter().any(is_qiang), "goals are qiang's: {}", row.name);
             }
         }
     }
 
     #[test]
     fn a_baseline_is_measured_next_to_its_case_in_alternating_order() {
-        let mut row = rows()
-            .into_iter()
-            .find(|row| row.name == "sale-tls")
-            .unwrap();
+        let mut row = rows().into_iter().find(|row| row.name == "sale-tls").unwrap();
         row.add_baseline();
         assert_eq!(row.cases[6].name(), "qiang, grabs with TLS (baseline)");
         assert_eq!(row.schedule(0), [0, 6, 1, 7, 2, 3, 4, 5]);

@@ -139,20 +139,13 @@ impl RunningContender {
 
     /// The plan with this contender's targets.
     fn aim(&self, plan: &LoadPlan) -> Result<LoadPlan, LoadTestError> {
-        let credentials = self
-            .secrets
-            .credentials(self.secrets.client_token.as_deref())?;
+        let credentials = self.secrets.credentials(self.secrets.client_token.as_deref())?;
         let mut targets = self.targets.clone();
         if plan.workload.name == WorkloadKind::Rush {
             targets.extend_from_slice(&self.replicas);
         }
-        let targets = targets
-            .iter()
-            .map(|target| Endpoint::new(target, &credentials));
-        Ok(LoadPlan {
-            targets: targets.collect::<Result<_, _>>()?,
-            ..plan.clone()
-        })
+        let targets = targets.iter().map(|target| Endpoint::new(target, &credentials));
+        Ok(LoadPlan { targets: targets.collect::<Result<_, _>>()?, ..plan.clone() })
     }
 
     /// `progress` observes only a load on qiang, Redis or Valkey.
@@ -174,9 +167,7 @@ impl RunningContender {
                     HttpCodec::new(run, Arc::clone(&plan.workload), host).without_order_id_check()
                 };
                 let mut progress = RunProgress::hidden(plan.limit);
-                measure(Some(self.monitored()), || {
-                    drive(plan, &codec, &mut progress)
-                })?
+                measure(Some(self.monitored()), || drive(plan, &codec, &mut progress))?
             }
             _ => self.drive_qiang(env, plan, progress)?,
         };
@@ -189,20 +180,11 @@ impl RunningContender {
                 self.contender
             )));
         }
-        Ok(Sample {
-            plan: plan.clone(),
-            load,
-            server,
-            client_cpu_seconds,
-            disk,
-        })
+        Ok(Sample { plan: plan.clone(), load, server, client_cpu_seconds, disk })
     }
 
     fn monitored(&self) -> MonitoredServers<'_> {
-        MonitoredServers {
-            pids: &self.pids,
-            data: self.servers.dir(),
-        }
+        MonitoredServers { pids: &self.pids, data: self.servers.dir() }
     }
 
     /// Runs `commands` on a new connection to the port at which scripts are loaded.
@@ -214,9 +196,7 @@ impl RunningContender {
         let setup = SetupConnection::connect(address, self.secrets.client_token.as_deref());
         let result = setup.and_then(|mut setup| commands(&mut setup));
         result.map_err(|error| {
-            LoadTestError::Server(format!(
-                "a command to the Redis port {address} failed: {error}"
-            ))
+            LoadTestError::Server(format!("a command to the Redis port {address} failed: {error}"))
         })
     }
 
@@ -242,13 +222,8 @@ impl RunningContender {
             ScriptCodec::new(run, Arc::clone(workload), &scripts, replicas, plan.pipeline)
         };
         let measured = measure(Some(self.monitored()), || drive(plan, &codec, progress))?;
-        let client = ClientView {
-            run: &run,
-            workload,
-            ledger: &measured.0.ledger,
-        };
-        self.with_setup(|setup| setup.audit(script, client))?
-            .require_none()?;
+        let client = ClientView { run: &run, workload, ledger: &measured.0.ledger };
+        self.with_setup(|setup| setup.audit(script, client))?.require_none()?;
         Ok(measured)
     }
 
@@ -263,13 +238,7 @@ impl RunningContender {
             let scripts = self.with_setup(SetupConnection::load_published)?;
             run_with(runtime, &self.nodes, plan, monitored, |run| {
                 let codec = |_: &Endpoint| {
-                    ScriptCodec::new(
-                        run,
-                        Arc::clone(&plan.workload),
-                        &scripts,
-                        None,
-                        plan.pipeline,
-                    )
+                    ScriptCodec::new(run, Arc::clone(&plan.workload), &scripts, None, plan.pipeline)
                 };
                 drive(plan, &codec, progress)
             })?
@@ -288,9 +257,8 @@ impl RunningContender {
         let node = &self.nodes[0];
         let body = env.runtime.block_on(node.get("/metrics"))?;
         let text = String::from_utf8_lossy(&body);
-        let value = text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+        let value =
+            text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.ok_or_else(|| {
             LoadTestError::Server(format!("{} has no metric {name}", node.address()))
         })

@@ -13,15 +13,9 @@ use crate::workload::WorkloadKind;
 /// The rows, in the order of the report.
 pub fn rows() -> Vec<ComparisonRow> {
     let node = on_one_node();
-    let cluster = node.on(
-        "qiang, four nodes",
-        Contender::FourNodes { target_count: 4 },
-    );
-    let replicated = vec![
-        cluster,
-        REDIS_READ_REPLICAS.beside(cluster),
-        VALKEY_READ_REPLICAS.beside(cluster),
-    ];
+    let cluster = node.on("qiang, four nodes", Contender::FourNodes { target_count: 4 });
+    let replicated =
+        vec![cluster, REDIS_READ_REPLICAS.beside(cluster), VALKEY_READ_REPLICAS.beside(cluster)];
     vec![
         ComparisonRow {
             name: "rush",
@@ -54,10 +48,5 @@ pub fn rows() -> Vec<ComparisonRow> {
 
 /// The rush on one node of qiang.
 pub fn on_one_node() -> Case {
-    case(
-        "qiang, one node",
-        Contender::OneNode,
-        WorkloadKind::Rush,
-        64,
-    )
+    case("qiang, one node", Contender::OneNode, WorkloadKind::Rush, 64)
 }

@@ -20,63 +20,32 @@ pub fn rows() -> Vec<ComparisonRow> {
         pipelined(label, Contender::OneNodeViaCommands, workload, protection)
     };
     let plain = http(PLAIN_GRABS, WorkloadKind::Spread, Protection::None);
-    let of_plain = |least| {
-        vec![Goal::MinRatio {
-            of: 0,
-            to: 1,
-            least,
-        }]
-    };
-    let checkout = http(
-        "qiang, HTTP",
-        WorkloadKind::Checkout,
-        Protection::TlsAndToken,
-    );
+    let of_plain = |least| vec![Goal::MinRatio { of: 0, to: 1, least }];
+    let checkout = http("qiang, HTTP", WorkloadKind::Checkout, Protection::TlsAndToken);
     vec![
         row(
             "sale-grabs",
             "Plain grabs over 64 connections, 16 pipelined, one node",
-            [
-                plain,
-                commands("qiang, GRAB", WorkloadKind::Spread, Protection::None),
-            ],
+            [plain, commands("qiang, GRAB", WorkloadKind::Spread, Protection::None)],
             Vec::new(),
         ),
         row(
             "sale-tls",
             "Grabs with TLS over 64 connections, 16 pipelined, one node",
-            [
-                http(
-                    "qiang, grabs with TLS",
-                    WorkloadKind::Spread,
-                    Protection::Tls,
-                ),
-                plain,
-            ],
+            [http("qiang, grabs with TLS", WorkloadKind::Spread, Protection::Tls), plain],
             of_plain(0.7),
         ),
         row(
             "sale-confirm",
             "Grabs and confirms alternating in HTTP, over 64 connections, 16 pipelined, one node",
-            [
-                http(
-                    "qiang, grab and confirm",
-                    WorkloadKind::Confirm,
-                    Protection::None,
-                ),
-                plain,
-            ],
+            [http("qiang, grab and confirm", WorkloadKind::Confirm, Protection::None), plain],
             of_plain(0.7),
         ),
         row(
             "sale-confirm-redis",
             "GRAB and GRAB.CONFIRM alternating, over 64 connections, 16 pipelined, one node",
             [
-                commands(
-                    "qiang, GRAB and GRAB.CONFIRM",
-                    WorkloadKind::Confirm,
-                    Protection::None,
-                ),
+                commands("qiang, GRAB and GRAB.CONFIRM", WorkloadKind::Confirm, Protection::None),
                 plain,
             ],
             of_plain(0.7),
@@ -84,27 +53,13 @@ pub fn rows() -> Vec<ComparisonRow> {
         row(
             "sale-read",
             "Promotion reads over 64 connections, 16 pipelined, one node",
-            [
-                http(
-                    "qiang, GET /v1/promotions/{id}",
-                    WorkloadKind::Read,
-                    Protection::None,
-                ),
-                plain,
-            ],
+            [http("qiang, GET /v1/promotions/{id}", WorkloadKind::Read, Protection::None), plain],
             of_plain(1.0),
         ),
         row(
             "sale-checkout",
             "Checkout with TLS and a token, over 64 connections, 16 pipelined, one node",
-            [
-                checkout,
-                commands(
-                    "qiang, Redis protocol",
-                    checkout.workload,
-                    checkout.protection,
-                ),
-            ],
+            [checkout, commands("qiang, Redis protocol", checkout.workload, checkout.protection)],
             Vec::new(),
         ),
     ]
@@ -116,11 +71,7 @@ fn pipelined(
     workload: WorkloadKind,
     protection: Protection,
 ) -> Case {
-    Case {
-        pipeline: 16,
-        protection,
-        ..case(label, contender, workload, 64)
-    }
+    Case { pipeline: 16, protection, ..case(label, contender, workload, 64) }
 }
 
 /// A row with two cases of qiang. The peers get the load and the protection of the first.
@@ -130,12 +81,7 @@ fn row(
     qiang: [Case; 2],
     goals: Vec<Goal>,
 ) -> ComparisonRow {
-    let peers = [
-        REDIS_THREE,
-        VALKEY_THREE,
-        VALKEY_THREE_THREADED,
-        VALKEY_THREE_ALWAYS,
-    ];
+    let peers = [REDIS_THREE, VALKEY_THREE, VALKEY_THREE_THREADED, VALKEY_THREE_ALWAYS];
     let peers = peers.map(|peer| peer.beside(qiang[0]));
     ComparisonRow {
         name,

@@ -10,16 +10,8 @@ use crate::workload::WorkloadKind;
 pub fn rows() -> Vec<ComparisonRow> {
     vec![
         opening(),
-        sql(
-            "sql-hot",
-            "Synced grabs of one promotion, one per request, against PostgreSQL",
-            1,
-        ),
-        sql(
-            "sql-hot-x16",
-            "Synced grabs of one promotion, 16 pipelined, against PostgreSQL",
-            16,
-        ),
+        sql("sql-hot", "Synced grabs of one promotion, one per request, against PostgreSQL", 1),
+        sql("sql-hot-x16", "Synced grabs of one promotion, 16 pipelined, against PostgreSQL", 16),
         instructions(
             "instructions-checkout",
             "Instructions per request of a checkout with TLS and a token",
@@ -58,20 +50,14 @@ fn opening() -> ComparisonRow {
 }
 
 fn sql(name: &'static str, title: &'static str, pipeline: usize) -> ComparisonRow {
-    let hot = |label, contender| Case {
-        pipeline,
-        ..case(label, contender, WorkloadKind::Hot, 64)
-    };
+    let hot = |label, contender| Case { pipeline, ..case(label, contender, WorkloadKind::Hot, 64) };
     ComparisonRow {
         name,
         title,
         method: MeasureMethod::Rate,
         cases: vec![
             hot("qiang, one node", Contender::OneNode),
-            hot(
-                "PostgreSQL, SKIP LOCKED",
-                Contender::Postgres(SqlDesign::SkipLocked),
-            ),
+            hot("PostgreSQL, SKIP LOCKED", Contender::Postgres(SqlDesign::SkipLocked)),
             hot("PostgreSQL, UPDATE", Contender::Postgres(SqlDesign::Update)),
         ],
         goals: Vec::new(),

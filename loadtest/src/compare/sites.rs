@@ -31,9 +31,7 @@ pub fn build_slow_sync(directory: &Path) -> Result<PathBuf, LoadTestError> {
         let library = source.with_extension("so");
         // The loader would split the path there, and run the server without the library.
         if library.to_string_lossy().contains([' ', ':']) {
-            return Err(io::Error::other(
-                "choose a --data-dir without spaces and colons",
-            ));
+            return Err(io::Error::other("choose a --data-dir without spaces and colons"));
         }
         std::fs::write(&source, include_str!("slow_sync.c"))?;
         let mut compiler = Command::new("cc");
@@ -69,10 +67,7 @@ impl LongLink {
                 });
             }
         });
-        Ok(LongLink {
-            address,
-            alive: Some(alive),
-        })
+        Ok(LongLink { address, alive: Some(alive) })
     }
 }
 

@@ -62,22 +62,14 @@ impl SnapshotWatch {
 
     /// Looks for new files. Returns whether the load may end.
     fn poll(&mut self, elapsed: Duration) -> bool {
-        let entries = self
-            .directories
-            .iter()
-            .flat_map(std::fs::read_dir)
-            .flatten();
+        let entries = self.directories.iter().flat_map(std::fs::read_dir).flatten();
         let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         let old_files = self.old_files.get_or_insert_with(|| files.clone());
         files.retain(|file| !old_files.contains(file));
         if !files.is_empty() {
             self.times.began_s.get_or_insert(elapsed.as_secs_f64());
         }
-        files.retain(|file| {
-            COMPLETE
-                .iter()
-                .any(|end| file.extension() == Some(end.as_ref()))
-        });
+        files.retain(|file| COMPLETE.iter().any(|end| file.extension() == Some(end.as_ref())));
         let has_one = |directory| files.iter().any(|file| file.starts_with(directory));
         if self.directories.iter().all(has_one) {
             self.times.completed_s.get_or_insert(elapsed.as_secs_f64());
@@ -128,15 +120,9 @@ mod tests {
             for (second, (server, name)) in (0..).zip(files) {
                 let file = servers[server].path().join(format!("{minimum_s}.{name}"));
                 std::fs::write(file, "").unwrap();
-                assert_eq!(
-                    watch.poll(Duration::from_secs(second)),
-                    second >= expected_end_s
-                );
+                assert_eq!(watch.poll(Duration::from_secs(second)), second >= expected_end_s);
             }
-            assert_eq!(
-                (watch.times.began_s, watch.times.completed_s),
-                (Some(1.0), Some(3.0))
-            );
+            assert_eq!((watch.times.began_s, watch.times.completed_s), (Some(1.0), Some(3.0)));
         }
     }
 }

@@ -9,11 +9,7 @@ use crate::workload::WorkloadKind::Purchase;
 
 /// The rows, in the order of the report.
 pub fn rows() -> [ComparisonRow; 3] {
-    let ahead_of = |to| Goal::MinRatio {
-        of: 0,
-        to,
-        least: 1.5,
-    };
+    let ahead_of = |to| Goal::MinRatio { of: 0, to, least: 1.5 };
     [
         ComparisonRow {
             name: "tigerbeetle-x32",
@@ -40,10 +36,8 @@ pub fn rows() -> [ComparisonRow; 3] {
 }
 
 fn cases(callers: usize, batch: usize) -> Vec<Case> {
-    let qiang = Case {
-        pipeline: batch,
-        ..case("qiang, three nodes", ThreeNodes, Purchase, callers)
-    };
+    let qiang =
+        Case { pipeline: batch, ..case("qiang, three nodes", ThreeNodes, Purchase, callers) };
     vec![
         qiang,
         qiang.on("TigerBeetle, one session", TigerBeetle { sessions: 1 }),

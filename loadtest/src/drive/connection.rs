@@ -58,13 +58,7 @@ struct Socket {
 
 impl Socket {
     fn new(target: usize, transport: Transport) -> Self {
-        Self {
-            target,
-            transport,
-            out: Vec::new(),
-            input: Vec::new(),
-            decoded: 0,
-        }
+        Self { target, transport, out: Vec::new(), input: Vec::new(), decoded: 0 }
     }
 }
 
@@ -247,12 +241,7 @@ impl<P: Codec> LoadConnection<P> {
             };
             let Socket { target, out, .. } = &mut self.sockets[socket];
             self.targets[*target].1.encode(&step, out);
-            self.in_flight.push_back(InFlightRequest {
-                step,
-                socket,
-                started,
-                sent: now,
-            });
+            self.in_flight.push_back(InFlightRequest { step, socket, started, sent: now });
         }
     }
 
@@ -288,8 +277,7 @@ impl<P: Codec> LoadConnection<P> {
     /// response arrived.
     fn on_responses(&mut self, request: &InFlightRequest, now: Option<Instant>) {
         let step_result =
-            self.worker
-                .on_responses(&request.step, request.started, now, &self.responses);
+            self.worker.on_responses(&request.step, request.started, now, &self.responses);
         self.generator.on_end(&request.step, step_result);
         self.generator.queue_settles(&request.step, &self.responses);
     }

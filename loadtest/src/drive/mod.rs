@@ -126,13 +126,8 @@ pub fn drive<P: Codec + 'static>(
     thread::scope(|scope| {
         let mut workers = Vec::new();
         for number in 0..plan.workers {
-            let setup = WorkerSetup {
-                plan,
-                number,
-                start: &start,
-                barrier: &barrier,
-                past: past.clone(),
-            };
+            let setup =
+                WorkerSetup { plan, number, start: &start, barrier: &barrier, past: past.clone() };
             let run = move || setup.run(codec);
             let named = thread::Builder::new().name(format!("load-{number}"));
             let handle = named.spawn_scoped(scope, run);
@@ -174,12 +169,7 @@ pub fn drive<P: Codec + 'static>(
             RunLimit::Orders(_) => last_response,
         };
         progress.on_end();
-        Ok(DriveResult {
-            ledger: RunLedger::new(stripes),
-            record,
-            seconds: all,
-            measured,
-        })
+        Ok(DriveResult { ledger: RunLedger::new(stripes), record, seconds: all, measured })
     })
 }
 
@@ -221,11 +211,7 @@ impl WorkerSetup<'_> {
             let mut opened = Vec::new();
             for target in self.plan.targets_of(number) {
                 let is_spare = !opened.is_empty() && self.plan.workload.name.uses_one_socket();
-                let socket = if is_spare {
-                    None
-                } else {
-                    Some(target.connect().await?)
-                };
+                let socket = if is_spare { None } else { Some(target.connect().await?) };
                 opened.push((target.clone(), socket));
             }
             streams.push((number, opened));
@@ -250,11 +236,7 @@ impl WorkerSetup<'_> {
             }
         };
         tokio::time::sleep_until(starts_at.into()).await;
-        let window = MeasuredWindow {
-            from,
-            until,
-            by_due: matches!(plan.pace, Pace::Open { .. }),
-        };
+        let window = MeasuredWindow { from, until, by_due: matches!(plan.pace, Pace::Open { .. }) };
         let state = WorkerState {
             orders: OrderSource::new(number, workers, orders),
             recorder: MeasurementRecorder::new(window, self.past),

@@ -54,16 +54,9 @@ impl Pacer {
             Pace::Open { rate } => Some(Duration::from_secs_f64(workers as f64 / rate)),
         };
         // Stagger the workers, so that they do not all send at the same time.
-        let offset = interval.map_or(Duration::ZERO, |interval| {
-            interval.mul_f64(worker as f64 / workers as f64)
-        });
-        Self {
-            from: from + offset,
-            until,
-            interval,
-            started: 0,
-            over: false,
-        }
+        let offset = interval
+            .map_or(Duration::ZERO, |interval| interval.mul_f64(worker as f64 / workers as f64));
+        Self { from: from + offset, until, interval, started: 0, over: false }
     }
 
     /// Whether a request may start now. Call [`Self::on_start`] after starting one.
@@ -118,9 +111,7 @@ impl Pacer {
         };
         let passed = passed.as_nanos();
         let due = passed / interval.as_nanos().max(1) + 1;
-        u64::try_from(due)
-            .unwrap_or(u64::MAX)
-            .saturating_sub(self.started)
+        u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.started)
     }
 }
 

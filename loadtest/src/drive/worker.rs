@@ -60,14 +60,7 @@ impl LoadWorker {
         until: Option<Instant>,
         stop: Arc<AtomicBool>,
     ) -> Self {
-        Self {
-            state: RefCell::new(state),
-            workload,
-            pipeline,
-            timeout,
-            until,
-            stop,
-        }
+        Self { state: RefCell::new(state), workload, pipeline, timeout, until, stop }
     }
 
     /// Borrows the shared state. The borrow must not be held across an `await`.
@@ -166,9 +159,8 @@ impl LoadWorker {
             if self.is_over() {
                 break;
             }
-            let ahead = next.map_or(DUE_CHECK_INTERVAL_MAX, |due| {
-                due.saturating_duration_since(now)
-            });
+            let ahead =
+                next.map_or(DUE_CHECK_INTERVAL_MAX, |due| due.saturating_duration_since(now));
             let ahead = ahead.clamp(DUE_RESOLUTION, DUE_CHECK_INTERVAL_MAX);
             wait(&timer, &timer_in, ahead).await?;
         }
@@ -183,14 +175,8 @@ impl LoadWorker {
 /// Waits with microsecond resolution. tokio's timers only have millisecond resolution.
 async fn wait(timer: &OwnedFd, timer_in: &Receiver, ahead: Duration) -> io::Result<()> {
     let once = Itimerspec {
-        it_interval: Timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        },
-        it_value: Timespec {
-            tv_sec: 0,
-            tv_nsec: i64::from(ahead.subsec_nanos()),
-        },
+        it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
+        it_value: Timespec { tv_sec: 0, tv_nsec: i64::from(ahead.subsec_nanos()) },
     };
     timerfd_settime(timer, TimerfdTimerFlags::empty(), &once)?;
     loop {
@@ -260,10 +246,7 @@ mod tests {
         assert_eq!(entry.grab(), GrabResult::Unknown);
         record_response(&mut entry, &grab, response(200, "granted"));
         assert_eq!(entry.grab(), GrabResult::Granted);
-        let confirm = LoadStep::Confirm {
-            order: 0,
-            promotion: 0,
-        };
+        let confirm = LoadStep::Confirm { order: 0, promotion: 0 };
         record_response(&mut entry, &confirm, ResponseStatus::NONE);
         assert_eq!(
             (entry.confirm(), entry.cancel()),
@@ -279,35 +262,22 @@ mod tests {
             entry
         };
         let repeat = LoadStep::Repeat { order: 0 };
-        let read = LoadStep::ReadOrder {
-            order: 0,
-            promotion: 0,
-        };
+        let read = LoadStep::ReadOrder { order: 0, promotion: 0 };
         let ends_as = |step: &LoadStep, status, code| {
             let mut entry = granted();
             record_response(&mut entry, step, response(status, code));
             entry.grab()
         };
         assert_eq!(ends_as(&repeat, 409, "sold_out"), GrabResult::Contradicted);
-        assert_eq!(
-            ends_as(&read, 404, "order_not_found"),
-            GrabResult::Contradicted
-        );
+        assert_eq!(ends_as(&read, 404, "order_not_found"), GrabResult::Contradicted);
         assert_eq!(ends_as(&repeat, 409, "order_returned"), GrabResult::Granted);
         assert_eq!(ends_as(&repeat, 429, "overloaded"), GrabResult::Granted);
         let (order, promotion) = (0, 0);
-        let orders = OrderRange {
-            first: order,
-            count: 1,
-            stride: 1,
-        };
+        let orders = OrderRange { first: order, count: 1, stride: 1 };
         let settle = LoadStep::Settle { orders, retries: 0 };
         assert_eq!(ends_as(&settle, 409, "unsold"), GrabResult::Contradicted);
         let confirm = LoadStep::Confirm { order, promotion };
-        assert_eq!(
-            ends_as(&confirm, 404, "order_not_found"),
-            GrabResult::Contradicted
-        );
+        assert_eq!(ends_as(&confirm, 404, "order_not_found"), GrabResult::Contradicted);
     }
 
     #[test]
@@ -323,20 +293,8 @@ mod tests {
         let (done, unknown) = (RequestResult::Done, RequestResult::Unknown);
         assert!(is_stale(LedgerEntry::on_confirm, done, OrderState::Held));
         assert!(is_stale(LedgerEntry::on_cancel, done, OrderState::Held));
-        assert!(!is_stale(
-            LedgerEntry::on_confirm,
-            done,
-            OrderState::Confirmed
-        ));
-        assert!(!is_stale(
-            LedgerEntry::on_cancel,
-            done,
-            OrderState::Returned
-        ));
-        assert!(!is_stale(
-            LedgerEntry::on_confirm,
-            unknown,
-            OrderState::Held
-        ));
+        assert!(!is_stale(LedgerEntry::on_confirm, done, OrderState::Confirmed));
+        assert!(!is_stale(LedgerEntry::on_cancel, done, OrderState::Returned));
+        assert!(!is_stale(LedgerEntry::on_confirm, unknown, OrderState::Held));
     }
 }

@@ -192,12 +192,7 @@ impl MeasurementRecorder {
     /// Creates a recorder that sends the measurements of each completed second to the channel
     /// `past`.
     pub fn new(window: MeasuredWindow, past: Sender<SecondStats>) -> Self {
-        Self {
-            window,
-            record: Measurements::new(),
-            second: SecondStats::new(0),
-            past,
-        }
+        Self { window, record: Measurements::new(), second: SecondStats::new(0), past }
     }
 
     /// Records the results of a request that started at `started` and completed at `now`.
@@ -268,11 +263,7 @@ mod tests {
     fn only_responses_inside_the_window_count() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let window = MeasuredWindow {
-            from: at(100),
-            until: Some(at(3_100)),
-            by_due: false,
-        };
+        let window = MeasuredWindow { from: at(100), until: Some(at(3_100)), by_due: false };
         let (past, seconds) = std::sync::mpsc::channel();
         let mut recorder = MeasurementRecorder::new(window, past);
         for now in [50, 100, 1_099, 1_100, 3_099, 3_100] {
@@ -283,10 +274,8 @@ mod tests {
         assert_eq!((record.requests_total, record.responses_total), (6, 6));
         assert_eq!(record.latency().len(), 4);
         let seconds: Vec<_> = seconds.iter().collect();
-        let counts: Vec<_> = seconds
-            .iter()
-            .map(|second| (second.number, second.responses.total()))
-            .collect();
+        let counts: Vec<_> =
+            seconds.iter().map(|second| (second.number, second.responses.total())).collect();
         assert_eq!(counts, [(0, 2), (1, 1), (2, 1)]);
     }
 
@@ -294,11 +283,7 @@ mod tests {
     fn a_request_due_inside_the_window_counts_despite_a_late_response() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let window = MeasuredWindow {
-            from: start,
-            until: Some(at(1_000)),
-            by_due: true,
-        };
+        let window = MeasuredWindow { from: start, until: Some(at(1_000)), by_due: true };
         let mut recorder = MeasurementRecorder::new(window, std::sync::mpsc::channel().0);
         recorder.on_responses(RequestKind::Grab, at(900), at(1_500), &granted(1));
         recorder.on_responses(RequestKind::Grab, at(1_000), at(1_100), &granted(1));
@@ -310,11 +295,7 @@ mod tests {
     #[test]
     fn a_batch_has_one_latency_and_many_results() {
         let start = Instant::now();
-        let window = MeasuredWindow {
-            from: start,
-            until: None,
-            by_due: false,
-        };
+        let window = MeasuredWindow { from: start, until: None, by_due: false };
         let (past, _seconds) = std::sync::mpsc::channel();
         let mut recorder = MeasurementRecorder::new(window, past.clone());
         let later = start + Duration::from_micros(1_500);
@@ -323,10 +304,7 @@ mod tests {
         record.merge(MeasurementRecorder::new(window, past).finish());
         assert_eq!(record.latency().len(), 1);
         assert!((1_499..=1_501).contains(&record.latency().max()));
-        assert_eq!(
-            record.responses().by_frequency(),
-            [(ResponseCode::GRANTED, 1_000)]
-        );
+        assert_eq!(record.responses().by_frequency(), [(ResponseCode::GRANTED, 1_000)]);
         assert_eq!(record.last, Some(later));
     }
 }

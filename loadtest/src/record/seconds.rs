@@ -85,9 +85,7 @@ impl TimeSeries {
     pub fn points(&self) -> Vec<SecondSummary> {
         let all = self.0.iter().enumerate();
         all.map(|(number, second)| {
-            second
-                .as_ref()
-                .map_or_else(|| point(&SecondStats::new(number)), point)
+            second.as_ref().map_or_else(|| point(&SecondStats::new(number)), point)
         })
         .collect()
     }

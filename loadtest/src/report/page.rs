@@ -26,9 +26,7 @@ pub fn page(summary: &RunSummary) -> String {
     if !refused.is_empty() {
         plots.push(("Refusals by code", plot::refusals(&refused)));
     }
-    let plots = plots
-        .into_iter()
-        .map(|(title, svg)| format!("<h2>{title}</h2>\n{svg}\n"));
+    let plots = plots.into_iter().map(|(title, svg)| format!("<h2>{title}</h2>\n{svg}\n"));
     let plots = plots.collect::<Vec<_>>().concat();
     let title = escaped(&format!("{} {}", summary.run, summary.at));
     let findings = summary.audit.first.iter();
@@ -66,9 +64,6 @@ mod tests {
 
     #[test]
     fn texts_are_escaped() {
-        assert_eq!(
-            escaped("<a href=\"x\">&"),
-            "&lt;a href=&quot;x&quot;&gt;&amp;"
-        );
+        assert_eq!(escaped("<a href=\"x\">&"), "&lt;a href=&quot;x&quot;&gt;&amp;");
     }
 }

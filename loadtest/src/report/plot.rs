@@ -26,21 +26,11 @@ struct PlotLine {
 pub(super) fn throughput(summary: &RunSummary) -> String {
     let points = |value: fn(&crate::record::SecondSummary) -> u64| {
         let seconds = summary.seconds.iter();
-        seconds
-            .map(|point| (point.second as f64, value(point) as f64))
-            .collect()
+        seconds.map(|point| (point.second as f64, value(point) as f64)).collect()
     };
     let lines = [
-        PlotLine {
-            name: "answers",
-            colour: BLUE_LINE,
-            points: points(|point| point.answers),
-        },
-        PlotLine {
-            name: "granted",
-            colour: GREEN_LINE,
-            points: points(|point| point.granted),
-        },
+        PlotLine { name: "answers", colour: BLUE_LINE, points: points(|point| point.answers) },
+        PlotLine { name: "granted", colour: GREEN_LINE, points: points(|point| point.granted) },
     ];
     plot(|area| over_time(area, &lines, "per second"))
 }
@@ -49,26 +39,12 @@ pub(super) fn throughput(summary: &RunSummary) -> String {
 pub(super) fn latency(summary: &RunSummary) -> String {
     let points = |value: fn(&crate::record::SecondSummary) -> u64| {
         let seconds = summary.seconds.iter();
-        seconds
-            .map(|point| (point.second as f64, value(point) as f64 / 1000.0))
-            .collect()
+        seconds.map(|point| (point.second as f64, value(point) as f64 / 1000.0)).collect()
     };
     let lines = [
-        PlotLine {
-            name: "p50",
-            colour: GREEN_LINE,
-            points: points(|point| point.p50_us),
-        },
-        PlotLine {
-            name: "p99",
-            colour: BLUE_LINE,
-            points: points(|point| point.p99_us),
-        },
-        PlotLine {
-            name: "max",
-            colour: RED_LINE,
-            points: points(|point| point.max_us),
-        },
+        PlotLine { name: "p50", colour: GREEN_LINE, points: points(|point| point.p50_us) },
+        PlotLine { name: "p99", colour: BLUE_LINE, points: points(|point| point.p99_us) },
+        PlotLine { name: "max", colour: RED_LINE, points: points(|point| point.max_us) },
     ];
     plot(|area| over_time(area, &lines, "ms"))
 }
@@ -131,10 +107,7 @@ pub(super) fn refusals(refused: &[CodeCount]) -> String {
         let rows = refused.iter().rev().enumerate();
         for (row, code_count) in rows {
             let bottom = row as f64;
-            let bar = [
-                (0.0, bottom + 0.15),
-                (code_count.count as f64, bottom + 0.85),
-            ];
+            let bar = [(0.0, bottom + 0.15), (code_count.count as f64, bottom + 0.85)];
             let text = format!("{}: {}", code_count.code, code_count.count);
             let style = ("sans-serif", 14).into_font().color(&BLACK);
             chart.draw_series([Rectangle::new(bar, RED_LINE.mix(0.35).filled())])?;

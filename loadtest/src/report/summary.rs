@@ -205,11 +205,7 @@ fn audit(findings: &Findings) -> AuditSummary {
 
 fn code_counts(counts: &CodeCounts) -> Vec<CodeCount> {
     let all = counts.by_frequency().into_iter();
-    all.map(|(code, count)| CodeCount {
-        code: code.as_str(),
-        count,
-    })
-    .collect()
+    all.map(|(code, count)| CodeCount { code: code.as_str(), count }).collect()
 }
 
 fn kinds(result: &RunResult) -> Vec<KindSummary> {
@@ -247,9 +243,8 @@ fn orders(result: &RunResult) -> OrderCounts {
 fn distribution(latency: &hdrhistogram::Histogram<u64>) -> Vec<(u64, f64)> {
     const TICKS_PER_HALF: u32 = 8;
     let steps = latency.iter_quantiles(TICKS_PER_HALF);
-    let mut points: Vec<(u64, f64)> = steps
-        .map(|step| (step.value_iterated_to(), step.quantile()))
-        .collect();
+    let mut points: Vec<(u64, f64)> =
+        steps.map(|step| (step.value_iterated_to(), step.quantile())).collect();
     // Many high quantiles have the same latency. Keep only the highest quantile for each latency.
     points.reverse();
     points.dedup_by_key(|(us, _)| *us);

@@ -47,16 +47,10 @@ pub fn thousands(number: f64) -> String {
 /// Formats the complete report.
 pub fn report(summary: &RunSummary) -> String {
     let mut parts = vec![overview(summary), kinds(summary), codes(summary)];
-    parts.extend(
-        summary
-            .opening
-            .map(|opening| match opening.sold_out_after_ms {
-                ms if ms.is_nan() => {
-                    "the promotion did not sell out within the measurement".to_owned()
-                }
-                ms => format!("sold out {ms:.1} ms after the start time"),
-            }),
-    );
+    parts.extend(summary.opening.map(|opening| match opening.sold_out_after_ms {
+        ms if ms.is_nan() => "the promotion did not sell out within the measurement".to_owned(),
+        ms => format!("sold out {ms:.1} ms after the start time"),
+    }));
     if let Some(broken) = &summary.broken {
         parts.push(format!("a response was invalid: {broken}"));
     }
@@ -100,10 +94,7 @@ fn overview(summary: &RunSummary) -> String {
                 summary.targets.join(" ")
             ),
         ),
-        (
-            "measured",
-            format!("{:.1} s", summary.measured_ms as f64 / 1000.0),
-        ),
+        ("measured", format!("{:.1} s", summary.measured_ms as f64 / 1000.0)),
         ("requests/s", thousands(summary.requests_per_second)),
         ("answers/s", thousands(summary.answers_per_second)),
         ("granted/s", thousands(summary.granted_per_second)),
@@ -120,18 +111,10 @@ fn overview(summary: &RunSummary) -> String {
             ),
         ),
         ("connections lost", summary.connections_lost.to_string()),
-        (
-            "own cost",
-            format!(
-                "{:.1} µs of CPU per request",
-                summary.client_cpu_us_per_request
-            ),
-        ),
+        ("own cost", format!("{:.1} µs of CPU per request", summary.client_cpu_us_per_request)),
     ];
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    let lines = rows
-        .iter()
-        .map(|(name, value)| format!("{name:width$}   {value}"));
+    let lines = rows.iter().map(|(name, value)| format!("{name:width$}   {value}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -157,9 +140,7 @@ fn kinds(summary: &RunSummary) -> String {
         let requests = summary.kinds.iter().map(|kind| kind.requests).sum();
         rows.push(row("all", requests, &summary.latency));
     }
-    let columns = [
-        "REQUEST", ">COUNT", ">MEAN MS", ">P50", ">P90", ">P99", ">P99.9", ">MAX",
-    ];
+    let columns = ["REQUEST", ">COUNT", ">MEAN MS", ">P50", ">P90", ">P99", ">P99.9", ">MAX"];
     table(&columns, &rows)
 }
 
@@ -191,9 +172,6 @@ mod tests {
     #[test]
     fn tables_have_no_spaces_at_line_ends() {
         let rows = [vec!["a".to_owned(), "1".to_owned()]];
-        assert_eq!(
-            table(&["NAME", ">COUNT"], &rows),
-            "NAME   COUNT\na          1"
-        );
+        assert_eq!(table(&["NAME", ">COUNT"], &rows), "NAME   COUNT\na          1");
     }
 }

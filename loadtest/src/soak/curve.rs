@@ -42,12 +42,7 @@ mod tests {
     fn growth(value: impl Fn(u32) -> u32) -> Option<(f64, f64)> {
         let values = (0..30).map(|sample| f64::from(value(sample))).collect();
         let (name, slack) = ("it", 1.0);
-        Curve {
-            name,
-            slack,
-            values,
-        }
-        .growth(12)
+        Curve { name, slack, values }.growth(12)
     }
 
     #[test]

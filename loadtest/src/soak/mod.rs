@@ -81,34 +81,22 @@ impl Soak {
             .iter()
             .map(|at| AdminClient::new((*at).into(), &Credentials::default()))
             .collect();
-        let mut curves = CURVES.map(|(name, slack)| Curve {
-            name,
-            slack,
-            values: Vec::new(),
-        });
+        let mut curves = CURVES.map(|(name, slack)| Curve { name, slack, values: Vec::new() });
         let mut shop = SoakShop::new(&nodes, self.rate);
         let mut failures_left = self.minutes * 60 * ROUNDS_PER_SECOND / FAILING_ONE_IN;
         print(&line("minute", CURVES.map(|(name, _)| name.to_owned())))?;
         for minute in 1..=self.minutes {
             let mut values = [0.0; CURVES.len()];
             for _ in 0..SAMPLES_PER_MINUTE {
-                env.runtime
-                    .block_on(sell_until_next_sample(&mut shop, env, &mut failures_left))?;
-                values = env
-                    .runtime
-                    .block_on(sample_usage(&nodes, &pids, &servers))?;
+                env.runtime.block_on(sell_until_next_sample(&mut shop, env, &mut failures_left))?;
+                values = env.runtime.block_on(sample_usage(&nodes, &pids, &servers))?;
                 for (curve, value) in curves.iter_mut().zip(values) {
                     curve.values.push(value);
                 }
             }
-            print(&line(
-                &minute.to_string(),
-                values.map(|value| format!("{value:.0}")),
-            ))?;
+            print(&line(&minute.to_string(), values.map(|value| format!("{value:.0}"))))?;
         }
-        let cpu_seconds = ProcessUsage::of_all(&pids)
-            .ok_or_else(node_exited)?
-            .cpu_seconds;
+        let cpu_seconds = ProcessUsage::of_all(&pids).ok_or_else(node_exited)?.cpu_seconds;
         print(&format!(
             "{} orders; the nodes used {cpu_seconds:.0} s of CPU time; {} orders were settled",
             shop.granted, shop.settled
@@ -120,10 +108,7 @@ impl Soak {
 }
 
 fn line(first: &str, cells: [String; CURVES.len()]) -> String {
-    format!(
-        "{first:>6}{}",
-        cells.map(|cell| format!("{cell:>12}")).concat()
-    )
+    format!("{first:>6}{}", cells.map(|cell| format!("{cell:>12}")).concat())
 }
 
 async fn sell_until_next_sample(
@@ -161,18 +146,13 @@ async fn sample_usage(
         let orders = metric(&page, "qiang_shard_orders")?;
         let entries = |folder: &str| {
             let entries = std::fs::read_dir(format!("/proc/{pid}/{folder}"));
-            entries
-                .map(|entries| entries.count() as f64)
-                .map_err(|_| node_exited())
+            entries.map(|entries| entries.count() as f64).map_err(|_| node_exited())
         };
         let values = [
             metric(&page, "qiang_promotions_kept")?,
             orders,
             metric(&page, "qiang_filter_keys")? - FILTER_KEYS_PER_ORDER * orders,
-            ProcessUsage::of(*pid)
-                .ok_or_else(node_exited)?
-                .resident_bytes as f64
-                / 1e6,
+            ProcessUsage::of(*pid).ok_or_else(node_exited)?.resident_bytes as f64 / 1e6,
             disk_mb,
             entries("task")?,
             entries("fd")?,
@@ -186,9 +166,7 @@ async fn sample_usage(
 
 /// The sum of a metric over all its labels.
 fn metric(page: &str, name: &str) -> Result<f64, LoadTestError> {
-    let lines = page
-        .lines()
-        .filter(|line| line.split([' ', '{']).next() == Some(name));
+    let lines = page.lines().filter(|line| line.split([' ', '{']).next() == Some(name));
     let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
     let sum = values.reduce(|sum, value| sum + value);
     sum.ok_or_else(|| LoadTestError::Server(format!("a node has no metric {name}")))
@@ -201,19 +179,14 @@ fn node_exited() -> LoadTestError {
 fn verify(env: &BenchEnv, node: &AdminClient) -> Result<(), LoadTestError> {
     let server = format!("http://{}", node.address());
     let mut command = Command::new(&env.qiang);
-    let output = command
-        .args(["flows", "verify", "--server", &server])
-        .output();
+    let output = command.args(["flows", "verify", "--server", &server]).output();
     let output =
         output.map_err(|error| LoadTestError::Server(format!("cannot start qiang: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
     let text = [output.stdout, output.stderr].concat();
-    Err(LoadTestError::Audit(format!(
-        "qiang flows verify: {}",
-        String::from_utf8_lossy(&text)
-    )))
+    Err(LoadTestError::Audit(format!("qiang flows verify: {}", String::from_utf8_lossy(&text))))
 }
 
 fn check_growth(curves: &[Curve]) -> Result<(), LoadTestError> {

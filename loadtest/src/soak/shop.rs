@@ -77,9 +77,7 @@ impl<'a> SoakShop<'a> {
         self.sell(node(round)).await?;
         self.read(node(round)).await?;
         if let Some(old) = round.checked_sub(ON_SALE_ROUNDS) {
-            node(round)
-                .delete(&format!("/v1/promotions/sale-{old}"))
-                .await?;
+            node(round).delete(&format!("/v1/promotions/sale-{old}")).await?;
         }
         self.rounds += 1;
         Ok(())
@@ -107,18 +105,13 @@ impl<'a> SoakShop<'a> {
     /// Sends one round's orders. One is confirmed and one is cancelled. Half are reserves, as a
     /// checkout sends them, and a third of those are settled. The rest expire.
     async fn sell(&mut self, node: &AdminClient) -> Result<(), LoadTestError> {
-        for (verb, body) in [
-            ("confirm", json!({})),
-            ("cancel", json!({"reason": "user"})),
-        ] {
+        for (verb, body) in [("confirm", json!({})), ("cancel", json!({"reason": "user"}))] {
             node.post("/v1/grabs", &self.next_grab()).await?;
             self.granted += 1;
             let path = format!("/v1/orders/order-{}/{verb}", self.orders);
             node.post(&path, &body).await?;
         }
-        let mut grabs: Vec<Value> = (2..self.orders_per_round)
-            .map(|_| self.next_grab())
-            .collect();
+        let mut grabs: Vec<Value> = (2..self.orders_per_round).map(|_| self.next_grab()).collect();
         let (reserves, _) = grabs.split_at_mut(self.orders_per_round as usize / 2);
         for reserve in &mut *reserves {
             (reserve["replace"], reserve["revision"]) = (json!(true), json!(1));
@@ -136,11 +129,7 @@ impl<'a> SoakShop<'a> {
 
     fn next_grab(&mut self) -> Value {
         self.orders += 1;
-        let earlier = if self.orders.is_multiple_of(CARTS_ONE_IN) {
-            2
-        } else {
-            0
-        };
+        let earlier = if self.orders.is_multiple_of(CARTS_ONE_IN) { 2 } else { 0 };
         let sales = self.rounds.saturating_sub(earlier)..=self.rounds;
         let item = |sale| json!({"promotion_id": format!("sale-{sale}"), "quantity": 1});
         json!({
@@ -156,13 +145,10 @@ impl<'a> SoakShop<'a> {
         node.get("/v1/promotions?state=active&limit=10").await?;
         // This promotion is old enough to exist on every replica.
         if let Some(sale) = self.rounds.checked_sub(ON_SALE_ROUNDS) {
-            node.get(&format!("/v1/promotions/sale-{sale}?consistency=stale"))
-                .await?;
+            node.get(&format!("/v1/promotions/sale-{sale}?consistency=stale")).await?;
         }
         let shard = self.rounds % 16;
-        node.get(&format!("/v1/flows?shard={shard}&limit=10"))
-            .await
-            .map(drop)
+        node.get(&format!("/v1/flows?shard={shard}&limit=10")).await.map(drop)
     }
 }
 

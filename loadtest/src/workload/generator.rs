@@ -32,11 +32,7 @@ pub struct OrderSource {
 impl OrderSource {
     /// Creates the source for worker number `worker` of `workers`, with at most `limit` orders.
     pub fn new(worker: u64, workers: u64, limit: u64) -> Self {
-        Self {
-            stripe: WorkerLedger::new(worker, workers),
-            left: limit,
-            stride: workers,
-        }
+        Self { stripe: WorkerLedger::new(worker, workers), left: limit, stride: workers }
     }
 
     /// The worker's ledger.
@@ -114,28 +110,19 @@ impl StepGenerator {
             WorkloadKind::Batch | WorkloadKind::Library => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
                 let stride = orders.stride;
-                Some(LoadStep::Batch {
-                    first,
-                    count,
-                    stride,
-                })
+                Some(LoadStep::Batch { first, count, stride })
             }
             WorkloadKind::Purchase => {
                 let (first, count) = orders.begin_many(self.workload.batch)?;
                 let stride = orders.stride;
-                let orders = OrderRange {
-                    first,
-                    count,
-                    stride,
-                };
+                let orders = OrderRange { first, count, stride };
                 Some(LoadStep::Reserve { orders })
             }
             WorkloadKind::Mixed => self.next_mixed(orders),
             WorkloadKind::Confirm => {
                 let order = orders.begin()?;
                 let promotion = self.workload.items(order)[0].promotion;
-                self.queued
-                    .push_back((LoadStep::Confirm { order, promotion }, 0));
+                self.queued.push_back((LoadStep::Confirm { order, promotion }, 0));
                 Some(LoadStep::Grab { order })
             }
             WorkloadKind::Read => {
@@ -146,9 +133,7 @@ impl StepGenerator {
             }
             WorkloadKind::Checkout => Some(self.begin_checkout(orders.begin()?)),
             WorkloadKind::Rush => Some(self.begin_rush(orders.begin()?)),
-            _ => Some(LoadStep::Grab {
-                order: orders.begin()?,
-            }),
+            _ => Some(LoadStep::Grab { order: orders.begin()? }),
         }
     }
 
@@ -156,8 +141,7 @@ impl StepGenerator {
     fn begin_rush(&mut self, order: u64) -> LoadStep {
         let promotion = self.workload.items(order)[0].promotion;
         let read = LoadStep::ReadPromotion { promotion };
-        self.queued
-            .extend(std::iter::repeat_n((read.clone(), 0), PAGE_READS - 1));
+        self.queued.extend(std::iter::repeat_n((read.clone(), 0), PAGE_READS - 1));
         self.queued.push_back((LoadStep::Grab { order }, 0));
         read
     }
@@ -173,11 +157,7 @@ impl StepGenerator {
             let ahead = false;
             LoadStep::Cancel { order, item, ahead }
         };
-        let steps = [
-            LoadStep::Grab { order },
-            close,
-            LoadStep::ReadOrder { order, promotion },
-        ];
+        let steps = [LoadStep::Grab { order }, close, LoadStep::ReadOrder { order, promotion }];
         self.queued.extend(steps.map(|step| (step, 0)));
         LoadStep::ReadPromotion { promotion }
     }
@@ -202,21 +182,13 @@ impl StepGenerator {
                 };
                 if let Some(order) = order {
                     let item = self.workload.items(order)[0];
-                    return Some(LoadStep::Cancel {
-                        order,
-                        item,
-                        ahead: false,
-                    });
+                    return Some(LoadStep::Cancel { order, item, ahead: false });
                 }
             }
             22..25 => {
                 let order = orders.begin()?;
                 let item = self.workload.items(order)[0];
-                return Some(LoadStep::Cancel {
-                    order,
-                    item,
-                    ahead: true,
-                });
+                return Some(LoadStep::Cancel { order, item, ahead: true });
             }
             25..32 => {
                 let promotion = self.rng.below(u64::from(self.workload.promotions)) as u32;
@@ -230,9 +202,7 @@ impl StepGenerator {
             }
             _ => {}
         }
-        Some(LoadStep::Grab {
-            order: orders.begin()?,
-        })
+        Some(LoadStep::Grab { order: orders.begin()? })
     }
 
     /// Whether no request is left to send. The response to a request in flight may still add one.
@@ -245,22 +215,16 @@ impl StepGenerator {
         match *step {
             LoadStep::Grab { order } => self.on_grab(order, step_result),
             LoadStep::Repeat { order } => {
-                let at = self
-                    .retry_counts
-                    .iter()
-                    .position(|(tried, _)| *tried == order);
-                let tried = at
-                    .and_then(|at| self.retry_counts.remove(at))
-                    .map_or(0, |t| t.1);
+                let at = self.retry_counts.iter().position(|(tried, _)| *tried == order);
+                let tried = at.and_then(|at| self.retry_counts.remove(at)).map_or(0, |t| t.1);
                 if step_result == StepResult::Unknown && tried < RETRIES_MAX {
-                    self.queued
-                        .push_back((LoadStep::Repeat { order }, tried + 1));
+                    self.queued.push_back((LoadStep::Repeat { order }, tried + 1));
                 }
             }
             // This cancel was sent before the order's grab. Now send the grab.
-            LoadStep::Cancel {
-                order, ahead: true, ..
-            } => self.queued.push_back((LoadStep::Grab { order }, 0)),
+            LoadStep::Cancel { order, ahead: true, .. } => {
+                self.queued.push_back((LoadStep::Grab { order }, 0))
+            }
             _ => {}
         }
     }
@@ -278,13 +242,9 @@ impl StepGenerator {
         let mut index = 0;
         for alike in responses.chunk_by(|one, next| is_due(*one) == is_due(*next)) {
             if is_due(alike[0]) {
-                let orders = OrderRange {
-                    first: sent.order(index),
-                    count: alike.len() as u32,
-                    ..sent
-                };
-                self.queued
-                    .push_back((LoadStep::Settle { orders, retries }, 0));
+                let orders =
+                    OrderRange { first: sent.order(index), count: alike.len() as u32, ..sent };
+                self.queued.push_back((LoadStep::Settle { orders, retries }, 0));
             }
             index += alike.len();
         }
@@ -310,8 +270,7 @@ impl StepGenerator {
             {
                 if let Some(order) = self.held.pop_front() {
                     let promotion = self.workload.items(order)[0].promotion;
-                    self.queued
-                        .push_back((LoadStep::Confirm { order, promotion }, 0));
+                    self.queued.push_back((LoadStep::Confirm { order, promotion }, 0));
                 }
                 self.held.push_back(order);
             }
@@ -328,24 +287,15 @@ mod tests {
 
     fn generator(name: WorkloadKind) -> (StepGenerator, OrderSource) {
         let workload = Arc::new(Workload::new(name, 1));
-        (
-            StepGenerator::new(workload, 0),
-            OrderSource::new(0, 1, 10_000),
-        )
+        (StepGenerator::new(workload, 0), OrderSource::new(0, 1, 10_000))
     }
 
     #[test]
     fn orders_stop_at_their_limit() {
         let (mut generator, _) = generator(WorkloadKind::Spread);
         let mut orders = OrderSource::new(1, 2, 2);
-        assert_eq!(
-            generator.next(&mut orders),
-            Some(LoadStep::Grab { order: 1 })
-        );
-        assert_eq!(
-            generator.next(&mut orders),
-            Some(LoadStep::Grab { order: 3 })
-        );
+        assert_eq!(generator.next(&mut orders), Some(LoadStep::Grab { order: 1 }));
+        assert_eq!(generator.next(&mut orders), Some(LoadStep::Grab { order: 3 }));
         assert!(generator.is_done(&orders));
         assert_eq!(generator.next(&mut orders), None);
     }
@@ -371,10 +321,7 @@ mod tests {
             assert_eq!(step, LoadStep::Repeat { order });
             generator.on_end(&step, StepResult::Unknown);
         }
-        assert_eq!(
-            generator.next(&mut orders).unwrap().kind(),
-            RequestKind::Grab
-        );
+        assert_eq!(generator.next(&mut orders).unwrap().kind(), RequestKind::Grab);
     }
 
     #[test]
@@ -385,22 +332,13 @@ mod tests {
             generator.queue_settles(&step, &statuses.iter().map(response).collect::<Vec<_>>());
             std::iter::from_fn(|| generator.next(&mut OrderSource::new(0, 2, 0))).collect()
         };
-        let range = |first, count| OrderRange {
-            first,
-            count,
-            stride: 2,
-        };
-        let settle = |first, count, retries| LoadStep::Settle {
-            orders: range(first, count),
-            retries,
-        };
+        let range = |first, count| OrderRange { first, count, stride: 2 };
+        let settle =
+            |first, count, retries| LoadStep::Settle { orders: range(first, count), retries };
         let orders = range(0, 5);
         let settles = after(LoadStep::Reserve { orders }, &[200, 200, 409, 504, 200]);
         assert_eq!(settles, [settle(0, 2, 0), settle(8, 1, 0)]);
-        assert_eq!(
-            after(settle(0, 5, 0), &[200, 0, 429, 503, 404]),
-            [settle(2, 3, 1)]
-        );
+        assert_eq!(after(settle(0, 5, 0), &[200, 0, 429, 503, 404]), [settle(2, 3, 1)]);
         assert_eq!(after(settle(0, 1, RETRIES_MAX), &[503]), []);
     }
 
@@ -410,10 +348,7 @@ mod tests {
         loop {
             let step = generator.next(&mut orders).unwrap();
             generator.on_end(&step, StepResult::Refused);
-            if let LoadStep::Cancel {
-                order, ahead: true, ..
-            } = step
-            {
+            if let LoadStep::Cancel { order, ahead: true, .. } = step {
                 assert_eq!(generator.next(&mut orders), Some(LoadStep::Grab { order }));
                 return;
             }

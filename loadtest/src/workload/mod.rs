@@ -133,10 +133,7 @@ impl WorkloadKind {
     /// Whether the workload imitates the client libraries. It then uses their routes and headers,
     /// spreads its reads over all targets, and sends its grabs to the leader.
     pub fn imitates_libraries(self) -> bool {
-        matches!(
-            self,
-            WorkloadKind::Rush | WorkloadKind::Library | WorkloadKind::Purchase
-        )
+        matches!(self, WorkloadKind::Rush | WorkloadKind::Library | WorkloadKind::Purchase)
     }
 
     /// Whether a connection needs a socket to only one of its targets at a time.
@@ -221,11 +218,7 @@ impl Workload {
             seed,
             promotions: name.promotions(),
             quantity: name.quantity(),
-            batch: if name == WorkloadKind::Purchase {
-                1
-            } else {
-                1_000
-            },
+            batch: if name == WorkloadKind::Purchase { 1 } else { 1_000 },
             cart_items: CART_ITEMS,
             cart_percent: 0,
         }
@@ -252,10 +245,7 @@ impl Workload {
                     1 + SeededRng::new(self.seed, order).below(others) as u32
                 };
                 let quantity = 1;
-                OrderItems::from_slice(&[OrderItem {
-                    promotion,
-                    quantity,
-                }])
+                OrderItems::from_slice(&[OrderItem { promotion, quantity }])
             }
             _ => OrderItems::from_slice(&[any(1)]),
         }
@@ -271,10 +261,7 @@ impl Workload {
             let promotion = rng.below(u64::from(self.promotions)) as u32;
             if items.iter().all(|item| item.promotion != promotion) {
                 let quantity = 1 + rng.below(2) as u32;
-                items.push(OrderItem {
-                    promotion,
-                    quantity,
-                });
+                items.push(OrderItem { promotion, quantity });
             }
         }
         items

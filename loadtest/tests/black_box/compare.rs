@@ -40,24 +40,16 @@ fn compare(row: &str, further: &[&str]) -> (Value, String) {
     let cases = compared[0]["cases"].as_array().expect("cases");
     for case in cases {
         let positive = |path: &str| case.pointer(path).and_then(Value::as_f64) > Some(0.0);
-        assert!(
-            positive("/figure/median") && positive("/samples/0/server_cpu_us"),
-            "{case}"
-        );
+        assert!(positive("/figure/median") && positive("/samples/0/server_cpu_us"), "{case}");
     }
     // The servers' temporary directories are removed only after the servers have stopped.
-    assert_eq!(
-        std::fs::read_dir(home.path()).expect("it is there").count(),
-        0
-    );
+    assert_eq!(std::fs::read_dir(home.path()).expect("it is there").count(), 0);
     (compared[0].clone(), errors.into_owned())
 }
 
 fn labels(row: &Value) -> Vec<&str> {
     let cases = row["cases"].as_array().expect("cases").iter();
-    cases
-        .map(|case| case["label"].as_str().expect("a label"))
-        .collect()
+    cases.map(|case| case["label"].as_str().expect("a label")).collect()
 }
 
 #[test]
@@ -71,22 +63,11 @@ fn one_node_is_measured_and_audited() {
 fn the_rows_with_tigerbeetle_are_skipped_unless_it_is_named() {
     let qiang = qiang();
     let qiang = qiang.to_str().unwrap();
-    let output = qiang_load(&[
-        "compare",
-        "--only",
-        "tigerbeetle",
-        "-o",
-        "json",
-        "--qiang",
-        qiang,
-    ]);
+    let output = qiang_load(&["compare", "--only", "tigerbeetle", "-o", "json", "--qiang", qiang]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{errors}");
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "[]");
-    assert!(
-        errors.contains("skipped. To run them, pass --tigerbeetle"),
-        "{errors}"
-    );
+    assert!(errors.contains("skipped. To run them, pass --tigerbeetle"), "{errors}");
 }
 
 #[test]
@@ -102,11 +83,8 @@ fn tigerbeetle_is_measured_and_audited_with_one_session_and_with_eight() {
     // The audit reads several pages of transfers, and the last batch is not full.
     let effort = ["--count", "10001", "--preload", "100"];
     let (row, errors) = compare("tigerbeetle-x32", &[files, effort].concat());
-    let expected = [
-        "qiang, three nodes",
-        "TigerBeetle, one session",
-        "TigerBeetle, eight sessions",
-    ];
+    let expected =
+        ["qiang, three nodes", "TigerBeetle, one session", "TigerBeetle, eight sessions"];
     assert_eq!(labels(&row), expected);
     assert!(errors.contains("--cache-grid="), "{errors}");
     for case in row["cases"].as_array().unwrap() {
@@ -123,10 +101,7 @@ fn no_grab_across_two_sites_is_faster_than_a_round_trip_and_a_sync() {
     let (row, _) = compare("sites-64", &["--count", "1000"]);
     assert_eq!(labels(&row)[0], "qiang, 2 + 2 nodes");
     for case in row["cases"].as_array().expect("cases") {
-        assert!(
-            case["samples"][0]["p50_ms"].as_f64() >= Some(11.0),
-            "{case}"
-        );
+        assert!(case["samples"][0]["p50_ms"].as_f64() >= Some(11.0), "{case}");
     }
 }
 
@@ -157,15 +132,8 @@ fn valkey_is_measured_and_audited_with_a_script_call_for_each_batch() {
     }
     let peer = "Valkey hold_batch.lua, 1 + 3, always, WAIT 2";
     assert_eq!(labels(&row), ["qiang, four nodes", peer]);
-    let figure = |name: &str| {
-        row["cases"][1]["samples"][0][name]
-            .as_f64()
-            .expect("a number")
-    };
-    assert!(
-        (figure("rate") * figure("measured_s") - 3001.0).abs() < 0.5,
-        "{row}"
-    );
+    let figure = |name: &str| row["cases"][1]["samples"][0][name].as_f64().expect("a number");
+    assert!((figure("rate") * figure("measured_s") - 3001.0).abs() < 0.5, "{row}");
 }
 
 #[test]
@@ -175,13 +143,7 @@ fn purchases_through_the_go_library_are_measured_and_audited() {
     let home = tempfile::tempdir().expect("a directory");
     let Ok(output) = std::process::Command::new("go")
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/go"))
-        .args([
-            "run",
-            "./internal/purchases",
-            "-buyers=64",
-            "-duration=1s",
-            "-qiang",
-        ])
+        .args(["run", "./internal/purchases", "-buyers=64", "-duration=1s", "-qiang"])
         .arg(std::path::absolute(qiang()).expect("a path"))
         .arg("-data-dir")
         .arg(home.path())
@@ -192,14 +154,8 @@ fn purchases_through_the_go_library_are_measured_and_audited() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
     let report = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        report.contains("purchases/s") && report.contains("audit: "),
-        "{report}"
-    );
-    assert_eq!(
-        std::fs::read_dir(home.path()).expect("it is there").count(),
-        0
-    );
+    assert!(report.contains("purchases/s") && report.contains("audit: "), "{report}");
+    assert_eq!(std::fs::read_dir(home.path()).expect("it is there").count(), 0);
 }
 
 #[test]
@@ -209,10 +165,7 @@ fn a_row_is_compared_and_everything_is_stopped() {
     let labels = labels(&row);
     assert_eq!(labels[..2], ["qiang, one node", "bare hyper"]);
     let has_redis = labels.len() == 3;
-    assert!(
-        has_redis || errors.contains("apt-get install redis-server"),
-        "{errors}"
-    );
+    assert!(has_redis || errors.contains("apt-get install redis-server"), "{errors}");
     assert_eq!(row["goals"][0]["target"], 0.8);
 }
 
@@ -251,10 +204,7 @@ fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
     assert_eq!(labels, expected[..=usize::from(has_redis)]);
     assert!(!errors.contains("Valkey"), "{errors}");
     for case in row["cases"].as_array().unwrap() {
-        assert_eq!(
-            case["figure"]["median"],
-            case["samples"][0]["server_cpu_us"]
-        );
+        assert_eq!(case["figure"]["median"], case["samples"][0]["server_cpu_us"]);
         assert_eq!(case["samples"][0]["failed"], 0, "{case}");
     }
 }
@@ -265,10 +215,7 @@ fn a_preloaded_server_is_started_once_for_all_rounds() {
     let home = tempfile::tempdir().expect("a directory");
     let (counter, starts) = (home.path().join("qiang"), home.path().join("starts"));
     let (log, real) = (starts.display(), qiang());
-    let script = format!(
-        "#!/bin/sh\necho $1 >>'{log}'\nexec '{}' \"$@\"\n",
-        real.display()
-    );
+    let script = format!("#!/bin/sh\necho $1 >>'{log}'\nexec '{}' \"$@\"\n", real.display());
     std::fs::write(&counter, script).expect("a scratch file");
     std::fs::set_permissions(&counter, Permissions::from_mode(0o755)).expect("it is ours");
     let baseline = ["--baseline", counter.to_str().expect("a plain path")];
@@ -288,11 +235,7 @@ fn postgresql_is_measured_and_audited_in_both_designs() {
     if errors.contains("PostgreSQL is not installed") {
         return qiang_testkit::skip_missing("postgresql");
     }
-    let expected = [
-        "qiang, one node",
-        "PostgreSQL, SKIP LOCKED",
-        "PostgreSQL, UPDATE",
-    ];
+    let expected = ["qiang, one node", "PostgreSQL, SKIP LOCKED", "PostgreSQL, UPDATE"];
     assert_eq!(labels(&row), expected);
     for case in row["cases"].as_array().unwrap() {
         assert_eq!(case["samples"][0]["failed"], 0, "{case}");
@@ -305,24 +248,12 @@ fn the_baseline_cases_run_the_second_binary() {
     let home = tempfile::tempdir().unwrap();
     let (wrapper, started) = (home.path().join("old"), home.path().join("started"));
     let (log, qiang) = (started.display(), qiang());
-    let script = format!(
-        "#!/bin/sh\necho >>'{log}'\nexec '{}' \"$@\"\n",
-        qiang.display()
-    );
+    let script = format!("#!/bin/sh\necho >>'{log}'\nexec '{}' \"$@\"\n", qiang.display());
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
-    let arguments = [
-        "--count",
-        "10000",
-        "--qiang-only",
-        "--baseline",
-        wrapper.to_str().unwrap(),
-    ];
+    let arguments = ["--count", "10000", "--qiang-only", "--baseline", wrapper.to_str().unwrap()];
     let (row, _) = compare("sold-out-64", &arguments);
-    assert_eq!(
-        labels(&row),
-        ["qiang, one node", "qiang, one node (baseline)"]
-    );
+    assert_eq!(labels(&row), ["qiang, one node", "qiang, one node (baseline)"]);
     assert_eq!(row["goals"][0]["target"], 0.95);
     assert_eq!(std::fs::read_to_string(started).unwrap(), "\n");
 }

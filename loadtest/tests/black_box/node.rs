@@ -25,9 +25,8 @@ pub fn qiang() -> PathBuf {
     }
     let test = std::env::current_exe().expect("a test knows its executable");
     let release = test.ancestors().nth(2);
-    let beside = release
-        .expect("a test lives two folders deep in the target directory")
-        .join("qiang");
+    let beside =
+        release.expect("a test lives two folders deep in the target directory").join("qiang");
     assert!(
         beside.is_file(),
         "{} does not exist: run `./dev test`, which builds it first, or name the binary in QIANG_BINARY",
@@ -89,16 +88,9 @@ impl TestNode {
             .stderr(log)
             .spawn()
             .expect("the qiang binary starts");
-        let node = Self {
-            child,
-            address,
-            redis,
-            home,
-        };
+        let node = Self { child, address, redis, home };
         let deadline = Instant::now() + START_TIMEOUT;
-        let ca = settings
-            .iter()
-            .find(|(name, _)| name.ends_with("TLS_CERTIFICATE"));
+        let ca = settings.iter().find(|(name, _)| name.ends_with("TLS_CERTIFICATE"));
         while !ca.map_or_else(|| node.is_ready(), |(_, ca)| node.is_ready_with_tls(ca)) {
             assert!(Instant::now() < deadline, "the node is not ready");
             // This is only the polling interval.
@@ -108,8 +100,7 @@ impl TestNode {
     }
 
     fn is_ready(&self) -> bool {
-        self.get("/readyz")
-            .is_some_and(|response| response.starts_with("HTTP/1.1 200"))
+        self.get("/readyz").is_some_and(|response| response.starts_with("HTTP/1.1 200"))
     }
 
     fn is_ready_with_tls(&self, ca: &str) -> bool {
@@ -189,11 +180,7 @@ impl FinishedRun {
     pub fn clean(self) -> Self {
         assert_eq!(self.code, Some(0), "{}", self.errors);
         assert_eq!(self.summary["audit"]["differences"], 0);
-        assert!(
-            self.summary["broken"].is_null(),
-            "{}",
-            self.summary["broken"]
-        );
+        assert!(self.summary["broken"].is_null(), "{}", self.summary["broken"]);
         self
     }
 
@@ -208,8 +195,6 @@ impl FinishedRun {
     pub fn responses(&self, code: &str) -> u64 {
         let answers = self.summary["answers"].as_array().into_iter().flatten();
         let found = answers.filter(|code_count| code_count["code"] == code);
-        found
-            .filter_map(|code_count| code_count["count"].as_u64())
-            .sum()
+        found.filter_map(|code_count| code_count["count"].as_u64()).sum()
     }
 }

@@ -21,11 +21,8 @@ fn tampering_proxy(
     let (node, tamper): (_, Tamper) = (node.address.clone(), Arc::new(tamper));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (stream, node, tamper) = (
-                stream.expect("a connection"),
-                node.clone(),
-                Arc::clone(&tamper),
-            );
+            let (stream, node, tamper) =
+                (stream.expect("a connection"), node.clone(), Arc::clone(&tamper));
             // The thread ends when either side closes its connection.
             std::thread::spawn(move || drop(forward(stream, &node, &tamper)));
         }
@@ -108,12 +105,7 @@ fn assert_caught(address: &str, workload: &str, named: &str) {
 fn unaltered_responses_pass_the_audit() {
     let node = TestNode::start();
     let address = tampering_proxy(&node, |_, body| body);
-    load_at(
-        &address,
-        "stampede",
-        &["--count", "300", "--connections", "4"],
-    )
-    .clean();
+    load_at(&address, "stampede", &["--count", "300", "--connections", "4"]).clean();
 }
 
 #[test]
@@ -179,11 +171,7 @@ fn a_counter_that_is_off_by_one_is_caught() {
             body
         }
     });
-    assert_caught(
-        &address,
-        "stampede",
-        "granted is 101, but its flows add up to 100",
-    );
+    assert_caught(&address, "stampede", "granted is 101, but its flows add up to 100");
 }
 
 #[test]
@@ -199,18 +187,10 @@ fn a_response_for_another_order_is_caught() {
             body
         }
     });
-    let run = load_at(
-        &address,
-        "spread",
-        &["--count", "300", "--connections", "4"],
-    );
+    let run = load_at(&address, "spread", &["--count", "300", "--connections", "4"]);
     assert_eq!(run.code, Some(5), "{}", run.errors);
     let broken = run.summary["broken"].as_str().unwrap_or_default();
-    assert!(
-        broken.contains("expected a grant of order"),
-        "{}",
-        run.summary
-    );
+    assert!(broken.contains("expected a grant of order"), "{}", run.summary);
 }
 
 #[test]
@@ -223,11 +203,7 @@ fn a_purchase_run_fails_if_no_settle_succeeds() {
             body
         }
     });
-    let run = load_at(
-        &address,
-        "purchase",
-        &["--count", "4", "--connections", "4"],
-    );
+    let run = load_at(&address, "purchase", &["--count", "4", "--connections", "4"]);
     assert_eq!(run.code, Some(5), "{}", run.errors);
     assert!(run.errors.contains("no settle succeeded"), "{}", run.errors);
     assert_eq!(run.number("/orders/granted"), 4);

@@ -36,19 +36,9 @@ fn assert_failed(run: &FinishedRun, code: i32, cause: &str) {
 fn tls_and_a_token_work_in_both_protocols_and_their_errors_name_the_cause() {
     let home = tempfile::tempdir().unwrap();
     let (node, ca) = secure_node(&home);
-    let (https, rediss) = (
-        format!("https://{}", node.address),
-        format!("rediss://{}", node.redis),
-    );
+    let (https, rediss) = (format!("https://{}", node.address), format!("rediss://{}", node.redis));
     let load = |workload, further: &[&str]| {
-        let arguments = [
-            "--promotions",
-            "3",
-            "--connections",
-            "2",
-            "--pipeline",
-            "16",
-        ];
+        let arguments = ["--promotions", "3", "--connections", "2", "--pipeline", "16"];
         load_at(&https, workload, &[&arguments, further].concat())
     };
     let secure = ["--ca", &ca, "--token", TOKEN, "--count", "300"];
@@ -62,11 +52,7 @@ fn tls_and_a_token_work_in_both_protocols_and_their_errors_name_the_cause() {
     assert_eq!(run.responses("granted"), 3_000);
 
     let (other_ca, _) = write_certificate(&home, "other");
-    assert_failed(
-        &load("hot", &["--ca", &other_ca]),
-        3,
-        "invalid peer certificate",
-    );
+    assert_failed(&load("hot", &["--ca", &other_ca]), 3, "invalid peer certificate");
     assert_failed(&load("hot", &["--ca", &ca]), 5, "status 401");
     let plaintext = [&secure[..], &["--redis", &node.redis]].concat();
     assert_failed(&load("hot", &plaintext), 3, &node.redis);

@@ -18,35 +18,15 @@ fn usage_errors_name_the_argument() {
     assert_refused(&["run", "spread", "--rate", "fast"], 2, "--rate");
     assert_refused(&["run", "spread", "--target", "here"], 2, "host:port");
     assert_refused(&["run", "batch", "--batch", "8193"], 2, "--batch");
-    assert_refused(
-        &["run", "spread", "--count", "1", "--duration-s", "1"],
-        2,
-        "--count",
-    );
+    assert_refused(&["run", "spread", "--count", "1", "--duration-s", "1"], 2, "--count");
     assert_refused(&["run", "batch", "--redis", "127.0.0.1:1"], 2, "--redis");
-    assert_refused(
-        &["run", "hot", "--target", "rediss://127.0.0.1:1"],
-        2,
-        "--redis",
-    );
-    assert_refused(
-        &["compare", "--baseline", "/nowhere/old"],
-        2,
-        "/nowhere/old",
-    );
+    assert_refused(&["run", "hot", "--target", "rediss://127.0.0.1:1"], 2, "--redis");
+    assert_refused(&["compare", "--baseline", "/nowhere/old"], 2, "/nowhere/old");
     assert_refused(&["run", "opening", "--count", "1"], 2, "--count");
-    assert_refused(
-        &["run", "hot", "--preload", "1", "--clean-up"],
-        2,
-        "--clean-up",
-    );
+    assert_refused(&["run", "hot", "--preload", "1", "--clean-up"], 2, "--clean-up");
     assert_refused(&["compare", "--profile-dir", "/nowhere"], 2, "/nowhere");
     assert_refused(&["compare", "--only", "speed"], 2, "speed");
-    assert_refused(
-        &["compare", "--qiang", "/nowhere/qiang"],
-        2,
-        "/nowhere/qiang",
-    );
+    assert_refused(&["compare", "--qiang", "/nowhere/qiang"], 2, "/nowhere/qiang");
 }
 
 #[test]
@@ -67,19 +47,13 @@ fn a_wrong_client_library_is_refused_before_any_measurement() {
     let path = library.to_str().unwrap();
     // No server may be started, so any file serves as a binary.
     let binaries = ["compare", "--qiang", path, "--tigerbeetle", path];
-    let arguments = [
-        &binaries[..],
-        &["--only", "tigerbeetle", "--tigerbeetle-client", path],
-    ]
-    .concat();
+    let arguments =
+        [&binaries[..], &["--only", "tigerbeetle", "--tigerbeetle-client", path]].concat();
     std::fs::write(&library, "text").unwrap();
     assert_refused(&arguments, 2, &format!("cannot use {path}"));
     for (code, reason) in [
         ("void other(void) {}", "is not TigerBeetle's client library"),
-        (
-            "void tb_client_init(void) {} void tb_client_submit(void) {}",
-            "is older than 0.17",
-        ),
+        ("void tb_client_init(void) {} void tb_client_submit(void) {}", "is older than 0.17"),
     ] {
         std::fs::write(&source, code).unwrap();
         let mut compiler = std::process::Command::new("cc");
@@ -91,26 +65,14 @@ fn a_wrong_client_library_is_refused_before_any_measurement() {
 
 #[test]
 fn the_error_names_an_unreachable_node() {
-    assert_refused(
-        &["run", "spread", "--target", "127.0.0.1:1"],
-        3,
-        "127.0.0.1:1",
-    );
-    assert_refused(
-        &["run", "spread", "--target", "no.invalid:1"],
-        3,
-        "no.invalid:1",
-    );
+    assert_refused(&["run", "spread", "--target", "127.0.0.1:1"], 3, "127.0.0.1:1");
+    assert_refused(&["run", "spread", "--target", "no.invalid:1"], 3, "no.invalid:1");
 }
 
 #[test]
 fn one_unreachable_target_prevents_the_run() {
     let node = TestNode::start();
-    let run = load_at(
-        &node.address,
-        "spread",
-        &["--target", "127.0.0.1:1", "--count", "1"],
-    );
+    let run = load_at(&node.address, "spread", &["--target", "127.0.0.1:1", "--count", "1"]);
     assert_eq!(run.code, Some(3), "{}", run.errors);
     assert!(run.errors.contains("127.0.0.1:1"), "{}", run.errors);
 }
@@ -121,10 +83,7 @@ fn every_command_helps_with_an_example() {
         let output = qiang_load(arguments);
         assert_eq!(output.status.code(), Some(0));
         let help = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            help.contains("Example") && help.contains("  qiang-load "),
-            "{help}"
-        );
+        assert!(help.contains("Example") && help.contains("  qiang-load "), "{help}");
     }
 }
 
@@ -134,8 +93,7 @@ fn the_html_report_is_self_contained() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("report.html");
     let html = path.to_str().unwrap();
-    node.load("stampede", &["--count", "300", "--html", html])
-        .clean();
+    node.load("stampede", &["--count", "300", "--html", html]).clean();
     let page = std::fs::read_to_string(&path).unwrap();
     assert_eq!(page.matches("<svg").count(), 4, "four plots");
     assert!(page.contains("Refusals by code") && page.contains("sold_out"));
@@ -150,19 +108,9 @@ fn the_html_report_is_self_contained() {
 #[test]
 fn the_text_report_includes_the_audit() {
     let node = TestNode::start();
-    let output = qiang_load(&[
-        "run",
-        "stampede",
-        "--target",
-        &node.address,
-        "--count",
-        "200",
-    ]);
+    let output = qiang_load(&["run", "stampede", "--target", &node.address, "--count", "200"]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(
-        text.contains("audit: clean. 200 orders against 101 flows"),
-        "{text}"
-    );
+    assert!(text.contains("audit: clean. 200 orders against 101 flows"), "{text}");
     assert!(text.contains("sold_out"), "{text}");
 }

@@ -5,9 +5,7 @@ use super::node::{TestNode, load_at};
 
 #[test]
 fn spread_is_granted_and_audited() {
-    let run = TestNode::start()
-        .load("spread", &["--count", "3000", "--promotions", "50"])
-        .clean();
+    let run = TestNode::start().load("spread", &["--count", "3000", "--promotions", "50"]).clean();
     assert_eq!(run.number("/orders/begun"), 3_000);
     assert_eq!(run.number("/orders/granted"), 3_000);
     // There is one flow per grant and one per promotion.
@@ -17,25 +15,14 @@ fn spread_is_granted_and_audited() {
 
 #[test]
 fn hot_with_pipelining_and_two_threads_is_clean() {
-    let arguments = [
-        "--count",
-        "4001",
-        "--connections",
-        "8",
-        "--pipeline",
-        "16",
-        "--threads",
-        "2",
-    ];
+    let arguments = ["--count", "4001", "--connections", "8", "--pipeline", "16", "--threads", "2"];
     let run = TestNode::start().load("hot", &arguments).clean();
     assert_eq!(run.number("/orders/granted"), 4_001);
 }
 
 #[test]
 fn a_stampede_is_granted_exactly_what_there_is() {
-    let run = TestNode::start()
-        .load("stampede", &["--count", "5000", "--pipeline", "4"])
-        .clean();
+    let run = TestNode::start().load("stampede", &["--count", "5000", "--pipeline", "4"]).clean();
     assert_eq!(run.number("/orders/granted"), 100);
     assert_eq!(run.number("/orders/refused"), 4_900);
     assert_eq!(run.responses("sold_out"), 4_900);
@@ -68,10 +55,7 @@ fn every_granted_reserve_is_settled_alone_and_in_batches() {
         assert_eq!(run.number("/orders/confirmed"), 150);
         assert_eq!(run.number("/audit/flows"), 1 + 2 * 150);
     }
-    assert_eq!(
-        node.load("purchase", &["--redis", &node.redis]).code,
-        Some(2)
-    );
+    assert_eq!(node.load("purchase", &["--redis", &node.redis]).code, Some(2));
 }
 
 #[test]
@@ -91,9 +75,7 @@ fn a_run_that_cleans_up_leaves_nothing_of_its_own_and_all_of_others() {
 
 #[test]
 fn retries_are_replayed_and_never_granted_twice() {
-    let run = TestNode::start()
-        .load("retry", &["--count", "4000", "--quantity", "40"])
-        .clean();
+    let run = TestNode::start().load("retry", &["--count", "4000", "--quantity", "40"]).clean();
     assert!(run.responses("replayed") > 0, "{}", run.summary);
     assert!(run.responses("no_answer") > 0, "{}", run.summary);
     let rate = |name: &str| run.summary[name].as_f64().expect("a rate");
@@ -104,18 +86,14 @@ fn retries_are_replayed_and_never_granted_twice() {
 
 #[test]
 fn mixed_confirms_cancels_expires_and_reads() {
-    let run = TestNode::start()
-        .load("mixed", &["--duration-s", "3", "--connections", "16"])
-        .clean();
+    let run =
+        TestNode::start().load("mixed", &["--duration-s", "3", "--connections", "16"]).clean();
     assert!(run.number("/orders/confirmed") > 0, "{}", run.summary);
     assert!(run.number("/orders/cancelled") > 0, "{}", run.summary);
     // These orders were cancelled before their grab, or expired.
     assert!(run.responses("order_returned") > 0, "{}", run.summary);
     let kinds = run.summary["kinds"].as_array().unwrap();
-    let names: Vec<_> = kinds
-        .iter()
-        .map(|kind| kind["kind"].as_str().unwrap())
-        .collect();
+    let names: Vec<_> = kinds.iter().map(|kind| kind["kind"].as_str().unwrap()).collect();
     assert_eq!(names, ["grab", "confirm", "cancel", "read"]);
 }
 
@@ -134,11 +112,7 @@ fn the_workloads_of_a_sale_run_pipelined_in_both_protocols() {
         let run = load("checkout", &["--quantity", "50"]);
         let orders = |count: &str| run.number(&format!("/orders/{count}"));
         assert_eq!(orders("confirmed"), 100);
-        assert!(
-            orders("cancelled") > 0 && orders("refused") > 0,
-            "{}",
-            run.summary
-        );
+        assert!(orders("cancelled") > 0 && orders("refused") > 0, "{}", run.summary);
         assert_eq!(orders("granted"), 100 + orders("cancelled"));
         assert_eq!(run.responses("order_not_found"), 2 * orders("refused"));
     }
@@ -147,36 +121,22 @@ fn the_workloads_of_a_sale_run_pipelined_in_both_protocols() {
 #[test]
 fn carts_and_early_cancels_work_in_the_redis_protocol() {
     let node = TestNode::start();
-    let arguments = [
-        "--count",
-        "300",
-        "--promotions",
-        "6",
-        "--redis",
-        &node.redis,
-    ];
-    assert_eq!(
-        node.load("cart", &arguments).clean().responses("granted"),
-        300
-    );
+    let arguments = ["--count", "300", "--promotions", "6", "--redis", &node.redis];
+    assert_eq!(node.load("cart", &arguments).clean().responses("granted"), 300);
     let run = node.load("mixed", &arguments).clean();
     assert!(run.responses("order_returned") > 0, "{}", run.summary);
 }
 
 #[test]
 fn carts_are_all_or_nothing() {
-    let run = TestNode::start()
-        .load("cart", &["--count", "1500", "--quantity", "60"])
-        .clean();
+    let run = TestNode::start().load("cart", &["--count", "1500", "--quantity", "60"]).clean();
     assert!(run.number("/orders/granted") > 0);
     assert!(run.responses("sold_out") > 0, "{}", run.summary);
 }
 
 #[test]
 fn every_grab_of_a_batch_is_audited() {
-    let run = TestNode::start()
-        .load("batch", &["--count", "10500", "--promotions", "20"])
-        .clean();
+    let run = TestNode::start().load("batch", &["--count", "10500", "--promotions", "20"]).clean();
     assert_eq!(run.number("/orders/granted"), 10_500);
     assert_eq!(run.number("/kinds/0/requests"), 11);
 }
@@ -205,16 +165,8 @@ fn an_opening_sells_out_after_its_start_time_while_orders_are_confirmed() {
 
 #[test]
 fn an_open_loop_sends_what_is_due() {
-    let arguments = [
-        "--rate",
-        "500",
-        "--duration-s",
-        "2",
-        "--warm-up-s",
-        "1",
-        "--promotions",
-        "10",
-    ];
+    let arguments =
+        ["--rate", "500", "--duration-s", "2", "--warm-up-s", "1", "--promotions", "10"];
     let run = TestNode::start().load("spread", &arguments).clean();
     assert_eq!(run.number("/orders/begun"), 1_500);
     let seconds = run.summary["seconds"].as_array().unwrap();
@@ -238,14 +190,7 @@ fn a_killed_node_affects_only_its_own_connections() {
     let address = stays.address.clone();
     let second = leaves.address.clone();
     let load = std::thread::spawn(move || {
-        let arguments = [
-            "--target",
-            &second,
-            "--duration-s",
-            "4",
-            "--connections",
-            "4",
-        ];
+        let arguments = ["--target", &second, "--duration-s", "4", "--connections", "4"];
         load_at(&address, "hot", &arguments)
     });
     leaves.kill_after_first_grab();

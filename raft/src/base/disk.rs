@@ -54,11 +54,7 @@ pub struct DiskBudget {
 impl DiskBudget {
     /// Records a reading of this node's disk, and logs a change.
     pub fn record(&self, reading: DiskReading) {
-        let DiskReading {
-            free_bytes,
-            needed_bytes,
-            ..
-        } = reading;
+        let DiskReading { free_bytes, needed_bytes, .. } = reading;
         let was_full = self.is_full();
         // Part of a claim may still be free. So a claim keeps a node from becoming full, but does
         // not give a full node room.
@@ -67,10 +63,7 @@ impl DiskBudget {
         } else {
             free_bytes.saturating_add(reading.claimed_bytes) < needed_bytes + HEADROOM_BYTES
         };
-        *self.lock() = Some(DiskStatus {
-            free_bytes,
-            is_full,
-        });
+        *self.lock() = Some(DiskStatus { free_bytes, is_full });
         match (was_full, is_full) {
             (false, true) => tracing::warn!(
                 free_bytes,

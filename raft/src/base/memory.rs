@@ -161,10 +161,7 @@ impl MemoryBudget {
 
     /// Records a reading. `caches_bytes` is how much the store's caches may still grow.
     pub fn record(&self, reading: MemoryReading, caches_bytes: u64) -> MemoryStatus {
-        let MemoryReading {
-            used_bytes,
-            budget_bytes,
-        } = reading;
+        let MemoryReading { used_bytes, budget_bytes } = reading;
         let mut state = self.lock();
         if state.copies == 0 {
             let overhead = used_bytes.saturating_sub(state.shards_bytes);
@@ -176,11 +173,7 @@ impl MemoryBudget {
         let estimate = overhead + state.shards_bytes + state.copy_bytes() + caches_bytes;
         let needed_bytes = estimate.max(used_bytes);
         let was_full = state.status.is_some_and(|status| status.is_full);
-        let percent = if was_full {
-            RESUME_PERCENT
-        } else {
-            FULL_PERCENT
-        };
+        let percent = if was_full { RESUME_PERCENT } else { FULL_PERCENT };
         *state.status.insert(MemoryStatus {
             needed_bytes,
             budget_bytes,
@@ -255,10 +248,8 @@ mod tests {
     /// Records one shard of this size, and `extra` bytes of use besides them and the overhead.
     fn read(budget: &MemoryBudget, shards_bytes: u64, extra: u64) -> (u64, bool) {
         budget.set_shard_bytes(&[shards_bytes]);
-        let reading = MemoryReading {
-            used_bytes: OVERHEAD + shards_bytes + extra,
-            budget_bytes: BUDGET,
-        };
+        let reading =
+            MemoryReading { used_bytes: OVERHEAD + shards_bytes + extra, budget_bytes: BUDGET };
         let status = budget.record(reading, CACHES);
         (status.needed_bytes, status.is_full)
     }

@@ -93,9 +93,7 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Self {
-        Timing {
-            election_ms_min: 200,
-        }
+        Timing { election_ms_min: 200 }
     }
 }
 
@@ -154,11 +152,7 @@ impl Environment {
     pub fn with_tls(tls: Option<Tls>) -> Self {
         let environment = Environment::default();
         match tls {
-            Some(tls) => Environment {
-                dial: Arc::new(tls.clone()),
-                tls: Some(tls),
-                ..environment
-            },
+            Some(tls) => Environment { dial: Arc::new(tls.clone()), tls: Some(tls), ..environment },
             None => environment,
         }
     }
@@ -315,8 +309,5 @@ pub enum StartError {
     #[error("cannot merge the per-shard logs: {0}")]
     Logs(String),
     #[error("cannot {doing}: {source}")]
-    System {
-        doing: &'static str,
-        source: io::Error,
-    },
+    System { doing: &'static str, source: io::Error },
 }

@@ -72,9 +72,7 @@ pub enum ShardRequest {
     /// Flows of a shard from this node's log.
     Flows { query: FlowQuery },
     /// A stale read of a promotion from this replica.
-    StaleRead {
-        promotion_id: qiang_engine::PromotionId,
-    },
+    StaleRead { promotion_id: qiang_engine::PromotionId },
     /// The index ranges in a group's log. The response is a
     /// [`crate::across_nodes::backfill::LogRanges`].
     LogRanges { group: u16 },
@@ -105,9 +103,7 @@ pub enum ShardRequest {
     PartialFlows { query: FlowQuery },
     /// One page of [`ShardRequest::States`]. The response has the states, and the `after` of the
     /// next page, if there is one. Since protocol 15.
-    StatesPage {
-        after: Option<qiang_engine::PromotionId>,
-    },
+    StatesPage { after: Option<qiang_engine::PromotionId> },
     /// The promotions of SKUs. The response is an optional [`crate::SkuMatches`], which only the
     /// leader provides. Since protocol 16.
     SkuLookup(SkuLookup),

@@ -31,10 +31,7 @@ pub fn options(dir: &Path) -> NodeOptions {
         version: String::new(),
         holds_upgrade: false,
         protocols: PROTOCOLS,
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..qiang_storage::Options::default()
-        },
+        storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     }
 }
 
@@ -49,9 +46,7 @@ fn policy() -> Policy {
 }
 
 pub async fn started_in(environment: Environment, options: NodeOptions) -> Node {
-    let node = Node::start(options, policy(), environment)
-        .await
-        .expect("the node starts");
+    let node = Node::start(options, policy(), environment).await.expect("the node starts");
     until("every group decides", async || {
         let groups = node.status().group_statuses();
         let decides = groups.iter().all(|group| group.deciding);
@@ -64,23 +59,14 @@ pub async fn started_in(environment: Environment, options: NodeOptions) -> Node 
 pub async fn create(node: &Node, id: &str, quantity: u64) {
     let promotion_id = promotion(id);
     let shard = shard_of(&promotion_id);
-    let create = Command::CreatePromotion {
-        promotion_id,
-        quantity,
-        terms: Box::new(Terms::default()),
-    };
+    let create =
+        Command::CreatePromotion { promotion_id, quantity, terms: Box::new(Terms::default()) };
     let answer = node.execute_one(shard, create, deadline()).await;
-    assert!(
-        matches!(answer, Ok(Answer::Promotion { created: true, .. })),
-        "{answer:?}"
-    );
+    assert!(matches!(answer, Ok(Answer::Promotion { created: true, .. })), "{answer:?}");
 }
 
 pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal> {
-    let item = Item {
-        promotion_id: promotion(id),
-        quantity: 1,
-    };
+    let item = Item { promotion_id: promotion(id), quantity: 1 };
     let grab = Grab {
         order_id: OrderId::new(order).expect("an id"),
         pin: Pin::new("alice").expect("an id"),
@@ -92,10 +78,7 @@ pub async fn grab(node: &Node, order: &str, id: &str) -> Result<Granted, Refusal
         flags: Since(None),
     };
     let shard = shard_of(&promotion(id));
-    match node
-        .execute_one(shard, Command::Grab(grab), deadline())
-        .await?
-    {
+    match node.execute_one(shard, Command::Grab(grab), deadline()).await? {
         Answer::Granted(granted) => Ok(granted),
         other => panic!("a grab was answered {other:?}"),
     }
@@ -119,15 +102,8 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
     const DAY_MS: u64 = 24 * 3_600_000;
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock::simulated(tokio::time::Instant::now(), UnixMs(21_000 * DAY_MS));
-    let environment = Environment {
-        clock: clock.clone(),
-        ..Environment::default()
-    };
-    let options = NodeOptions {
-        snapshot_entries: 1,
-        entries_kept: 1,
-        ..options(dir.path())
-    };
+    let environment = Environment { clock: clock.clone(), ..Environment::default() };
+    let options = NodeOptions { snapshot_entries: 1, entries_kept: 1, ..options(dir.path()) };
     let node = started_in(environment, options).await;
     let kept_for = |days| Policy {
         order_retention_ms: days * DAY_MS,
@@ -147,20 +123,13 @@ async fn a_clock_that_is_far_ahead_deletes_no_flows_and_forgets_no_orders() {
             promotion_hint: None,
             scope: Since(None),
         },
-        Command::DeletePromotion {
-            promotion_id: promotion("A"),
-        },
+        Command::DeletePromotion { promotion_id: promotion("A") },
     ];
     for command in over {
-        node.execute_one(shard, command, deadline())
-            .await
-            .expect("done");
+        node.execute_one(shard, command, deadline()).await.expect("done");
     }
     let is_known = async || {
-        let ask = Command::GetOrder {
-            order_id: order_id.clone(),
-            promotion_hint: None,
-        };
+        let ask = Command::GetOrder { order_id: order_id.clone(), promotion_hint: None };
         node.execute_one(shard, ask, deadline()).await.is_ok()
     };
     let before = flows(&node, "A").await;

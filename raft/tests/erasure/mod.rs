@@ -24,12 +24,8 @@ async fn shown(node: &Node) -> Result<[String; 2], String> {
     let flows = node.flows().read(query, || true).await;
     let chunk = node.feed().chunk(0).await;
     let entries = chunk.map_err(|error| error.to_string())?.entries;
-    let events = entries
-        .iter()
-        .flat_map(|entry| entry.events().expect("intact"));
-    let events: Vec<_> = events
-        .filter(|(_, (event, _))| event.concerns_order(&order_id))
-        .collect();
+    let events = entries.iter().flat_map(|entry| entry.events().expect("intact"));
+    let events: Vec<_> = events.filter(|(_, (event, _))| event.concerns_order(&order_id)).collect();
     let flows = flows.map_err(|error| error.to_string())?;
     Ok([format!("{flows:?}"), format!("{events:?}")])
 }

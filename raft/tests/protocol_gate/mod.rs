@@ -30,14 +30,9 @@ async fn older_cluster() -> Cluster {
 async fn a_follower_forwards_no_newer_command() {
     let cluster = older_cluster().await;
     // The leader would grant this grab, because its promotion has no waiting list.
-    let Command::Grab(mut waiting) = grab("o-1", "A") else {
-        unreachable!("a grab")
-    };
-    waiting.options = Since(Some(Box::new(GrabOptions {
-        wait: true,
-        keys: Vec::new(),
-        replace: Since(None),
-    })));
+    let Command::Grab(mut waiting) = grab("o-1", "A") else { unreachable!("a grab") };
+    waiting.options =
+        Since(Some(Box::new(GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) })));
     let (shard, soon) = (shard_of(&promotion("A")), Instant::now() + REFUSED_AFTER);
     let refused = cluster.nodes[&2].execute_one(shard, Command::Grab(waiting), soon);
     assert_eq!(refused.await, Err(Refusal::Unavailable));
@@ -52,15 +47,10 @@ async fn changes_by_a_named_token_succeed_without_an_audit_trail() {
         let admin = node.admin().acting_for(Some("admin"));
         let put = admin.put_config(version, "{}".to_owned()).await;
         put.expect("a new configuration");
-        let drain = ClusterChange::Drain {
-            node_id: cluster.nodes[&2].node_id(),
-            drain: version == 0,
-        };
+        let drain =
+            ClusterChange::Drain { node_id: cluster.nodes[&2].node_id(), drain: version == 0 };
         admin.change_cluster(drain).await.expect("a change");
-        let stop = Command::StopPromotion {
-            promotion_id: promotion("A"),
-            stopped: version == 0,
-        };
+        let stop = Command::StopPromotion { promotion_id: promotion("A"), stopped: version == 0 };
         let shard = shard_of(&promotion("A"));
         let stopped = node.execute_one(shard, stop.audited(Some("admin")), deadline());
         stopped.await.expect("a change");

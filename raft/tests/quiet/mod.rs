@@ -105,10 +105,7 @@ async fn the_cursor_of_an_idle_shard_stays_valid_after_retention() {
     let missed = last_flow(&cluster.nodes[&1], other).await;
     keep_flows_for(&cluster.nodes[&1], 1_000);
     loses(&cluster.nodes[&1], &missed).await;
-    assert_eq!(
-        flows(&cluster.nodes[&1], "A", of_a.cursor).await,
-        Ok(vec![])
-    );
+    assert_eq!(flows(&cluster.nodes[&1], "A", of_a.cursor).await, Ok(vec![]));
 
     cluster.stop(1).await;
     cluster.start(1, StartMode::Existing).await;
@@ -129,15 +126,10 @@ async fn a_waiting_reader_wakes_only_for_its_own_shard() {
     let other = &of_another_shard("A");
     cluster.create(1, other, 100).await;
     let node = &cluster.nodes[&1];
-    let waiting = FlowQuery {
-        wait: WAIT_TIMEOUT,
-        ..query("A", last_flow(node, "A").await.cursor)
-    };
+    let waiting = FlowQuery { wait: WAIT_TIMEOUT, ..query("A", last_flow(node, "A").await.cursor) };
     // The reader calls `stop` after every read that finds nothing.
     let looks = AtomicU32::new(0);
-    let reader = node.flows().read(waiting, || {
-        looks.fetch_add(1, Ordering::Relaxed) == u32::MAX
-    });
+    let reader = node.flows().read(waiting, || looks.fetch_add(1, Ordering::Relaxed) == u32::MAX);
     let shop = async {
         for number in 0..100 {
             let order = format!("o-{number}");
@@ -153,10 +145,7 @@ async fn a_waiting_reader_wakes_only_for_its_own_shard() {
 #[tokio::test(flavor = "multi_thread")]
 async fn flows_that_snapshots_cover_are_deleted_without_space_for_another_snapshot() {
     let dir = tempfile::tempdir().expect("a directory");
-    let options = NodeOptions {
-        snapshot_entries: 1,
-        ..clock::options(dir.path())
-    };
+    let options = NodeOptions { snapshot_entries: 1, ..clock::options(dir.path()) };
     let node = clock::started_in(Environment::default(), options).await;
     let snapshots = node.store().snapshots(GroupId(0));
     let covering = async |flow: &Flow| {
@@ -182,8 +171,7 @@ async fn flows_that_snapshots_cover_are_deleted_without_space_for_another_snapsh
     // The next snapshot is expected to be as large as this sparse file.
     let free = node.store().disk_free_bytes().expect("a file system");
     let file = std::fs::File::options().write(true).open(newest.path);
-    file.and_then(|file| file.set_len(2 * free))
-        .expect("extended");
+    file.and_then(|file| file.set_len(2 * free)).expect("extended");
     assert!(node.disk_needed_bytes() > free);
     // This makes a snapshot due. A grab would be refused, because the disk counts as full.
     clock::create(&node, "B", 10).await;

@@ -21,10 +21,7 @@ async fn fill_log(cluster: &Cluster, id: &str) {
     let create = Command::CreatePromotion {
         promotion_id: promotion(id),
         quantity: 1,
-        terms: Box::new(Terms {
-            sku_ids: sku_ids.collect(),
-            ..Terms::default()
-        }),
+        terms: Box::new(Terms { sku_ids: sku_ids.collect(), ..Terms::default() }),
     };
     let changes = (0..CHANGES).map(|number| Command::ChangePromotion {
         promotion_id: promotion(id),
@@ -85,12 +82,8 @@ async fn the_pages_of_promotion_states_list_each_promotion_once() {
     ended.expect("it ends");
     let (first, next) = cluster.first_states_page().await;
     assert_eq!((first.len(), next.as_ref()), (1_024, Some(&ids[1_024])));
-    let open = ids[1..]
-        .iter()
-        .map(|id| (id.clone(), PromotionState::Active));
-    let expected: Vec<_> = open
-        .chain([(ids[0].clone(), PromotionState::Ended)])
-        .collect();
+    let open = ids[1..].iter().map(|id| (id.clone(), PromotionState::Active));
+    let expected: Vec<_> = open.chain([(ids[0].clone(), PromotionState::Ended)]).collect();
     let remote = until("the leader sends all pages", async || {
         let states = follower.replica().remote_states(leader.node_id()).await;
         states.ok_or_else(|| "a request timed out".to_owned())

@@ -63,14 +63,12 @@ impl Traffic {
             let mut rest = vec![0; 4 + length as usize];
             from.read_exact(&mut rest).await?;
             let kind = rest[12];
-            self.chunks
-                .fetch_add(usize::from(kind == CHUNK), Ordering::SeqCst);
+            self.chunks.fetch_add(usize::from(kind == CHUNK), Ordering::SeqCst);
             let breaks = kind == INSTALL && self.installs.fetch_add(1, Ordering::SeqCst) == 0;
             if breaks {
                 self.release.notified().await;
             }
-            to.write_all(&[&length.to_le_bytes()[..], &rest].concat())
-                .await?;
+            to.write_all(&[&length.to_le_bytes()[..], &rest].concat()).await?;
             if breaks {
                 return Ok(());
             }
@@ -100,10 +98,7 @@ async fn a_snapshot_is_not_sent_again_if_the_connection_breaks_while_it_is_loade
     cluster.start(2, StartMode::Join(vec![first])).await;
     cluster.add(1, 2).await;
     let progress = || cluster.nodes[&2].status().report().snapshot_progress.0;
-    let received = until("the snapshot arrives", async || {
-        progress().ok_or_else(String::new)
-    })
-    .await;
+    let received = until("the snapshot arrives", async || progress().ok_or_else(String::new)).await;
     assert!(received > ENTRIES_FOR_SNAPSHOT, "{received}");
     link.0.release.notify_one();
 

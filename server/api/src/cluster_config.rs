@@ -131,10 +131,7 @@ impl ClusterConfig {
             if read(json!({ name: value })).is_some() {
                 return true;
             }
-            known
-                .get(name)
-                .map(|known| value.clone_from(known))
-                .is_some()
+            known.get(name).map(|known| value.clone_from(known)).is_some()
         });
         (read(Value::Object(fields)).unwrap_or_else(before), later)
     }
@@ -155,20 +152,12 @@ impl ClusterConfig {
         let most = u64::from(GRAB_CONCURRENCY_MAX);
         within("grab_concurrency", self.grab_concurrency.into(), 1, most)?;
         within("degraded_percent", self.degraded_percent.into(), 1, 100)?;
-        within(
-            "outage_hold_ms_max",
-            self.outage_hold_ms_max,
-            0,
-            HOLD_MS_MAX,
-        )?;
+        within("outage_hold_ms_max", self.outage_hold_ms_max, 0, HOLD_MS_MAX)?;
         if let Some(rate) = self.rate {
             within("rate.window_ms", rate.window_ms, 1, WINDOW_MS_MAX)?;
             within("rate.attempts", rate.attempts, 0, ATTEMPTS_MAX)?;
         }
-        self.validate_channels().map_err(|detail| InvalidConfig {
-            field: "channels",
-            detail,
-        })?;
+        self.validate_channels().map_err(|detail| InvalidConfig { field: "channels", detail })?;
         let (least, most) = (*retention.start(), *retention.end());
         within("order_retention_ms", self.order_retention_ms, least, most)?;
         within("flow_retention_ms", self.flow_retention_ms, least, most)
@@ -235,10 +224,7 @@ impl ClusterConfig {
     }
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_default_outage_hold(ms: &u64) -> bool {
     *ms == OUTAGE_HOLD_MS_DEFAULT
 }
@@ -269,14 +255,9 @@ fn strict_rate<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Rate
             Ok(None)
         }
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Option<Rate>, A::Error> {
-            let RateFields {
-                window_ms,
-                attempts,
-            } = RateFields::deserialize(MapAccessDeserializer::new(map))?;
-            Ok(Some(Rate {
-                window_ms,
-                attempts,
-            }))
+            let RateFields { window_ms, attempts } =
+                RateFields::deserialize(MapAccessDeserializer::new(map))?;
+            Ok(Some(Rate { window_ms, attempts }))
         }
     }
     deserializer.deserialize_any(RateOrNull)
@@ -295,20 +276,11 @@ mod tests {
 
     #[test]
     fn a_document_is_read_back_as_it_was_written() {
-        let rate = Rate {
-            window_ms: 1000,
-            attempts: 5,
-        };
-        let document = ClusterConfig {
-            rate: Some(rate),
-            degraded: true,
-            ..ClusterConfig::default()
-        };
+        let rate = Rate { window_ms: 1000, attempts: 5 };
+        let document =
+            ClusterConfig { rate: Some(rate), degraded: true, ..ClusterConfig::default() };
         let text = serde_json::to_string(&document).unwrap();
-        assert_eq!(
-            serde_json::from_str::<ClusterConfig>(&text).unwrap(),
-            document
-        );
+        assert_eq!(serde_json::from_str::<ClusterConfig>(&text).unwrap(), document);
     }
 
     #[test]
@@ -321,19 +293,14 @@ mod tests {
             r#"{"grab_concurrency":-1}"#,
             r#"{"degraded":"yes"}"#,
         ] {
-            assert!(
-                serde_json::from_str::<ClusterConfig>(wrong).is_err(),
-                "{wrong} was taken"
-            );
+            assert!(serde_json::from_str::<ClusterConfig>(wrong).is_err(), "{wrong} was taken");
         }
     }
 
     #[test]
     fn known_fields_stored_by_a_newer_version_take_effect() {
-        let before = || ClusterConfig {
-            order_retention_ms: RETENTION_MS_MAX,
-            ..ClusterConfig::default()
-        };
+        let before =
+            || ClusterConfig { order_retention_ms: RETENTION_MS_MAX, ..ClusterConfig::default() };
         let stored = |fields: Value| {
             let fields = fields.as_object().unwrap().clone();
             ClusterConfig::stored(fields, before)
@@ -347,79 +314,23 @@ mod tests {
         let later = json!({"colour": "red"}).as_object().unwrap().clone();
         assert_eq!(stored(newer), (document, later));
         let odd = json!({"grab_concurrency": 7, "order_retention_ms": "for ever"});
-        let document = ClusterConfig {
-            grab_concurrency: 7,
-            ..before()
-        };
+        let document = ClusterConfig { grab_concurrency: 7, ..before() };
         assert_eq!(stored(odd), (document, UnknownFields::new()));
     }
 
     #[test]
     fn the_out_of_range_field_is_named() {
         let good = ClusterConfig::default;
-        let rate = |window_ms, attempts| {
-            Some(Rate {
-                window_ms,
-                attempts,
-            })
-        };
+        let rate = |window_ms, attempts| Some(Rate { window_ms, attempts });
         let cases = [
-            (
-                ClusterConfig {
-                    grab_concurrency: 0,
-                    ..good()
-                },
-                "grab_concurrency",
-            ),
-            (
-                ClusterConfig {
-                    degraded_percent: 0,
-                    ..good()
-                },
-                "degraded_percent",
-            ),
-            (
-                ClusterConfig {
-                    degraded_percent: 101,
-                    ..good()
-                },
-                "degraded_percent",
-            ),
-            (
-                ClusterConfig {
-                    rate: rate(0, 1),
-                    ..good()
-                },
-                "rate.window_ms",
-            ),
-            (
-                ClusterConfig {
-                    rate: rate(WINDOW_MS_MAX + 1, 1),
-                    ..good()
-                },
-                "rate.window_ms",
-            ),
-            (
-                ClusterConfig {
-                    rate: rate(1, u64::MAX),
-                    ..good()
-                },
-                "rate.attempts",
-            ),
-            (
-                ClusterConfig {
-                    order_retention_ms: 59_999,
-                    ..good()
-                },
-                "order_retention_ms",
-            ),
-            (
-                ClusterConfig {
-                    flow_retention_ms: u64::MAX,
-                    ..good()
-                },
-                "flow_retention_ms",
-            ),
+            (ClusterConfig { grab_concurrency: 0, ..good() }, "grab_concurrency"),
+            (ClusterConfig { degraded_percent: 0, ..good() }, "degraded_percent"),
+            (ClusterConfig { degraded_percent: 101, ..good() }, "degraded_percent"),
+            (ClusterConfig { rate: rate(0, 1), ..good() }, "rate.window_ms"),
+            (ClusterConfig { rate: rate(WINDOW_MS_MAX + 1, 1), ..good() }, "rate.window_ms"),
+            (ClusterConfig { rate: rate(1, u64::MAX), ..good() }, "rate.attempts"),
+            (ClusterConfig { order_retention_ms: 59_999, ..good() }, "order_retention_ms"),
+            (ClusterConfig { flow_retention_ms: u64::MAX, ..good() }, "flow_retention_ms"),
         ];
         for (document, field) in cases {
             assert_eq!(document.validate().unwrap_err().field, field);
@@ -449,10 +360,7 @@ mod tests {
 
     #[test]
     fn degraded_lowers_the_concurrency_but_never_to_zero() {
-        let mut config = ClusterConfig {
-            grab_concurrency: 3,
-            ..ClusterConfig::default()
-        };
+        let mut config = ClusterConfig { grab_concurrency: 3, ..ClusterConfig::default() };
         assert_eq!(config.effective_grab_concurrency(), 3);
         config.degraded = true;
         assert_eq!(config.effective_grab_concurrency(), 2);

@@ -33,21 +33,13 @@ static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
 impl Priority {
     /// What to write to standard error for `text`, which is one or more whole lines.
     pub fn apply(self, text: &[u8]) -> Cow<'_, [u8]> {
-        if *IS_JOURNAL {
-            Cow::Owned(self.prefix_lines(text))
-        } else {
-            Cow::Borrowed(text)
-        }
+        if *IS_JOURNAL { Cow::Owned(self.prefix_lines(text)) } else { Cow::Borrowed(text) }
     }
 
     fn prefix_lines(self, text: &[u8]) -> Vec<u8> {
         let prefix = [b'<', b'0' + self as u8, b'>'];
         let lines = text.split_inclusive(|byte| *byte == b'\n');
-        lines
-            .flat_map(|line| [&prefix[..], line])
-            .flatten()
-            .copied()
-            .collect()
+        lines.flat_map(|line| [&prefix[..], line]).flatten().copied().collect()
     }
 }
 

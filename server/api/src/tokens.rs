@@ -65,10 +65,7 @@ impl TokenSource {
             (TokenSource::File(path), None) => Err(TokenError::Empty { path: path.clone() }),
             (TokenSource::File(_), Some(first)) if first.contains(char::is_whitespace) => {
                 let why = "expected only a token on the line; a node's file of named tokens cannot be used here";
-                Err(TokenError::Token {
-                    given: self.to_string(),
-                    why: why.to_owned(),
-                })
+                Err(TokenError::Token { given: self.to_string(), why: why.to_owned() })
             }
             _ => Ok(tokens),
         }
@@ -89,10 +86,7 @@ impl TokenSource {
     fn load(&self) -> Result<Vec<String>, TokenError> {
         let tokens = self.read_all()?;
         for token in &tokens {
-            check_token(token).map_err(|why| TokenError::Token {
-                given: self.to_string(),
-                why,
-            })?;
+            check_token(token).map_err(|why| TokenError::Token { given: self.to_string(), why })?;
         }
         Ok(tokens)
     }
@@ -103,10 +97,8 @@ impl TokenSource {
 /// # Errors
 /// The file cannot be read.
 pub fn read_lines(path: &Path) -> Result<Vec<(usize, String)>, TokenError> {
-    let text = super::secret_file::read(path).map_err(|source| TokenError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
+    let text = super::secret_file::read(path)
+        .map_err(|source| TokenError::Read { path: path.to_owned(), source })?;
     Ok((1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
@@ -154,10 +146,7 @@ impl TokenList {
     /// # Errors
     /// A token is invalid.
     pub fn check(&self) -> Result<(), TokenError> {
-        let mut written = self
-            .0
-            .iter()
-            .filter(|given| matches!(given, TokenSource::Text(_)));
+        let mut written = self.0.iter().filter(|given| matches!(given, TokenSource::Text(_)));
         written.try_for_each(|given| given.load().map(drop))
     }
 
@@ -222,12 +211,7 @@ impl From<UnparsedTokens> for TokenList {
             UnparsedTokens::Several(texts) => texts,
         };
         let given = texts.iter().flat_map(|text| text.split(',')).map(str::trim);
-        TokenList(
-            given
-                .filter(|text| !text.is_empty())
-                .map(TokenSource::from)
-                .collect(),
-        )
+        TokenList(given.filter(|text| !text.is_empty()).map(TokenSource::from).collect())
     }
 }
 
@@ -261,20 +245,13 @@ mod tests {
     fn tokens_are_a_string_or_a_list_and_may_be_in_a_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let path = file.path().display();
-        std::fs::write(
-            file.path(),
-            format!("# of the shop\n{TOKEN}\r\n\n  {TOKEN}=\n"),
-        )
-        .unwrap();
+        std::fs::write(file.path(), format!("# of the shop\n{TOKEN}\r\n\n  {TOKEN}=\n")).unwrap();
         assert!(list("\"\"").is_empty() && list("[]").is_empty());
         assert_eq!(list(&format!("\"{TOKEN}\"")).load().unwrap(), [TOKEN]);
         let both = list(&format!("\"{TOKEN}, {TOKEN}\""));
         assert_eq!(both, list(&format!("[\"{TOKEN}\", \"{TOKEN}\"]")));
         let from_file = list(&format!("[\"@{path}\", \"{TOKEN}\"]"));
-        assert_eq!(
-            from_file.load().unwrap(),
-            [TOKEN, &format!("{TOKEN}="), TOKEN]
-        );
+        assert_eq!(from_file.load().unwrap(), [TOKEN, &format!("{TOKEN}="), TOKEN]);
     }
 
     #[test]

@@ -90,10 +90,7 @@ mod tests {
         assert_eq!((seconds("3"), seconds("2m")), (Ok(3), Ok(120)));
         assert!(duration("15").is_err() && seconds("0").is_err());
         for wrong in ["", "-1", "-1h", "1mo", "1.5", "soon"] {
-            assert!(
-                duration_in(wrong, minute).is_err(),
-                "{wrong:?} was accepted"
-            );
+            assert!(duration_in(wrong, minute).is_err(), "{wrong:?} was accepted");
         }
     }
 }

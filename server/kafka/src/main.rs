@@ -45,10 +45,7 @@ const REQUIRED_SETTINGS: [(&[&str], &str); 5] = [
     (&["message.timeout.ms", "delivery.timeout.ms"], "0"),
     // With several requests in flight, a later request could overtake a temporarily refused one.
     // The retry would then arrive out of order, and look like a duplicate sent after a restart.
-    (
-        &["max.in.flight.requests.per.connection", "max.in.flight"],
-        "1",
-    ),
+    (&["max.in.flight.requests.per.connection", "max.in.flight"], "1"),
 ];
 
 /// The delivery results, shared with librdkafka's callbacks.
@@ -69,9 +66,7 @@ impl Deliveries {
 
     fn check(&self) -> Result<(), String> {
         let failure = self.get().failure.clone();
-        failure.map_or(Ok(()), |why| {
-            Err(format!("the brokers refuse the flows: {why}"))
-        })
+        failure.map_or(Ok(()), |why| Err(format!("the brokers refuse the flows: {why}")))
     }
 }
 
@@ -156,9 +151,8 @@ fn run() -> Result<(), String> {
 
     require_settings(&mut config);
     let deliveries = Deliveries::default();
-    let producer: ThreadedProducer<Deliveries> = config
-        .create_with_context(deliveries.clone())
-        .map_err(|error| error.to_string())?;
+    let producer: ThreadedProducer<Deliveries> =
+        config.create_with_context(deliveries.clone()).map_err(|error| error.to_string())?;
     while let Some(line) = read()? {
         if !line.is_empty() {
             send(&producer, &state, &topic, partitions, &line)?;
@@ -181,11 +175,7 @@ fn exit_with_parent() -> Result<(), String> {
     let parent = getppid();
     let asked = set_parent_process_death_signal(Some(Signal::KILL));
     asked.map_err(|error| error.to_string())?;
-    if getppid() == parent {
-        Ok(())
-    } else {
-        Err("the parent process has exited".to_owned())
-    }
+    if getppid() == parent { Ok(()) } else { Err("the parent process has exited".to_owned()) }
 }
 
 fn require_settings(config: &mut ClientConfig) {

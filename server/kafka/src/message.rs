@@ -52,11 +52,7 @@ impl<'a> Outgoing<'a> {
         let fields: Fields<'_> =
             serde_json::from_str(payload).map_err(|error| error.to_string())?;
         let lane = fields.shard.or_else(|| lane.trim_end().parse().ok());
-        Ok(Outgoing {
-            lane: lane.ok_or("a line has neither a shard nor a lane")?,
-            payload,
-            fields,
-        })
+        Ok(Outgoing { lane: lane.ok_or("a line has neither a shard nor a lane")?, payload, fields })
     }
 
     /// The message key. For a change, it is the order id, or else the promotion id. For a flow, it

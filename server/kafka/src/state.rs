@@ -57,32 +57,25 @@ pub fn recover_position(
     let partitions: BTreeSet<i32> = of_topic.into_iter().flatten().map(|of| of.id()).collect();
     let count = i32::try_from(partitions.len()).unwrap_or(i32::MAX);
     if count == 0 {
-        return Err(format!(
-            "there is no topic {topic}: create it, with 16 partitions or fewer"
-        ));
+        return Err(format!("there is no topic {topic}: create it, with 16 partitions or fewer"));
     }
 
     let mut state = known;
     let is_first = state.offsets.is_empty();
     let mut wanted = TopicPartitionList::new();
     for partition in &partitions {
-        let (first, end) = consumer
-            .fetch_watermarks(topic, *partition, RESPONSE_TIMEOUT)
-            .map_err(cannot)?;
+        let (first, end) =
+            consumer.fetch_watermarks(topic, *partition, RESPONSE_TIMEOUT).map_err(cannot)?;
         let from = if is_first { end } else { first };
         let from = *state.offsets.entry(*partition).or_insert(from);
-        wanted
-            .add_partition_offset(topic, *partition, Offset::Offset(from))
-            .map_err(cannot)?;
+        wanted.add_partition_offset(topic, *partition, Offset::Offset(from)).map_err(cannot)?;
     }
     consumer.assign(&wanted).map_err(cannot)?;
     let mut unread = partitions;
     while !unread.is_empty() {
         match consumer.poll(RESPONSE_TIMEOUT) {
             Some(Ok(message)) => {
-                state
-                    .offsets
-                    .insert(message.partition(), message.offset() + 1);
+                state.offsets.insert(message.partition(), message.offset() + 1);
                 let headers = message.headers();
                 let position =
                     headers.and_then(|headers| position_of(headers, &state.history, &state.sink));
@@ -95,9 +88,7 @@ pub fn recover_position(
             Some(Err(KafkaError::PartitionEOF(partition))) => drop(unread.remove(&partition)),
             Some(Err(error)) => return Err(cannot(error)),
             None => {
-                return Err(format!(
-                    "cannot read topic {topic}: the brokers do not respond"
-                ));
+                return Err(format!("cannot read topic {topic}: the brokers do not respond"));
             }
         }
     }

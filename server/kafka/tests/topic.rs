@@ -60,15 +60,10 @@ impl Topic {
     fn of(brokers: &str) -> Self {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", brokers);
-        config
-            .set("group.id", "a test")
-            .set("auto.offset.reset", "earliest");
+        config.set("group.id", "a test").set("auto.offset.reset", "earliest");
         let consumer: BaseConsumer = config.create().expect("a consumer");
         consumer.subscribe(&[TOPIC]).expect("a subscription");
-        Topic {
-            consumer,
-            messages: Vec::new(),
-        }
+        Topic { consumer, messages: Vec::new() }
     }
 
     /// Reads until the topic has all of the node's flows. Returns their number.

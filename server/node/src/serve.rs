@@ -123,18 +123,14 @@ pub async fn run(
     workers: Workers,
 ) -> Result<(), ServeError> {
     let auth = Arc::new(Auth::load(&config.http)?);
-    let reachable = config
-        .callers_listen()
-        .find(|(_, listen)| !listen.ip().is_loopback());
+    let reachable = config.callers_listen().find(|(_, listen)| !listen.ip().is_loopback());
     if let Some((key, address)) = reachable
         && !auth.needs_tokens()
     {
         return Err(ServeError::NotLoopback { key, address });
     }
-    let access_log = AccessLog::open(&config.log).map_err(|source| ServeError::AccessLog {
-        path: config.log.access.clone(),
-        source,
-    })?;
+    let access_log = AccessLog::open(&config.log)
+        .map_err(|source| ServeError::AccessLog { path: config.log.access.clone(), source })?;
     // Install the signal handlers before starting anything that needs a graceful shutdown.
     let mut stop_requested = Box::pin(stop_signal()?);
     let hang_up = watch(SignalKind::hangup())?;
@@ -165,14 +161,9 @@ pub async fn run(
     let memory_monitor = memory_monitor::start(node.clone(), config.memory.budget_bytes);
     node.serve_peers(listen(peers, config.peer.listen)?);
     let listener = listen(callers, config.http.listen)?;
-    let service = Service::new(
-        node.clone(),
-        Duration::from_millis(config.http.request_timeout_ms),
-    );
-    let (timeline, recording) = Timeline::start(&service).map_err(|source| ServeError::System {
-        doing: "start the timeline thread",
-        source,
-    })?;
+    let service = Service::new(node.clone(), Duration::from_millis(config.http.request_timeout_ms));
+    let (timeline, recording) = Timeline::start(&service)
+        .map_err(|source| ServeError::System { doing: "start the timeline thread", source })?;
     let (context, phase) = ServerContext::new(
         service,
         timeline,
@@ -243,10 +234,7 @@ pub async fn run(
         return Err(error.into());
     }
     tracing::info!("stopped");
-    served.map_err(|source| ServeError::System {
-        doing: "serve HTTP",
-        source,
-    })
+    served.map_err(|source| ServeError::System { doing: "serve HTTP", source })
 }
 
 fn start_reloading(reloadable: &Arc<Reloadable>, hang_up: Signal) {
@@ -321,10 +309,8 @@ fn bind(address: &mut SocketAddr) -> Result<TcpSocket, ServeError> {
         socket.bind(*address)?;
         Ok((socket.local_addr()?, socket))
     };
-    let (chosen, socket) = take().map_err(|source| ServeError::Listen {
-        address: *address,
-        source,
-    })?;
+    let (chosen, socket) =
+        take().map_err(|source| ServeError::Listen { address: *address, source })?;
     *address = chosen;
     Ok(socket)
 }
@@ -335,10 +321,7 @@ fn listen(socket: TcpSocket, address: SocketAddr) -> Result<TcpListener, ServeEr
 }
 
 fn watch(kind: SignalKind) -> Result<Signal, ServeError> {
-    signal(kind).map_err(|source| ServeError::System {
-        doing: "watch for signals",
-        source,
-    })
+    signal(kind).map_err(|source| ServeError::System { doing: "watch for signals", source })
 }
 
 /// Returns a future that completes on SIGTERM or SIGINT (Ctrl-C).

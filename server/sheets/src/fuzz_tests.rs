@@ -26,10 +26,7 @@ pub(crate) fn options_in(time_zone: &str) -> SheetOptions {
         existing: HashMap::new(),
         planned: Planned::new(),
         channels: Some(Vec::new()),
-        bounds: FileBounds {
-            rows: 100_000,
-            bytes: 64 << 20,
-        },
+        bounds: FileBounds { rows: 100_000, bytes: 64 << 20 },
     }
 }
 
@@ -43,10 +40,7 @@ fn archive_of(parts: &[u8]) -> Vec<u8> {
     let mut fields = parts.split(|byte| *byte == 0);
     while let Some((name, content)) = fields.next().zip(fields.next()) {
         // This fails if the name is repeated.
-        if archive
-            .start_file(String::from_utf8_lossy(name), options)
-            .is_ok()
-        {
+        if archive.start_file(String::from_utf8_lossy(name), options).is_ok() {
             archive.write_all(content).expect("it is in memory");
         }
     }
@@ -72,9 +66,7 @@ pub fn check_sheet(input: &[u8]) -> usize {
     options.currency = input.len().is_multiple_of(5).then(|| "EUR".to_owned());
     options.update = input.len().is_multiple_of(7);
     options.strict = input.len().is_multiple_of(11);
-    options
-        .time_zone
-        .take_if(|_| input.len().is_multiple_of(13));
+    options.time_zone.take_if(|_| input.len().is_multiple_of(13));
     options.mapping = mapping;
     let mut content = read(file, &options);
     if let Err(SheetError::SeveralSheets(names)) = &content {

@@ -92,11 +92,7 @@ impl SheetOptions {
     }
 
     fn id_from(&self) -> &[String] {
-        if self.mapping.id_from.is_empty() {
-            &self.saved.id_from
-        } else {
-            &self.mapping.id_from
-        }
+        if self.mapping.id_from.is_empty() { &self.saved.id_from } else { &self.mapping.id_from }
     }
 
     fn date_order(&self) -> Option<DateOrder> {
@@ -181,11 +177,7 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
     let table = Table::read(&grid, &assignments, options)?;
     let mentions = row::read_mentions(&table)?;
-    let row::Rows {
-        mut rows,
-        total_rows,
-        past_slots,
-    } = row::read_all(&table, &mentions)?;
+    let row::Rows { mut rows, total_rows, past_slots } = row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
     let unchosen = others.iter().filter(|_| options.sheet.is_none());
     let mut shared = layout.skipped_notes.clone();

@@ -114,12 +114,7 @@ pub struct Unread {
 
 impl Unread {
     pub(super) fn new(code: Warning, cell: Option<String>, of: Option<&str>, text: &str) -> Self {
-        Unread {
-            code,
-            cell,
-            heading: of.map(str::to_owned),
-            text: shortened(text),
-        }
+        Unread { code, cell, heading: of.map(str::to_owned), text: shortened(text) }
     }
 }
 
@@ -143,9 +138,7 @@ impl Row {
 
     /// A field of the promotion, or null.
     pub fn term(&self, name: &str) -> &Value {
-        self.promotion
-            .as_ref()
-            .map_or(&Value::Null, |own| &own[name])
+        self.promotion.as_ref().map_or(&Value::Null, |own| &own[name])
     }
 
     /// The strings in a list field of the promotion.

@@ -114,11 +114,7 @@ impl Warning {
             (Self::NoLimitPerPin, "limits.per_pin", limits[0].is_none()),
             (Self::PriceNearZero, "price", sale.is_some_and(is_near_zero)),
             (Self::LimitAboveQuantity, "", is_above),
-            (
-                Self::StrictWithoutPerOrder,
-                "waiting_list",
-                is_strict && limits[1].is_none(),
-            ),
+            (Self::StrictWithoutPerOrder, "waiting_list", is_strict && limits[1].is_none()),
         ];
         let is_concerned = |field| {
             let mut changed = changes.iter().filter_map(|change| change["field"].as_str());

@@ -248,10 +248,7 @@ fn text(value: &Value) -> Option<String> {
         Value::Array(items) => {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             let is_plain = |id: &&str| protected_sku(id).is_none() && !has_two_numbers(id);
-            let list = items
-                .iter()
-                .all(is_plain)
-                .then(|| guarded(&items.join(", ")));
+            let list = items.iter().all(is_plain).then(|| guarded(&items.join(", ")));
             let list = list.filter(|list| ids(list, items.len()).is_ok_and(|read| read == items));
             list.or_else(|| Some(guarded(&value.to_string())))
         }

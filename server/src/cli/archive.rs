@@ -61,10 +61,8 @@ impl ArchiveArgs {
 enum ArchiveCommand {
     /// Check every file of an archive, and show what can be restored; exit code 6 for a gap or
     /// damage
-    #[command(
-        after_help = "Example:\n  qiang archive verify /var/lib/qiang-archive\n\n\
-        Offline: no node is contacted, and nothing is changed. The archiver may keep running."
-    )]
+    #[command(after_help = "Example:\n  qiang archive verify /var/lib/qiang-archive\n\n\
+        Offline: no node is contacted, and nothing is changed. The archiver may keep running.")]
     Verify {
         /// The archive's directory
         #[arg(value_name = "DIRECTORY")]
@@ -112,15 +110,7 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
         let series: Vec<Value> = reports.iter().map(series_json).collect();
         out.json(&json!({ "series": series }).to_string())?;
     } else {
-        let columns = [
-            ">SERIES",
-            "HISTORY",
-            "FROM",
-            "UNTIL",
-            ">BASES",
-            ">SEGMENTS",
-            ">BYTES",
-        ];
+        let columns = [">SERIES", "HISTORY", "FROM", "UNTIL", ">BASES", ">SEGMENTS", ">BYTES"];
         out.table(&columns, &reports.iter().map(row).collect::<Vec<_>>())?;
     }
     for (earlier, later) in reports.iter().zip(reports.iter().skip(1)) {

@@ -76,10 +76,7 @@ pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Fa
 impl AuditArgs {
     fn path(&self, after: Option<String>, limit: u64) -> String {
         let mut parameters = vec![
-            (
-                "promotion_id",
-                self.promotion.as_ref().map(ToString::to_string),
-            ),
+            ("promotion_id", self.promotion.as_ref().map(ToString::to_string)),
             ("order_id", self.order.as_ref().map(ToString::to_string)),
             ("by", self.by.clone()),
             ("order", self.newest_first.then(|| "desc".to_owned())),
@@ -132,9 +129,7 @@ fn subject_of(entry: &Value) -> String {
     ];
     let mut subjects = subjects.into_iter();
     let found = subjects.find(|(field, _)| !entry[field].is_null());
-    found.map_or_else(String::new, |(field, label)| {
-        format!("{label}{}", cell(&entry[field]))
-    })
+    found.map_or_else(String::new, |(field, label)| format!("{label}{}", cell(&entry[field])))
 }
 
 fn details_of(entry: &Value) -> Vec<String> {
@@ -143,17 +138,11 @@ fn details_of(entry: &Value) -> Vec<String> {
     details.extend(released.map(|(name, count)| format!("released.{name}: {}", cell(count))));
     let erased = entry["order_ids"].as_array().into_iter().flatten();
     details.extend(erased.map(|order_id| format!("order {}", cell(order_id))));
-    let stopped = entry["stopped_generations"]
-        .as_array()
-        .into_iter()
-        .flatten();
+    let stopped = entry["stopped_generations"].as_array().into_iter().flatten();
     details.extend(stopped.map(|id| format!("stopped generation {}", cell(id))));
-    for (field, value) in [
-        ("done", true),
-        ("handed_over", true),
-        ("restocked", false),
-        ("force", true),
-    ] {
+    for (field, value) in
+        [("done", true), ("handed_over", true), ("restocked", false), ("force", true)]
+    {
         if entry[field] == value {
             details.push(format!("{field}: {value}"));
         }

@@ -56,12 +56,8 @@ mod tests {
 
     #[test]
     fn a_time_shows_the_offset_of_its_zone() {
-        let in_zone = |hours| {
-            time_in(
-                Time(UnixMs(1500)),
-                &TimeZone::fixed(Offset::constant(hours)),
-            )
-        };
+        let in_zone =
+            |hours| time_in(Time(UnixMs(1500)), &TimeZone::fixed(Offset::constant(hours)));
         assert_eq!(in_zone(0), "1970-01-01T00:00:01.500Z");
         assert_eq!(in_zone(8), "1970-01-01T08:00:01.500+08:00");
     }

@@ -10,10 +10,8 @@ use super::Session;
 use super::raft::with_server;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  qiang check\n  qiang check --dc a --sink warehouse\n\n\
-    Prints one line for each check. Exit code 6 if any has FAILED. A warning is something that may be intended."
-)]
+#[command(after_help = "Example:\n  qiang check\n  qiang check --dc a --sink warehouse\n\n\
+    Prints one line for each check. Exit code 6 if any has FAILED. A warning is something that may be intended.")]
 pub(crate) struct ClusterCheckArgs {
     /// The data centre of your order service, where the leader should be; defaults to the cluster's
     /// preferred one
@@ -55,9 +53,6 @@ pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result
     let failed = checks.iter().filter(|it| it.status == CheckStatus::Failed);
     match failed.count() {
         0 => Ok(()),
-        count => Err(Failure::Check(format!(
-            "{count} of {} checks failed",
-            checks.len()
-        ))),
+        count => Err(Failure::Check(format!("{count} of {} checks failed", checks.len()))),
     }
 }

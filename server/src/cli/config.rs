@@ -51,11 +51,7 @@ pub(crate) enum ConfigCommand {
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
     /// A field and its value; write nested fields with a dot, as in rate.attempts
-    #[arg(
-        value_name = "FIELD=VALUE",
-        required_unless_present = "file",
-        conflicts_with = "file"
-    )]
+    #[arg(value_name = "FIELD=VALUE", required_unless_present = "file", conflicts_with = "file")]
     settings: Vec<SettingArg>,
     /// Read the complete configuration from this JSON file; - for stdin
     #[arg(long, value_name = "FILE")]
@@ -90,13 +86,12 @@ impl std::str::FromStr for SettingArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (path, value) = text
-            .split_once('=')
-            .ok_or("write FIELD=VALUE, such as degraded=true")?;
+        let (path, value) =
+            text.split_once('=').ok_or("write FIELD=VALUE, such as degraded=true")?;
         let path: Vec<String> = path.split('.').map(str::to_owned).collect();
         if path.iter().any(String::is_empty) {
             return Err(
-                "the field name is missing: write FIELD=VALUE, such as degraded=true".to_owned(),
+                "the field name is missing: write FIELD=VALUE, such as degraded=true".to_owned()
             );
         }
         let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
@@ -117,11 +112,7 @@ impl std::str::FromStr for SettingArg {
 }
 
 pub(crate) async fn run(command: ConfigCommand, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     match command {
         ConfigCommand::Get => print(&client.get("/v1/config").await?, out),
         ConfigCommand::Set(args) => print(&set(args, client).await?, out),
@@ -208,11 +199,7 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
         for shown in ["version", "at"] {
             rest.as_object_mut().and_then(|fields| fields.remove(shown));
         }
-        vec![
-            cell(&version["version"]),
-            field_cell("at", &version["at"]),
-            pairs(&rest),
-        ]
+        vec![cell(&version["version"]), field_cell("at", &version["at"]), pairs(&rest)]
     };
     let rows: Vec<_> = versions.into_iter().flatten().map(row).collect();
     out.table(&[">VERSION", "AT", "CONFIGURATION"], &rows)
@@ -257,10 +244,7 @@ mod tests {
         assert_eq!(setting("x={\"a\":1}").value, json!({"a": 1}));
         assert_eq!(setting("rate.attempts=5").path, ["rate", "attempts"]);
         for wrong in ["", "x", "=1", "a..b=1"] {
-            assert!(
-                wrong.parse::<SettingArg>().is_err(),
-                "{wrong:?} was accepted"
-            );
+            assert!(wrong.parse::<SettingArg>().is_err(), "{wrong:?} was accepted");
         }
     }
 

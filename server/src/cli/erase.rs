@@ -21,11 +21,7 @@ pub(crate) struct EraseArgs {
 }
 
 pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let pin = args.pin;
     prompt.confirm(&format!(
         "Erase the account {pin}, its IP addresses and its keys from all orders and changes? This cannot be undone."
@@ -59,7 +55,5 @@ pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Fa
         return out.json(&json!({"erased_orders": orders, "done": true}).to_string());
     }
     let plural = if orders == 1 { "" } else { "s" };
-    out.text(&format!(
-        "erased the account from {orders} order{plural} and from the change feed"
-    ))
+    out.text(&format!("erased the account from {orders} order{plural} and from the change feed"))
 }

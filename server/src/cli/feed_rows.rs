@@ -18,15 +18,8 @@ const CHANGE_FIELDS: [&str; 9] = [
     "by",
 ];
 
-const FLOW_FIELDS: [&str; 7] = [
-    "quantity",
-    "add_quantity",
-    "pin",
-    "ip",
-    "channel",
-    "reason",
-    "stopped",
-];
+const FLOW_FIELDS: [&str; 7] =
+    ["quantity", "add_quantity", "pin", "ip", "channel", "reason", "stopped"];
 
 /// The header row. Flows have a column for their shard.
 pub(crate) fn head(with_shard: bool) -> String {
@@ -67,11 +60,7 @@ fn summary(Received { view, json }: &Received<FeedLineJson>, is_flow: bool) -> S
             _ => units,
         });
     }
-    let fields: &[&str] = if is_flow {
-        &FLOW_FIELDS
-    } else {
-        &CHANGE_FIELDS
-    };
+    let fields: &[&str] = if is_flow { &FLOW_FIELDS } else { &CHANGE_FIELDS };
     for field in fields {
         let value = &json[field];
         if !value.is_null() && value.as_i64() != Some(0) {

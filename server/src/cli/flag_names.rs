@@ -39,9 +39,7 @@ const ADVICE: [(&str, &str, &str); 3] = [
 pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsString]) -> String {
     let text = failure.to_string();
     let is_code = |code: &str| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'));
-    let from_node = text
-        .strip_suffix(')')
-        .and_then(|text| text.rsplit_once(" ("));
+    let from_node = text.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
     let from_node = from_node.filter(|(_, code)| is_code(code));
     let (Some((detail, code)), Ok(matches)) = (from_node, root.try_get_matches_from_mut(arguments))
     else {
@@ -52,22 +50,12 @@ pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsStrin
         command = command.find_subcommand(name).expect("clap has matched it");
         matches = inner;
     }
-    let call = Call {
-        command,
-        matches,
-        arguments,
-    };
+    let call = Call { command, matches, arguments };
     // The user wrote the field names in a JSON file, so they are not replaced.
-    if call
-        .argument(&["file"])
-        .is_some_and(|file| call.is_given(file))
-    {
+    if call.argument(&["file"]).is_some_and(|file| call.is_given(file)) {
         return text;
     }
-    format!(
-        "{} ({code})",
-        call.rewrite(detail, code == "invalid_request")
-    )
+    format!("{} ({code})", call.rewrite(detail, code == "invalid_request"))
 }
 
 /// The subcommand that was run, and its arguments.
@@ -114,9 +102,7 @@ impl Call<'_> {
     /// The argument that sets a field, such as `--per-pin` for `limits.per_pin`.
     fn name_of(&self, path: &str) -> Option<String> {
         let path = path.split('[').next()?;
-        let path = path
-            .trim_start_matches("limits.")
-            .trim_start_matches("price.");
+        let path = path.trim_start_matches("limits.").trim_start_matches("price.");
         let flag = path.replace(['_', '.'], "-");
         let renamed = RENAMED.iter().filter(|(field, _)| *field == path);
         let mut names: Vec<&str> = renamed.flat_map(|(_, names)| *names).copied().collect();
@@ -128,10 +114,7 @@ impl Call<'_> {
         }
         if let Some(argument) = self.argument(&names) {
             let positional = || Some(argument.get_value_names()?.first()?.to_string());
-            return argument
-                .get_long()
-                .map(|long| format!("--{long}"))
-                .or_else(positional);
+            return argument.get_long().map(|long| format!("--{long}")).or_else(positional);
         }
         match path.split_once('.')? {
             (keys @ ("keys" | "per_key"), key) => Some(format!("{} {key}", self.name_of(keys)?)),
@@ -170,65 +153,29 @@ mod tests {
         let mut body = Vec::new();
         problem.write(&mut body);
         let arguments: Vec<OsString> = format!("qiang {line}").split(' ').map(Into::into).collect();
-        message(
-            &Failure::from_problem(problem.status(), &body),
-            Cli::command(),
-            &arguments,
-        )
+        message(&Failure::from_problem(problem.status(), &body), Cli::command(), &arguments)
     }
 
     #[test]
     fn an_invalid_field_is_named_by_its_argument() {
         for (line, field, name) in [
             ("promo update A --per-pin 1", "limits.per_pin", "--per-pin"),
-            (
-                "promo update A --price 1",
-                "price.promotion_cents",
-                "--price",
-            ),
+            ("promo update A --price 1", "price.promotion_cents", "--price"),
             (
                 "promo update A --promotion-cents 1 --currency CNY",
                 "price.promotion_cents",
                 "--promotion-cents",
             ),
-            (
-                "promo update A --waiting-list 1",
-                "waiting_list.max",
-                "--waiting-list",
-            ),
-            (
-                "promo update A --per-key card=1",
-                "limits.per_key.card",
-                "--per-key card",
-            ),
-            (
-                "promo create A --quantity 1 --skus a",
-                "sku_ids[0]",
-                "--skus",
-            ),
-            (
-                "promo create --file a.json",
-                "limits.per_pin",
-                "limits.per_pin",
-            ),
-            (
-                "order update o-1 --keep A:1",
-                "items[1].promotion_id",
-                "--keep",
-            ),
+            ("promo update A --waiting-list 1", "waiting_list.max", "--waiting-list"),
+            ("promo update A --per-key card=1", "limits.per_key.card", "--per-key card"),
+            ("promo create A --quantity 1 --skus a", "sku_ids[0]", "--skus"),
+            ("promo create --file a.json", "limits.per_pin", "limits.per_pin"),
+            ("order update o-1 --keep A:1", "items[1].promotion_id", "--keep"),
             ("promo update A --draw-at +1h", "draw", "--draw-at"),
-            (
-                "promo update A --limit-period-ms 1h",
-                "limits.period_ms",
-                "--limit-period-ms",
-            ),
+            ("promo update A --limit-period-ms 1h", "limits.period_ms", "--limit-period-ms"),
             (GRAB, "items[0].quantity", "ITEM"),
             (GRAB, "keys.order", "--key order"),
-            (
-                "config set rate.attempts=0",
-                "rate.attempts",
-                "rate.attempts",
-            ),
+            ("config set rate.attempts=0", "rate.attempts", "rate.attempts"),
         ] {
             let message = printed(line, &Problem::invalid(field, "is wrong"));
             assert_eq!(message, format!("{name}: is wrong (invalid_request)"));
@@ -238,16 +185,8 @@ mod tests {
     #[test]
     fn a_refusal_names_flags_but_keeps_ids_and_its_code() {
         for (line, code, expected) in [
-            (
-                "order cancel o-1",
-                Code::OrderConfirmed,
-                "use `qiang order refund`",
-            ),
-            (
-                "order get o-1",
-                Code::AmbiguousOrder,
-                "with --promotion (ambiguous_order)",
-            ),
+            ("order cancel o-1", Code::OrderConfirmed, "use `qiang order refund`"),
+            ("order get o-1", Code::AmbiguousOrder, "with --promotion (ambiguous_order)"),
             (GRAB, Code::DrawPending, "with --wait"),
             (
                 "promo update per_pin --title a",

@@ -45,11 +45,7 @@ pub(crate) struct GrabArgs {
     #[arg(long, value_name = "NUMBER", requires = "replace")]
     revision: Option<u64>,
     /// What the buyer was shown for all units of an item, such as A:39800:CNY; can be repeated
-    #[arg(
-        long = "total",
-        value_name = "PROMOTION:CENTS:CURRENCY",
-        requires = "replace"
-    )]
+    #[arg(long = "total", value_name = "PROMOTION:CENTS:CURRENCY", requires = "replace")]
     totals: Vec<TotalArg>,
     /// The items to reserve: PROMOTION:QUANTITY, such as A:2; PROMOTION alone is one unit
     #[arg(required_unless_present = "replace", value_name = "ITEM")]
@@ -83,22 +79,13 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
     // The response to a granted order has these fields too, so parse them first.
     let head: WaitingJson<'_> = response.read()?;
     let mut columns = vec!["ORDER", "OUTCOME", "REPLAYED"];
-    let mut start = vec![
-        shown(&head.order_id),
-        shown(&head.outcome),
-        shown(head.replayed),
-    ];
+    let mut start = vec![shown(&head.order_id), shown(&head.outcome), shown(head.replayed)];
     if head.outcome == "waiting" {
         columns.push(">POSITION");
         start.push(shown(head.position));
         return out.table(&columns, &[start]);
     }
-    let GrantedJson {
-        pay_by,
-        items,
-        changed,
-        ..
-    } = response.read()?;
+    let GrantedJson { pay_by, items, changed, .. } = response.read()?;
     if changed {
         print_stderr("warning: the order has changed since this grant: see `qiang order get`");
     }

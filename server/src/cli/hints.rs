@@ -13,10 +13,7 @@ const HINTS: [(&str, &str); 4] = [
         "settle",
         "a shop settles with POST /v1/orders/ORDER_ID/settle. To mark an order as paid by hand, run `qiang order confirm`",
     ),
-    (
-        "rollback",
-        "to roll back an order, run `qiang order cancel`",
-    ),
+    ("rollback", "to roll back an order, run `qiang order cancel`"),
     (
         "replay",
         "to replay the flows, run `qiang flows rebuild`, or `qiang flows verify` on a running cluster",

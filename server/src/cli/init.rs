@@ -93,11 +93,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
     if let Some(node) = &args.add_node {
         let (written, id) = init::add_node(dir, node, args.copy_settings)?;
         let wait = id.map(|id| format!(", and then `qiang raft wait --node {id}`"));
-        let next = format!(
-            "Run `{with_package} {}`{}.",
-            node.host,
-            wait.unwrap_or_default()
-        );
+        let next = format!("Run `{with_package} {}`{}.", node.host, wait.unwrap_or_default());
         return Ok((written, next));
     }
     if let Some(host) = &args.remove_node {

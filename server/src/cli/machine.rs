@@ -17,10 +17,7 @@ const SETTINGS: &str = "/etc/qiang/node.toml";
 /// The environment, without the variables whose names are not UTF-8. Those cannot be settings.
 pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(|(name, value)| {
-        Some((
-            name.into_string().ok()?,
-            value.to_string_lossy().into_owned(),
-        ))
+        Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
     })
 }
 
@@ -55,11 +52,7 @@ pub(super) fn client(
         (None, None) => Trust::System,
     };
     let own = [address_of(local)];
-    Client::new(
-        if servers.is_empty() { &own } else { servers },
-        token,
-        trust,
-    )
+    Client::new(if servers.is_empty() { &own } else { servers }, token, trust)
 }
 
 fn address_of(node: &NodeConfig) -> ServerAddress {
@@ -82,9 +75,7 @@ pub(super) fn identity() -> NodeConfig {
         Ok(loaded) => loaded,
         Err(NodeConfigError::Read { .. }) => return NodeConfig::default(),
         Err(error) => {
-            print_stderr(format_args!(
-                "warning: the restore ignores {SETTINGS}: {error}"
-            ));
+            print_stderr(format_args!("warning: the restore ignores {SETTINGS}: {error}"));
             return NodeConfig::default();
         }
     };

@@ -84,23 +84,11 @@ struct GlobalArgs {
     server: Vec<ServerAddress>,
     /// Access token, if the node requires one; @FILE uses the first token in a file, which hides it
     /// from other users of this machine
-    #[arg(
-        long,
-        global = true,
-        env = "QIANG_TOKEN",
-        hide_env_values = true,
-        value_name = "TOKEN"
-    )]
+    #[arg(long, global = true, env = "QIANG_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     token: Option<TokenSource>,
     /// PEM file with the CA certificates to trust for https; defaults to the system's trust store
     /// and the CA of /etc/qiang/node.toml
-    #[arg(
-        long,
-        global = true,
-        env = "QIANG_CA",
-        hide_env_values = true,
-        value_name = "FILE"
-    )]
+    #[arg(long, global = true, env = "QIANG_CA", hide_env_values = true, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Output format
     #[arg(
@@ -118,10 +106,7 @@ struct GlobalArgs {
 }
 
 #[derive(Debug, Subcommand)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only one value exists per process"
-)]
+#[expect(clippy::large_enum_variant, reason = "only one value exists per process")]
 enum TopLevelCommand {
     /// Run one node
     Serve(serve::ServeArgs),
@@ -247,13 +232,7 @@ struct Session {
 }
 
 fn dispatch(cli: Cli) -> Result<(), Failure> {
-    let GlobalArgs {
-        server,
-        token,
-        ca,
-        output,
-        yes,
-    } = cli.global;
+    let GlobalArgs { server, token, ca, output, yes } = cli.global;
     let is_list = matches!(
         cli.command,
         TopLevelCommand::Promo(promo::PromoCommand::List(_))
@@ -270,20 +249,12 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     let mut out = Output::stdout(output);
     let is_copy = matches!(&cli.command, TopLevelCommand::Restore(args) if args.is_copy());
     let client = || {
-        let local = if is_copy {
-            NodeConfig::default()
-        } else {
-            machine::settings()
-        };
+        let local = if is_copy { NodeConfig::default() } else { machine::settings() };
         machine::client(&local, &server, token.as_ref(), ca.as_deref())
     };
     let session = || {
         let (client, out) = (client()?, Output::stdout(output));
-        Ok::<_, Failure>(Session {
-            client,
-            prompt,
-            out,
-        })
+        Ok::<_, Failure>(Session { client, prompt, out })
     };
     match cli.command {
         TopLevelCommand::Serve(args) => serve::run(&args, &mut out),

@@ -37,12 +37,10 @@ pub(crate) enum OrderCommand {
     Confirm(ConfirmArgs),
     /// Change an order: release, exchange or add units, extend the reservation, or transfer it to
     /// another buyer
-    #[command(
-        after_help = "Example:\n  qiang order update o-1 --keep case:0 --refund\n  \
+    #[command(after_help = "Example:\n  qiang order update o-1 --keep case:0 --refund\n  \
         qiang order update o-1 --keep size-M:0 --take size-L:1\n  \
         qiang order update o-1 --pay-by +10m\n  qiang order update o-1 --pin bob\n\n\
-        All changes are applied atomically."
-    )]
+        All changes are applied atomically.")]
     Update(UpdateOrderArgs),
     /// Cancel (roll back) an order and release its units
     #[command(
@@ -130,11 +128,7 @@ pub(crate) struct ConfirmArgs {
     #[command(flatten)]
     order: OrderArgs,
     /// What the buyer paid for all units of an item, such as A:39800:CNY; can be repeated
-    #[arg(
-        long = "total",
-        value_name = "PROMOTION:CENTS:CURRENCY",
-        requires = "items"
-    )]
+    #[arg(long = "total", value_name = "PROMOTION:CENTS:CURRENCY", requires = "items")]
     totals: Vec<TotalArg>,
     /// The items that were paid for, such as A:2; the rest is released. A late payment needs them
     #[arg(value_name = "ITEM")]
@@ -218,18 +212,14 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             if !ids.is_empty() {
                 body["promotion_ids"] = json!(ids);
             }
-            client
-                .post(&args.order.path("/cancel"), Some(&body))
-                .await?
+            client.post(&args.order.path("/cancel"), Some(&body)).await?
         }
         OrderCommand::Refund(args) => {
             // Before the cluster writes bookings, a returned order does not show that it was paid.
             let before = client.get(&args.order.path("")).await?;
             let before: Received<OrderJson<'_>> = before.read()?;
             let body = json!({"reason": args.reason, "refund": true});
-            let response = client
-                .post(&args.order.path("/cancel"), Some(&body))
-                .await?;
+            let response = client.post(&args.order.path("/cancel"), Some(&body)).await?;
             let order: Received<OrderJson<'_>> = response.read()?;
             match &*before.view.state {
                 "returned" if before.view.reusable == Some(true) => {
@@ -284,10 +274,8 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
              know the earlier pages; run the command again against a single node",
         );
     }
-    let (views, orders): (Vec<_>, Vec<_>) = orders
-        .into_iter()
-        .map(|order| (order.view, order.json))
-        .unzip();
+    let (views, orders): (Vec<_>, Vec<_>) =
+        orders.into_iter().map(|order| (order.view, order.json)).unzip();
     if out.is_json() {
         return out.json(&json!({"orders": orders, "next": next}).to_string());
     }
@@ -309,9 +297,7 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
             shown(refunds(order)),
         ]
     };
-    let columns = [
-        "ORDER", "STATE", "PIN", "ITEMS", "PAY BY", "PAID AT", "REFUNDED",
-    ];
+    let columns = ["ORDER", "STATE", "PIN", "ITEMS", "PAY BY", "PAID AT", "REFUNDED"];
     out.table(&columns, &views.iter().map(row).collect::<Vec<_>>())
 }
 

@@ -37,12 +37,7 @@ pub(crate) struct Output {
 impl Output {
     pub(crate) fn stdout(format: Format) -> Self {
         let stdout = io::stdout();
-        Self {
-            format,
-            indent: stdout.is_terminal(),
-            outlives_reader: false,
-            out: stdout.lock(),
-        }
+        Self { format, indent: stdout.is_terminal(), outlives_reader: false, out: stdout.lock() }
     }
 
     /// Lets the command continue when the stdout pipe is closed. For commands that do more than
@@ -67,18 +62,13 @@ impl Output {
             return self.bytes(&csv);
         }
         let text = String::from_utf8_lossy(&csv);
-        text.lines()
-            .try_for_each(|line| self.text(&printable(line)))
+        text.lines().try_for_each(|line| self.text(&printable(line)))
     }
 
     /// Prints JSON, indented on a terminal.
     pub(crate) fn json(&mut self, text: &str) -> Result<(), Failure> {
         let text = text.trim_end();
-        if self.indent {
-            self.json_line(&indented(text))
-        } else {
-            self.json_line(text)
-        }
+        if self.indent { self.json_line(&indented(text)) } else { self.json_line(text) }
     }
 
     /// Prints JSON without indenting it, as a line of NDJSON requires.
@@ -141,14 +131,8 @@ fn flatten(name: &str, value: &Value, rows: &mut Vec<Vec<String>>) {
 
 /// A table as text; `columns` with a `>` in front are aligned to the right.
 pub(crate) fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
-    let right: Vec<bool> = columns
-        .iter()
-        .map(|column| column.starts_with('>'))
-        .collect();
-    let names = columns
-        .iter()
-        .map(|column| column.trim_start_matches('>').to_owned())
-        .collect();
+    let right: Vec<bool> = columns.iter().map(|column| column.starts_with('>')).collect();
+    let names = columns.iter().map(|column| column.trim_start_matches('>').to_owned()).collect();
     grid(Some(names), &right, rows)
 }
 
@@ -227,10 +211,8 @@ mod tests {
 
     #[test]
     fn a_table_has_no_borders_and_no_spaces_at_line_ends() {
-        let rows = [
-            vec!["A".to_owned(), "99".to_owned()],
-            vec!["long-id".to_owned(), "1".to_owned()],
-        ];
+        let rows =
+            [vec!["A".to_owned(), "99".to_owned()], vec!["long-id".to_owned(), "1".to_owned()]];
         assert_eq!(
             table(&["PROMOTION", ">LEFT"], &rows),
             "PROMOTION   LEFT\nA             99\nlong-id        1"

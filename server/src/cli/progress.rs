@@ -23,12 +23,7 @@ pub(super) struct Stage {
 impl Stage {
     /// A stage with `done` of `total` steps and no finer progress.
     pub(super) fn of(done: usize, total: usize) -> Self {
-        Stage {
-            done,
-            total,
-            moved: 0,
-            blocked_by: None,
-        }
+        Stage { done, total, moved: 0, blocked_by: None }
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -55,12 +50,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(title: String, steps: &'static str) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| bar(&title, steps));
-        Progress {
-            title,
-            steps,
-            bar,
-            shown: None,
-        }
+        Progress { title, steps, bar, shown: None }
     }
 
     pub(super) fn show(&mut self, stage: &Stage) {
@@ -142,22 +132,12 @@ mod tests {
 
     #[test]
     fn a_step_is_printed_once() {
-        let mut progress = Progress {
-            title: "node 5 joins".to_owned(),
-            steps: "groups",
-            bar: None,
-            shown: None,
-        };
+        let mut progress =
+            Progress { title: "node 5 joins".to_owned(), steps: "groups", bar: None, shown: None };
         let line_at = |progress: &mut Progress, done| progress.line(&Stage::of(done, 17));
-        assert_eq!(
-            line_at(&mut progress, 0).as_deref(),
-            Some("node 5 joins: 0 of 17 groups")
-        );
+        assert_eq!(line_at(&mut progress, 0).as_deref(), Some("node 5 joins: 0 of 17 groups"));
         assert_eq!(line_at(&mut progress, 0), None);
-        assert_eq!(
-            line_at(&mut progress, 3).as_deref(),
-            Some("node 5 joins: 3 of 17 groups")
-        );
+        assert_eq!(line_at(&mut progress, 3).as_deref(), Some("node 5 joins: 3 of 17 groups"));
     }
 
     #[test]

@@ -36,13 +36,11 @@ use super::values::Prompt;
 )]
 pub(crate) enum PromoCommand {
     /// Create a promotion
-    #[command(
-        after_help = "Example:\n  qiang promo create A --quantity 100 --ends-at +1d\n  \
+    #[command(after_help = "Example:\n  qiang promo create A --quantity 100 --ends-at +1d\n  \
         qiang promo create B --quantity 500 --per-pin 2 --per-ip 10 --starts-at +10m --ends-at +2h\n  \
         qiang promo create C --like B --starts-at +24h --ends-at +26h --price 39.90 --original-price 59\n  \
         qiang promo create --file promotion.json\n\n\
-        Creation is idempotent: repeating it succeeds, but different terms under the same id are an error."
-    )]
+        Creation is idempotent: repeating it succeeds, but different terms under the same id are an error.")]
     Create(Box<CreateArgs>),
     /// Show one promotion
     #[command(after_help = "Example:\n  qiang promo get A")]
@@ -125,9 +123,7 @@ pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<
             call_off::run(&args, session.prompt, &session.client).await?
         }
         PromoCommand::Delete(arg) => {
-            session
-                .prompt
-                .confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
+            session.prompt.confirm(&format!("Delete promotion {} permanently?", arg.promotion))?;
             session.client.delete(&arg.path("")).await?
         }
         PromoCommand::Discard(arg) => {

@@ -10,10 +10,7 @@ use super::*;
 /// Collects every command with its full name, such as `qiang raft status`.
 fn commands(command: &clap::Command, words: &str, found: &mut Vec<(String, clap::Command)>) {
     found.push((words.to_owned(), command.clone()));
-    for inner in command
-        .get_subcommands()
-        .filter(|inner| inner.get_name() != "help")
-    {
+    for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {
         commands(inner, &format!("{words} {}", inner.get_name()), found);
     }
 }
@@ -52,10 +49,7 @@ fn no_help_text_breaks_a_line_inside_a_sentence() {
         let help = command.get_after_help().map(ToString::to_string);
         for line in help.unwrap_or_default().lines() {
             let is_prose = !line.is_empty() && !line.starts_with(' ');
-            assert!(
-                !is_prose || line.ends_with(['.', ':', ';']),
-                "{words}: {line}"
-            );
+            assert!(!is_prose || line.ends_with(['.', ':', ';']), "{words}: {line}");
         }
     }
 }
@@ -65,20 +59,13 @@ fn every_example_parses() {
     for (words, mut command) in all() {
         let help = command.render_long_help().to_string();
         let example = help.split("Example:").nth(1).unwrap_or_default();
-        for line in example
-            .lines()
-            .map(str::trim)
-            .filter(|line| line.starts_with("qiang "))
-        {
+        for line in example.lines().map(str::trim).filter(|line| line.starts_with("qiang ")) {
             let line = line.split(" > ").next().unwrap_or_default();
             let parsed = Cli::try_parse_from(line.split_whitespace());
             assert!(
                 parsed.is_ok(),
                 "{words}: {line}: {}",
-                parsed
-                    .err()
-                    .map(|error| error.to_string())
-                    .unwrap_or_default()
+                parsed.err().map(|error| error.to_string()).unwrap_or_default()
             );
         }
     }
@@ -90,10 +77,7 @@ fn texts(folder: &Path, endings: &[&str], found: &mut Vec<(PathBuf, String)>) {
         let path = entry.unwrap().path();
         if path.is_dir() && !path.ends_with("node_modules") {
             texts(&path, endings, found);
-        } else if path
-            .extension()
-            .is_some_and(|ending| endings.iter().any(|one| ending == *one))
-        {
+        } else if path.extension().is_some_and(|ending| endings.iter().any(|one| ending == *one)) {
             let text = fs::read_to_string(&path).unwrap();
             found.push((path, text));
         }
@@ -105,9 +89,7 @@ fn commands_in(text: &str) -> Vec<String> {
     let quoted = text.split("`qiang ").skip(1);
     let quoted = quoted.filter_map(|rest| rest.split_once('`').map(|(command, _)| command));
     let examples = text.split("```").skip(1).step_by(2);
-    let lines = examples
-        .flat_map(str::lines)
-        .map(|line| line.trim_start_matches("$ "));
+    let lines = examples.flat_map(str::lines).map(|line| line.trim_start_matches("$ "));
     let lines = lines.filter_map(|line| line.strip_prefix("qiang "));
     let lines = lines.map(|line| line.split(['#', '|', '>', ';']).next().unwrap_or_default());
     quoted.chain(lines).map(str::to_owned).collect()
@@ -120,10 +102,7 @@ fn flags_in(text: &str) -> impl Iterator<Item = &str> {
 
 fn has_flag(command: &clap::Command, flag: &str) -> bool {
     let name = flag.trim_start_matches("--");
-    name == "help"
-        || command
-            .get_arguments()
-            .any(|known| known.get_long() == Some(name))
+    name == "help" || command.get_arguments().any(|known| known.get_long() == Some(name))
 }
 
 #[test]
@@ -153,10 +132,8 @@ fn the_help_and_the_guides_show_no_older_command() {
 #[test]
 fn commands_mentioned_in_messages_and_docs_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut found = vec![(
-        root.join("README.md"),
-        fs::read_to_string(root.join("README.md")).unwrap(),
-    )];
+    let mut found =
+        vec![(root.join("README.md"), fs::read_to_string(root.join("README.md")).unwrap())];
     texts(&root.join("docs"), &["md", "toml"], &mut found);
     for part in [
         "engine",

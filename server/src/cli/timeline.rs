@@ -17,14 +17,7 @@ use super::output::Output;
 use super::values::TimeArg;
 
 /// The counters other than refusals, in display order.
-const COUNTS: [&str; 6] = [
-    "orders",
-    "granted",
-    "confirmed",
-    "expired",
-    "cancelled",
-    "refunded",
-];
+const COUNTS: [&str; 6] = ["orders", "granted", "confirmed", "expired", "cancelled", "refunded"];
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  qiang timeline phone\n  \
@@ -54,14 +47,9 @@ pub(crate) async fn run(args: TimelineArgs, session: &mut Session) -> Result<(),
         ("steps", Some(args.steps.to_string())),
     ];
     let response = client.get(&with_query("/v1/timeline", &parameters)).await?;
-    let Received::<TimelineJson> {
-        view: timeline,
-        json,
-    } = response.read()?;
+    let Received::<TimelineJson> { view: timeline, json } = response.read()?;
     for node in &timeline.missing_nodes {
-        print_stderr(format_args!(
-            "node {node} did not respond: its refusals are not counted"
-        ));
+        print_stderr(format_args!("node {node} did not respond: its refusals are not counted"));
     }
     if out.is_json() {
         return out.json(response.text()?);
@@ -74,16 +62,8 @@ fn print_totals(timeline: &TimelineJson, totals: &Value, out: &mut Output) -> Re
     let mut totals = totals.as_object().cloned().unwrap_or_default();
     totals.retain(|_, total| *total != json!({}));
     let times = ["first_granted_at", "sold_out_at"];
-    for (name, at) in times
-        .into_iter()
-        .zip([timeline.first_granted_at, timeline.sold_out_at])
-    {
-        totals.extend(at.map(|at| {
-            (
-                name.to_owned(),
-                local(at.timestamp(), "%FT%T%.3f%:z").into(),
-            )
-        }));
+    for (name, at) in times.into_iter().zip([timeline.first_granted_at, timeline.sold_out_at]) {
+        totals.extend(at.map(|at| (name.to_owned(), local(at.timestamp(), "%FT%T%.3f%:z").into())));
     }
     out.members(&totals.into(), &[&times[..], &COUNTS].concat())
 }
@@ -106,28 +86,15 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
     ]));
     columns.extend(counts.exchanged.iter().map(|counts| ("exchanged", counts)));
     columns.extend(counts.waiting.iter().map(|counts| ("waiting", counts)));
-    columns.extend(
-        counts
-            .refused
-            .iter()
-            .map(|(reason, counts)| (reason.as_str(), counts)),
-    );
+    columns.extend(counts.refused.iter().map(|(reason, counts)| (reason.as_str(), counts)));
     let row = |(position, at): (usize, Timestamp)| {
         let mut row = vec![local(at, "%FT%T%:z")];
-        row.extend(
-            columns
-                .iter()
-                .map(|(_, counts)| shown(counts.get(position))),
-        );
+        row.extend(columns.iter().map(|(_, counts)| shown(counts.get(position))));
         row
     };
     let rows: Vec<_> = times.take(remaining.len()).enumerate().map(row).collect();
     let mut heads = vec!["FROM".to_owned()];
-    heads.extend(
-        columns
-            .iter()
-            .map(|(name, _)| format!(">{}", name.to_uppercase())),
-    );
+    heads.extend(columns.iter().map(|(name, _)| format!(">{}", name.to_uppercase())));
     out.text("")?;
     out.table(&heads.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
 }

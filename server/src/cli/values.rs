@@ -49,10 +49,7 @@ impl FromStr for ItemArg {
         if quantity == 0 {
             return Err("the quantity must be at least 1".to_owned());
         }
-        Ok(Self {
-            promotion_id,
-            quantity,
-        })
+        Ok(Self { promotion_id, quantity })
     }
 }
 
@@ -233,9 +230,7 @@ impl Prompt {
         std::io::stdin().lock().read_line(&mut response)?;
         match response.trim() {
             "y" | "Y" | "yes" => Ok(()),
-            _ => Err(Failure::Usage(
-                "not done: the answer was not yes".to_owned(),
-            )),
+            _ => Err(Failure::Usage("not done: the answer was not yes".to_owned())),
         }
     }
 }
@@ -265,10 +260,7 @@ mod tests {
         let item = |text: &str| text.parse::<ItemArg>().map(|item| item.to_json());
         assert_eq!(item("A:2"), Ok(json!({"promotion_id": "A", "quantity": 2})));
         assert_eq!(item("A"), Ok(json!({"promotion_id": "A", "quantity": 1})));
-        assert_eq!(
-            item("shop:A:3"),
-            Ok(json!({"promotion_id": "shop:A", "quantity": 3}))
-        );
+        assert_eq!(item("shop:A:3"), Ok(json!({"promotion_id": "shop:A", "quantity": 3})));
         for wrong in ["", ":1", "A:", "A:x", "A:-1", "A:0", " A:1", "A:1.5"] {
             assert!(item(wrong).is_err(), "{wrong:?} was accepted");
         }
@@ -276,10 +268,7 @@ mod tests {
 
     #[test]
     fn an_order_may_keep_nothing_of_an_item() {
-        let kept = |text: &str| {
-            text.parse::<KeptArg>()
-                .map(|kept| (kept.0.to_string(), kept.1))
-        };
+        let kept = |text: &str| text.parse::<KeptArg>().map(|kept| (kept.0.to_string(), kept.1));
         assert_eq!(kept("shop:A:0"), Ok(("shop:A".to_owned(), 0)));
         for wrong in ["A", "A:", ":0", "A:-1", "A:all"] {
             assert!(kept(wrong).is_err(), "{wrong:?} was accepted");
@@ -290,10 +279,7 @@ mod tests {
     fn a_time_is_absolute_or_counted_from_now() {
         let now: Timestamp = "2026-06-18T00:00:00Z".parse().unwrap();
         let time = |text: &str| TimeArg::parse(text, now).map(TimeArg::to_json);
-        assert_eq!(
-            time("2026-06-18T08:00:00+08:00"),
-            Ok(json!("2026-06-18T00:00:00.000Z"))
-        );
+        assert_eq!(time("2026-06-18T08:00:00+08:00"), Ok(json!("2026-06-18T00:00:00.000Z")));
         assert_eq!(time("+10m"), Ok(json!("2026-06-18T00:10:00.000Z")));
         assert_eq!(time("+1d"), Ok(json!("2026-06-19T00:00:00.000Z")));
         assert_eq!(time("+1h30m"), Ok(json!("2026-06-18T01:30:00.000Z")));

@@ -77,11 +77,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
                     report_left_behind(&ids, view);
                     return Ok(*serving);
                 }
-                format!(
-                    "{} of {} groups are ready",
-                    view.groups_as_planned(),
-                    view.groups_count()
-                )
+                format!("{} of {} groups are ready", view.groups_as_planned(), view.groups_count())
             }
             None => "no node knows a leader of the cluster yet".to_owned(),
         };
@@ -167,9 +163,7 @@ fn is_formed(nodes: &[u64], view: &ClusterView) -> bool {
             || node.is_some_and(|node| matches!(node.state.as_str(), "ready" | "draining"))
     };
     let is_served = |group: &GroupView| {
-        let elsewhere = group
-            .planned_leader
-            .is_some_and(|planned| !nodes.contains(&planned));
+        let elsewhere = group.planned_leader.is_some_and(|planned| !nodes.contains(&planned));
         group.votes_as_planned() && (group.is_led_as_planned() || elsewhere)
     };
     nodes.iter().all(is_up) && view.groups().all(is_served)
@@ -213,22 +207,10 @@ mod tests {
 
     #[test]
     fn a_cluster_is_formed_when_its_nodes_are_up_and_lead_as_planned() {
-        assert!(is_formed(
-            &[1, 2],
-            &cluster_view(group(Some(2), 2), "ready")
-        ));
-        assert!(!is_formed(
-            &[1, 2],
-            &cluster_view(group(Some(2), 1), "ready")
-        ));
-        assert!(!is_formed(
-            &[1, 2],
-            &cluster_view(group(Some(2), 2), "joining")
-        ));
-        assert!(!is_formed(
-            &[1, 2, 3],
-            &cluster_view(group(Some(2), 2), "ready")
-        ));
+        assert!(is_formed(&[1, 2], &cluster_view(group(Some(2), 2), "ready")));
+        assert!(!is_formed(&[1, 2], &cluster_view(group(Some(2), 1), "ready")));
+        assert!(!is_formed(&[1, 2], &cluster_view(group(Some(2), 2), "joining")));
+        assert!(!is_formed(&[1, 2, 3], &cluster_view(group(Some(2), 2), "ready")));
         let mut lost = group(Some(2), 2);
         lost["has_quorum"] = json!(false);
         assert!(!is_formed(&[1, 2], &cluster_view(lost, "ready")));
@@ -250,13 +232,7 @@ mod tests {
 
     #[test]
     fn nodes_that_were_removed_or_added_by_others_are_not_waited_for() {
-        assert!(is_formed(
-            &[1, 2, 4],
-            &cluster_view(group(Some(2), 2), "ready")
-        ));
-        assert!(is_formed(
-            &[1, 2],
-            &cluster_view(group(Some(5), 1), "ready")
-        ));
+        assert!(is_formed(&[1, 2, 4], &cluster_view(group(Some(2), 2), "ready")));
+        assert!(is_formed(&[1, 2], &cluster_view(group(Some(5), 1), "ready")));
     }
 }

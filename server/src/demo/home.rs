@@ -31,16 +31,10 @@ impl DemoDir {
             |error| Failure::Server(format!("cannot create the demo's data directory: {error}"));
         let Some(path) = given else {
             let temporary = tempfile::TempDir::with_prefix("qiang-demo-").map_err(cannot)?;
-            return Ok(Self {
-                path: temporary.path().to_owned(),
-                temporary: Some(temporary),
-            });
+            return Ok(Self { path: temporary.path().to_owned(), temporary: Some(temporary) });
         };
         std::fs::create_dir_all(path).map_err(cannot)?;
-        let home = Self {
-            path: std::path::absolute(path).map_err(cannot)?,
-            temporary: None,
-        };
+        let home = Self { path: std::path::absolute(path).map_err(cannot)?, temporary: None };
         match home.stored_layout()? {
             Some(DemoLayout { nodes: layout, .. }) if layout != nodes => {
                 Err(Failure::Usage(format!(
@@ -48,21 +42,17 @@ impl DemoDir {
                     home.path.display()
                 )))
             }
-            Some(DemoLayout {
-                base_port: Some(layout),
-                ..
-            }) if layout != base_port => Err(Failure::Usage(format!(
-                "{} holds a demo with base port {layout}: start it with --base-port {layout}, or name another directory",
-                home.path.display()
-            ))),
+            Some(DemoLayout { base_port: Some(layout), .. }) if layout != base_port => {
+                Err(Failure::Usage(format!(
+                    "{} holds a demo with base port {layout}: start it with --base-port {layout}, or name another directory",
+                    home.path.display()
+                )))
+            }
             _ => {
                 // Write the layout before any node starts, so that a demo interrupted during
                 // formation resumes on the next start.
-                std::fs::write(
-                    home.path.join(LAYOUT_FILE),
-                    format!("{nodes} {base_port}\n"),
-                )
-                .map_err(cannot)?;
+                std::fs::write(home.path.join(LAYOUT_FILE), format!("{nodes} {base_port}\n"))
+                    .map_err(cannot)?;
                 Ok(home)
             }
         }
@@ -127,10 +117,7 @@ mod tests {
         assert_eq!(refused.exit_code(), 2);
         assert!(refused.to_string().contains("--nodes 4"), "{refused}");
         let refused = open_at(4, 7500).err().expect("a refusal");
-        assert!(
-            refused.to_string().contains("--base-port 7400"),
-            "{refused}"
-        );
+        assert!(refused.to_string().contains("--base-port 7400"), "{refused}");
         std::fs::write(folder.path().join(LAYOUT_FILE), "many").unwrap();
         assert_eq!(open(4).err().expect("a refusal").exit_code(), 5);
     }

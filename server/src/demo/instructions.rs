@@ -28,11 +28,7 @@ impl Shell {
     /// The `--server` flag for `server`; empty if it is the default.
     fn at(&self, server: &NodeSpec) -> String {
         let server = server.http.to_string();
-        if server == self.default_server {
-            String::new()
-        } else {
-            format!(" --server {server}")
-        }
+        if server == self.default_server { String::new() } else { format!(" --server {server}") }
     }
 
     /// A first grab on `node`, in each of its protocols.
@@ -81,10 +77,7 @@ pub(super) fn render(
         ));
     }
     lines.push(if home.is_temporary() {
-        format!(
-            "data in {}, removed at the end (--data-dir keeps it)",
-            home.path().display()
-        )
+        format!("data in {}, removed at the end (--data-dir keeps it)", home.path().display())
     } else {
         format!("data in {}", home.path().display())
     });
@@ -121,9 +114,8 @@ fn program() -> String {
         return "qiang".to_owned();
     };
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .map(|folder| folder.join("qiang"))
-        .find(|file| file.is_file());
+    let found =
+        std::env::split_paths(&path).map(|folder| folder.join("qiang")).find(|file| file.is_file());
     let same = |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(&own).ok();
     if found.is_some_and(|file| same(&file)) {
         return "qiang".to_owned();
@@ -153,10 +145,7 @@ mod tests {
     }
 
     fn shell(program: &str) -> Shell {
-        Shell {
-            program: program.to_owned(),
-            default_server: "127.0.0.1:7400".to_owned(),
-        }
+        Shell { program: program.to_owned(), default_server: "127.0.0.1:7400".to_owned() }
     }
 
     #[test]
@@ -180,10 +169,7 @@ mod tests {
     #[test]
     fn the_first_half_of_the_nodes_is_in_dc_a_and_the_rest_in_b() {
         let dcs = |nodes| -> String { specs(nodes, 7400).iter().map(|spec| spec.dc).collect() };
-        assert_eq!(
-            [1, 2, 3, 4, 5].map(dcs),
-            ["a", "ab", "aab", "aabb", "aaabb"]
-        );
+        assert_eq!([1, 2, 3, 4, 5].map(dcs), ["a", "ab", "aab", "aabb", "aaabb"]);
     }
 
     #[test]

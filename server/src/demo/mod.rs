@@ -33,10 +33,7 @@ const NODES_MAX: u16 = 16;
 /// A node's peer port is its HTTP port plus this offset.
 const PEER_PORT_OFFSET: u16 = 100;
 
-const _: () = assert!(
-    NODES_MAX < PEER_PORT_OFFSET,
-    "HTTP ports must not overlap peer ports"
-);
+const _: () = assert!(NODES_MAX < PEER_PORT_OFFSET, "HTTP ports must not overlap peer ports");
 
 /// The delay between checks for exited nodes.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -83,11 +80,7 @@ pub(crate) async fn run(
     // Install the signal handlers before starting any child, so that a signal always stops the
     // nodes gracefully.
     let mut stop = StopSignals::listen()?;
-    let home = DemoDir::open(
-        options.data_dir.as_deref(),
-        options.nodes,
-        options.base_port,
-    )?;
+    let home = DemoDir::open(options.data_dir.as_deref(), options.nodes, options.base_port)?;
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
         outcome = show_and_watch(options, &mut nodes, &home, on_ready) => outcome,
@@ -109,10 +102,7 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
     }
     // Port 0 means any free port, so peer ports could not be derived from it.
     if options.base_port == 0
-        || options
-            .base_port
-            .checked_add(PEER_PORT_OFFSET + options.nodes)
-            .is_none()
+        || options.base_port.checked_add(PEER_PORT_OFFSET + options.nodes).is_none()
     {
         return Err(Failure::Usage(format!(
             "--base-port {}: it must be above 0, and the nodes' ports must not exceed 65535",
@@ -171,17 +161,11 @@ async fn watch(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
             }
             if let Some(status) = node.exited()? {
                 *gone = true;
-                print_stderr(instructions::exit_notice(
-                    node,
-                    status,
-                    &instructions::Shell::here(),
-                ));
+                print_stderr(instructions::exit_notice(node, status, &instructions::Shell::here()));
             }
         }
         if gone.iter().all(|gone| *gone) {
-            return Err(Failure::Server(
-                "no node that the demo started is left".to_owned(),
-            ));
+            return Err(Failure::Server("no node that the demo started is left".to_owned()));
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
@@ -193,21 +177,12 @@ mod tests {
 
     #[test]
     fn invalid_counts_and_ports_are_refused() {
-        let options = |nodes, base_port| DemoOptions {
-            nodes,
-            data_dir: None,
-            base_port,
-            traffic: false,
-        };
+        let options =
+            |nodes, base_port| DemoOptions { nodes, data_dir: None, base_port, traffic: false };
         for right in [options(1, 7400), options(4, 7400), options(16, 65_000)] {
             assert!(check(&right).is_ok(), "{right:?}");
         }
-        for wrong in [
-            options(0, 7400),
-            options(17, 7400),
-            options(1, 0),
-            options(4, 65_432),
-        ] {
+        for wrong in [options(0, 7400), options(17, 7400), options(1, 0), options(4, 65_432)] {
             assert_eq!(check(&wrong).unwrap_err().exit_code(), 2, "{wrong:?}");
         }
     }

@@ -30,10 +30,7 @@ impl ReservedPort {
             let socket = TcpSocket::new_v4()?;
             socket.set_reuseaddr(true)?;
             socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-            Ok(Self {
-                address: socket.local_addr()?,
-                _socket: can_bind_twice.then_some(socket),
-            })
+            Ok(Self { address: socket.local_addr()?, _socket: can_bind_twice.then_some(socket) })
         };
         reserve().map_err(|error| {
             Failure::Server(format!("cannot find a free port for the demo: {error}"))

@@ -90,11 +90,7 @@ impl NodeSpec {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         NodeSpec {
             id,
-            dc: if number <= nodes.div_ceil(2) {
-                "a"
-            } else {
-                "b"
-            },
+            dc: if number <= nodes.div_ceil(2) { "a" } else { "b" },
             http: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             peer: SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_PORT_OFFSET)),
             redis: None,
@@ -113,13 +109,9 @@ impl NodeSpec {
             ("--listen", self.http.to_string()),
             ("--peer-listen", self.peer.to_string()),
         ];
-        let redis = self
-            .redis
-            .map(|redis| ("--redis-listen", redis.to_string()));
-        let flags = texts
-            .into_iter()
-            .chain(redis)
-            .flat_map(|(flag, value)| [flag.to_owned(), value]);
+        let redis = self.redis.map(|redis| ("--redis-listen", redis.to_string()));
+        let flags =
+            texts.into_iter().chain(redis).flat_map(|(flag, value)| [flag.to_owned(), value]);
         std::iter::once("serve".to_owned()).chain(flags).collect()
     }
 }
@@ -166,12 +158,7 @@ impl NodeProcess {
             .process_group(0);
         let child = command.spawn().map_err(cannot)?;
         let client = Client::to(spec.http);
-        Ok(Self {
-            spec,
-            client,
-            child,
-            _redis_port: redis_port,
-        })
+        Ok(Self { spec, client, child, _redis_port: redis_port })
     }
 
     pub(super) fn to_json(&self) -> DemoNodeJson {

@@ -86,9 +86,7 @@ async fn restock(client: &Client) -> Result<(), Failure> {
     let promotion: PromotionJson<'_> = client.get(&path).await?.read()?;
     let missing = UNITS_PER_RUSH.saturating_sub(promotion.remaining);
     if missing > 0 {
-        client
-            .patch(&path, &json!({"add_quantity": missing}))
-            .await?;
+        client.patch(&path, &json!({"add_quantity": missing})).await?;
     }
     Ok(())
 }
@@ -114,13 +112,7 @@ struct SimulatedBuyers {
 
 impl SimulatedBuyers {
     fn new(mut random: SmallRng) -> Self {
-        Self {
-            run_id: random.random(),
-            random,
-            tick: 0,
-            orders: 0,
-            planned: BTreeMap::new(),
-        }
+        Self { run_id: random.random(), random, tick: 0, orders: 0, planned: BTreeMap::new() }
     }
 
     /// The batch of this tick. Advances to the next tick.
@@ -167,9 +159,7 @@ impl SimulatedBuyers {
             }
             _ => return,
         };
-        let delay = self
-            .random
-            .random_range(TICKS_PER_SECOND..DECISION_TICKS_MAX);
+        let delay = self.random.random_range(TICKS_PER_SECOND..DECISION_TICKS_MAX);
         let due = self.planned.entry(self.tick.wrapping_add(delay));
         due.or_default().push(request);
     }

@@ -40,10 +40,8 @@ impl Authority {
         describe(&mut params, host.to_string(), NODE_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let signed = params.signed_by(key, &Issuer::new(self.params(), &self.0));
         Ok(signed.map_err(|error| failed(&error))?.pem())
@@ -70,11 +68,7 @@ fn describe(params: &mut CertificateParams, name: String, days: i64) {
     let in_days = |days: i64| {
         let at = Timestamp::now() + SignedDuration::from_hours(24 * days);
         let date = at.to_zoned(TimeZone::UTC).date();
-        date_time_ymd(
-            date.year().into(),
-            date.month().unsigned_abs(),
-            date.day().unsigned_abs(),
-        )
+        date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
     };
     params.distinguished_name.push(DnType::CommonName, name);
     // The default depends only on the key, and browsers reject a renewal with the same number.

@@ -53,9 +53,7 @@ impl NewFiles {
         let paths: Vec<PathBuf> = self.0.keys().map(|path| dir.join(path)).collect();
         if let Some(path) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
             let path = path.display();
-            return Err(Failure::Usage(format!(
-                "{path} exists, so nothing was written"
-            )));
+            return Err(Failure::Usage(format!("{path} exists, so nothing was written")));
         }
         for (path, file) in paths.iter().zip(self.0.values()) {
             create(path, file).map_err(|error| unwritable(path, &error))?;
@@ -99,29 +97,18 @@ pub(super) fn replaced_now() -> PathBuf {
 }
 
 fn mode_for(content: &str) -> u32 {
-    if content.starts_with("#!") {
-        0o700
-    } else {
-        0o600
-    }
+    if content.starts_with("#!") { 0o700 } else { 0o600 }
 }
 
 fn create(path: &Path, new: &NewFile) -> io::Result<()> {
     let folder = path.parent().expect("the path was joined to a directory");
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let content = match new {
         NewFile::Text(content) => content,
         NewFile::Link(target) => return symlink(target, path),
     };
     let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(mode_for(content))
-        .open(path)?;
+    let mut file = options.write(true).create_new(true).mode(mode_for(content)).open(path)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()
 }

@@ -47,18 +47,11 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
         {
             let settings = EffectiveConfig::load(Some(&file), [], &[]);
             let settings = settings.map_err(|error| Failure::Usage(error.to_string()))?;
-            let id = settings
-                .is_set("node.id")
-                .then_some(settings.config.node.id);
+            let id = settings.is_set("node.id").then_some(settings.config.node.id);
             let given = settings.given();
             let (dc, peers) = (settings.config.node.dc, settings.config.discovery.peers.0);
             let machine = Machine { dc, host };
-            nodes.push(NodeFolder {
-                machine,
-                id,
-                peers,
-                settings: given,
-            });
+            nodes.push(NodeFolder { machine, id, peers, settings: given });
         }
     }
     nodes.sort_by_key(|node| node.id.unwrap_or(u64::MAX));

@@ -15,11 +15,7 @@ pub(crate) struct Host(String);
 
 impl Host {
     pub(super) fn with_port(&self, port: u16) -> String {
-        if self.is_ipv6() {
-            format!("[{self}]:{port}")
-        } else {
-            format!("{self}:{port}")
-        }
+        if self.is_ipv6() { format!("[{self}]:{port}") } else { format!("{self}:{port}") }
     }
 
     /// The address that listens on all interfaces, in this host's address family.
@@ -81,10 +77,7 @@ impl FromStr for Machine {
         let parts = text.split_once('=');
         let (dc, host) = parts.ok_or("write the data centre and the host, such as a=10.0.0.1")?;
         check_name(dc).map_err(|error| format!("the data centre's name: {error}"))?;
-        Ok(Machine {
-            dc: dc.to_owned(),
-            host: host.parse()?,
-        })
+        Ok(Machine { dc: dc.to_owned(), host: host.parse()? })
     }
 }
 

@@ -71,10 +71,7 @@ pub(crate) fn create(
     let key = generate_key()?;
     files.add(AUTHORITY_KEY, key.serialize_pem());
     let authority = Authority::new(key);
-    let credentials = Credentials {
-        authority_certificate: authority.certificate()?,
-        authority,
-    };
+    let credentials = Credentials { authority_certificate: authority.certificate()?, authority };
     let tokens = add_tokens(&mut files, readers, database.is_some())?;
     files.add(TOKENS, tokens);
     for path in [
@@ -88,15 +85,9 @@ pub(crate) fn create(
         let text = settings::node(node, nodes, Start::Found { id });
         add_node_files(&mut files, &credentials, &node.host, text)?;
     }
-    files.add(
-        format!("{readers}/{ARCHIVER_SETTINGS}"),
-        settings::archiver(readers, nodes),
-    );
+    files.add(format!("{readers}/{ARCHIVER_SETTINGS}"), settings::archiver(readers, nodes));
     if let Some(database) = database {
-        files.add(
-            format!("{readers}/{SINK_SETTINGS}"),
-            settings::sink(readers, nodes, database),
-        );
+        files.add(format!("{readers}/{SINK_SETTINGS}"), settings::sink(readers, nodes, database));
     }
     prometheus::add_configuration(&mut files);
     prometheus::add_readers(&mut files, readers, database.is_some());
@@ -202,10 +193,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
     let all = read_machines(dir)?.into_iter();
     let (own, nodes): (Vec<Machine>, Vec<Machine>) = all.partition(|it| it.host == *host);
     if own.is_empty() {
-        return Err(Failure::Usage(format!(
-            "{} has no node on {host}",
-            dir.display()
-        )));
+        return Err(Failure::Usage(format!("{} has no node on {host}", dir.display())));
     }
     check_layout(&nodes)?;
     let mut gone = vec![prometheus::node_file(host)];
@@ -222,9 +210,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
     let without = |text: &str| {
         let text = settings::without_node(text, host, &nodes);
         for line in text.lines().filter(|line| settings::names_node(line, host)) {
-            print_stderr(format_args!(
-                "warning: this line still names {host}: {line}"
-            ));
+            print_stderr(format_args!("warning: this line still names {host}: {line}"));
         }
         text
     };
@@ -263,11 +249,7 @@ fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<St
     let always = [
         ("admin", Role::Admin, "admin.token".to_owned()),
         ("shop", Role::Checkout, "shop.token".to_owned()),
-        (
-            "prometheus",
-            Role::Monitor,
-            format!("{PROMETHEUS}/qiang.token"),
-        ),
+        ("prometheus", Role::Monitor, format!("{PROMETHEUS}/qiang.token")),
         ("archiver", Role::Feed, format!("{readers}/archive.token")),
     ];
     let sink = has_sink.then(|| ("sink", Role::Feed, format!("{readers}/sink.token")));
@@ -302,10 +284,7 @@ fn add_node_files(
         ("node.toml", settings),
         ("node.pem", credentials.authority.issue(host, &key)?),
         ("node.key", key.serialize_pem()),
-        (
-            AUTHORITY_CERTIFICATE,
-            credentials.authority_certificate.clone(),
-        ),
+        (AUTHORITY_CERTIFICATE, credentials.authority_certificate.clone()),
     ] {
         files.add(format!("{host}/{name}"), content);
     }
@@ -366,9 +345,7 @@ fn uneven_sites(nodes: &[Machine]) -> Option<String> {
     }
     voters.remove(WITNESS_DC)?;
     let all = voters.values().sum::<usize>() + 1;
-    let (dc, _) = voters
-        .iter()
-        .find(|(_, count)| 2 * (all - **count) <= all)?;
+    let (dc, _) = voters.iter().find(|(_, count)| 2 * (all - **count) <= all)?;
     Some(format!(
         "the loss of data centre {dc} would stop sales, despite the witness. Give both data centres one node each, or two each"
     ))

@@ -50,10 +50,7 @@ fn target(address: &str) -> String {
 }
 
 pub(super) fn add_configuration(files: &mut NewFiles) {
-    files.add(
-        CONFIGURATION,
-        [NODES_JOB, &job("archiver"), &job("sink")].concat(),
-    );
+    files.add(CONFIGURATION, [NODES_JOB, &job("archiver"), &job("sink")].concat());
 }
 
 pub(super) fn add_alerts(files: &mut NewFiles) {

@@ -65,10 +65,9 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     let from = only(dir, &homes)?;
     let old = |name: &str| Path::new(&from.to_string()).join(name);
     let (mut files, mut used, mut own) = (NewFiles::default(), BTreeSet::new(), Vec::new());
-    for (name, port) in [
-        (SINK_SETTINGS, SINK_METRICS_PORT),
-        (ARCHIVER_SETTINGS, ARCHIVER_METRICS_PORT),
-    ] {
+    for (name, port) in
+        [(SINK_SETTINGS, SINK_METRICS_PORT), (ARCHIVER_SETTINGS, ARCHIVER_METRICS_PORT)]
+    {
         if dir.join(old(name)).exists() {
             let text = read(&dir.join(old(name)))?;
             used.extend(files_named_in(&text).map(str::to_owned));
@@ -115,10 +114,7 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
             dir.display()
         )));
     }
-    let names: Vec<&str> = tokens
-        .lines()
-        .filter_map(|it| it.split_whitespace().next())
-        .collect();
+    let names: Vec<&str> = tokens.lines().filter_map(|it| it.split_whitespace().next()).collect();
     let numbered = (2..=names.len() + 1).map(|number| format!("sink-{number}"));
     let mut candidates = std::iter::once("sink".to_owned()).chain(numbered);
     let name = candidates.find(|name| !names.contains(&name.as_str()));

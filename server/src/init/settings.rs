@@ -71,16 +71,9 @@ pub(super) fn with_settings(text: &str, settings: &BTreeMap<String, String>) -> 
             lines.extend([String::new(), heading.clone()]);
         }
         let start = lines.iter().take_while(|line| **line != heading).count();
-        let end = start
-            + lines[start..]
-                .iter()
-                .take_while(|it| !it.is_empty())
-                .count();
+        let end = start + lines[start..].iter().take_while(|it| !it.is_empty()).count();
         let assignment = format!("{key} = ");
-        if !lines[start..end]
-            .iter()
-            .any(|it| it.starts_with(&assignment))
-        {
+        if !lines[start..end].iter().any(|it| it.starts_with(&assignment)) {
             lines.insert(end, assignment + value);
         }
     }
@@ -88,21 +81,15 @@ pub(super) fn with_settings(text: &str, settings: &BTreeMap<String, String>) -> 
 }
 
 fn is_expect(line: &str) -> bool {
-    line.split_once('=')
-        .is_some_and(|(key, _)| key.trim() == "expect")
+    line.split_once('=').is_some_and(|(key, _)| key.trim() == "expect")
 }
 
 pub(super) fn without_expect(text: &str) -> String {
-    text.split_inclusive('\n')
-        .filter(|line| !is_expect(line))
-        .collect()
+    text.split_inclusive('\n').filter(|line| !is_expect(line)).collect()
 }
 
 fn peers(nodes: &[Machine]) -> String {
-    let peers: Vec<String> = nodes
-        .iter()
-        .map(|it| it.host.with_port(PEER_PORT))
-        .collect();
+    let peers: Vec<String> = nodes.iter().map(|it| it.host.with_port(PEER_PORT)).collect();
     format!("{peers:?}")
 }
 
@@ -188,10 +175,7 @@ pub(super) fn archiver(host: &Host, nodes: &[Machine]) -> String {
 /// `sink.env`, for a sink on `host`.
 pub(super) fn sink(host: &Host, nodes: &[Machine], destination: &str) -> String {
     let (secret, flags) = if destination == WEBHOOK {
-        (
-            "QIANG_WEBHOOK_SECRET",
-            "--feed changes --state webhook.state",
-        )
+        ("QIANG_WEBHOOK_SECRET", "--feed changes --state webhook.state")
     } else {
         ("QIANG_DATABASE_PASSWORD", "--create-tables")
     };

@@ -69,10 +69,7 @@ pub(crate) fn log_key(group: GroupId, index: u64) -> [u8; 10] {
 pub(crate) fn parse_log_key(key: &[u8]) -> Option<(GroupId, u64)> {
     let (group, index) = key.split_first_chunk::<2>()?;
     let index: [u8; 8] = index.try_into().ok()?;
-    Some((
-        GroupId(u16::from_be_bytes(*group)),
-        u64::from_be_bytes(index),
-    ))
+    Some((GroupId(u16::from_be_bytes(*group)), u64::from_be_bytes(index)))
 }
 
 /// The key of a metadata value: `(group, kind)`. A gap's key also has the gap's first index.
@@ -114,19 +111,14 @@ pub(crate) fn encode_value_into(out: &mut Vec<u8>, key: &[u8], payload: &[u8]) {
 /// A description of the damage.
 pub(crate) fn decode_value<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((expected, payload)) = stored.split_first_chunk::<CHECKSUM_BYTES>() else {
-        return Err(format!(
-            "the value has {} bytes, fewer than its checksum",
-            stored.len()
-        ));
+        return Err(format!("the value has {} bytes, fewer than its checksum", stored.len()));
     };
     let expected = u32::from_le_bytes(*expected);
     let found = checksum(key, payload);
     if found == expected {
         Ok(payload)
     } else {
-        Err(format!(
-            "checksum {found:08x} does not match the stored {expected:08x}"
-        ))
+        Err(format!("checksum {found:08x} does not match the stored {expected:08x}"))
     }
 }
 
@@ -159,19 +151,9 @@ mod tests {
 
     #[test]
     fn keys_sort_by_group_then_index() {
-        let keys = [
-            (0, 0),
-            (0, 1),
-            (0, 256),
-            (0, u64::MAX),
-            (1, 0),
-            (16, 5),
-            (256, 0),
-        ];
-        let encoded: Vec<_> = keys
-            .iter()
-            .map(|&(group, index)| log_key(GroupId(group), index))
-            .collect();
+        let keys = [(0, 0), (0, 1), (0, 256), (0, u64::MAX), (1, 0), (16, 5), (256, 0)];
+        let encoded: Vec<_> =
+            keys.iter().map(|&(group, index)| log_key(GroupId(group), index)).collect();
         assert!(encoded.is_sorted());
         for (key, (group, index)) in encoded.iter().zip(keys) {
             assert_eq!(parse_log_key(key), Some((GroupId(group), index)));

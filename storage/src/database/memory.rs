@@ -230,11 +230,7 @@ impl MemoryDb {
     /// Creates the view for process number `process_number`. Error messages call the database
     /// `path`.
     pub(crate) fn new(disk: SimulatedDisk, process_number: u64, path: PathBuf) -> Self {
-        Self {
-            disk,
-            process_number,
-            path,
-        }
+        Self { disk, process_number, path }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -252,11 +248,7 @@ impl MemoryDb {
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
-        if self.disk.state().full {
-            0
-        } else {
-            FREE_BYTES
-        }
+        if self.disk.state().full { 0 } else { FREE_BYTES }
     }
 
     pub(super) fn write(&self, batch: MemoryBatch) -> Result<(), DiskFull> {
@@ -306,11 +298,7 @@ impl MemoryDb {
     }
 
     pub(super) fn cursor(&self, family: FamilyNumber) -> MemoryCursor<'_> {
-        MemoryCursor {
-            memory: self,
-            family,
-            at: None,
-        }
+        MemoryCursor { memory: self, family, at: None }
     }
 
     /// Deletes the simulated table files below `index`. This is durable at once, without a sync.
@@ -340,20 +328,9 @@ pub(crate) struct MemoryBatch {
 }
 
 enum MemoryChange {
-    Put {
-        family: FamilyNumber,
-        key: Vec<u8>,
-        value: Bytes,
-    },
-    Delete {
-        family: FamilyNumber,
-        key: Vec<u8>,
-    },
-    DeleteRange {
-        family: FamilyNumber,
-        from: Vec<u8>,
-        to: Vec<u8>,
-    },
+    Put { family: FamilyNumber, key: Vec<u8>, value: Bytes },
+    Delete { family: FamilyNumber, key: Vec<u8> },
+    DeleteRange { family: FamilyNumber, from: Vec<u8>, to: Vec<u8> },
 }
 
 impl MemoryBatch {
@@ -372,8 +349,7 @@ impl MemoryBatch {
 
     pub(super) fn delete_range(&mut self, family: FamilyNumber, from: &[u8], to: &[u8]) {
         let (from, to) = (from.to_vec(), to.to_vec());
-        self.changes
-            .push(MemoryChange::DeleteRange { family, from, to });
+        self.changes.push(MemoryChange::DeleteRange { family, from, to });
     }
 
     pub(super) fn is_empty(&self) -> bool {

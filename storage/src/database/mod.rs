@@ -105,9 +105,9 @@ impl KeyValueDb {
     /// Creates an empty batch for this database, with room for `entry_bytes` of entries.
     pub(crate) fn batch(&self, entry_bytes: usize) -> DbBatch {
         match self {
-            Self::Rocks(_) => DbBatch::Rocks(WriteBatch::with_capacity_bytes(
-                entry_bytes + BATCH_SPARE_BYTES,
-            )),
+            Self::Rocks(_) => {
+                DbBatch::Rocks(WriteBatch::with_capacity_bytes(entry_bytes + BATCH_SPARE_BYTES))
+            }
             #[cfg(feature = "simulation")]
             Self::Memory(_) => DbBatch::Memory(memory::MemoryBatch::default()),
         }

@@ -103,9 +103,7 @@ impl RocksDb {
     /// The number of the first WAL file that recovery reads. Older files are only kept for
     /// recycling.
     pub(crate) fn first_live_wal(&self) -> Result<u64, OpenError> {
-        let found = self
-            .db
-            .property_int_value(rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP);
+        let found = self.db.property_int_value(rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP);
         let found =
             found.map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
         Ok(found.unwrap_or(0))
@@ -210,13 +208,9 @@ impl RocksDb {
                     // file.
                     batch.put_cf(self.meta(), WARM_KEY, b"");
                 }
-                self.db
-                    .write_opt(batch, &write_options(last))
-                    .map_err(|error| fail(&error))?;
+                self.db.write_opt(batch, &write_options(last)).map_err(|error| fail(&error))?;
             }
-            self.db
-                .flush_cf_opt(self.meta(), &flush)
-                .map_err(|error| fail(&error))?;
+            self.db.flush_cf_opt(self.meta(), &flush).map_err(|error| fail(&error))?;
         }
         Ok(())
     }

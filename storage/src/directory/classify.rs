@@ -72,8 +72,5 @@ pub(super) fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
 }
 
 pub(super) fn not_a_directory(root: &Path) -> OpenError {
-    OpenError::NotADataDirectory {
-        dir: root.to_path_buf(),
-        detail: "it is not a directory".into(),
-    }
+    OpenError::NotADataDirectory { dir: root.to_path_buf(), detail: "it is not a directory".into() }
 }

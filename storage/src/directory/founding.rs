@@ -37,18 +37,12 @@ impl FoundingFile {
             let dir = root.to_owned();
             return Err(OpenError::InUse { dir });
         }
-        Ok(FoundingFile {
-            root: root.to_owned(),
-            _lock: Some(lock),
-        })
+        Ok(FoundingFile { root: root.to_owned(), _lock: Some(lock) })
     }
 
     /// The file in the directory of an open store.
     pub fn of(store: &Store) -> Self {
-        FoundingFile {
-            root: store.dir().to_owned(),
-            _lock: None,
-        }
+        FoundingFile { root: store.dir().to_owned(), _lock: None }
     }
 
     pub fn path(&self) -> PathBuf {
@@ -70,10 +64,7 @@ impl FoundingFile {
             Some((crc, content)) if u32::from_le_bytes(*crc) == crc32c::crc32c(content) => {
                 Ok(Some(content.to_vec()))
             }
-            _ => Err(OpenError::Corrupt {
-                file,
-                detail: "it fails its checksum".to_owned(),
-            }),
+            _ => Err(OpenError::Corrupt { file, detail: "it fails its checksum".to_owned() }),
         }
     }
 

@@ -43,21 +43,14 @@ impl DataDirectory {
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
             return Ok(());
         }
-        let next = Identity {
-            outlived_by: Some(incarnation),
-            ..identity.clone()
-        };
+        let next = Identity { outlived_by: Some(incarnation), ..identity.clone() };
         self.replace(&mut identity, next)
     }
 
     /// Durably records that all shards now share one log, and where the former logs ended.
     pub(crate) fn set_old_logs(&self, old_logs: OldLogs) -> Result<(), IdentityError> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = Identity {
-            logs: 1,
-            old_logs: Some(old_logs),
-            ..identity.clone()
-        };
+        let next = Identity { logs: 1, old_logs: Some(old_logs), ..identity.clone() };
         self.replace(&mut identity, next)
     }
 
@@ -67,10 +60,7 @@ impl DataDirectory {
         if identity.has_history {
             return Ok(());
         }
-        let next = Identity {
-            has_history: true,
-            ..identity.clone()
-        };
+        let next = Identity { has_history: true, ..identity.clone() };
         self.replace(&mut identity, next)
     }
 
@@ -110,15 +100,10 @@ impl DataDirectory {
             // sync.
             *identity = next;
             let synced = sync_directory(&self.root);
-            *self
-                .published
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = identity.clone();
+            *self.published.lock().unwrap_or_else(PoisonError::into_inner) = identity.clone();
             synced
         };
-        replaced().map_err(|error| IdentityError::Io {
-            path: self.root.join(IDENTITY),
-            source: error,
-        })
+        replaced()
+            .map_err(|error| IdentityError::Io { path: self.root.join(IDENTITY), source: error })
     }
 }

@@ -19,12 +19,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(5);
 /// Locks the directory until the returned file is closed.
 pub(super) fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
     let path = root.join(LOCK);
-    let opened = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path);
+    let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let file = match opened {
         Ok(file) => file,
         // Offline tools may read a read-only copy. `flock` does not need write access.
@@ -41,9 +36,7 @@ pub(super) fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
                 thread::sleep(LOCK_RETRY);
             }
             Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(OpenError::InUse {
-                    dir: root.to_path_buf(),
-                });
+                return Err(OpenError::InUse { dir: root.to_path_buf() });
             }
             Err(error) => return Err(OpenError::from_io("locking", &path, &error.into())),
         }

@@ -123,16 +123,12 @@ impl DataDirectory {
             Ok(found) if !found.is_dir() => return Err(not_a_directory(root)),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(OpenError::Missing {
-                    dir: root.to_path_buf(),
-                });
+                return Err(OpenError::Missing { dir: root.to_path_buf() });
             }
             Err(error) => return Err(OpenError::from_io("inspecting", root, &error)),
         }
         if classify(root)? != DirectoryState::Complete {
-            return Err(OpenError::Missing {
-                dir: root.to_path_buf(),
-            });
+            return Err(OpenError::Missing { dir: root.to_path_buf() });
         }
         let lock = lock(root, false)?;
         if let Err(error) = chown_to_directory_owner(root) {
@@ -154,10 +150,7 @@ impl DataDirectory {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        self.published
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.published.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether the directory is being created by this open.
@@ -168,8 +161,7 @@ impl DataDirectory {
     /// Whether the directory has owner tags and a sync watermark. A directory in an older format
     /// gets them when it is first opened for writing.
     pub(crate) fn has_integrity_marks(&self) -> bool {
-        self.format
-            .is_some_and(|format| format >= INTEGRITY_MARKS_FORMAT)
+        self.format.is_some_and(|format| format >= INTEGRITY_MARKS_FORMAT)
     }
 
     /// The owner that the database and the snapshots must name.
@@ -285,10 +277,7 @@ mod tests {
     #[test]
     fn an_interrupted_upgrade_locks_out_older_binaries_and_is_repeated() {
         let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::new("sale", 7, 4));
-        let options = Options {
-            wal_warm_bytes: 0,
-            ..Options::default()
-        };
+        let options = Options { wal_warm_bytes: 0, ..Options::default() };
         let open = || Store::open(dir.path(), &identity, &options).unwrap();
         let mut snapshot = open().snapshots(GroupId(1)).create(5, b"").unwrap();
         snapshot.write_all(b"content").unwrap();

@@ -23,10 +23,7 @@ pub(crate) struct Owner {
 
 impl Owner {
     pub(crate) fn of(identity: &Identity) -> Self {
-        Self {
-            cluster_id: identity.cluster_id.clone(),
-            node_id: identity.node_id,
-        }
+        Self { cluster_id: identity.cluster_id.clone(), node_id: identity.node_id }
     }
 
     /// Refuses `file` unless its owner `found` is this node.
@@ -57,10 +54,7 @@ impl Owner {
     /// Refuses a database whose owner tag is missing or names another node.
     pub(crate) fn check_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
-        let damaged = |detail: String| OpenError::Corrupt {
-            file: path.clone(),
-            detail,
-        };
+        let damaged = |detail: String| OpenError::Corrupt { file: path.clone(), detail };
         let text = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let detail = "the file that names the database's owner is missing";

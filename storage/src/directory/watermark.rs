@@ -50,11 +50,7 @@ impl SyncWatermark {
     pub(crate) fn begin(root: &Path, identity: &Identity, change: u64) -> Result<Self, OpenError> {
         let path = root.join(SYNCED);
         let begin = || -> io::Result<Self> {
-            let file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(&path)?;
+            let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
             let synced = Self {
                 file,
                 path: path.clone(),
@@ -110,10 +106,8 @@ impl SyncWatermark {
 /// Reads the watermark of the directory `root`, which belongs to `identity`.
 pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
     let path = root.join(SYNCED);
-    let damaged = |detail: &str| OpenError::Corrupt {
-        file: path.clone(),
-        detail: detail.to_owned(),
-    };
+    let damaged =
+        |detail: &str| OpenError::Corrupt { file: path.clone(), detail: detail.to_owned() };
     let content = match std::fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damaged("the file is missing"));

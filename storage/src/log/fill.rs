@@ -84,10 +84,7 @@ impl GroupLog {
             }
             let epoch = state.epoch;
             drop(state);
-            let edits = vec![LogEdit::PutEntries {
-                first: first_index,
-                values,
-            }];
+            let edits = vec![LogEdit::PutEntries { first: first_index, values }];
             self.submit_change(edits, None, Some(done));
             epoch
         };
@@ -108,17 +105,13 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     let (first, last) = state.gaps[gap];
     let before = (first < filled.start).then(|| (first, filled.start - 1));
     let after = (filled.end <= last).then_some((filled.end, last));
-    state
-        .gaps
-        .splice(gap..=gap, before.into_iter().chain(after));
+    state.gaps.splice(gap..=gap, before.into_iter().chain(after));
     // The tail cache lacks the filled entries, so move its start past them to make readers use the
     // disk. The evicted entries are durable, because they were submitted earlier.
     state.tail.evict_before(filled.end);
     let mut edits = Vec::new();
     if before.is_none() {
-        edits.push(LogEdit::Delete {
-            key: gap_key(id, first).to_vec(),
-        });
+        edits.push(LogEdit::Delete { key: gap_key(id, first).to_vec() });
     }
     edits.extend(before.into_iter().chain(after).map(|gap| put_gap(id, gap)));
     if state.first.is_none_or(|known| filled.start < known) {
@@ -130,10 +123,7 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
 
 /// The edit that persists a gap. Both bounds are inclusive.
 pub(super) fn put_gap(id: GroupId, (first, last): (u64, u64)) -> LogEdit {
-    LogEdit::Put {
-        key: gap_key(id, first).to_vec(),
-        payload: last.to_be_bytes().to_vec(),
-    }
+    LogEdit::Put { key: gap_key(id, first).to_vec(), payload: last.to_be_bytes().to_vec() }
 }
 
 #[cfg(test)]
@@ -147,10 +137,7 @@ mod tests {
     }
 
     fn open(dir: &std::path::Path) -> GroupLog {
-        let options = Options {
-            wal_warm_bytes: 0,
-            ..Options::default()
-        };
+        let options = Options { wal_warm_bytes: 0, ..Options::default() };
         let store = Store::open(dir, &Identity::new("sale", 1, 1), &options).unwrap();
         store.log(GroupId(1)).unwrap()
     }

@@ -62,11 +62,8 @@ impl GroupLog {
         if first_index != expected {
             drop(state);
             drop(order);
-            let error = WriteError::NotConsecutive {
-                group: self.group.id,
-                expected,
-                given: first_index,
-            };
+            let error =
+                WriteError::NotConsecutive { group: self.group.id, expected, given: first_index };
             return self.refuse(done, error);
         }
         let begins = state.first.is_none();
@@ -127,11 +124,7 @@ impl GroupLog {
         self.writable()?;
         let _order = self.group.ordered();
         let mut state = self.group.state();
-        if state
-            .floor
-            .as_ref()
-            .is_some_and(|(floor, _)| *floor >= through)
-        {
+        if state.floor.as_ref().is_some_and(|(floor, _)| *floor >= through) {
             return Ok(());
         }
         let id = self.group.id;
@@ -287,16 +280,9 @@ impl GroupLog {
     }
 
     fn across_floor(&self, action: &'static str, index: u64, state: &LogState) -> WriteError {
-        let floor = state
-            .floor
-            .as_ref()
-            .map_or_else(|| "none".to_owned(), |(floor, _)| floor.to_string());
-        WriteError::AcrossFloor {
-            group: self.group.id,
-            action,
-            index,
-            floor,
-        }
+        let floor =
+            state.floor.as_ref().map_or_else(|| "none".to_owned(), |(floor, _)| floor.to_string());
+        WriteError::AcrossFloor { group: self.group.id, action, index, floor }
     }
 
     /// Fails if the store rejects writes after an earlier failure.
@@ -343,12 +329,7 @@ impl GroupLog {
         end: Option<(u64, u64)>,
         done: Option<WriteCallback>,
     ) {
-        self.submit(WriteOperation::Change {
-            group: self.group.clone(),
-            edits,
-            end,
-            done,
-        });
+        self.submit(WriteOperation::Change { group: self.group.clone(), edits, end, done });
     }
 
     /// Queues an operation for the writer, or fails it if the queue is closed.
@@ -356,11 +337,7 @@ impl GroupLog {
         if self.inner.has_ended() {
             return;
         }
-        let queue = self
-            .inner
-            .queue
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);
         let refused = match queue.as_ref() {
             Some(queue) => queue.send(operation).err().map(|refused| refused.0),
             None => Some(operation),
@@ -376,15 +353,10 @@ impl GroupLog {
     /// without a timeout.
     fn mark_committed_dirty(&self) {
         let core = &self.inner.core;
-        core.dirty_committed
-            .fetch_or(1 << self.group.id.0, Ordering::SeqCst);
+        core.dirty_committed.fetch_or(1 << self.group.id.0, Ordering::SeqCst);
         if core.asleep.load(Ordering::SeqCst)
-            && let Some(queue) = self
-                .inner
-                .queue
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .as_ref()
+            && let Some(queue) =
+                self.inner.queue.read().unwrap_or_else(PoisonError::into_inner).as_ref()
         {
             // If the queue is full, the writer has work and wakes up anyway.
             let _ = queue.try_send(WriteOperation::Wake);
@@ -397,18 +369,13 @@ impl GroupLog {
 /// nothing to remove.
 fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<LogEdit>> {
     let end = state.end.filter(|end| *end > kept_end)?;
-    let mut edits = vec![LogEdit::DeleteEntries {
-        from: kept_end,
-        to: end,
-    }];
+    let mut edits = vec![LogEdit::DeleteEntries { from: kept_end, to: end }];
     cut(state, kept_end);
     if state.first.is_some_and(|first| first >= kept_end) {
         state.first = None;
         edits.push(match state.floor {
             Some(_) => put_first(id, kept_end),
-            None => LogEdit::Delete {
-                key: meta_key(id, MetaKind::First).to_vec(),
-            },
+            None => LogEdit::Delete { key: meta_key(id, MetaKind::First).to_vec() },
         });
     }
     if state.first.is_none() && state.floor.is_none() {
@@ -432,10 +399,7 @@ fn cut(state: &mut LogState, end: u64) {
 fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>) {
     let kept_end = state.committed_end.max(state.raft_first());
     if let Some(old_end) = state.end.filter(|old_end| *old_end > kept_end) {
-        edits.push(LogEdit::DeleteEntries {
-            from: kept_end,
-            to: old_end,
-        });
+        edits.push(LogEdit::DeleteEntries { from: kept_end, to: old_end });
     }
     if state.first.is_none_or(|first| first >= kept_end) {
         state.first = None;
@@ -443,10 +407,7 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>
     }
     let gap_first = state.end.map_or(kept_end, |old_end| old_end.min(kept_end));
     // If an existing gap is adjacent, extend it.
-    let gap_first = state
-        .gaps
-        .pop_if(|gap| gap.1 + 1 == gap_first)
-        .map_or(gap_first, |gap| gap.0);
+    let gap_first = state.gaps.pop_if(|gap| gap.1 + 1 == gap_first).map_or(gap_first, |gap| gap.0);
     let gap = (gap_first, end - 1);
     state.gaps.push(gap);
     edits.push(fill::put_gap(id, gap));

@@ -111,10 +111,7 @@ pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
         if group.0 >= crate::GROUPS_MAX {
             break;
         }
-        if [MetaKind::Vote, MetaKind::Tombstone]
-            .map(|kind| kind as u8)
-            .contains(&kind)
-        {
+        if [MetaKind::Vote, MetaKind::Tombstone].map(|kind| kind as u8).contains(&kind) {
             found.next();
         } else {
             groups.push(group);
@@ -131,11 +128,7 @@ pub(crate) fn load(
     group: GroupId,
     tail_bytes: usize,
 ) -> Result<LogState, ReadError> {
-    let state = |kind| MetaValue {
-        database,
-        group,
-        kind,
-    };
+    let state = |kind| MetaValue { database, group, kind };
     let first = state(MetaKind::First).read_index()?;
     let floor = state(MetaKind::Floor).read_marked()?;
     let committed = state(MetaKind::Committed).read_marked()?;
@@ -154,22 +147,15 @@ pub(crate) fn load(
             return Err(state(MetaKind::First).corrupt(detail));
         }
         (Some(first), None) => {
-            return Err(corrupt(
-                database,
-                group,
-                first,
-                "the log's first entry is missing",
-            ));
+            return Err(corrupt(database, group, first, "the log's first entry is missing"));
         }
         _ => {}
     }
     if let Some((committed, _)) = &committed
         && end.is_none_or(|end| *committed >= end)
     {
-        let last = end.map_or_else(
-            || "the log is empty".into(),
-            |end| format!("the last is {}", end - 1),
-        );
+        let last =
+            end.map_or_else(|| "the log is empty".into(), |end| format!("the last is {}", end - 1));
         return Err(corrupt(
             database,
             group,
@@ -227,11 +213,7 @@ pub(crate) fn read_gaps(
     database: &KeyValueDb,
     group: GroupId,
 ) -> Result<Vec<(u64, u64)>, ReadError> {
-    let meta_value = MetaValue {
-        database,
-        group,
-        kind: MetaKind::Gap,
-    };
+    let meta_value = MetaValue { database, group, kind: MetaKind::Gap };
     let prefix = meta_key(group, MetaKind::Gap);
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     found.seek(&gap_key(group, 0));
@@ -261,13 +243,10 @@ pub(crate) struct MetaValue<'a> {
 impl MetaValue<'_> {
     fn read(&self) -> Result<Option<Bytes>, ReadError> {
         let key = meta_key(self.group, self.kind);
-        let stored = self
-            .database
-            .get_meta(&key)
-            .map_err(|error| match error.kind() {
-                rocksdb::ErrorKind::Corruption => self.corrupt(error.to_string()),
-                _ => io(self.database, &error),
-            })?;
+        let stored = self.database.get_meta(&key).map_err(|error| match error.kind() {
+            rocksdb::ErrorKind::Corruption => self.corrupt(error.to_string()),
+            _ => io(self.database, &error),
+        })?;
         let Some(stored) = stored else {
             return Ok(None);
         };
@@ -280,10 +259,7 @@ impl MetaValue<'_> {
             return Ok(None);
         };
         let index = payload[..].try_into().map_err(|_| {
-            self.corrupt(format!(
-                "it has an invalid length of {} bytes",
-                payload.len()
-            ))
+            self.corrupt(format!("it has an invalid length of {} bytes", payload.len()))
         })?;
         Ok(Some(u64::from_be_bytes(index)))
     }
@@ -293,10 +269,7 @@ impl MetaValue<'_> {
             return Ok(None);
         };
         let (index, marker) = parse_index_and_marker(&payload).ok_or_else(|| {
-            self.corrupt(format!(
-                "it has an invalid length of {} bytes",
-                payload.len()
-            ))
+            self.corrupt(format!("it has an invalid length of {} bytes", payload.len()))
         })?;
         Ok(Some((index, payload.slice_ref(marker))))
     }
@@ -326,8 +299,5 @@ fn check_iterator(
 }
 
 fn io(database: &KeyValueDb, error: &rocksdb::Error) -> ReadError {
-    ReadError::Io {
-        file: database.path().to_path_buf(),
-        detail: error.to_string(),
-    }
+    ReadError::Io { file: database.path().to_path_buf(), detail: error.to_string() }
 }

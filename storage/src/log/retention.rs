@@ -71,10 +71,7 @@ impl GroupLog {
             // Write a deletion even if there is nothing to remove. An earlier truncation may still
             // be queued, and waiting for this write makes that truncation durable too.
             let edits = truncate(&mut state, self.group.id, kept_end).unwrap_or_else(|| {
-                vec![LogEdit::DeleteEntries {
-                    from: kept_end,
-                    to: through + 1,
-                }]
+                vec![LogEdit::DeleteEntries { from: kept_end, to: through + 1 }]
             });
             let end = (state.epoch, kept_end);
             drop(state);
@@ -127,9 +124,7 @@ fn remove_below(state: &mut LogState, id: GroupId, index: u64) -> Vec<LogEdit> {
     let mut edits = Vec::new();
     let mut rest = None;
     for gap in state.gaps.extract_if(.., |gap| gap.0 < index) {
-        edits.push(LogEdit::Delete {
-            key: gap_key(id, gap.0).to_vec(),
-        });
+        edits.push(LogEdit::Delete { key: gap_key(id, gap.0).to_vec() });
         rest = (gap.1 >= index).then_some((index, gap.1));
     }
     if let Some(rest) = rest {

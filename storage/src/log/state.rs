@@ -56,13 +56,7 @@ impl GroupState {
     pub(crate) fn new(id: GroupId, state: LogState) -> Self {
         let written_end = AtomicU64::new(state.end.unwrap_or(0));
         let written_epoch = AtomicU64::new(state.epoch);
-        Self {
-            id,
-            order: Mutex::new(()),
-            state: Mutex::new(state),
-            written_end,
-            written_epoch,
-        }
+        Self { id, order: Mutex::new(()), state: Mutex::new(state), written_end, written_epoch }
     }
 
     /// Records that the writer has put all entries below `end` into batches. `epoch` is the value
@@ -115,12 +109,7 @@ impl LogState {
         {
             return None;
         }
-        let end = self
-            .gaps
-            .iter()
-            .map(|gap| gap.0)
-            .find(|gap| *gap > from)
-            .unwrap_or(end);
+        let end = self.gaps.iter().map(|gap| gap.0).find(|gap| *gap > from).unwrap_or(end);
         Some(from..end)
     }
 

@@ -50,12 +50,7 @@ pub(crate) struct TailCache {
 impl TailCache {
     /// Creates an empty tail for a log whose next index is `end`.
     pub(crate) fn new(end: u64, bytes_max: usize) -> Self {
-        Self {
-            chunks: VecDeque::new(),
-            end,
-            bytes: 0,
-            bytes_max,
-        }
+        Self { chunks: VecDeque::new(), end, bytes: 0, bytes_max }
     }
 
     /// The index of the first cached entry, or the end of the log if the tail is empty.
@@ -66,25 +61,14 @@ impl TailCache {
     /// Adds entries starting at `first`. Then evicts the oldest durable entries (below
     /// `durable_end`) while the tail exceeds its limit.
     pub(crate) fn push(&mut self, first: u64, values: SharedValues, durable_end: u64) {
-        debug_assert!(
-            self.chunks.is_empty() || first == self.end,
-            "appends are consecutive"
-        );
+        debug_assert!(self.chunks.is_empty() || first == self.end, "appends are consecutive");
         let bytes = bytes_of(&values);
         let len = values.len() as u64;
         self.end = first + len;
         self.bytes += bytes;
-        self.chunks.push_back(TailChunk {
-            first,
-            len,
-            bytes,
-            values,
-        });
+        self.chunks.push_back(TailChunk { first, len, bytes, values });
         while self.bytes > self.bytes_max
-            && self
-                .chunks
-                .front()
-                .is_some_and(|oldest| oldest.end() <= durable_end)
+            && self.chunks.front().is_some_and(|oldest| oldest.end() <= durable_end)
         {
             let oldest = self.chunks.pop_front().expect("the chunk was just checked");
             self.bytes -= oldest.bytes;
@@ -150,18 +134,11 @@ mod tests {
     const EACH: usize = 10 + ENTRY_BYTES;
 
     fn values(range: std::ops::Range<u64>) -> SharedValues {
-        Arc::new(
-            range
-                .map(|index| Bytes::from(format!("{index:010}")))
-                .collect(),
-        )
+        Arc::new(range.map(|index| Bytes::from(format!("{index:010}"))).collect())
     }
 
     fn indexes(found: &[Bytes]) -> Vec<u64> {
-        found
-            .iter()
-            .map(|value| std::str::from_utf8(value).unwrap().parse().unwrap())
-            .collect()
+        found.iter().map(|value| std::str::from_utf8(value).unwrap().parse().unwrap()).collect()
     }
 
     #[test]

@@ -71,10 +71,7 @@ pub(crate) fn without_database(
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
     let temp = TempDirectory::create()?;
     drop(RocksDb::open(&temp.dir, options, true)?);
-    let damage = Damage {
-        finding: gone.finding(),
-        is_end_lost: true,
-    };
+    let damage = Damage { finding: gone.finding(), is_end_lost: true };
     Ok((RocksDb::open_read_only(&temp.dir, options)?, Some(damage)))
 }
 
@@ -86,11 +83,7 @@ struct TempDirectory {
 impl TempDirectory {
     fn create() -> Result<Self, OpenError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let name = format!(
-            "qiang-{}-{:x}",
-            std::process::id(),
-            now.unwrap_or_default().as_nanos()
-        );
+        let name = format!("qiang-{}-{:x}", std::process::id(), now.unwrap_or_default().as_nanos());
         let dir = std::env::temp_dir().join(name);
         // The copies contain buyers' accounts and IP addresses, so only this user may read them.
         let created = DirBuilder::new().mode(0o700).create(&dir);
@@ -103,9 +96,8 @@ impl TempDirectory {
         let dir = &self.dir;
         let copy = || -> io::Result<()> {
             for (path, number) in wal_check::files(database)? {
-                let mut copy = WalWriter::to(File::create(
-                    dir.join(path.file_name().unwrap_or_default()),
-                )?);
+                let mut copy =
+                    WalWriter::to(File::create(dir.join(path.file_name().unwrap_or_default()))?);
                 let mut from = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(&path)?);
                 copy.copy_batches_from(&mut from, number)?;
                 copy.to.flush()?;
@@ -133,10 +125,7 @@ struct WalWriter<W: Write> {
 
 impl<W: Write> WalWriter<W> {
     fn to(to: W) -> Self {
-        WalWriter {
-            to: BufWriter::new(to),
-            written: 0,
-        }
+        WalWriter { to: BufWriter::new(to), written: 0 }
     }
 
     /// Copies every intact batch from `from`, which is WAL file number `number`.
@@ -152,11 +141,8 @@ impl<W: Write> WalWriter<W> {
             }
             let mut at = 0;
             while block.len() - at >= HEADER_BYTES && !wal_check::is_padding(&block, at) {
-                let WalRecord::Valid {
-                    kind,
-                    content,
-                    length,
-                } = wal_check::record(&block[at..], number)
+                let WalRecord::Valid { kind, content, length } =
+                    wal_check::record(&block[at..], number)
                 else {
                     // The record's length may be damaged too, so the next record could start at any
                     // byte.
@@ -214,11 +200,7 @@ impl<W: Write> WalWriter<W> {
 
 /// Loads a group's state from the metadata and entries that are intact.
 pub(crate) fn load(database: &KeyValueDb, group: GroupId, tail_bytes: usize) -> LogState {
-    let meta_value = |kind| MetaValue {
-        database,
-        group,
-        kind,
-    };
+    let meta_value = |kind| MetaValue { database, group, kind };
     let stored_first = ignore_damage(meta_value(MetaKind::First).read_index());
     let floor = ignore_damage(meta_value(MetaKind::Floor).read_marked());
     let committed = ignore_damage(meta_value(MetaKind::Committed).read_marked());
@@ -278,11 +260,8 @@ mod tests {
                 at += left;
                 continue;
             }
-            let WalRecord::Valid {
-                kind,
-                content,
-                length,
-            } = wal_check::record(&copy[at..at + left.min(copy.len() - at)], 7)
+            let WalRecord::Valid { kind, content, length } =
+                wal_check::record(&copy[at..at + left.min(copy.len() - at)], 7)
             else {
                 panic!("no record at {at}");
             };

@@ -65,10 +65,7 @@ pub(crate) fn check(
     let Some(newest) = scans.last() else {
         // RocksDB always leaves at least the file that it was writing.
         let detail = "it has no write-ahead log file".to_owned();
-        return Err(OpenError::Corrupt {
-            file: database.to_path_buf(),
-            detail,
-        });
+        return Err(OpenError::Corrupt { file: database.to_path_buf(), detail });
     };
     let has_all = synced.is_none_or(|synced| readable_end(&scans) > synced);
     if first_damage(&scans).is_none() && has_all {
@@ -86,10 +83,7 @@ pub(crate) fn check(
             ),
             None => "records are missing between it and the next write-ahead log file".to_owned(),
         };
-        return Err(OpenError::Corrupt {
-            file: damaged.path.clone(),
-            detail,
-        });
+        return Err(OpenError::Corrupt { file: damaged.path.clone(), detail });
     }
     let Some(synced) = synced else {
         return Ok(());
@@ -188,11 +182,7 @@ fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
 }
 
 fn scan(path: &Path, number: u64) -> io::Result<WalScan> {
-    let mut scan = WalScan {
-        path: path.to_path_buf(),
-        number,
-        ..WalScan::default()
-    };
+    let mut scan = WalScan { path: path.to_path_buf(), number, ..WalScan::default() };
     let mut file = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(path)?);
     let mut block = Vec::with_capacity(BLOCK_BYTES);
     let mut block_at = 0;
@@ -200,9 +190,7 @@ fn scan(path: &Path, number: u64) -> io::Result<WalScan> {
     let mut head = None;
     loop {
         block.clear();
-        file.by_ref()
-            .take(BLOCK_BYTES as u64)
-            .read_to_end(&mut block)?;
+        file.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block)?;
         if block.is_empty() {
             return Ok(scan);
         }
@@ -223,11 +211,7 @@ fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option
             return;
         }
         match record(&block[at..], scan.number) {
-            WalRecord::Valid {
-                kind,
-                content,
-                length,
-            } => {
+            WalRecord::Valid { kind, content, length } => {
                 at += length;
                 if matches!(kind, FULL | FIRST | RECYCLABLE_FULL | RECYCLABLE_FIRST) {
                     *head = Some(Vec::new());
@@ -304,29 +288,24 @@ pub(crate) enum WalRecord<'a> {
         length: usize,
     },
     /// Not a valid record of this file. Skip `length` bytes.
-    Damaged { length: usize },
+    Damaged {
+        length: usize,
+    },
 }
 
 /// Parses the record at the start of `bytes`, in WAL file number `file_number`.
 pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
     let header = &bytes[..HEADER_BYTES];
     let expected = u32::from_le_bytes(header[..4].try_into().expect("four bytes"));
-    let content_bytes = usize::from(u16::from_le_bytes(
-        header[4..6].try_into().expect("two bytes"),
-    ));
+    let content_bytes =
+        usize::from(u16::from_le_bytes(header[4..6].try_into().expect("two bytes")));
     let kind = header[6];
     let recyclable =
         (RECYCLABLE_FULL..=RECYCLABLE_LAST).contains(&kind) || (kind > 9 && kind & 1 == 1);
-    let header_bytes = if recyclable {
-        RECYCLABLE_HEADER_BYTES
-    } else {
-        HEADER_BYTES
-    };
+    let header_bytes = if recyclable { RECYCLABLE_HEADER_BYTES } else { HEADER_BYTES };
     let length = header_bytes + content_bytes;
     if kind == 0 || length > bytes.len() {
-        return WalRecord::Damaged {
-            length: bytes.len(),
-        };
+        return WalRecord::Damaged { length: bytes.len() };
     }
     let is_ours =
         !recyclable || bytes[HEADER_BYTES..header_bytes] == file_number.to_le_bytes()[..4];
@@ -334,16 +313,10 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
         return WalRecord::Damaged { length };
     }
     let content = &bytes[header_bytes..length];
-    let found = crc32c::crc32c_append(
-        crc32c::crc32c(&bytes[HEADER_BYTES - 1..header_bytes]),
-        content,
-    );
+    let found =
+        crc32c::crc32c_append(crc32c::crc32c(&bytes[HEADER_BYTES - 1..header_bytes]), content);
     if mask(found) == expected {
-        WalRecord::Valid {
-            kind,
-            content,
-            length,
-        }
+        WalRecord::Valid { kind, content, length }
     } else {
         WalRecord::Damaged { length }
     }
@@ -406,10 +379,8 @@ mod tests {
         for left in 0..40 {
             // The first file's last batch starts `left` bytes before the end of a block.
             let first = BLOCK_BYTES - RECYCLABLE_HEADER_BYTES - left;
-            let files = [
-                written(1, &[(1, first), (2, 100)]),
-                written(2, &[(3, 50), (4, 50), (5, 50)]),
-            ];
+            let files =
+                [written(1, &[(1, first), (2, 100)]), written(2, &[(3, 50), (4, 50), (5, 50)])];
             let scans: Vec<WalScan> = (1..)
                 .zip(files)
                 .map(|(number, file)| {
@@ -420,10 +391,7 @@ mod tests {
                 .collect();
             let found: Vec<usize> = scans.iter().map(|scan| scan.batches).collect();
             assert_eq!(found, [2, 3], "{left} bytes before the end");
-            assert!(
-                first_damage(&scans).is_none(),
-                "{left} bytes before the end"
-            );
+            assert!(first_damage(&scans).is_none(), "{left} bytes before the end");
         }
     }
 }

@@ -43,11 +43,7 @@ pub(crate) struct FlushPlanner {
 
 impl FlushPlanner {
     pub(crate) fn new(core: Arc<StoreCore>, memtable_bytes: u64) -> Self {
-        FlushPlanner {
-            core,
-            memtable_bytes,
-            unmeasured_bytes: 0,
-        }
+        FlushPlanner { core, memtable_bytes, unmeasured_bytes: 0 }
     }
 
     /// Call before writing a batch with `entry_bytes` of entries. If a flush is near and the disk

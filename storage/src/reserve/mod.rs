@@ -50,10 +50,7 @@ impl Reserve {
     /// A handle with its own account of claims. For a claim that lasts longer than one small write,
     /// use [`crate::Store::reserve`].
     pub fn new(dir: &Path) -> Self {
-        Reserve(Arc::new(ReserveState {
-            dir: dir.to_owned(),
-            claimed_bytes: Mutex::new(0),
-        }))
+        Reserve(Arc::new(ReserveState { dir: dir.to_owned(), claimed_bytes: Mutex::new(0) }))
     }
 
     /// The space that the reserve holds. A sparse copy of the file holds none.
@@ -76,11 +73,7 @@ impl Reserve {
             tracing::warn!(%error, "cannot shrink the disk reserve, so the next write may fail");
             false
         });
-        SpaceClaim {
-            reserve: self.clone(),
-            bytes,
-            used_reserve,
-        }
+        SpaceClaim { reserve: self.clone(), bytes, used_reserve }
     }
 
     /// Resizes the reserve to about `wanted_bytes`. It grows only as far as `kept_free_bytes` and
@@ -105,12 +98,7 @@ impl Reserve {
             return Ok(());
         }
         let file = self.open()?;
-        let grown = fallocate(
-            &file,
-            FallocateFlags::empty(),
-            0,
-            with_margin.min(held + spare),
-        );
+        let grown = fallocate(&file, FallocateFlags::empty(), 0, with_margin.min(held + spare));
         // A failed call may have taken all the free space.
         grown.or_else(|error| file.set_len(held).and(Err(error.into())))
     }

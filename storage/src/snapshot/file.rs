@@ -71,11 +71,8 @@ impl SnapshotWriter {
                 format!("its meta has {} bytes", meta.len()),
             )));
         }
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .open(&unfinished)
-            .map_err(fail)?;
+        let file =
+            OpenOptions::new().write(true).create_new(true).open(&unfinished).map_err(fail)?;
         let header = header(group, index, meta);
         let mut writer = Self {
             file,
@@ -100,14 +97,9 @@ impl SnapshotWriter {
     /// # Errors
     /// Any of these steps failed. The unfinished file is then deleted.
     pub fn finish(mut self) -> Result<SnapshotInfo, SnapshotError> {
-        self.try_finish()
-            .map_err(|error| SnapshotError::from_io("writing", &self.path, error))?;
+        self.try_finish().map_err(|error| SnapshotError::from_io("writing", &self.path, error))?;
         self.good.note(self.index);
-        Ok(SnapshotInfo {
-            index: self.index,
-            path: self.path.clone(),
-            bytes: self.file_bytes,
-        })
+        Ok(SnapshotInfo { index: self.index, path: self.path.clone(), bytes: self.file_bytes })
     }
 
     fn try_finish(&mut self) -> io::Result<()> {
@@ -309,8 +301,7 @@ impl SnapshotReader {
     }
 
     fn next_block(&mut self) -> io::Result<()> {
-        self.try_next_block()
-            .map_err(|error| in_file(&self.path, &error))
+        self.try_next_block().map_err(|error| in_file(&self.path, &error))
     }
 
     fn try_next_block(&mut self) -> io::Result<()> {
@@ -320,19 +311,13 @@ impl SnapshotReader {
             return self.check_end(expected);
         }
         if length > BLOCK_BYTES {
-            return Err(invalid(format!(
-                "block {} claims {length} bytes",
-                self.blocks
-            )));
+            return Err(invalid(format!("block {} claims {length} bytes", self.blocks)));
         }
         self.block.resize(length, 0);
         self.taken = length;
         self.file.read_exact(&mut self.block)?;
         if block_checksum(self.blocks, &self.block) != expected {
-            return Err(invalid(format!(
-                "block {} does not match its checksum",
-                self.blocks
-            )));
+            return Err(invalid(format!("block {} does not match its checksum", self.blocks)));
         }
         self.taken = 0;
         self.blocks += 1;
@@ -400,9 +385,7 @@ fn header(group: GroupId, index: u64, meta: &[u8]) -> Vec<u8> {
     header.extend_from_slice(&group.0.to_le_bytes());
     header.extend_from_slice(&index.to_le_bytes());
     header.extend_from_slice(
-        &u32::try_from(meta.len())
-            .expect("checked against its maximum")
-            .to_le_bytes(),
+        &u32::try_from(meta.len()).expect("checked against its maximum").to_le_bytes(),
     );
     header.extend_from_slice(meta);
     header.extend_from_slice(&crc32c::crc32c(&header).to_le_bytes());
@@ -412,21 +395,11 @@ fn header(group: GroupId, index: u64, meta: &[u8]) -> Vec<u8> {
 fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
     let mut fixed = [0; HEADER_BYTES];
     file.read_exact(&mut fixed)?;
-    let (magic, rest) = fixed
-        .split_first_chunk::<8>()
-        .expect("the header has a fixed length");
-    let (version, rest) = rest
-        .split_first_chunk::<4>()
-        .expect("the header has a fixed length");
-    let (group, rest) = rest
-        .split_first_chunk::<2>()
-        .expect("the header has a fixed length");
-    let (index, rest) = rest
-        .split_first_chunk::<8>()
-        .expect("the header has a fixed length");
-    let length = rest
-        .first_chunk::<4>()
-        .expect("the header has a fixed length");
+    let (magic, rest) = fixed.split_first_chunk::<8>().expect("the header has a fixed length");
+    let (version, rest) = rest.split_first_chunk::<4>().expect("the header has a fixed length");
+    let (group, rest) = rest.split_first_chunk::<2>().expect("the header has a fixed length");
+    let (index, rest) = rest.split_first_chunk::<8>().expect("the header has a fixed length");
+    let length = rest.first_chunk::<4>().expect("the header has a fixed length");
     if magic != MAGIC {
         return Err(invalid("it is not a snapshot file".into()));
     }
@@ -445,11 +418,7 @@ fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
     if crc32c::crc32c_append(crc32c::crc32c(&fixed), &meta) != read_u32(file)? {
         return Err(invalid("its header does not match its checksum".into()));
     }
-    Ok((
-        GroupId(u16::from_le_bytes(*group)),
-        u64::from_le_bytes(*index),
-        meta,
-    ))
+    Ok((GroupId(u16::from_le_bytes(*group)), u64::from_le_bytes(*index), meta))
 }
 
 fn read_u32(file: &mut impl Read) -> io::Result<u32> {
@@ -469,11 +438,7 @@ fn invalid(detail: String) -> io::Error {
 /// Adds the file's path to an error. A read error of the disk (`EIO`) counts as corruption.
 fn in_file(path: &Path, error: &io::Error) -> io::Error {
     let is_unreadable = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
-    let kind = if is_unreadable {
-        io::ErrorKind::InvalidData
-    } else {
-        error.kind()
-    };
+    let kind = if is_unreadable { io::ErrorKind::InvalidData } else { error.kind() };
     let detail = match error.kind() {
         io::ErrorKind::UnexpectedEof => "it is truncated".to_owned(),
         _ => error.to_string(),

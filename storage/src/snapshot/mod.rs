@@ -134,14 +134,9 @@ impl SnapshotDir {
         if reader.index() == index {
             Ok(reader)
         } else {
-            let detail = format!(
-                "its file name has index {index}, but its header has {}",
-                reader.index()
-            );
-            Err(SnapshotError::Corrupt {
-                path: self.path(index),
-                detail,
-            })
+            let detail =
+                format!("its file name has index {index}, but its header has {}", reader.index());
+            Err(SnapshotError::Corrupt { path: self.path(index), detail })
         }
     }
 
@@ -166,9 +161,8 @@ impl SnapshotDir {
     /// The directory cannot be read.
     pub fn newest_good(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
         for snapshot in self.list()?.into_iter().rev() {
-            let verified = self
-                .open(snapshot.index)
-                .and_then(|reader| reader.verify().map(|()| reader));
+            let verified =
+                self.open(snapshot.index).and_then(|reader| reader.verify().map(|()| reader));
             match verified {
                 Ok(reader) => {
                     self.good.note(snapshot.index);
@@ -253,11 +247,7 @@ impl SnapshotDir {
         };
         let bytes = take().map_err(|error| SnapshotError::from_io("importing", &target, error))?;
         self.good.note(reader.index());
-        Ok(SnapshotInfo {
-            index: reader.index(),
-            path: target,
-            bytes,
-        })
+        Ok(SnapshotInfo { index: reader.index(), path: target, bytes })
     }
 
     fn path(&self, index: u64) -> PathBuf {
@@ -298,10 +288,8 @@ impl SnapshotDir {
 
 /// Deletes the unfinished files that killed processes left in any group's snapshot directory.
 pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
-    let is_unfinished = |path: &PathBuf| {
-        path.extension()
-            .is_some_and(|extension| extension == UNFINISHED)
-    };
+    let is_unfinished =
+        |path: &PathBuf| path.extension().is_some_and(|extension| extension == UNFINISHED);
     let mut unfinished = files(snapshots)?.into_iter().filter(is_unfinished);
     unfinished.try_for_each(fs::remove_file)
 }
@@ -344,12 +332,6 @@ pub(crate) fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(crate) fn index_of(path: &Path) -> Option<u64> {
-    let is_snapshot = path
-        .extension()
-        .is_some_and(|extension| extension == EXTENSION);
-    path.file_stem()
-        .filter(|_| is_snapshot)?
-        .to_str()?
-        .parse()
-        .ok()
+    let is_snapshot = path.extension().is_some_and(|extension| extension == EXTENSION);
+    path.file_stem().filter(|_| is_snapshot)?.to_str()?.parse().ok()
 }

@@ -50,40 +50,24 @@ impl StoreHandle {
 
     /// Whether this store's simulated process has ended. Always false for a real store.
     #[cfg(not(feature = "simulation"))]
-    #[expect(
-        clippy::unused_self,
-        reason = "same signature as with the simulation feature"
-    )]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn has_ended(&self) -> bool {
         false
     }
 
     /// Does nothing, because the real writer thread waits on the queue.
     #[cfg(not(feature = "simulation"))]
-    #[expect(
-        clippy::unused_self,
-        reason = "same signature as with the simulation feature"
-    )]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn on_queued(&self) {}
 
     /// Does nothing, because the real writer thread writes the queued operations.
     #[cfg(not(feature = "simulation"))]
-    #[expect(
-        clippy::unused_self,
-        reason = "same signature as with the simulation feature"
-    )]
+    #[expect(clippy::unused_self, reason = "same signature as with the simulation feature")]
     pub(crate) fn run_simulation(&self) {}
 
     pub(super) fn stop(&self) {
-        self.queue
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        let writer = self
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.queue.write().unwrap_or_else(PoisonError::into_inner).take();
+        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         // A callback may drop the last handle on the writer thread. That thread cannot join itself,
         // and exits on its own.
         if let Some(writer) = writer.filter(|writer| writer.thread().id() != thread::current().id())

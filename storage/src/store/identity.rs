@@ -25,10 +25,7 @@ impl Store {
     ) -> Result<(), IdentityError> {
         self.check_writable()?;
         let _claim = self.reserve().claim(IDENTITY_BYTES);
-        self.inner
-            .core
-            .directory
-            .set_incarnation(incarnation, history)
+        self.inner.core.directory.set_incarnation(incarnation, history)
     }
 
     /// Durably records that the cluster has moved on to `incarnation` without this node. Does
@@ -81,9 +78,7 @@ impl Store {
 
     fn check_writable(&self) -> Result<(), IdentityError> {
         if self.inner.read_only {
-            return Err(IdentityError::ReadOnly {
-                dir: self.dir().to_path_buf(),
-            });
+            return Err(IdentityError::ReadOnly { dir: self.dir().to_path_buf() });
         }
         Ok(())
     }

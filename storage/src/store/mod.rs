@@ -42,16 +42,9 @@ impl Store {
     /// The group number is out of range, or its metadata is damaged or contradicts its entries.
     pub fn log(&self, group: GroupId) -> Result<GroupLog, ReadError> {
         let Some(slot) = self.inner.core.groups.get(usize::from(group.0)) else {
-            return Err(ReadError::NoSuchGroup {
-                group,
-                max: GROUPS_MAX - 1,
-            });
+            return Err(ReadError::NoSuchGroup { group, max: GROUPS_MAX - 1 });
         };
-        let _loading = self
-            .inner
-            .loading
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _loading = self.inner.loading.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(loaded) = slot.get() {
             return Ok(GroupLog::new(self.inner.clone(), loaded.clone()));
         }

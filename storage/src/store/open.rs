@@ -89,10 +89,9 @@ impl Store {
             Ok(()) => salvage::open(&directory.database(), &options, synced)?,
             Err(gone) => salvage::without_database(&options, &gone)?,
         };
-        let damage = damage.or(watermark_error.map(|error| Damage {
-            finding: error.finding(),
-            is_end_lost: false,
-        }));
+        let damage = damage
+            .or(watermark_error
+                .map(|error| Damage { finding: error.finding(), is_end_lost: false }));
         let core = StoreCore::new(KeyValueDb::Rocks(database), directory, None);
         let mut inner = StoreHandle::new(Arc::new(core), None, None, &options);
         inner.is_damaged = true;
@@ -106,9 +105,7 @@ impl Store {
         writer: Option<JoinHandle<()>>,
         options: &Options,
     ) -> Self {
-        Self {
-            inner: Arc::new(StoreHandle::new(core, queue, writer, options)),
-        }
+        Self { inner: Arc::new(StoreHandle::new(core, queue, writer, options)) }
     }
 }
 

@@ -34,10 +34,7 @@ pub(crate) struct StoreCore {
     pub(crate) directory: DataDirectory,
 }
 
-const _: () = assert!(
-    GROUPS_MAX as u32 <= u64::BITS,
-    "`dirty_committed` has one bit per group"
-);
+const _: () = assert!(GROUPS_MAX as u32 <= u64::BITS, "`dirty_committed` has one bit per group");
 
 impl StoreCore {
     /// Creates the state of a writable store. This completes the directory and deletes unfinished
@@ -89,9 +86,7 @@ impl StoreCore {
     /// Returns an error if the store has faulted.
     pub(crate) fn check_fault(&self) -> Result<(), WriteError> {
         match self.fault.get() {
-            Some(reason) => Err(WriteError::Faulted {
-                reason: reason.clone(),
-            }),
+            Some(reason) => Err(WriteError::Faulted { reason: reason.clone() }),
             None => Ok(()),
         }
     }
@@ -104,8 +99,6 @@ impl StoreCore {
             reason,
             "storage fault; the store rejects all writes until the node is restarted"
         );
-        WriteError::Faulted {
-            reason: self.fault.get_or_init(|| reason.into()).clone(),
-        }
+        WriteError::Faulted { reason: self.fault.get_or_init(|| reason.into()).clone() }
     }
 }

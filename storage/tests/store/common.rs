@@ -49,10 +49,7 @@ pub fn values(group: u16, range: std::ops::Range<u64>) -> Vec<Bytes> {
 /// Creates a callback and a channel that receives its result.
 pub fn completion_channel() -> (WriteCallback, mpsc::Receiver<Result<(), WriteError>>) {
     let (sender, receiver) = mpsc::channel();
-    (
-        Box::new(move |result| sender.send(result).unwrap()),
-        receiver,
-    )
+    (Box::new(move |result| sender.send(result).unwrap()), receiver)
 }
 
 /// Appends the entries of `range` and waits until they are durable.
@@ -81,10 +78,7 @@ pub fn check(log: &GroupLog, range: std::ops::Range<u64>, bytes_max: usize) {
     let mut at = range.start;
     while at < range.end {
         let found = log.read(at, range.end, bytes_max).unwrap();
-        assert!(
-            !found.is_empty(),
-            "group {group} has nothing at {at} of {range:?}"
-        );
+        assert!(!found.is_empty(), "group {group} has nothing at {at} of {range:?}");
         for entry in found {
             assert_eq!(entry, value(group, at), "group {group} index {at}");
             at += 1;
@@ -130,7 +124,5 @@ pub fn content(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 pub fn newest_wal(dir: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(dir.join("db")).unwrap();
     let wals = files.map(|entry| entry.unwrap().path());
-    wals.filter(|path| path.extension().is_some_and(|extension| extension == "log"))
-        .max()
-        .unwrap()
+    wals.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap()
 }

@@ -54,24 +54,11 @@ fn a_corrupt_entry_is_named_and_other_groups_stay_readable() {
     for from in [30, 50] {
         let error = damaged.read(from, 100, usize::MAX).unwrap_err();
         assert!(
-            matches!(
-                error,
-                ReadError::Corrupt {
-                    group: GroupId(1),
-                    index: 50,
-                    ..
-                }
-            ),
+            matches!(error, ReadError::Corrupt { group: GroupId(1), index: 50, .. }),
             "{error}"
         );
-        assert!(
-            error.to_string().contains("0x00010000000000000032"),
-            "{error}"
-        );
-        assert!(
-            error.to_string().contains(dir.path().to_str().unwrap()),
-            "{error}"
-        );
+        assert!(error.to_string().contains("0x00010000000000000032"), "{error}");
+        assert!(error.to_string().contains(dir.path().to_str().unwrap()), "{error}");
     }
     check(&log(&store, 2), 0..100, 300);
 }
@@ -83,15 +70,11 @@ fn an_entry_moved_to_another_key_or_deleted_is_noticed() {
         let family = db.cf_handle("log-01").unwrap();
         let stored = db.get_cf(family, log_key(1, 50)).unwrap().unwrap();
         db.put_cf(family, log_key(1, 51), stored).unwrap();
-        db.delete_cf(db.cf_handle("log-02").unwrap(), log_key(2, 70))
-            .unwrap();
+        db.delete_cf(db.cf_handle("log-02").unwrap(), log_key(2, 70)).unwrap();
     });
     let store = open(dir.path());
     let error = log(&store, 1).read(51, 52, 1).unwrap_err();
-    assert!(
-        matches!(error, ReadError::Corrupt { index: 51, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, ReadError::Corrupt { index: 51, .. }), "{error}");
     let error = log(&store, 2).read(60, 100, usize::MAX).unwrap_err();
     assert!(
         matches!(error, ReadError::Corrupt { index: 70, .. })
@@ -105,37 +88,24 @@ fn a_log_that_lost_its_ends_is_not_opened() {
     let dir = populated_dir();
     raw(dir.path(), |db| {
         let family = db.cf_handle("log-01").unwrap();
-        db.delete_range_cf(family, log_key(1, 85), log_key(1, 100))
-            .unwrap();
+        db.delete_range_cf(family, log_key(1, 85), log_key(1, 100)).unwrap();
         let family = db.cf_handle("log-02").unwrap();
-        db.delete_range_cf(family, log_key(2, 0), log_key(2, 100))
-            .unwrap();
+        db.delete_range_cf(family, log_key(2, 0), log_key(2, 100)).unwrap();
     });
     let store = open(dir.path());
     let error = store.log(GroupId(1)).err().unwrap();
-    assert!(
-        matches!(error, ReadError::Corrupt { index: 90, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, ReadError::Corrupt { index: 90, .. }), "{error}");
     assert!(
         error.to_string().contains("committed") && error.to_string().contains("the last is 84"),
         "{error}"
     );
     let error = store.log(GroupId(2)).err().unwrap();
-    assert!(
-        matches!(error, ReadError::Corrupt { index: 0, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, ReadError::Corrupt { index: 0, .. }), "{error}");
 }
 
 #[test]
 fn damaged_state_is_named() {
-    for (kind, name) in [
-        (1, "first index"),
-        (2, "floor"),
-        (3, "vote"),
-        (4, "committed index"),
-    ] {
+    for (kind, name) in [(1, "first index"), (2, "floor"), (3, "vote"), (4, "committed index")] {
         let dir = populated_dir();
         raw(dir.path(), |db| {
             let family = db.cf_handle("meta").unwrap();
@@ -145,16 +115,7 @@ fn damaged_state_is_named() {
         });
         let store = open(dir.path());
         let error = store.log(GroupId(1)).err().unwrap();
-        assert!(
-            matches!(
-                error,
-                ReadError::CorruptState {
-                    group: GroupId(1),
-                    ..
-                }
-            ),
-            "{error}"
-        );
+        assert!(matches!(error, ReadError::CorruptState { group: GroupId(1), .. }), "{error}");
         assert!(
             error.to_string().contains(name)
                 && error.to_string().contains(&format!("0x00010{kind}")),
@@ -174,34 +135,14 @@ fn a_damaged_table_file_is_named() {
         bytes.windows(6).position(|bytes| bytes == b"1/50/\x0e")
     };
     let tables = files(dir.path(), "sst");
-    let (table, at) = tables
-        .iter()
-        .find_map(|table| Some((table, place(table)?)))
-        .unwrap();
+    let (table, at) = tables.iter().find_map(|table| Some((table, place(table)?))).unwrap();
     let mut bytes = fs::read(table).unwrap();
     bytes[at] ^= 1;
     fs::write(table, bytes).unwrap();
     let store = open(dir.path());
-    let error = store
-        .log(GroupId(1))
-        .and_then(|log| log.read(50, 60, 1000))
-        .unwrap_err();
-    assert!(
-        matches!(
-            error,
-            ReadError::Corrupt {
-                group: GroupId(1),
-                ..
-            }
-        ),
-        "{error}"
-    );
-    assert!(
-        error
-            .to_string()
-            .contains(table.file_name().unwrap().to_str().unwrap()),
-        "{error}"
-    );
+    let error = store.log(GroupId(1)).and_then(|log| log.read(50, 60, 1000)).unwrap_err();
+    assert!(matches!(error, ReadError::Corrupt { group: GroupId(1), .. }), "{error}");
+    assert!(error.to_string().contains(table.file_name().unwrap().to_str().unwrap()), "{error}");
 }
 
 /// The crash image of a store that wrote `batches` entries, each in its own batch.
@@ -220,9 +161,7 @@ pub fn killed(options: &Options, batches: u64) -> tempfile::TempDir {
 /// The offset of group 1's entry `index` in a WAL file.
 pub fn record_at(wal: &[u8], index: u64) -> usize {
     let value = value(1, index);
-    wal.windows(value.len())
-        .rposition(|bytes| bytes == value)
-        .unwrap()
+    wal.windows(value.len()).rposition(|bytes| bytes == value).unwrap()
 }
 
 #[test]
@@ -311,23 +250,14 @@ fn zeroed_records_do_not_hide_later_records() {
 fn block_padding_is_not_damage() {
     let image = killed_with_aligned_records(RECORD_BYTES - 8);
     let wal = newest_wal(image.path());
-    assert!(
-        records(&wal).contains(&(BLOCK_BYTES - 8)),
-        "a few bytes left"
-    );
+    assert!(records(&wal).contains(&(BLOCK_BYTES - 8)), "a few bytes left");
     let store = open(image.path());
     assert_eq!(log(&store, 1).last_index(), Some(99));
 }
 
 #[test]
 fn a_write_ahead_file_damaged_in_its_middle_is_refused_and_left_alone() {
-    for options in [
-        small(),
-        Options {
-            wal_warm_bytes: 256 << 10,
-            ..small()
-        },
-    ] {
+    for options in [small(), Options { wal_warm_bytes: 256 << 10, ..small() }] {
         let image = killed(&options, 600);
         let wal = newest_wal(image.path());
         let good = fs::read(&wal).unwrap();
@@ -387,10 +317,7 @@ fn an_older_write_ahead_file_damaged_at_its_end_or_missing_is_refused() {
     let refused = |what: &str| {
         let before = content(image.path());
         let error = Store::open(image.path(), &identity(), &small()).err();
-        assert!(
-            matches!(error, Some(OpenError::Corrupt { .. })),
-            "{what}: {error:?}"
-        );
+        assert!(matches!(error, Some(OpenError::Corrupt { .. })), "{what}: {error:?}");
         assert_eq!(content(image.path()), before);
     };
     let mut bytes = good.clone();
@@ -416,22 +343,14 @@ fn a_database_without_any_write_ahead_file_is_refused() {
     for wal in files(dir.path(), "log") {
         fs::remove_file(wal).unwrap();
     }
-    let error = Store::open(dir.path(), &identity(), &small())
-        .err()
-        .unwrap();
-    assert!(
-        matches!(&error, OpenError::Corrupt { file, .. } if file.ends_with("db")),
-        "{error}"
-    );
+    let error = Store::open(dir.path(), &identity(), &small()).err().unwrap();
+    assert!(matches!(&error, OpenError::Corrupt { file, .. } if file.ends_with("db")), "{error}");
 }
 
 pub fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
-    let found = fs::read_dir(dir.join("db"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let mut found: Vec<_> = found
-        .filter(|path| path.extension().is_some_and(|found| found == extension))
-        .collect();
+    let found = fs::read_dir(dir.join("db")).unwrap().map(|entry| entry.unwrap().path());
+    let mut found: Vec<_> =
+        found.filter(|path| path.extension().is_some_and(|found| found == extension)).collect();
     found.sort();
     found
 }

@@ -25,10 +25,7 @@ fn a_gap_can_be_filled_in_any_order_until_it_disappears() {
     append(&handle, 100..110).unwrap();
     assert_eq!(parts(&handle), "[0..10, 100..110] without [10..100]");
     fill(&handle, 40..50);
-    assert_eq!(
-        parts(&handle),
-        "[0..10, 40..50, 100..110] without [10..40, 50..100]"
-    );
+    assert_eq!(parts(&handle), "[0..10, 40..50, 100..110] without [10..40, 50..100]");
     fill(&handle, 10..20);
     fill(&handle, 90..100);
     fill(&handle, 20..40);
@@ -56,10 +53,7 @@ fn a_replica_that_started_from_a_snapshot_can_backfill_earlier_entries() {
     assert_eq!(parts(&handle), "[] without [0..500]");
     // The other nodes have deleted the entries before 100.
     fill(&handle, 100..200);
-    assert_eq!(
-        (handle.first_index(), handle.last_index()),
-        (Some(100), None)
-    );
+    assert_eq!((handle.first_index(), handle.last_index()), (Some(100), None));
     append(&handle, 500..510).unwrap();
     fill(&handle, 200..500);
     assert_eq!(parts(&handle), "[100..510] without [0..100]");
@@ -98,10 +92,7 @@ fn retention_drops_only_gaps_before_deleted_entries() {
     append(&handle, 300..310).unwrap();
     // Retention deletes no stored entry, so the gap before them may still be within retention.
     handle.delete_below(100).unwrap();
-    assert_eq!(
-        parts(&handle),
-        "[100..200, 300..310] without [0..100, 200..300]"
-    );
+    assert_eq!(parts(&handle), "[100..200, 300..310] without [0..100, 200..300]");
     handle.delete_below(150).unwrap();
     assert_eq!(parts(&handle), "[150..200, 300..310] without [200..300]");
     handle.delete_below(200).unwrap();
@@ -109,8 +100,5 @@ fn retention_drops_only_gaps_before_deleted_entries() {
     fill(&handle, 250..300);
     assert_eq!(parts(&handle), "[250..310] without [200..250]");
     drop((handle, store));
-    assert_eq!(
-        parts(&log(&open(dir.path()), 1)),
-        "[250..310] without [200..250]"
-    );
+    assert_eq!(parts(&log(&open(dir.path()), 1)), "[250..310] without [200..250]");
 }

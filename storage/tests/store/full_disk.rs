@@ -78,11 +78,8 @@ fn the_reserve_pays_for_flushes_and_a_restart_after_another_program_has_filled_t
         return;
     };
     let dir = disk.path().join("data");
-    let options = qiang_storage::Options {
-        memtable_bytes: 1 << 20,
-        wal_warm_bytes: 1 << 20,
-        ..small()
-    };
+    let options =
+        qiang_storage::Options { memtable_bytes: 1 << 20, wal_warm_bytes: 1 << 20, ..small() };
     let store = Store::open(&dir, &identity(), &options).unwrap();
     store.reserve().resize(56 * MIB, 0).unwrap();
     let handle = log(&store, 1);
@@ -121,9 +118,7 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
         }
         assert!(end < 1_000_000, "the disk never filled up");
     };
-    let WriteError::Faulted { reason } = &error else {
-        panic!("{error}")
-    };
+    let WriteError::Faulted { reason } = &error else { panic!("{error}") };
     assert!(reason.contains("No space left on device"), "{reason}");
     assert_eq!(store.fault().as_deref(), Some(&**reason));
     // Freeing space does not clear the fault, because RocksDB's memory may differ from the disk.
@@ -141,15 +136,9 @@ fn a_full_disk_stops_writing_but_not_reading_and_loses_nothing_acknowledged() {
 
     let store = Store::open(&dir, &identity(), &small()).unwrap();
     let handle = log(&store, 1);
-    assert_eq!(
-        (store.fault(), handle.vote()),
-        (None, Some(Bytes::from("before")))
-    );
+    assert_eq!((store.fault(), handle.vote()), (None, Some(Bytes::from("before"))));
     let found = handle.last_index().unwrap() + 1;
-    assert!(
-        found >= end,
-        "{end} entries were acknowledged, {found} are there"
-    );
+    assert!(found >= end, "{end} entries were acknowledged, {found} are there");
     check(&handle, 0..found, 10_000);
     append(&handle, found..found + 100).unwrap();
 }
@@ -171,11 +160,8 @@ fn a_full_disk_at_startup_is_reported_and_changes_nothing() {
         let _ = fs::write(&ballast, vec![1; filled + size]);
         size /= 2;
     }
-    let mut rest = fs::OpenOptions::new()
-        .append(true)
-        .create(true)
-        .open(disk.path().join("rest"))
-        .unwrap();
+    let mut rest =
+        fs::OpenOptions::new().append(true).create(true).open(disk.path().join("rest")).unwrap();
     while std::io::Write::write_all(&mut rest, &[1; 4096]).is_ok() {}
     for dir in [&dir, &disk.path().join("new")] {
         let error = Store::open(dir, &identity(), &small()).err().unwrap();

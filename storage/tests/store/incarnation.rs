@@ -16,10 +16,7 @@ fn on_disk(dir: &Path) -> serde_json::Value {
 }
 
 fn of_incarnation(incarnation: u64) -> Identity {
-    Identity {
-        incarnation,
-        ..identity()
-    }
+    Identity { incarnation, ..identity() }
 }
 
 #[test]
@@ -73,10 +70,7 @@ fn outlived_by_is_kept_until_the_node_reaches_that_incarnation() {
     }
     store.set_outlived_by(5).unwrap();
     store.set_outlived_by(4).unwrap();
-    let outlived = Identity {
-        outlived_by: Some(5),
-        ..of_incarnation(2)
-    };
+    let outlived = Identity { outlived_by: Some(5), ..of_incarnation(2) };
     assert_eq!(store.identity(), outlived);
     store.close();
     let store = open(dir.path());
@@ -103,11 +97,7 @@ fn a_directory_of_the_first_format_opens_in_the_first_incarnation() {
     fs::write(dir.path().join("identity.json"), text).unwrap();
     let store = open(dir.path());
     // In format 1, each shard had its own log and no node had joined.
-    let first = Identity {
-        logs: 16,
-        has_history: true,
-        ..identity()
-    };
+    let first = Identity { logs: 16, has_history: true, ..identity() };
     assert_eq!(store.identity(), first);
     check(&log(&store, 1), 0..5, 1000);
     assert_eq!(on_disk(dir.path())["format"], FIRST_START_FORMAT);
@@ -152,11 +142,7 @@ fn a_leftover_of_an_interrupted_update_is_not_used_as_the_identity() {
 
     // If `identity.json` is lost, the leftover file must not look like an unfinished creation.
     // Restarting the creation would delete the log.
-    fs::rename(
-        dir.path().join("identity.json"),
-        dir.path().join("identity.json.next"),
-    )
-    .unwrap();
+    fs::rename(dir.path().join("identity.json"), dir.path().join("identity.json.next")).unwrap();
     let before = content(dir.path());
     let refused = Store::open(dir.path(), &identity(), &small()).err();
     assert!(matches!(refused, Some(OpenError::NotADataDirectory { .. })));
@@ -175,10 +161,7 @@ fn an_incarnation_that_cannot_be_written_is_an_error_and_changes_nothing() {
     fs::remove_dir(dir.path().join("identity.json.next")).unwrap();
     drop(store);
     let offline = Store::open_offline(dir.path()).unwrap();
-    assert!(matches!(
-        offline.set_incarnation(2, None),
-        Err(IdentityError::ReadOnly { .. })
-    ));
+    assert!(matches!(offline.set_incarnation(2, None), Err(IdentityError::ReadOnly { .. })));
     assert_eq!(on_disk(dir.path())["incarnation"], 1);
 }
 
@@ -190,9 +173,7 @@ fn the_history_defaults_to_the_cluster_id_and_persists_once_set() {
     assert_eq!(store.identity().history(), cluster);
     store.set_incarnation(2, None).unwrap();
     assert_eq!(store.identity().history(), cluster);
-    store
-        .set_incarnation(3, Some("another".to_owned()))
-        .unwrap();
+    store.set_incarnation(3, Some("another".to_owned())).unwrap();
     store.set_incarnation(4, None).unwrap();
     store.close();
     assert_eq!(open(dir.path()).identity().history(), "another");

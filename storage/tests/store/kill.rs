@@ -25,10 +25,7 @@ const PENDING_MAX: usize = 8;
 
 fn options() -> Options {
     // Small enough that each round switches, recycles and compacts files.
-    Options {
-        wal_warm_bytes: 256 << 10,
-        ..small()
-    }
+    Options { wal_warm_bytes: 256 << 10, ..small() }
 }
 
 #[test]
@@ -38,10 +35,8 @@ fn every_acknowledged_entry_and_vote_survives_kill_9() {
     let mut random = StdRng::seed_from_u64(seed);
     let dir = tempfile::tempdir().unwrap();
     for round in 0..ROUNDS {
-        let acknowledged = run_and_kill(
-            dir.path(),
-            Duration::from_millis(random.random_range(1..150)),
-        );
+        let acknowledged =
+            run_and_kill(dir.path(), Duration::from_millis(random.random_range(1..150)));
         let store = Store::open(dir.path(), &identity(), &options()).unwrap();
         for group in 0..GROUPS {
             let log = log(&store, group);
@@ -56,9 +51,8 @@ fn every_acknowledged_entry_and_vote_survives_kill_9() {
                 "round {round}: entry {entry:?} was acknowledged, the log ends at {end}"
             );
             check(&log, log.first_index().unwrap_or(0)..end, 50_000);
-            let found: Option<u64> = log
-                .vote()
-                .map(|vote| std::str::from_utf8(&vote).unwrap().parse().unwrap());
+            let found: Option<u64> =
+                log.vote().map(|vote| std::str::from_utf8(&vote).unwrap().parse().unwrap());
             assert!(
                 found >= vote,
                 "round {round}: vote {vote:?} was acknowledged, {found:?} found"
@@ -138,11 +132,7 @@ fn write_for_ever(store: &Store, group: u16) {
     let mut next = log.last_index().map_or(0, |last| last + 1);
     for iteration in 0_u64.. {
         let length = 1 + iteration % 5;
-        log.append(
-            next,
-            values(group, next..next + length),
-            done("entry", next + length - 1),
-        );
+        log.append(next, values(group, next..next + length), done("entry", next + length - 1));
         next += length;
         if iteration % 7 == 0 {
             log.save_vote(Bytes::from(next.to_string()), done("vote", next));
@@ -155,9 +145,6 @@ fn write_for_ever(store: &Store, group: u16) {
             log.delete_below(next - 1000.min(next)).unwrap();
         }
         let waiting = pending.0.lock().unwrap();
-        let _unused = pending
-            .1
-            .wait_while(waiting, |pending| *pending >= PENDING_MAX)
-            .unwrap();
+        let _unused = pending.1.wait_while(waiting, |pending| *pending >= PENDING_MAX).unwrap();
     }
 }

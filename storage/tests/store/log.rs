@@ -30,10 +30,7 @@ fn reopening_finds_entries_votes_floors_and_committed_indexes_of_every_group() {
 
     let store = open(dir.path());
     assert_eq!(store.identity(), identity());
-    assert_eq!(
-        store.groups().unwrap(),
-        [GroupId(0), GroupId(3), GroupId(16)]
-    );
+    assert_eq!(store.groups().unwrap(), [GroupId(0), GroupId(3), GroupId(16)]);
     for group in [0, 3, 16] {
         let log = log(&store, group);
         assert_eq!((log.first_index(), log.last_index()), (Some(0), Some(59)));
@@ -45,18 +42,10 @@ fn reopening_finds_entries_votes_floors_and_committed_indexes_of_every_group() {
     }
     let empty = log(&store, 5);
     assert_eq!(
-        (
-            empty.first_index(),
-            empty.last_index(),
-            empty.floor(),
-            empty.vote()
-        ),
+        (empty.first_index(), empty.last_index(), empty.floor(), empty.vote()),
         (None, None, None, None)
     );
-    assert!(matches!(
-        store.log(GroupId(64)),
-        Err(ReadError::NoSuchGroup { .. })
-    ));
+    assert!(matches!(store.log(GroupId(64)), Err(ReadError::NoSuchGroup { .. })));
 }
 
 #[test]
@@ -76,10 +65,7 @@ fn entries_are_readable_on_return_and_called_back_in_order() {
         assert_eq!(log.last_index(), Some(index));
     }
     for index in 0..500 {
-        assert_eq!(
-            receiver.recv_timeout(crate::common::DEADLINE).unwrap(),
-            (index, Ok(()))
-        );
+        assert_eq!(receiver.recv_timeout(crate::common::DEADLINE).unwrap(), (index, Ok(())));
     }
     check(&log, 0..500, 1000);
     let stats = store.stats();
@@ -90,15 +76,9 @@ fn entries_are_readable_on_return_and_called_back_in_order() {
 #[test]
 fn a_read_gives_at_least_one_entry_and_stops_at_its_bounds() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(
-        dir.path(),
-        &identity(),
-        &Options {
-            tail_bytes_per_group: 0,
-            ..small()
-        },
-    )
-    .unwrap();
+    let store =
+        Store::open(dir.path(), &identity(), &Options { tail_bytes_per_group: 0, ..small() })
+            .unwrap();
     let log = log(&store, 2);
     append(&log, 0..30).unwrap();
     append(&log, 30..31).unwrap();
@@ -120,11 +100,7 @@ fn an_append_that_does_not_follow_is_refused_and_changes_nothing() {
         let error = append(&log, wrong..wrong + 2).unwrap_err();
         assert_eq!(
             error,
-            WriteError::NotConsecutive {
-                group: GroupId(1),
-                expected: 8,
-                given: wrong
-            }
+            WriteError::NotConsecutive { group: GroupId(1), expected: 8, given: wrong }
         );
     }
     append(&log, 8..9).unwrap();
@@ -149,10 +125,7 @@ fn a_truncated_log_continues_with_new_entries_across_reopening() {
     // Append different entries, and fewer than were truncated.
     let (done, completion) = completion_channel();
     handle.append(60, vec![Bytes::from("new 60"), Bytes::from("new 61")], done);
-    completion
-        .recv_timeout(crate::common::DEADLINE)
-        .unwrap()
-        .unwrap();
+    completion.recv_timeout(crate::common::DEADLINE).unwrap().unwrap();
     drop(handle);
     store.close();
 
@@ -160,10 +133,7 @@ fn a_truncated_log_continues_with_new_entries_across_reopening() {
     let handle = log(&store, 1);
     assert_eq!(handle.last_index(), Some(61));
     check(&handle, 0..60, 1000);
-    assert_eq!(
-        handle.read(60, 100, usize::MAX).unwrap(),
-        ["new 60", "new 61"]
-    );
+    assert_eq!(handle.read(60, 100, usize::MAX).unwrap(), ["new 60", "new 61"]);
 
     handle.truncate_after(None).unwrap();
     assert_eq!((handle.first_index(), handle.last_index()), (None, None));
@@ -174,32 +144,19 @@ fn a_truncated_log_continues_with_new_entries_across_reopening() {
 #[test]
 fn entries_truncated_while_in_flight_never_reappear() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(
-        dir.path(),
-        &identity(),
-        &Options {
-            tail_bytes_per_group: 0,
-            ..small()
-        },
-    )
-    .unwrap();
+    let store =
+        Store::open(dir.path(), &identity(), &Options { tail_bytes_per_group: 0, ..small() })
+            .unwrap();
     let log = log(&store, 1);
     append(&log, 0..10).unwrap();
     for round in 0_u64..200 {
-        log.append(
-            10,
-            vec![Bytes::from(format!("old {round}"))],
-            Box::new(|_| ()),
-        );
+        log.append(10, vec![Bytes::from(format!("old {round}"))], Box::new(|_| ()));
         log.truncate_after(9).unwrap();
         let new = Bytes::from(format!("new {round}"));
         let (done, completion) = completion_channel();
         log.append(10, vec![new.clone(), new.clone()], done);
         assert_eq!(log.read(10, 12, usize::MAX).unwrap(), [&new, &new]);
-        completion
-            .recv_timeout(crate::common::DEADLINE)
-            .unwrap()
-            .unwrap();
+        completion.recv_timeout(crate::common::DEADLINE).unwrap().unwrap();
         assert_eq!(log.read(10, 12, usize::MAX).unwrap(), [&new, &new]);
         log.truncate_after(9).unwrap();
     }
@@ -215,15 +172,8 @@ fn a_purge_moves_only_what_raft_sees() {
     assert_eq!((handle.first_index(), handle.last_index()), (Some(0), None));
     check(&handle, 0..20, 1000);
     handle.purge(12, Bytes::from("lower")).unwrap();
-    assert_eq!(
-        handle.floor(),
-        Some((19, Bytes::from("a"))),
-        "a lower floor changes nothing"
-    );
-    assert!(matches!(
-        handle.truncate_after(18),
-        Err(WriteError::AcrossFloor { .. })
-    ));
+    assert_eq!(handle.floor(), Some((19, Bytes::from("a"))), "a lower floor changes nothing");
+    assert!(matches!(handle.truncate_after(18), Err(WriteError::AcrossFloor { .. })));
     append(&handle, 20..25).unwrap();
     assert_eq!(handle.last_index(), Some(24));
     assert_eq!(runs(&handle), "[0..25]");
@@ -237,11 +187,7 @@ fn uncommitted_entries_are_durably_removed_before_a_snapshot_is_installed() {
     append(&handle, 0..20).unwrap();
     handle.save_committed(14, Bytes::from("c"));
     handle.prepare_for_snapshot(19).unwrap();
-    assert_eq!(
-        runs(&handle),
-        "[0..20]",
-        "it reaches as far as the snapshot"
-    );
+    assert_eq!(runs(&handle), "[0..20]", "it reaches as far as the snapshot");
     handle.prepare_for_snapshot(20).unwrap();
     assert_eq!(runs(&handle), "[0..15]");
     // The removal survives a restart, although nothing was written after it.
@@ -261,9 +207,7 @@ fn a_shorter_log_continues_after_an_installed_snapshot() {
     let (empty, longer) = (log(&store, 1), log(&store, 2));
     append(&longer, 0..20).unwrap();
     for handle in [&empty, &longer] {
-        handle
-            .resume_after_snapshot(9, Bytes::from("snapshot"))
-            .unwrap();
+        handle.resume_after_snapshot(9, Bytes::from("snapshot")).unwrap();
     }
     assert_eq!(longer.floor(), None);
     drop((empty, longer, store));
@@ -284,20 +228,9 @@ fn a_floor_beyond_the_log_keeps_committed_flows_and_drops_the_rest() {
     handle.save_committed(14, Bytes::from("c"));
     handle.purge(99, Bytes::from("snapshot")).unwrap();
     assert_eq!((handle.first_index(), handle.last_index()), (Some(0), None));
-    assert_eq!(
-        runs(&handle),
-        "[0..15]",
-        "15 to 19 were never saved as committed"
-    );
+    assert_eq!(runs(&handle), "[0..15]", "15 to 19 were never saved as committed");
     let error = append(&handle, 20..21).unwrap_err();
-    assert_eq!(
-        error,
-        WriteError::NotConsecutive {
-            group: GroupId(1),
-            expected: 100,
-            given: 20
-        }
-    );
+    assert_eq!(error, WriteError::NotConsecutive { group: GroupId(1), expected: 100, given: 20 });
     append(&handle, 100..110).unwrap();
     handle.save_committed(105, Bytes::from("c"));
     handle.purge(199, Bytes::from("snapshot 2")).unwrap();
@@ -316,19 +249,12 @@ fn a_floor_beyond_the_log_keeps_committed_flows_and_drops_the_rest() {
         check(&handle, run.clone(), 50);
         assert!(handle.read(run.end, run.end + 1, 1000).unwrap().is_empty());
         let found = handle.read(run.start, 1000, usize::MAX).unwrap();
-        assert_eq!(
-            found.len() as u64,
-            run.end - run.start,
-            "a read stops at a gap"
-        );
+        assert_eq!(found.len() as u64, run.end - run.start, "a read stops at a gap");
     }
     handle.delete_below(103).unwrap();
     assert_eq!(runs(&handle), "[103..106, 200..201]");
     handle.delete_below(150).unwrap();
-    assert_eq!(
-        (runs(&handle), handle.first_index()),
-        ("[200..201]".into(), Some(200))
-    );
+    assert_eq!((runs(&handle), handle.first_index()), ("[200..201]".into(), Some(200)));
     drop(handle);
     store.close();
     assert_eq!(runs(&log(&open(dir.path()), 1)), "[200..201]");
@@ -368,9 +294,7 @@ fn the_meta_log_does_not_keep_a_file_for_each_flush() {
     let tables = || {
         let files = std::fs::read_dir(dir.path().join("db")).unwrap();
         let paths = files.map(|entry| entry.unwrap().path());
-        paths
-            .filter(|path| path.extension().is_some_and(|it| it == "sst"))
-            .count()
+        paths.filter(|path| path.extension().is_some_and(|it| it == "sst")).count()
     };
     let deadline = Instant::now() + crate::common::DEADLINE;
     while tables() > RESTARTS as usize / 2 {
@@ -390,55 +314,32 @@ fn retention_deletes_flows_and_gives_their_space_back() {
     for chunk in 0..80 {
         for log in &logs {
             let (done, completion) = completion_channel();
-            log.append(
-                chunk * 100,
-                (chunk * 100..chunk * 100 + 100).map(big).collect(),
-                done,
-            );
-            completion
-                .recv_timeout(crate::common::DEADLINE)
-                .unwrap()
-                .unwrap();
+            log.append(chunk * 100, (chunk * 100..chunk * 100 + 100).map(big).collect(), done);
+            completion.recv_timeout(crate::common::DEADLINE).unwrap().unwrap();
         }
     }
     let refused = logs[0].delete_below(10).unwrap_err();
-    assert!(
-        matches!(refused, WriteError::AcrossFloor { .. }),
-        "{refused}"
-    );
+    assert!(matches!(refused, WriteError::AcrossFloor { .. }), "{refused}");
     let tables = |dir: &std::path::Path| -> u64 {
         let files = std::fs::read_dir(dir.join("db")).unwrap();
         let paths = files.map(|entry| entry.unwrap().path());
         let tables = paths.filter(|path| path.extension().is_some_and(|found| found == "sst"));
         // A compaction may delete a file at any moment.
-        tables
-            .filter_map(|path| path.metadata().ok())
-            .map(|found| found.len())
-            .sum()
+        tables.filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum()
     };
     let before = tables(dir.path());
     for log in &logs {
         log.purge(7_899, Bytes::from("m")).unwrap();
         log.delete_below(7_800).unwrap();
-        assert_eq!(
-            (log.first_index(), log.last_index()),
-            (Some(7_800), Some(7_999))
-        );
+        assert_eq!((log.first_index(), log.last_index()), (Some(7_800), Some(7_999)));
         assert!(log.read(7_799, 7_801, usize::MAX).unwrap().is_empty());
         assert_eq!(log.read(7_800, 7_850, usize::MAX).unwrap().len(), 50);
-        assert!(matches!(
-            log.delete_below(7_901),
-            Err(WriteError::AcrossFloor { .. })
-        ));
+        assert!(matches!(log.delete_below(7_901), Err(WriteError::AcrossFloor { .. })));
     }
     // Background compactions may still be running, so poll until the space is freed.
     let deadline = Instant::now() + crate::common::DEADLINE;
     while tables(dir.path()) > before / 2 {
-        assert!(
-            Instant::now() < deadline,
-            "tables hold {} of {before} bytes",
-            tables(dir.path())
-        );
+        assert!(Instant::now() < deadline, "tables hold {} of {before} bytes", tables(dir.path()));
         std::thread::sleep(Duration::from_millis(20));
     }
     logs[0].delete_below(7_900).unwrap();
@@ -497,10 +398,7 @@ fn an_idle_writer_writes_the_committed_index_by_itself() {
             if log(&open(copy.path()), 1).committed() == Some((index, Bytes::from("c"))) {
                 break;
             }
-            assert!(
-                Instant::now() < deadline,
-                "committed index {index} is not written"
-            );
+            assert!(Instant::now() < deadline, "committed index {index} is not written");
         }
     }
     assert_eq!(store.stats().syncs, 1, "it costs no sync");
@@ -534,9 +432,7 @@ fn a_closed_store_refuses_writes_but_serves_reads() {
         .collect();
     store.close();
     assert!(
-        completions
-            .iter()
-            .all(|completion| completion.try_recv() == Ok(Ok(()))),
+        completions.iter().all(|completion| completion.try_recv() == Ok(Ok(()))),
         "closing waits for what was handed over"
     );
     assert_eq!(append(&log, 200..201), Err(WriteError::Closed));
@@ -572,10 +468,7 @@ fn a_stopped_nodes_directory_can_be_read_but_not_written() {
 #[test]
 fn warmed_write_ahead_files_are_overwritten_in_place() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options {
-        wal_warm_bytes: 1 << 20,
-        ..small()
-    };
+    let options = Options { wal_warm_bytes: 1 << 20, ..small() };
     let store = Store::open(dir.path(), &identity(), &options).unwrap();
     let wal = crate::common::newest_wal(dir.path());
     assert!(std::fs::metadata(&wal).unwrap().len() >= 1 << 20);
@@ -609,23 +502,13 @@ fn a_callback_that_panics_stops_the_store_loudly() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let handle = log(&store, 1);
-    handle.append(
-        0,
-        values(1, 0..1),
-        Box::new(|_| panic!("a bug in a callback")),
-    );
+    handle.append(0, values(1, 0..1), Box::new(|_| panic!("a bug in a callback")));
     let deadline = Instant::now() + crate::common::DEADLINE;
     while store.fault().is_none() {
-        assert!(
-            Instant::now() < deadline,
-            "the writer's end was not noticed"
-        );
+        assert!(Instant::now() < deadline, "the writer's end was not noticed");
         std::thread::yield_now();
     }
-    assert!(matches!(
-        append(&handle, 1..2),
-        Err(WriteError::Faulted { .. })
-    ));
+    assert!(matches!(append(&handle, 1..2), Err(WriteError::Faulted { .. })));
     check(&handle, 0..1, 1);
     drop(handle);
     store.close();
@@ -635,19 +518,12 @@ fn a_callback_that_panics_stops_the_store_loudly() {
 #[test]
 fn committed_entries_in_flight_stay_readable_when_a_snapshot_is_installed() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options {
-        tail_bytes_per_group: 0,
-        ..small()
-    };
+    let options = Options { tail_bytes_per_group: 0, ..small() };
     let store = Store::open(dir.path(), &identity(), &options).unwrap();
     let log = log(&store, 1);
     let mut end = 0;
     for _ in 0..200 {
-        log.append(
-            end,
-            values(1, end..end + 4),
-            Box::new(|result| result.unwrap()),
-        );
+        log.append(end, values(1, end..end + 4), Box::new(|result| result.unwrap()));
         log.save_committed(end + 2, Bytes::from("c"));
         log.purge(end + 9, Bytes::from("m")).unwrap();
         check(&log, end..end + 3, 1);
@@ -705,14 +581,8 @@ fn a_test_of_the_disk_changes_nothing_and_fails_on_a_closed_store() {
         let found = files.into_iter().find(|(path, _)| path.ends_with("synced"));
         found.unwrap().1
     };
-    assert_eq!(
-        watermark(crate::common::content(dir.path())),
-        watermark(before)
-    );
-    assert_eq!(
-        (store.stats().syncs, log(&store, 0).last_index()),
-        (0, Some(4))
-    );
+    assert_eq!(watermark(crate::common::content(dir.path())), watermark(before));
+    assert_eq!((store.stats().syncs, log(&store, 0).last_index()), (0, Some(4)));
     store.clone().close();
     assert!(!passes(&store));
 }

@@ -60,10 +60,7 @@ fn killed(entries: u64, since: u64, options: &Options) -> tempfile::TempDir {
 #[test]
 fn a_newest_write_ahead_file_that_is_lost_emptied_cut_or_damaged_at_its_end_is_noticed() {
     let mut random = seeded();
-    let warm = Options {
-        wal_warm_bytes: 256 << 10,
-        ..small()
-    };
+    let warm = Options { wal_warm_bytes: 256 << 10, ..small() };
     for run in 0..RUNS {
         let options = if random.random() { &warm } else { &small() };
         let since = random.random_range(1..60);
@@ -142,10 +139,7 @@ fn an_older_copy_of_the_database_is_refused() {
     drop(store);
     fs::remove_dir_all(dir.path().join("db")).unwrap();
     copy_dir(copy.path(), &dir.path().join("db"));
-    assert!(matches!(
-        refused(dir.path(), "an older copy"),
-        OpenError::Corrupt { .. }
-    ));
+    assert!(matches!(refused(dir.path(), "an older copy"), OpenError::Corrupt { .. }));
 }
 
 #[test]
@@ -181,11 +175,7 @@ fn snapshot(store: &Store, index: u64) -> std::path::PathBuf {
 
 /// Three stores with entries and a snapshot: this node's, another node's, and another cluster's.
 fn three_stores() -> [tempfile::TempDir; 3] {
-    let others = [
-        identity(),
-        Identity::new("sale-2026", 8, 4),
-        Identity::new("sale-2027", 7, 4),
-    ];
+    let others = [identity(), Identity::new("sale-2026", 8, 4), Identity::new("sale-2027", 7, 4)];
     others.map(|identity| {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), &identity, &small()).unwrap();
@@ -199,19 +189,16 @@ fn three_stores() -> [tempfile::TempDir; 3] {
 #[test]
 fn a_database_and_snapshots_of_another_node_or_cluster_are_refused_by_name() {
     let [own, node, cluster] = three_stores();
-    for (other, name) in [
-        (node, "node 8 of cluster \"sale-2026\""),
-        (cluster, "node 7 of cluster \"sale-2027\""),
-    ] {
+    for (other, name) in
+        [(node, "node 8 of cluster \"sale-2026\""), (cluster, "node 7 of cluster \"sale-2027\"")]
+    {
         for part in ["db", "snapshots"] {
             let mixed = tempfile::tempdir().unwrap();
             copy_dir(own.path(), mixed.path());
             fs::remove_dir_all(mixed.path().join(part)).unwrap();
             copy_dir(&other.path().join(part), &mixed.path().join(part));
             let error = refused(mixed.path(), part);
-            let OpenError::Foreign { file, found, .. } = &error else {
-                panic!("{part}: {error}")
-            };
+            let OpenError::Foreign { file, found, .. } = &error else { panic!("{part}: {error}") };
             assert!(file.starts_with(mixed.path().join(part)), "{error}");
             assert_eq!(found, name);
         }
@@ -228,10 +215,7 @@ fn a_foreign_snapshot_added_at_run_time_is_skipped() {
     let from = fs::read_dir(from).unwrap().next().unwrap().unwrap().path();
     fs::copy(from, own.path().join(foreign)).unwrap();
     let snapshots = store.snapshots(GroupId(1));
-    assert!(matches!(
-        snapshots.open(99),
-        Err(SnapshotError::Foreign { .. })
-    ));
+    assert!(matches!(snapshots.open(99), Err(SnapshotError::Foreign { .. })));
     assert_eq!(snapshots.newest_good().unwrap().unwrap().index(), 12);
 }
 

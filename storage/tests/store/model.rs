@@ -118,10 +118,7 @@ impl Model {
     }
 
     fn last(&self) -> Option<u64> {
-        self.entries
-            .range(self.raft_first()..)
-            .next_back()
-            .map(|(index, _)| *index)
+        self.entries.range(self.raft_first()..).next_back().map(|(index, _)| *index)
     }
 
     fn runs(&self) -> Vec<Range<u64>> {
@@ -172,12 +169,8 @@ impl ModelledStore {
     pub fn new(disk: Option<SimulatedDisk>) -> Self {
         // Other tests cover power failures, so a tmpfs is good enough here, if there is one.
         let memory = std::path::Path::new("/dev/shm");
-        let dir = if memory.is_dir() {
-            tempfile::tempdir_in(memory)
-        } else {
-            tempfile::tempdir()
-        }
-        .unwrap();
+        let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }
+            .unwrap();
         let mut pair = Self {
             store: None,
             dir,
@@ -209,9 +202,7 @@ impl ModelledStore {
     /// Models installing a snapshot beyond the end of the log. Uncommitted entries are removed.
     fn resume_after(&mut self, group: u16, through: u64) {
         let model = &mut self.models[usize::from(group)];
-        let kept_end = model
-            .raft_first()
-            .max(model.committed.map_or(0, |committed| committed + 1));
+        let kept_end = model.raft_first().max(model.committed.map_or(0, |committed| committed + 1));
         model.entries.retain(|index, _| *index < kept_end);
         model.missing.extend(kept_end.min(model.end)..=through);
         model.floor = Some(through);
@@ -224,15 +215,12 @@ impl ModelledStore {
             LogOp::Truncate { group, back } => {
                 let model = &mut self.models[usize::from(group)];
                 // Raft never truncates committed entries.
-                let lowest = model
-                    .raft_first()
-                    .max(model.committed.map_or(0, |committed| committed + 1));
+                let lowest =
+                    model.raft_first().max(model.committed.map_or(0, |committed| committed + 1));
                 let kept_end = model.end.saturating_sub(back).max(lowest).min(model.end);
                 model.entries.retain(|index, _| *index < kept_end);
                 model.end = kept_end;
-                self.log(group)
-                    .truncate_after(kept_end.checked_sub(1))
-                    .unwrap();
+                self.log(group).truncate_after(kept_end.checked_sub(1)).unwrap();
             }
             LogOp::Purge { group, back } => {
                 let model = &mut self.models[usize::from(group)];
@@ -278,12 +266,7 @@ impl ModelledStore {
                 let model = &mut self.models[usize::from(group)];
                 let below = model.raft_first().saturating_sub(back);
                 // A gap before the first entry is kept unless retention also deletes that entry.
-                if model
-                    .entries
-                    .keys()
-                    .next()
-                    .is_some_and(|first| *first < below)
-                {
+                if model.entries.keys().next().is_some_and(|first| *first < below) {
                     model.missing.retain(|index| *index >= below);
                 }
                 model.entries.retain(|index, _| *index >= below);
@@ -301,8 +284,7 @@ impl ModelledStore {
             LogOp::Vote { group, vote } => {
                 let vote = Bytes::from(vote.to_string());
                 self.models[usize::from(group)].vote = Some(vote.clone());
-                self.log(group)
-                    .save_vote(vote, Box::new(|result| result.unwrap()));
+                self.log(group).save_vote(vote, Box::new(|result| result.unwrap()));
             }
             LogOp::Commit { group, back } => {
                 let model = &mut self.models[usize::from(group)];
@@ -314,12 +296,9 @@ impl ModelledStore {
                     self.log(group).save_committed(index, Bytes::from("c"));
                 }
             }
-            LogOp::Read {
-                group,
-                from,
-                length,
-                bytes_max,
-            } => self.read(group, from, from + length, bytes_max),
+            LogOp::Read { group, from, length, bytes_max } => {
+                self.read(group, from, from + length, bytes_max)
+            }
             LogOp::Reopen => {
                 self.store.take().unwrap().close();
                 self.open();
@@ -368,13 +347,9 @@ impl ModelledStore {
     fn read(&self, group: u16, from: u64, to: u64, bytes_max: usize) {
         let found = self.log(group).read(from, to, bytes_max).unwrap();
         let model = &self.models[usize::from(group)];
-        let run: Vec<_> = (from..to)
-            .map_while(|index| model.entries.get(&index).cloned())
-            .collect();
-        assert!(
-            run.starts_with(&found),
-            "{found:?} is not a prefix of {run:?}"
-        );
+        let run: Vec<_> =
+            (from..to).map_while(|index| model.entries.get(&index).cloned()).collect();
+        assert!(run.starts_with(&found), "{found:?} is not a prefix of {run:?}");
         assert_eq!(found.is_empty(), run.is_empty());
         assert!(found.len() <= 1 || found.iter().map(Bytes::len).sum::<usize>() <= bytes_max);
     }
@@ -382,17 +357,9 @@ impl ModelledStore {
     pub fn check(&self) {
         for (group, model) in (0..).zip(&self.models) {
             let log = self.log(group);
-            assert_eq!(
-                log.first_index(),
-                model.entries.keys().next().copied(),
-                "first of {group}"
-            );
+            assert_eq!(log.first_index(), model.entries.keys().next().copied(), "first of {group}");
             assert_eq!(log.last_index(), model.last(), "last of {group}");
-            assert_eq!(
-                log.floor().map(|floor| floor.0),
-                model.floor,
-                "floor of {group}"
-            );
+            assert_eq!(log.floor().map(|floor| floor.0), model.floor, "floor of {group}");
             assert_eq!(log.runs(), model.runs(), "runs of {group}");
             assert_eq!(log.gaps(), runs_of(&model.missing), "gaps of {group}");
             assert_eq!(log.vote(), model.vote, "vote of {group}");

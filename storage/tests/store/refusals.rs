@@ -39,20 +39,11 @@ fn a_directory_in_use() {
     let store = open(dir.path());
     let log = log(&store, 0);
     let error = refusal(dir.path());
-    assert!(
-        matches!(&error, OpenError::InUse { dir: named } if named == dir.path()),
-        "{error}"
-    );
+    assert!(matches!(&error, OpenError::InUse { dir: named } if named == dir.path()), "{error}");
     assert!(error.to_string().contains(dir.path().to_str().unwrap()));
-    assert!(matches!(
-        offline_refusal(dir.path()),
-        OpenError::InUse { .. }
-    ));
+    assert!(matches!(offline_refusal(dir.path()), OpenError::InUse { .. }));
     store.close();
-    assert!(
-        matches!(refusal(dir.path()), OpenError::InUse { .. }),
-        "a log still holds it"
-    );
+    assert!(matches!(refusal(dir.path()), OpenError::InUse { .. }), "a log still holds it");
     drop(log);
     let offline = Store::open_offline(dir.path()).unwrap();
     assert!(matches!(refusal(dir.path()), OpenError::InUse { .. }));
@@ -64,36 +55,12 @@ fn a_directory_in_use() {
 fn a_directory_of_another_cluster_or_node() {
     let dir = populated_dir();
     let before = content(dir.path());
-    let other = Identity {
-        cluster_id: "rehearsal".into(),
-        ..identity()
-    };
+    let other = Identity { cluster_id: "rehearsal".into(), ..identity() };
     let error = refusal_of(dir.path(), &other);
     assert!(matches!(error, OpenError::OtherCluster { .. }));
-    assert!(
-        error
-            .to_string()
-            .contains("\"sale-2026\", not to \"rehearsal\""),
-        "{error}"
-    );
-    let error = refusal_of(
-        dir.path(),
-        &Identity {
-            node_id: 8,
-            ..identity()
-        },
-    );
-    assert!(
-        matches!(
-            error,
-            OpenError::OtherNode {
-                found: 7,
-                expected: 8,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert!(error.to_string().contains("\"sale-2026\", not to \"rehearsal\""), "{error}");
+    let error = refusal_of(dir.path(), &Identity { node_id: 8, ..identity() });
+    assert!(matches!(error, OpenError::OtherNode { found: 7, expected: 8, .. }), "{error}");
     assert_eq!(content(dir.path()), before);
 }
 
@@ -105,14 +72,7 @@ fn a_directory_of_a_newer_format() {
     let before = content(dir.path());
     for error in [refusal(dir.path()), offline_refusal(dir.path())] {
         assert!(
-            matches!(
-                error,
-                OpenError::NewerFormat {
-                    found: 99,
-                    supported: FORMAT_VERSION,
-                    ..
-                }
-            ),
+            matches!(error, OpenError::NewerFormat { found: 99, supported: FORMAT_VERSION, .. }),
             "{error}"
         );
         assert!(
@@ -128,18 +88,9 @@ fn a_file_or_an_unrelated_directory() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("data");
     fs::write(&file, "a file").unwrap();
-    assert!(matches!(
-        refusal(&file),
-        OpenError::NotADataDirectory { .. }
-    ));
-    assert!(matches!(
-        refusal(&file.join("below")),
-        OpenError::NotADataDirectory { .. }
-    ));
-    assert!(matches!(
-        offline_refusal(&file),
-        OpenError::NotADataDirectory { .. }
-    ));
+    assert!(matches!(refusal(&file), OpenError::NotADataDirectory { .. }));
+    assert!(matches!(refusal(&file.join("below")), OpenError::NotADataDirectory { .. }));
+    assert!(matches!(offline_refusal(&file), OpenError::NotADataDirectory { .. }));
     assert_eq!(fs::read_to_string(&file).unwrap(), "a file");
 
     let before = content(dir.path());
@@ -149,25 +100,15 @@ fn a_file_or_an_unrelated_directory() {
             && error.to_string().contains("holds data"),
         "{error}"
     );
-    assert!(matches!(
-        offline_refusal(dir.path()),
-        OpenError::NotADataDirectory { .. }
-    ));
-    assert_eq!(
-        content(dir.path()),
-        before,
-        "not even a lock is left behind"
-    );
+    assert!(matches!(offline_refusal(dir.path()), OpenError::NotADataDirectory { .. }));
+    assert_eq!(content(dir.path()), before, "not even a lock is left behind");
 }
 
 #[test]
 fn an_absent_directory_is_created_but_not_offline() {
     let dir = tempfile::tempdir().unwrap();
     let absent = dir.path().join("a/b");
-    assert!(matches!(
-        offline_refusal(&absent),
-        OpenError::Missing { .. }
-    ));
+    assert!(matches!(offline_refusal(&absent), OpenError::Missing { .. }));
     assert!(!absent.exists());
     open(&absent);
     Store::open_offline(&absent).unwrap();
@@ -180,15 +121,8 @@ fn an_absent_directory_is_created_but_not_offline() {
 #[test]
 fn an_interrupted_creation_is_restarted() {
     let dir = populated_dir();
-    fs::rename(
-        dir.path().join("identity.json"),
-        dir.path().join("identity.json.new"),
-    )
-    .unwrap();
-    assert!(matches!(
-        offline_refusal(dir.path()),
-        OpenError::Missing { .. }
-    ));
+    fs::rename(dir.path().join("identity.json"), dir.path().join("identity.json.new")).unwrap();
+    assert!(matches!(offline_refusal(dir.path()), OpenError::Missing { .. }));
     let store = open(dir.path());
     assert_eq!(log(&store, 0).last_index(), None);
     append(&log(&store, 0), 0..2).unwrap();
@@ -207,10 +141,7 @@ fn a_directory_that_lost_its_database_or_identity() {
     let dir = populated_dir();
     fs::remove_file(dir.path().join("identity.json")).unwrap();
     let before = content(dir.path());
-    assert!(matches!(
-        refusal(dir.path()),
-        OpenError::NotADataDirectory { .. }
-    ));
+    assert!(matches!(refusal(dir.path()), OpenError::NotADataDirectory { .. }));
     assert_eq!(content(dir.path()), before);
 
     let dir = populated_dir();

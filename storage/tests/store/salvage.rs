@@ -22,13 +22,7 @@ fn missing(log: &GroupLog, count: u64) -> Vec<u64> {
 
 #[test]
 fn the_intact_batches_of_a_damaged_wal_file_are_readable() {
-    for options in [
-        small(),
-        Options {
-            wal_warm_bytes: 256 << 10,
-            ..small()
-        },
-    ] {
+    for options in [small(), Options { wal_warm_bytes: 256 << 10, ..small() }] {
         let image = killed(&options, 600);
         let wal = newest_wal(image.path());
         let mut bytes = fs::read(&wal).unwrap();
@@ -79,9 +73,7 @@ fn the_intact_blocks_of_a_damaged_table_file_are_readable() {
     let needle = &value(1, 1_000)[..];
     for table in files(dir.path(), "sst") {
         let mut bytes = fs::read(&table).unwrap();
-        let place = bytes
-            .windows(needle.len())
-            .position(|found| found == needle);
+        let place = bytes.windows(needle.len()).position(|found| found == needle);
         if let Some(at) = place {
             bytes[at] ^= 1;
             fs::write(table, bytes).unwrap();

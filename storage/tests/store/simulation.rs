@@ -39,10 +39,7 @@ impl Callbacks {
     /// Like `take`, but asserts that all of them succeeded.
     fn take_good(&self) -> Vec<&'static str> {
         let callbacks = self.take();
-        callbacks
-            .into_iter()
-            .map(|(name, result)| result.map(|()| name).unwrap())
-            .collect()
+        callbacks.into_iter().map(|(name, result)| result.map(|()| name).unwrap()).collect()
     }
 }
 
@@ -176,10 +173,7 @@ fn an_ended_process_writes_nothing_and_gets_no_callbacks() {
         handle.save_vote(Bytes::from("old"), never());
         handle.save_committed(begin, Bytes::from("old"));
         handle.truncate_after(begin).unwrap();
-        assert_eq!(
-            handle.resume_after_snapshot(5_000, Bytes::new()),
-            Err(WriteError::Closed)
-        );
+        assert_eq!(handle.resume_after_snapshot(5_000, Bytes::new()), Err(WriteError::Closed));
         assert!(old.simulated_write().is_none());
         new.simulated_sync(&written);
         old.close();
@@ -218,13 +212,8 @@ fn a_full_disk_faults_the_store_and_loses_nothing_acknowledged() {
         store.simulated_sync(&written);
         let reason = store.fault().unwrap();
         assert!(reason.contains("No space left on device"), "{reason}");
-        let fault = Err(WriteError::Faulted {
-            reason: reason.into(),
-        });
-        assert_eq!(
-            callbacks.take(),
-            [("a", fault.clone()), ("b", fault.clone())]
-        );
+        let fault = Err(WriteError::Faulted { reason: reason.into() });
+        assert_eq!(callbacks.take(), [("a", fault.clone()), ("b", fault.clone())]);
         // Freeing space does not clear the fault.
         disk.set_full(false);
         append(&handle, 14..15, callbacks.named("c"));
@@ -278,20 +267,14 @@ fn a_directory_and_a_disk_that_do_not_belong_together() {
     assert!(matches!(refused, Some(OpenError::NoDatabase { .. })));
     let other = tempfile::tempdir().unwrap();
     let store = open(other.path(), &disk);
-    assert!(
-        store.groups().unwrap().is_empty(),
-        "a new directory has a new database"
-    );
+    assert!(store.groups().unwrap().is_empty(), "a new directory has a new database");
     let refused = Store::open_simulated(other.path(), &blank, &identity(), &small()).err();
     assert!(matches!(refused, Some(OpenError::InUse { .. })));
 }
 
 #[test]
 fn a_batch_has_its_limit_and_a_committed_index_waits_for_its_entry() {
-    let options = Options {
-        batch_bytes_max: 100,
-        ..small()
-    };
+    let options = Options { batch_bytes_max: 100, ..small() };
     for batches in [1, 3, 10, usize::MAX] {
         let dir = tempfile::tempdir().unwrap();
         let disk = SimulatedDisk::new();
@@ -319,10 +302,7 @@ fn a_batch_has_its_limit_and_a_committed_index_waits_for_its_entry() {
 fn a_committed_index_waits_for_the_truncation_before_its_entry() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SimulatedDisk::new();
-    let options = Options {
-        batch_bytes_max: 100,
-        ..small()
-    };
+    let options = Options { batch_bytes_max: 100, ..small() };
     let store = Store::open_simulated(dir.path(), &disk, &identity(), &options).unwrap();
     let (handle, other) = (log(&store, 1), log(&store, 2));
     append(&handle, 0..100, Box::new(|_| ()));
@@ -348,9 +328,7 @@ fn resuming_after_a_snapshot_is_durable_on_return() {
     let disk = SimulatedDisk::new();
     let store = open(dir.path(), &disk);
     let handle = log(&store, 1);
-    handle
-        .resume_after_snapshot(9, Bytes::from("snapshot"))
-        .unwrap();
+    handle.resume_after_snapshot(9, Bytes::from("snapshot")).unwrap();
     disk.crash(|_| 0);
     let store = open(dir.path(), &disk);
     assert_eq!(store.groups().unwrap(), [GroupId(1)]);
@@ -405,23 +383,12 @@ impl CrashSimulation {
         let disk = SimulatedDisk::new();
         let mut pair = ModelledStore::new(Some(disk.clone()));
         pair.waits = false;
-        let durable = ExpectedState {
-            models: vec![Model::default(); GROUPS.into()],
-            written: 0,
-        };
-        Self {
-            pair,
-            disk,
-            durable,
-            unsynced: VecDeque::new(),
-        }
+        let durable = ExpectedState { models: vec![Model::default(); GROUPS.into()], written: 0 };
+        Self { pair, disk, durable, unsynced: VecDeque::new() }
     }
 
     fn now(&self) -> ExpectedState {
-        ExpectedState {
-            models: self.pair.models.clone(),
-            written: self.pair.written,
-        }
+        ExpectedState { models: self.pair.models.clone(), written: self.pair.written }
     }
 
     fn run(&mut self, sim_step: &SimStep) {
@@ -476,9 +443,7 @@ impl CrashSimulation {
         store.simulated_sync(&self.unsynced[which].0);
         // A batch that no caller waits for becomes durable only with a later synced batch.
         let synced = self.unsynced.range(..=which);
-        let last = synced
-            .map(|(written, _)| written.awaits_sync())
-            .rposition(|awaits| awaits);
+        let last = synced.map(|(written, _)| written.awaits_sync()).rposition(|awaits| awaits);
         if let Some(last) = last {
             self.durable = self.unsynced[last].1.clone();
             self.unsynced.drain(..=last);
@@ -501,14 +466,8 @@ impl CrashSimulation {
         self.pair.open();
         self.pair.check_content();
         for (group, model) in (0..).zip(&self.pair.models) {
-            let is_held = self
-                .pair
-                .store
-                .as_ref()
-                .unwrap()
-                .groups()
-                .unwrap()
-                .contains(&GroupId(group));
+            let is_held =
+                self.pair.store.as_ref().unwrap().groups().unwrap().contains(&GroupId(group));
             assert_eq!(is_held, !self.pair.log(group).is_empty(), "{model:?}");
         }
     }

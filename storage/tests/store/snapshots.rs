@@ -18,10 +18,7 @@ fn write(snapshots: &SnapshotDir, index: u64, meta: &[u8], content: &[u8]) {
         writer.write_all(piece).unwrap();
     }
     let info = writer.finish().unwrap();
-    assert_eq!(
-        (info.index, fs::metadata(&info.path).unwrap().len()),
-        (index, info.bytes)
-    );
+    assert_eq!((info.index, fs::metadata(&info.path).unwrap().len()), (index, info.bytes));
 }
 
 fn read(reader: &mut SnapshotReader) -> Vec<u8> {
@@ -31,12 +28,7 @@ fn read(reader: &mut SnapshotReader) -> Vec<u8> {
 }
 
 fn indexes(snapshots: &SnapshotDir) -> Vec<u64> {
-    snapshots
-        .list()
-        .unwrap()
-        .iter()
-        .map(|snapshot| snapshot.index)
-        .collect()
+    snapshots.list().unwrap().iter().map(|snapshot| snapshot.index).collect()
 }
 
 #[test]
@@ -82,11 +74,7 @@ fn an_unfinished_snapshot_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let snapshots = store.snapshots(GroupId(3));
-    let files = || {
-        fs::read_dir(dir.path().join("snapshots/3"))
-            .unwrap()
-            .count()
-    };
+    let files = || fs::read_dir(dir.path().join("snapshots/3")).unwrap().count();
     let mut writer = snapshots.create(5, b"").unwrap();
     writer.write_all(&content()).unwrap();
     assert_eq!((indexes(&snapshots), files()), (vec![], 1));
@@ -119,19 +107,12 @@ fn every_cut_and_every_changed_byte_is_noticed() {
         // A streaming reader must also fail before it reaches the end.
         if let Ok(mut reader) = snapshots.open(5) {
             let error = reader.read_to_end(&mut Vec::new()).unwrap_err();
-            assert!(matches!(
-                error.kind(),
-                ErrorKind::InvalidData | ErrorKind::UnexpectedEof
-            ));
-            assert!(
-                error.to_string().contains(path.to_str().unwrap()),
-                "{error}"
-            );
+            assert!(matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof));
+            assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
         }
     };
-    let places = (0..100)
-        .chain((100..good.len()).step_by(4_999))
-        .chain(good.len() - 30..good.len());
+    let places =
+        (0..100).chain((100..good.len()).step_by(4_999)).chain(good.len() - 30..good.len());
     for at in places {
         fs::write(&path, &good[..at]).unwrap();
         is_bad(&format!("cut at {at}"));
@@ -158,28 +139,16 @@ fn the_newest_valid_snapshot_is_found_despite_newer_damaged_ones() {
     let store = open(dir.path());
     let snapshots = store.snapshots(GroupId(3));
     for index in [5, 6, 7] {
-        write(
-            &snapshots,
-            index,
-            b"",
-            format!("content {index}").as_bytes(),
-        );
+        write(&snapshots, index, b"", format!("content {index}").as_bytes());
     }
-    let paths: Vec<_> = snapshots
-        .list()
-        .unwrap()
-        .into_iter()
-        .map(|snapshot| snapshot.path)
-        .collect();
+    let paths: Vec<_> =
+        snapshots.list().unwrap().into_iter().map(|snapshot| snapshot.path).collect();
     fs::write(&paths[2], "nonsense").unwrap();
     fs::copy(&paths[0], &paths[1]).unwrap();
     let error = snapshots.open(6).err().unwrap();
     assert!(error.to_string().contains("its header has 5"), "{error}");
     let mut newest = snapshots.newest_good().unwrap().unwrap();
-    assert_eq!(
-        (newest.index(), read(&mut newest)),
-        (5, b"content 5".to_vec())
-    );
+    assert_eq!((newest.index(), read(&mut newest)), (5, b"content 5".to_vec()));
 }
 
 #[test]
@@ -193,23 +162,14 @@ fn an_imported_snapshot_is_verified_and_of_the_right_group() {
     let good = fs::read(&received).unwrap();
 
     let error = store.snapshots(GroupId(4)).import(&received).unwrap_err();
-    assert!(
-        matches!(error, SnapshotError::Other { found_index: 5, .. }),
-        "{error}"
-    );
+    assert!(matches!(error, SnapshotError::Other { found_index: 5, .. }), "{error}");
     fs::write(&received, &good[..good.len() - 1]).unwrap();
-    assert!(matches!(
-        to.import(&received),
-        Err(SnapshotError::Corrupt { .. })
-    ));
+    assert!(matches!(to.import(&received), Err(SnapshotError::Corrupt { .. })));
     assert!(indexes(&to).is_empty());
 
     fs::write(&received, &good).unwrap();
     let info = to.import(&received).unwrap();
-    assert_eq!(
-        (info.index, info.bytes, received.exists()),
-        (5, good.len() as u64, false)
-    );
+    assert_eq!((info.index, info.bytes, received.exists()), (5, good.len() as u64, false));
     assert!(read(&mut to.newest_good().unwrap().unwrap()) == content());
 }
 
@@ -229,10 +189,7 @@ fn clearing_removes_every_file_of_the_group_and_of_no_other() {
     unfinished.write_all(&content()).unwrap();
     snapshots.clear().unwrap();
     assert!(!damaged.parent().unwrap().exists());
-    assert!(
-        unfinished.finish().is_err(),
-        "it belonged to what was cleared"
-    );
+    assert!(unfinished.finish().is_err(), "it belonged to what was cleared");
     assert!(snapshots.list().unwrap().is_empty());
     assert_eq!(indexes(&other), [7, 8]);
     write(&snapshots, 2, b"", &content());

@@ -47,11 +47,8 @@ impl Buyer {
                 let is_held = reserve.outcome == Outcome::Held;
                 calls.push((current, reserve));
                 if is_held {
-                    let action = if purchase.is_cancelled {
-                        Action::Cancel
-                    } else {
-                        Action::Settle
-                    };
+                    let action =
+                        if purchase.is_cancelled { Action::Cancel } else { Action::Settle };
                     calls.push((current, self.call(promotion, &order, action)));
                     break;
                 }

@@ -14,9 +14,7 @@ static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// Starts to watch for the signals.
 pub fn watch() {
     thread::spawn(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
         runtime.expect("a runtime").block_on(async {
             let mut terminate = signal(SignalKind::terminate()).expect("a signal handler");
             let mut hangup = signal(SignalKind::hangup()).expect("a signal handler");

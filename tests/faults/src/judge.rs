@@ -122,10 +122,9 @@ fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
         (Outcome::SoldOut, Outcome::Missing) => {}
         // An earlier attempt arrived after the refusal, when another order had released units.
         (Outcome::SoldOut, Outcome::Held) if reserve.attempts > 1 => {}
-        (answer, found) => findings.other_errors.push(format!(
-            "order {} got {answer:?}, and is now {found:?}",
-            reserve.order.id
-        )),
+        (answer, found) => findings
+            .other_errors
+            .push(format!("order {} got {answer:?}, and is now {found:?}", reserve.order.id)),
     }
     let is_stored = matches!(read.outcome, Outcome::Held | Outcome::Paid);
     let from_us = match reserve.outcome {
@@ -139,10 +138,7 @@ fn judge_order(calls: &[&Call], findings: &mut Findings) -> Claim {
         let cancel = payment.filter(|_| read.outcome == Outcome::Cancelled);
         cancel.map(|call| call.sent_us)
     };
-    Claim {
-        is_stored,
-        promised_us: until_us.map(|until_us| from_us..until_us),
-    }
+    Claim { is_stored, promised_us: until_us.map(|until_us| from_us..until_us) }
 }
 
 /// The lengths of the gaps in which no buyer in any zone got a reservation. A gap that is open when
@@ -185,10 +181,7 @@ mod tests {
     fn history(orders: &[Steps], remaining: i64) -> History {
         let calls = orders.iter().enumerate().flat_map(|(number, steps)| {
             steps.iter().map(move |(action, outcome)| Call {
-                order: Order {
-                    id: format!("o{number}"),
-                    quantity: 2,
-                },
+                order: Order { id: format!("o{number}"), quantity: 2 },
                 action: *action,
                 sent_us: 0,
                 answered_us: 0,

@@ -78,13 +78,7 @@ impl Machines {
             .stdin(Stdio::null())
             .stdout(file.try_clone().expect("a second handle"))
             .stderr(file);
-        self.processes.push(Process {
-            host,
-            role,
-            command,
-            log,
-            child: None,
-        });
+        self.processes.push(Process { host, role, command, log, child: None });
         self.processes.sort_by_key(|it| it.role != Role::Server);
     }
 
@@ -114,8 +108,7 @@ impl Machines {
             (0..self.hosts.len()).partition(|host| self.zones[*host] == zone);
         for one in inside {
             for other in &outside {
-                self.network
-                    .disconnect(network_number(one), network_number(*other));
+                self.network.disconnect(network_number(one), network_number(*other));
             }
         }
     }

@@ -49,11 +49,7 @@ use systems::{Kind, SetUp, Valkey};
 #[command(override_usage = "./dev faults [OPTIONS]")]
 struct Options {
     /// The systems, separated by commas. They take turns, so that only one sells at a time
-    #[arg(
-        long,
-        value_delimiter = ',',
-        default_value = "qiang,valkey,valkey-hardened"
-    )]
+    #[arg(long, value_delimiter = ',', default_value = "qiang,valkey,valkey-hardened")]
     systems: Vec<Kind>,
     /// Only these faults, separated by commas. They keep the lengths that they have in a full run
     #[arg(long, value_delimiter = ',')]

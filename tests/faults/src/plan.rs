@@ -157,10 +157,7 @@ impl Sale {
             frozen: PAUSE.start.mul_f64(ratio.powf(position)),
             running: BETWEEN_PAUSES.start + up_to(width(&BETWEEN_PAUSES), random),
         });
-        Self {
-            rhythm,
-            ..Self::new(name, fault, lasts, random)
-        }
+        Self { rhythm, ..Self::new(name, fault, lasts, random) }
     }
 
     pub fn new(name: String, fault: Fault, lasts: Duration, random: &mut Random) -> Self {

@@ -89,20 +89,14 @@ impl Report {
             sale.name,
             kind.name(),
             sale.fault.name(),
-            if record.has_failed_over {
-                "failover"
-            } else {
-                "no failover"
-            },
+            if record.has_failed_over { "failover" } else { "no failover" },
             found.acknowledged,
             found.oversold,
             found.lost,
             without_sales.as_secs_f64(),
             longest_gap.as_secs_f64()
         );
-        [vec![line], found.other_errors]
-            .concat()
-            .join("\n  ERROR: ")
+        [vec![line], found.other_errors].concat().join("\n  ERROR: ")
     }
 
     pub fn has_qiang_failed(&self) -> bool {

@@ -40,11 +40,7 @@ impl Contender {
         let mut machines = Machines::create(kind.zones(), folder)?;
         let system = kind.set_up(set_up, &mut machines)?;
         machines.start_missing();
-        Ok(Self {
-            kind,
-            system,
-            machines,
-        })
+        Ok(Self { kind, system, machines })
     }
 
     pub fn settings(&self) -> String {
@@ -84,11 +80,7 @@ impl Contender {
             has_failed_over
         });
         histories.retain(|history| !history.calls.is_empty());
-        Record {
-            histories,
-            has_failed_over,
-            started,
-        }
+        Record { histories, has_failed_over, started }
     }
 
     /// Starts the sale's fault and ends it. Returns whether another server has taken over.
@@ -96,9 +88,8 @@ impl Contender {
         sleep_until(started + sale.fault_starts);
         let leader = retry(|| self.system.leader(0));
         let zones = self.machines.zones;
-        let elsewhere: Vec<usize> = (0..zones.len())
-            .filter(|host| zones[*host] != zones[leader])
-            .collect();
+        let elsewhere: Vec<usize> =
+            (0..zones.len()).filter(|host| zones[*host] != zones[leader]).collect();
         let other = elsewhere[sale.zone_choice % elsewhere.len()];
         let (system, machines) = (&*self.system, &mut self.machines);
         thread::scope(|scope| {
@@ -147,10 +138,7 @@ impl Contender {
     }
 
     fn buyer(&self, host: usize, sale_started: Instant) -> Buyer {
-        Buyer {
-            client: self.system.client(host),
-            sale_started,
-        }
+        Buyer { client: self.system.client(host), sale_started }
     }
 
     fn wait_until_healthy(&mut self) {

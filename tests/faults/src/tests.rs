@@ -24,15 +24,9 @@ fn qiang_loses_nothing_when_its_leader_is_cut_off_and_all_nodes_are_killed() {
     }
     let mut random = Random::from_environment();
     let folder = tempfile::tempdir().unwrap();
-    let set_up = SetUp {
-        qiang: binary(),
-        valkey_settings: Vec::new(),
-    };
+    let set_up = SetUp { qiang: binary(), valkey_settings: Vec::new() };
     let mut qiang = Contender::start(Kind::Qiang, &set_up, &folder.path().join("qiang")).unwrap();
-    let faults = [
-        (Fault::CutLeaderZone, CUT),
-        (Fault::KillAll, Duration::ZERO),
-    ];
+    let faults = [(Fault::CutLeaderZone, CUT), (Fault::KillAll, Duration::ZERO)];
     let records = faults.map(|(fault, lasts)| {
         qiang.sell(&Sale::new(format!("{fault:?}"), fault, lasts, &mut random))
     });

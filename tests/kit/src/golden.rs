@@ -31,10 +31,7 @@ pub fn golden_files(folder: impl AsRef<Path>, is_wanted: fn(&str) -> bool) -> Ve
         let path = entry.expect("the folder is readable").path();
         if path.is_dir() {
             files.extend(golden_files(path, is_wanted));
-        } else if path
-            .file_name()
-            .is_some_and(|name| is_wanted(&name.to_string_lossy()))
-        {
+        } else if path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy())) {
             let stored = fs::read(&path).expect("the file is readable");
             let is_hex = path.extension().is_some_and(|it| it == "hex");
             files.push(if is_hex { unhex(&stored) } else { stored });
@@ -83,14 +80,9 @@ fn hex(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn unhex(text: &[u8]) -> Vec<u8> {
-    let digits = text
-        .iter()
-        .filter_map(|digit| char::from(*digit).to_digit(16));
+    let digits = text.iter().filter_map(|digit| char::from(*digit).to_digit(16));
     let digits: Vec<u8> = digits.map(|digit| digit as u8).collect();
-    digits
-        .chunks(2)
-        .map(|pair| pair[0] * 16 + pair[1])
-        .collect()
+    digits.chunks(2).map(|pair| pair[0] * 16 + pair[1]).collect()
 }
 
 fn compare_or_rewrite(path: &Path, current: &str, may_rewrite: bool) {

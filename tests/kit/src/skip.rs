@@ -88,10 +88,7 @@ mod tests {
         for required in ["other absent", "also-absent"] {
             let (succeeded, text) = report(required);
             assert!(!succeeded, "{text:?}");
-            assert!(
-                text.ends_with("\n0 passed, 1 failed, 0 skipped\n"),
-                "{text:?}"
-            );
+            assert!(text.ends_with("\n0 passed, 1 failed, 0 skipped\n"), "{text:?}");
         }
     }
 }

@@ -57,10 +57,7 @@ pub struct RunConfig {
 
 impl Default for RunConfig {
     fn default() -> Self {
-        RunConfig {
-            faults_last: Duration::from_secs(20),
-            buyers: 5,
-        }
+        RunConfig { faults_last: Duration::from_secs(20), buyers: 5 }
     }
 }
 
@@ -129,11 +126,7 @@ pub fn run_uplink(seed: u64) -> Result<Trace, Trace> {
 }
 
 fn verdict(trace: Trace) -> Result<Trace, Trace> {
-    if trace.violation().is_some() {
-        Err(trace)
-    } else {
-        Ok(trace)
-    }
+    if trace.violation().is_some() { Err(trace) } else { Ok(trace) }
 }
 
 /// Runs the scripted scenario `delayed_acks`. Returns whether the run reached the state in which a

@@ -85,10 +85,7 @@ impl Arguments {
         } else if self.uplink {
             run_uplink(seed)
         } else {
-            let config = RunConfig {
-                faults_last,
-                ..RunConfig::default()
-            };
+            let config = RunConfig { faults_last, ..RunConfig::default() };
             run(seed, config)
         }
     }
@@ -98,17 +95,10 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.log {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_writer(std::io::stderr)
-            .init();
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let threads = if arguments.threads == 0 {
-        cores
-    } else {
-        arguments.threads
-    };
+    let threads = if arguments.threads == 0 { cores } else { arguments.threads };
     let (next, failed) = (AtomicU64::new(arguments.from), AtomicBool::new(false));
     let (granted, events) = (AtomicU64::new(0), AtomicU64::new(0));
     let (seeds, draws) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -150,11 +140,7 @@ fn main() -> ExitCode {
             });
         }
     });
-    let verdict = if failed.load(Ordering::Relaxed) {
-        "FAILED"
-    } else {
-        "passed"
-    };
+    let verdict = if failed.load(Ordering::Relaxed) { "FAILED" } else { "passed" };
     println!(
         "{} seeds {verdict} in {:.1} s: {} orders granted, {} draws with winners, {} events",
         seeds.load(Ordering::Relaxed),
@@ -163,9 +149,5 @@ fn main() -> ExitCode {
         draws.load(Ordering::Relaxed),
         events.load(Ordering::Relaxed)
     );
-    if failed.load(Ordering::Relaxed) {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    }
+    if failed.load(Ordering::Relaxed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

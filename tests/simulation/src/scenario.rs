@@ -84,12 +84,8 @@ const HELD_MS: u64 = 3_600_000;
 /// Runs one seed to completion.
 pub async fn play(seed: u64, config: RunConfig) -> Trace {
     let home = home();
-    let sim = Sim::new(
-        Trace::new(seed, home.path()),
-        home.path(),
-        Retention::any(),
-        |_| any_speed(),
-    );
+    let sim =
+        Sim::new(Trace::new(seed, home.path()), home.path(), Retention::any(), |_| any_speed());
     let kept = sim.retention;
     sim.trace.note(format_args!("{kept:?}"));
     let run_max = Duration::from_millis(HELD_MS);
@@ -117,27 +113,19 @@ pub async fn first_violation(trace: &Trace) {
 
 /// A temporary directory for one run, in memory if the system has `/dev/shm`.
 pub fn home() -> tempfile::TempDir {
-    tempfile::Builder::new()
-        .prefix("qiang-simulation-")
-        .tempdir_in(memory())
-        .expect("a directory")
+    tempfile::Builder::new().prefix("qiang-simulation-").tempdir_in(memory()).expect("a directory")
 }
 
 fn memory() -> PathBuf {
     let shared = Path::new("/dev/shm");
-    if shared.is_dir() {
-        shared.to_owned()
-    } else {
-        std::env::temp_dir()
-    }
+    if shared.is_dir() { shared.to_owned() } else { std::env::temp_dir() }
 }
 
 async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Result<(), String> {
     let (machines, upgrades) = form_layout(sim, has_three_zones).await?;
     create_offers(sim).await?;
-    let mut users: Vec<_> = (0..config.buyers)
-        .map(|number| tokio::spawn(buyers::run(sim.clone(), number)))
-        .collect();
+    let mut users: Vec<_> =
+        (0..config.buyers).map(|number| tokio::spawn(buyers::run(sim.clone(), number))).collect();
     users.push(tokio::spawn(buyers::watch(sim.clone())));
     users.push(tokio::spawn(fair_sales::run(sim.clone())));
     users.push(tokio::spawn(checkouts::run(sim.clone())));
@@ -173,38 +161,27 @@ async fn play_on(sim: &Arc<Sim>, config: RunConfig, has_three_zones: bool) -> Re
         faults.lose_each_site(sim, &mut checker).await?;
     }
     if Random.random_range(0..GROWS_ONE_IN) == 0 {
-        faults
-            .grow(sim, &mut checker, vec!["a", "b", "a", "b"])
-            .await?;
+        faults.grow(sim, &mut checker, vec!["a", "b", "a", "b"]).await?;
     }
     // In three zones, a site that is lost for good is a lost disk.
     if !has_three_zones && Random.random_range(0..LOSES_CENTRE_ONE_IN) == 0 {
-        faults
-            .inject(sim, &mut checker, config.faults_last / 2)
-            .await;
+        faults.inject(sim, &mut checker, config.faults_last / 2).await;
         faults.lose_data_centre(sim, &mut checker).await?;
-        faults
-            .inject(sim, &mut checker, config.faults_last / 2)
-            .await;
+        faults.inject(sim, &mut checker, config.faults_last / 2).await;
         if Random.random_range(0..LOSES_ANOTHER_ONE_IN) == 0 && has_planned_voters(sim) {
             faults.lose_data_centre(sim, &mut checker).await?;
         }
     } else {
-        faults
-            .inject(sim, &mut checker, config.faults_last / 2)
-            .await;
+        faults.inject(sim, &mut checker, config.faults_last / 2).await;
         if Random.random_range(0..LOSES_DISK_ONE_IN) == 0 {
             faults.lose_disk(sim, &mut checker).await?;
         }
-        faults
-            .inject(sim, &mut checker, config.faults_last / 2)
-            .await;
+        faults.inject(sim, &mut checker, config.faults_last / 2).await;
     }
     sim.set_stopping(true);
     faults.heal(sim).await;
     for user in users {
-        user.await
-            .map_err(|error| format!("a workload panicked: {error}"))?;
+        user.await.map_err(|error| format!("a workload panicked: {error}"))?;
     }
     faults.join_tasks().await?;
     shrink(sim).await?;
@@ -264,10 +241,7 @@ pub async fn grow(
     machines: impl IntoIterator<Item = (u64, &'static str)>,
 ) -> Result<(), String> {
     for (id, dc) in machines {
-        sleep(Duration::from_millis(
-            Random.random_range(1..JOINS_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..JOINS_EVERY_MS))).await;
         sim.add_machine_with_clock_of(id, dc, first).await;
         join(sim, first, (id, dc)).await?;
     }
@@ -306,9 +280,7 @@ pub async fn leave(sim: &Arc<Sim>, leaving: u64) -> Result<(), String> {
     };
     while !is_gone(sim) {
         if Instant::now() >= until {
-            return Err(format!(
-                "node {leaving} was not removed from a healthy cluster"
-            ));
+            return Err(format!("node {leaving} was not removed from a healthy cluster"));
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -337,11 +309,9 @@ async fn add(sim: &Arc<Sim>, first: u64, id: u64, dc: &'static str) -> Result<()
     let process = sim.process(first);
     let process = process.ok_or_else(|| format!("node {first} does not run"))?;
     let (node, number) = (process.node.clone(), node_number(id));
-    let adding = process.life.spawn(async move {
-        node.admin()
-            .add_node(number, &Net::address(id), dc, false)
-            .await
-    });
+    let adding = process
+        .life
+        .spawn(async move { node.admin().add_node(number, &Net::address(id), dc, false).await });
     // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let added = adding.await.map_err(|_| format!("node {first} is gone"))?;
     added.map(drop).map_err(|response| format!("{response:?}"))
@@ -361,9 +331,7 @@ pub async fn create_offers(sim: &Arc<Sim>) -> Result<(), String> {
             terms: Box::new(terms),
         };
         let (service, id) = (process.service.clone(), offer.id.clone());
-        let creating = process
-            .life
-            .spawn(async move { service.promotion(&id, create).await });
+        let creating = process.life.spawn(async move { service.promotion(&id, create).await });
         let created = creating.await.map_err(|error| error.to_string())?;
         created.map_err(|refusal| format!("{} was not created: {refusal:?}", offer.id))?;
     }
@@ -431,9 +399,7 @@ async fn resolve(sim: &Arc<Sim>) -> Result<(), String> {
         resolve_one(sim, &order).await
     };
     let orders = stream::iter(orders).map(Ok);
-    orders
-        .try_for_each_concurrent(RESOLVED_AT_ONCE, resolve)
-        .await
+    orders.try_for_each_concurrent(RESOLVED_AT_ONCE, resolve).await
 }
 
 fn switch_outsiders_off(sim: &Sim) {

@@ -19,9 +19,7 @@ const EXTRA_SEEDS: u64 = 6;
 
 fn variable(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
-        Ok(text) => text
-            .parse()
-            .unwrap_or_else(|_| panic!("{name} is {text:?}, not a number")),
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, not a number")),
         Err(_) => default,
     }
 }
@@ -54,12 +52,7 @@ fn play(from: u64, count: u64) -> Vec<DrawCounts> {
             .collect()
     });
     let failed: Vec<String> = results.iter().cloned().filter_map(Result::err).collect();
-    assert!(
-        failed.is_empty(),
-        "{} of {count} seeds failed:\n{}",
-        failed.len(),
-        failed.join("\n")
-    );
+    assert!(failed.is_empty(), "{} of {count} seeds failed:\n{}", failed.len(), failed.join("\n"));
     results.into_iter().flatten().collect()
 }
 
@@ -72,10 +65,8 @@ fn has_enough_draws(draws: &[DrawCounts]) -> bool {
 
 #[test]
 fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
-    let (from, count) = (
-        variable("SIMULATION_FROM", 1),
-        variable("SIMULATION_SEEDS", seeds(QUICK_SEEDS, SEEDS)),
-    );
+    let (from, count) =
+        (variable("SIMULATION_FROM", 1), variable("SIMULATION_SEEDS", seeds(QUICK_SEEDS, SEEDS)));
     let mut draws = play(from, count);
     // A run that starts with the older binary may have no draw, so only many seeds are judged.
     if count < SEEDS {
@@ -84,10 +75,7 @@ fn no_schedule_of_faults_oversells_or_loses_an_acknowledged_grab() {
     if !has_enough_draws(&draws) {
         draws.extend(play(from + count, EXTRA_SEEDS));
     }
-    assert!(
-        has_enough_draws(&draws),
-        "too few draws had winners during the faults: {draws:?}"
-    );
+    assert!(has_enough_draws(&draws), "too few draws had winners during the faults: {draws:?}");
 }
 
 #[test]
@@ -97,10 +85,7 @@ fn a_repeated_recovery_resumes_a_survivor_that_an_interrupted_one_has_fenced() {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let config = RunConfig {
-        faults_last: Duration::from_secs(5),
-        ..RunConfig::default()
-    };
+    let config = RunConfig { faults_last: Duration::from_secs(5), ..RunConfig::default() };
     for seed in 1..=seeds(1, 3) {
         let (Ok(first) | Err(first)) = run(seed, config);
         let (Ok(second) | Err(second)) = run(seed, config);

@@ -138,9 +138,8 @@ impl Sim {
     /// The running processes, by machine id.
     pub fn processes(&self) -> Vec<(u64, Process)> {
         let machines = lock(&self.machines);
-        let running = machines
-            .iter()
-            .filter_map(|(id, machine)| Some((*id, machine.process()?.clone())));
+        let running =
+            machines.iter().filter_map(|(id, machine)| Some((*id, machine.process()?.clone())));
         running.collect()
     }
 
@@ -231,11 +230,8 @@ impl Sim {
 
     /// The running members in one data centre.
     pub fn processes_in(&self, dc: &str) -> Vec<(u64, Process)> {
-        let is_there = |id: &u64| {
-            lock(&self.machines)
-                .get(id)
-                .is_some_and(|machine| machine.dc == dc)
-        };
+        let is_there =
+            |id: &u64| lock(&self.machines).get(id).is_some_and(|machine| machine.dc == dc);
         let mut members = self.members();
         members.retain(|(id, _)| is_there(id));
         members
@@ -253,19 +249,12 @@ impl Sim {
 
     /// What clients have observed about an order.
     pub fn observed(&self, order: &str) -> ObservedOrder {
-        lock(&self.observations)
-            .get(order)
-            .cloned()
-            .unwrap_or_default()
+        lock(&self.observations).get(order).cloned().unwrap_or_default()
     }
 
     /// Updates the observations of an order.
     pub fn update_observed(&self, order: &str, note: impl FnOnce(&mut ObservedOrder)) {
-        note(
-            lock(&self.observations)
-                .entry(order.to_owned())
-                .or_default(),
-        );
+        note(lock(&self.observations).entry(order.to_owned()).or_default());
         let mut latest = lock(&self.latest);
         latest.push_back(order.to_owned());
         if latest.len() > LATEST_MAX {
@@ -362,9 +351,7 @@ impl Sim {
             cart_extras
         } else {
             let offers = self.offers.iter().filter(|offer| !offer.alone);
-            offers
-                .map(|offer| (offer.id.clone(), offer.expires))
-                .collect()
+            offers.map(|offer| (offer.id.clone(), offer.expires)).collect()
         };
         (!others.is_empty()).then(|| others[Random.random_range(0..others.len())].clone())
     }
@@ -502,9 +489,7 @@ fn offers() -> Vec<Offer> {
 /// A machine's clock. Waits if the machine is starting.
 async fn clock_of(sim: &Sim, id: u64) -> Clock {
     loop {
-        let clock = lock(&sim.machines)
-            .get(&id)
-            .map(|machine| machine.clock.clone());
+        let clock = lock(&sim.machines).get(&id).map(|machine| machine.clock.clone());
         match clock {
             Some(clock) => return clock,
             None => sleep(Duration::from_millis(1)).await,

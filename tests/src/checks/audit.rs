@@ -84,9 +84,7 @@ pub fn audit(client: &Client) -> Audit {
             return audit;
         };
         let count = |flows: &[Vec<Flow>]| flows.iter().map(Vec::len).sum::<usize>();
-        let has_more = comes_true(CATCHES_UP_WITHIN, || {
-            count(&client.all_flows()) > count(&flows)
-        });
+        let has_more = comes_true(CATCHES_UP_WITHIN, || count(&client.all_flows()) > count(&flows));
         assert!(has_more && Instant::now() < until, "{mismatch}");
     }
 }
@@ -136,17 +134,9 @@ impl Audit {
     }
 
     fn create(&mut self, flow: &Flow) {
-        let id = flow
-            .promotion_id()
-            .expect("a creation names its promotion")
-            .to_owned();
-        let original = flow.json["quantity"]
-            .as_i64()
-            .expect("a creation has its quantity");
-        let mut totals = PromotionTotals {
-            original,
-            ..PromotionTotals::default()
-        };
+        let id = flow.promotion_id().expect("a creation names its promotion").to_owned();
+        let original = flow.json["quantity"].as_i64().expect("a creation has its quantity");
+        let mut totals = PromotionTotals { original, ..PromotionTotals::default() };
         totals.set_limits(&flow.json["limits"]);
         let before = self.promotions.insert(id, totals);
         let is_free = before.is_none_or(|old| old.was_closed && old.granted == 0);
@@ -165,11 +155,7 @@ impl Audit {
         if let Some(limits) = flow.json.get("limits") {
             totals.set_limits(limits);
         }
-        assert!(
-            totals.remaining() >= 0,
-            "stock was reduced below the held units: {}",
-            flow.json
-        );
+        assert!(totals.remaining() >= 0, "stock was reduced below the held units: {}", flow.json);
     }
 
     #[track_caller]
@@ -181,19 +167,10 @@ impl Audit {
                 .unwrap_or_else(|| panic!("no {field}: {}", flow.json))
                 .to_owned()
         };
-        let held = SubOrderRef {
-            items: flow.items(),
-            pin: text("pin"),
-            ip: text("ip"),
-            state: "held",
-        };
+        let held =
+            SubOrderRef { items: flow.items(), pin: text("pin"), ip: text("ip"), state: "held" };
         for (promotion, units) in &held.items {
-            assert_eq!(
-                shard_of(promotion),
-                shard,
-                "on a wrong shard: {}",
-                flow.json
-            );
+            assert_eq!(shard_of(promotion), shard, "on a wrong shard: {}", flow.json);
             let totals = self.promotion(promotion);
             totals.granted += units;
             let of_pin = totals.by_pin.entry(held.pin.clone()).or_default();
@@ -202,43 +179,21 @@ impl Audit {
             let of_ip = totals.by_ip.entry(held.ip.clone()).or_default();
             *of_ip += units;
             let over_ip = totals.per_ip.is_some_and(|limit| *of_ip > limit);
-            assert!(
-                !over_pin && !over_ip,
-                "over a limit: {} {totals:?}",
-                flow.json
-            );
-            assert!(
-                totals.remaining() >= 0,
-                "oversold: {} {totals:?}",
-                flow.json
-            );
+            assert!(!over_pin && !over_ip, "over a limit: {} {totals:?}", flow.json);
+            assert!(totals.remaining() >= 0, "oversold: {} {totals:?}", flow.json);
         }
         let before = self.orders.insert((shard, order), held);
-        assert!(
-            before.is_none(),
-            "granted twice: {} after {before:?}",
-            flow.json
-        );
+        assert!(before.is_none(), "granted twice: {} after {before:?}", flow.json);
     }
 
     #[track_caller]
     fn confirm(&mut self, shard: u64, flow: &Flow) {
         let held = self.live(shard, flow);
-        assert_eq!(
-            held.state, "held",
-            "confirmed an order that is not held: {}",
-            flow.json
-        );
+        assert_eq!(held.state, "held", "confirmed an order that is not held: {}", flow.json);
         for (promotion, units) in &held.items {
             self.promotion(promotion).confirmed += units;
         }
-        self.orders.insert(
-            (shard, order_of(flow)),
-            SubOrderRef {
-                state: "confirmed",
-                ..held
-            },
-        );
+        self.orders.insert((shard, order_of(flow)), SubOrderRef { state: "confirmed", ..held });
     }
 
     #[track_caller]
@@ -246,19 +201,14 @@ impl Audit {
         let order = order_of(flow);
         if !self.orders.contains_key(&(shard, order.clone())) {
             // A cancel that arrived before its grab leaves a tombstone and moves no units.
-            let tombstone = SubOrderRef {
-                items: Vec::new(),
-                pin: String::new(),
-                ip: String::new(),
-                state,
-            };
+            let tombstone =
+                SubOrderRef { items: Vec::new(), pin: String::new(), ip: String::new(), state };
             self.orders.insert((shard, order), tombstone);
             return;
         }
         let held = self.live(shard, flow);
         self.release(&held);
-        self.orders
-            .insert((shard, order), SubOrderRef { state, ..held });
+        self.orders.insert((shard, order), SubOrderRef { state, ..held });
     }
 
     #[track_caller]
@@ -269,11 +219,7 @@ impl Audit {
         let held = self.orders.remove(&(shard, order.to_owned()));
         let held =
             held.unwrap_or_else(|| panic!("undid an order that was never granted: {}", flow.json));
-        assert_eq!(
-            held.state, "held",
-            "undid an order that is not held: {}",
-            flow.json
-        );
+        assert_eq!(held.state, "held", "undid an order that is not held: {}", flow.json);
         for (promotion, units) in &held.items {
             let totals = self.promotion(promotion);
             totals.granted -= units;
@@ -285,20 +231,13 @@ impl Audit {
     #[track_caller]
     fn change_order(&mut self, shard: u64, flow: &Flow) {
         let mut held = self.live(shard, flow);
-        let back = SubOrderRef {
-            items: flow.items(),
-            ..held.clone()
-        };
+        let back = SubOrderRef { items: flow.items(), ..held.clone() };
         self.release(&back);
         for (promotion, units) in &back.items {
             let item = held.items.iter_mut().find(|(id, _)| id == promotion);
             let (_, left) = item.expect("a released item is part of the order");
             *left -= units;
-            assert!(
-                *left >= 0,
-                "released more units than the order had: {}",
-                flow.json
-            );
+            assert!(*left >= 0, "released more units than the order had: {}", flow.json);
         }
         if let Some(pin) = flow.json["pin"].as_str() {
             for (promotion, units) in &held.items {
@@ -354,9 +293,7 @@ impl Audit {
 
     #[track_caller]
     fn promotion(&mut self, id: &str) -> &mut PromotionTotals {
-        self.promotions
-            .get_mut(id)
-            .unwrap_or_else(|| panic!("a flow of {id} before its creation"))
+        self.promotions.get_mut(id).unwrap_or_else(|| panic!("a flow of {id} before its creation"))
     }
 
     /// The part of `order` that is on the shard of the promotion `first`.
@@ -401,7 +338,5 @@ impl PromotionTotals {
 
 #[track_caller]
 fn order_of(flow: &Flow) -> String {
-    flow.order_id()
-        .unwrap_or_else(|| panic!("no order_id: {}", flow.json))
-        .to_owned()
+    flow.order_id().unwrap_or_else(|| panic!("no order_id: {}", flow.json)).to_owned()
 }

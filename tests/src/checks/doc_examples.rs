@@ -48,20 +48,14 @@ impl DocExamples {
             let Some(info) = text.strip_prefix("```") else {
                 continue;
             };
-            let inside: Vec<(usize, &str)> = lines
-                .by_ref()
-                .take_while(|(_, text)| *text != "```")
-                .collect();
+            let inside: Vec<(usize, &str)> =
+                lines.by_ref().take_while(|(_, text)| *text != "```").collect();
             let serving = match info.trim() {
                 "console" => false,
                 "console serving" => true,
                 _ => continue,
             };
-            blocks.push(Block {
-                line,
-                serving,
-                steps: parse_steps(&inside),
-            });
+            blocks.push(Block { line, serving, steps: parse_steps(&inside) });
         }
         Self { blocks }
     }
@@ -146,13 +140,7 @@ fn mask_time(word: &str) -> String {
         bytes[at..at + SHAPE.len()]
             .iter()
             .zip(SHAPE)
-            .all(|(byte, shape)| {
-                if *shape == b'0' {
-                    byte.is_ascii_digit()
-                } else {
-                    byte == shape
-                }
-            })
+            .all(|(byte, shape)| if *shape == b'0' { byte.is_ascii_digit() } else { byte == shape })
     };
     let last = bytes.len().saturating_sub(SHAPE.len());
     let Some(start) = (0..=last).find(|at| at + SHAPE.len() <= bytes.len() && fits(*at)) else {
@@ -203,9 +191,6 @@ mod tests {
             line,
             r#"{"pay_by":"2030-01-01T01:02:03.4Z","to":"2031-01-01T00:00:00Z"}"#
         ));
-        assert!(!is_match(
-            line,
-            r#"{"pay_by":"soon","to":"2031-01-01T00:00:00Z"}"#
-        ));
+        assert!(!is_match(line, r#"{"pay_by":"soon","to":"2031-01-01T00:00:00Z"}"#));
     }
 }

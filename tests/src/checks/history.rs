@@ -159,16 +159,12 @@ impl fmt::Display for Call {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Grab {
-                order,
-                quantity,
-                outcome,
-            } => write!(f, "grab {order} of {quantity} -> {outcome:?}"),
+            Self::Grab { order, quantity, outcome } => {
+                write!(f, "grab {order} of {quantity} -> {outcome:?}")
+            }
             Self::Return { order, outcome } => write!(f, "return {order} -> {outcome:?}"),
             Self::Settle { order, outcome } => write!(f, "settle {order} -> {outcome:?}"),
-            Self::Read {
-                remaining: Some(remaining),
-            } => write!(f, "read -> {remaining}"),
+            Self::Read { remaining: Some(remaining) } => write!(f, "read -> {remaining}"),
             Self::Read { remaining: None } => f.write_str("read -> no response"),
         }
     }
@@ -194,10 +190,7 @@ impl Default for Recorder {
 impl Recorder {
     /// Creates an empty recorder whose clock starts now.
     pub fn new() -> Self {
-        Self {
-            started: Instant::now(),
-            calls: Mutex::new(Vec::new()),
-        }
+        Self { started: Instant::now(), calls: Mutex::new(Vec::new()) }
     }
 
     /// Makes a call and records it, with the times just before and after.
@@ -215,10 +208,7 @@ impl Recorder {
             completed_ns,
             event: event.clone(),
         };
-        self.calls
-            .lock()
-            .expect("the lock is not poisoned")
-            .push(call);
+        self.calls.lock().expect("the lock is not poisoned").push(call);
         event
     }
 
@@ -242,11 +232,7 @@ impl Recorder {
                 }
                 seen => seen,
             };
-            Event::Grab {
-                order: order.to_owned(),
-                quantity,
-                outcome: seen,
-            }
+            Event::Grab { order: order.to_owned(), quantity, outcome: seen }
         });
         seen
     }
@@ -265,11 +251,7 @@ impl Recorder {
                 GrabOutcome::Replayed { .. } => GrabOutcome::Held,
                 outcome => outcome,
             };
-            Event::Grab {
-                order: order.to_owned(),
-                quantity,
-                outcome,
-            }
+            Event::Grab { order: order.to_owned(), quantity, outcome }
         });
     }
 
@@ -285,10 +267,7 @@ impl Recorder {
             let paid = json!([{"promotion_id": promotion, "quantity": quantity}]);
             let path = format!("/v1/orders/{order}/settle");
             seen = settle_outcome(node.try_post(&path, &json!({"items": paid})), &paid);
-            Event::Settle {
-                order: order.to_owned(),
-                outcome: seen,
-            }
+            Event::Settle { order: order.to_owned(), outcome: seen }
         });
         seen
     }
@@ -298,11 +277,7 @@ impl Recorder {
         let calls = self.calls.lock();
         let calls = calls.expect("the lock is not poisoned");
         let grabs_it = |call: &Call| match &call.event {
-            Event::Grab {
-                order: known,
-                outcome,
-                ..
-            } => known == order && outcome.may_be_granted(),
+            Event::Grab { order: known, outcome, .. } => known == order && outcome.may_be_granted(),
             _ => false,
         };
         calls.iter().any(grabs_it)
@@ -319,10 +294,7 @@ impl Recorder {
         self.record(client, promotion, || {
             let path = format!("/v1/orders/{order}/cancel?promotion_id={promotion}");
             seen = return_outcome(node.try_post(&path, &json!({"reason": "user"})));
-            Event::Return {
-                order: order.to_owned(),
-                outcome: seen,
-            }
+            Event::Return { order: order.to_owned(), outcome: seen }
         });
         seen
     }
@@ -381,9 +353,9 @@ fn grab_outcome(response: Result<Response, ureq::Error>) -> GrabOutcome {
                 None => panic!("a grant lacks `replayed`: {response}"),
             }
         }
-        (409, Some("sold_out")) => GrabOutcome::SoldOut {
-            remaining: units(&body["remaining"], &response),
-        },
+        (409, Some("sold_out")) => {
+            GrabOutcome::SoldOut { remaining: units(&body["remaining"], &response) }
+        }
         (409, Some("order_returned")) => GrabOutcome::OrderReturned,
         (409, Some("order_confirmed")) => GrabOutcome::OrderPaid,
         _ => panic!("unexpected response: {response}"),
@@ -435,9 +407,7 @@ fn never_sent(error: &ureq::Error) -> bool {
 
 #[track_caller]
 fn units(value: &Value, response: &Response) -> u64 {
-    value
-        .as_u64()
-        .unwrap_or_else(|| panic!("no number of units: {response}"))
+    value.as_u64().unwrap_or_else(|| panic!("no number of units: {response}"))
 }
 
 #[cfg(test)]
@@ -469,21 +439,13 @@ mod tests {
                 r#"{"code":"sold_out","remaining":2}"#.to_owned(),
                 GrabOutcome::SoldOut { remaining: 2 },
             ),
-            (
-                409,
-                r#"{"code":"order_returned"}"#.to_owned(),
-                GrabOutcome::OrderReturned,
-            ),
+            (409, r#"{"code":"order_returned"}"#.to_owned(), GrabOutcome::OrderReturned),
             (429, String::new(), GrabOutcome::NotDone),
             (503, String::new(), GrabOutcome::NotDone),
             (504, String::new(), GrabOutcome::Unknown),
             (500, String::new(), GrabOutcome::Unknown),
         ] {
-            assert_eq!(
-                grab_outcome(Ok(response(status, &text))),
-                outcome,
-                "{status} {text}"
-            );
+            assert_eq!(grab_outcome(Ok(response(status, &text))), outcome, "{status} {text}");
         }
     }
 
@@ -496,11 +458,7 @@ mod tests {
             (503, ReturnOutcome::NotDone),
             (504, ReturnOutcome::Unknown),
         ] {
-            assert_eq!(
-                return_outcome(Ok(response(status, "{}"))),
-                outcome,
-                "{status}"
-            );
+            assert_eq!(return_outcome(Ok(response(status, "{}"))), outcome, "{status}");
         }
     }
 

@@ -88,11 +88,8 @@ pub fn check(quantities: &BTreeMap<String, u64>, calls: &[Call], steps_max: u64)
         let quantity = *quantities.get(promotion).unwrap_or_else(|| {
             panic!("a call of promotion {promotion}, whose quantity is not given")
         });
-        let own: Vec<Call> = calls
-            .iter()
-            .filter(|call| call.promotion == *promotion)
-            .cloned()
-            .collect();
+        let own: Vec<Call> =
+            calls.iter().filter(|call| call.promotion == *promotion).cloned().collect();
         let name = |explanation| format!("promotion {promotion}: {explanation}");
         match check_promotion(quantity, &own, steps_max) {
             Verdict::Linearizable => {}

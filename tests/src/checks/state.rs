@@ -29,21 +29,15 @@ pub struct SalesState {
 }
 
 fn text(value: &Value) -> &str {
-    value
-        .as_str()
-        .unwrap_or_else(|| panic!("{value} is not a string"))
+    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
 fn number(value: &Value) -> i64 {
-    value
-        .as_i64()
-        .unwrap_or_else(|| panic!("{value} is not a number"))
+    value.as_i64().unwrap_or_else(|| panic!("{value} is not a number"))
 }
 
 fn list(value: &Value) -> &[Value] {
-    value
-        .as_array()
-        .unwrap_or_else(|| panic!("{value} is not a list"))
+    value.as_array().unwrap_or_else(|| panic!("{value} is not a list"))
 }
 
 impl SalesState {
@@ -53,9 +47,7 @@ impl SalesState {
         let cursor_in = |value: &Value| text(value).parse::<u64>().expect("a cursor");
         let (mut state, mut after) = (Self::default(), 0);
         loop {
-            let page = client
-                .get(&format!("/v1/changes?after={after}"))
-                .expect(200);
+            let page = client.get(&format!("/v1/changes?after={after}")).expect(200);
             let changes = list(&page["changes"]).iter();
             for change in changes.filter(|change| cursor_in(&change["cursor"]) <= cursor) {
                 state.apply(change);
@@ -83,8 +75,7 @@ impl SalesState {
                     "channel": null, "items": [], "granted_at": null, "pay_by": null,
                     "closed_at": change["at"], "reason": change["reason"], "confirmed_at": null,
                 });
-                self.orders
-                    .insert(text(&change["order_id"]).to_owned(), order);
+                self.orders.insert(text(&change["order_id"]).to_owned(), order);
             }
             kind => {
                 let id = text(&change["order_id"]);
@@ -113,19 +104,13 @@ impl SalesState {
         match kind {
             "promotion.closed" => promotion["state"] = change["reason"].clone(),
             "promotion.changed" if is_open || change.get("payment_timeout_ms").is_some() => {
-                promotion["state"] = json!(if change["stopped"] == true {
-                    "stopped"
-                } else {
-                    "active"
-                });
+                promotion["state"] =
+                    json!(if change["stopped"] == true { "stopped" } else { "active" });
             }
             _ => {}
         }
         let added = change["add_quantity"].as_i64().unwrap_or(0);
-        self.count(
-            id,
-            &[("version", 1), ("added", added), ("remaining", added)],
-        );
+        self.count(id, &[("version", 1), ("added", added), ("remaining", added)]);
     }
 
     fn count(&mut self, promotion_id: &Value, counters: &[(&str, i64)]) {
@@ -155,10 +140,7 @@ impl SalesState {
         let mut items = Vec::new();
         for granted in list(&change["items"]) {
             let (id, units) = (&granted["promotion_id"], number(&granted["quantity"]));
-            self.count(
-                id,
-                &[("remaining", -units), ("held", units), ("granted", units)],
-            );
+            self.count(id, &[("remaining", -units), ("held", units), ("granted", units)]);
             let mut item = json!({"promotion_id": id, "quantity": units});
             let price = &self.promotions[text(id)]["price"];
             if !price.is_null() {
@@ -173,8 +155,7 @@ impl SalesState {
             "channel": change["channel"], "items": items, "granted_at": change["at"],
             "pay_by": change["pay_by"], "closed_at": null, "reason": null, "confirmed_at": null,
         });
-        self.orders
-            .insert(text(&change["order_id"]).to_owned(), order);
+        self.orders.insert(text(&change["order_id"]).to_owned(), order);
     }
 
     fn apply_to_order(&mut self, kind: &str, change: &Value, order: &mut Value) {
@@ -189,19 +170,10 @@ impl SalesState {
                 continue;
             }
             if kind == "order.changed" {
-                let changed = list(&change["items"])
-                    .iter()
-                    .find(|of| of["promotion_id"] == id);
+                let changed = list(&change["items"]).iter().find(|of| of["promotion_id"] == id);
                 units = changed.map_or(0, |changed| number(&changed["released"]));
             }
-            self.count(
-                &id,
-                &[
-                    (from.as_str(), -units),
-                    ("remaining", units),
-                    ("returned", units),
-                ],
-            );
+            self.count(&id, &[(from.as_str(), -units), ("remaining", units), ("returned", units)]);
             if from == "confirmed" && self.add_revenue(item, "refunded_cents", units) {
                 add_refund(item, units, &mut refunds);
             }
@@ -218,10 +190,7 @@ impl SalesState {
             order["confirmed_at"] = change["at"].clone();
         }
         if kind == "order.changed" {
-            for name in ["pin", "pay_by"]
-                .into_iter()
-                .filter(|name| !change[name].is_null())
-            {
+            for name in ["pin", "pay_by"].into_iter().filter(|name| !change[name].is_null()) {
                 order[name] = change[name].clone();
             }
         } else {
@@ -236,11 +205,7 @@ impl SalesState {
     #[track_caller]
     pub fn assert_is_served_by(&self, client: &Client, grabs: &[GrantedGrab]) {
         let promotions = listed(client, "promotions", "promotion_id");
-        assert!(
-            promotions.keys().eq(self.promotions.keys()),
-            "{:?}",
-            promotions.keys()
-        );
+        assert!(promotions.keys().eq(self.promotions.keys()), "{:?}", promotions.keys());
         for (id, expected) in &self.promotions {
             let mut shown = promotions[id].clone();
             if shown["state"] == "sold_out" {
@@ -276,11 +241,7 @@ impl SalesState {
     #[track_caller]
     pub fn assert_limits_hold_in(&self, client: &Client) {
         let mut used: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-        for order in self
-            .orders
-            .values()
-            .filter(|order| order["state"] != "returned")
-        {
+        for order in self.orders.values().filter(|order| order["state"] != "returned") {
             for item in list(&order["items"]) {
                 let key = (text(&item["promotion_id"]), text(&order["pin"]));
                 *used.entry(key).or_default() += number(&item["quantity"]);
@@ -293,21 +254,14 @@ impl SalesState {
                 continue;
             };
             let left = (limit - units).max(0).unsigned_abs();
-            let (order, ip) = (
-                format!("limit-{at}"),
-                format!("10.9.{}.{}", at / 250, at % 250),
-            );
+            let (order, ip) = (format!("limit-{at}"), format!("10.9.{}.{}", at / 250, at % 250));
             let grab = |units| client.grab(&order, pin).ip(&ip).of(id, units);
             grab(left + 1).refused(409, "pin_limit");
             if left > 0 {
                 grab(left).granted();
             }
         }
-        for order in self
-            .orders
-            .values()
-            .filter(|order| order["reason"] == "expired")
-        {
+        for order in self.orders.values().filter(|order| order["reason"] == "expired") {
             let id = text(&order["items"][0]["promotion_id"]);
             if self.promotions[id]["limits"]["unpaid_per_pin"] == 1 {
                 let grab = client.grab("blocked", text(&order["pin"])).of(id, 1);
@@ -340,9 +294,7 @@ fn entry<'a>(list: &'a mut Vec<Value>, key: &str, new: Value) -> &'a mut Value {
 fn listed(client: &Client, name: &str, key: &str) -> BTreeMap<String, Value> {
     let (mut all, mut after) = (BTreeMap::new(), String::new());
     loop {
-        let page = client
-            .get(&format!("/v1/{name}?limit=1000{after}"))
-            .expect(200);
+        let page = client.get(&format!("/v1/{name}?limit=1000{after}")).expect(200);
         let rows = list(&page[name]).iter();
         all.extend(rows.map(|row| (text(&row[key]).to_owned(), row.clone())));
         match page["next"].as_str() {

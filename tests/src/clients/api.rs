@@ -13,19 +13,12 @@ impl Client {
         let mut body = Map::new();
         body.insert("promotion_id".into(), id.into());
         body.insert("quantity".into(), 100.into());
-        PromotionBuilder {
-            client: self,
-            id: id.to_owned(),
-            body,
-        }
+        PromotionBuilder { client: self, id: id.to_owned(), body }
     }
 
     /// A handle for an existing promotion.
     pub fn promotion_by_id(&self, id: &str) -> PromotionHandle<'_> {
-        PromotionHandle {
-            client: self,
-            id: id.to_owned(),
-        }
+        PromotionHandle { client: self, id: id.to_owned() }
     }
 
     /// Starts building a grab of `order` by the buyer `pin`. The defaults are a fixed IP address
@@ -41,11 +34,7 @@ impl Client {
 
     /// A handle for an order, which need not exist.
     pub fn order(&self, id: &str) -> OrderHandle<'_> {
-        OrderHandle {
-            client: self,
-            id: id.to_owned(),
-            query: String::new(),
-        }
+        OrderHandle { client: self, id: id.to_owned(), query: String::new() }
     }
 
     /// Turns off the hold of expiry after an outage, and ends a running one.
@@ -166,10 +155,7 @@ impl<'a> PromotionBuilder<'a> {
     /// Sets the rate limit.
     #[must_use]
     pub fn rate(self, window_ms: u64, attempts: u64) -> Self {
-        self.with(
-            "rate",
-            json!({"window_ms": window_ms, "attempts": attempts}),
-        )
+        self.with("rate", json!({"window_ms": window_ms, "attempts": attempts}))
     }
 
     /// Sets the allowed sales channels.
@@ -224,10 +210,7 @@ impl<'a> PromotionBuilder<'a> {
         // After an election, the node's own retry finds the promotion that it has just created.
         let is_retry = self.client.expects_elections && response.status == 200;
         response.expect(if is_retry { 200 } else { 201 });
-        PromotionHandle {
-            client: self.client,
-            id: self.id,
-        }
+        PromotionHandle { client: self.client, id: self.id }
     }
 }
 
@@ -260,9 +243,7 @@ impl PromotionHandle<'_> {
     #[track_caller]
     pub fn number(&self, field: &str) -> i64 {
         let view = self.view();
-        view[field]
-            .as_i64()
-            .unwrap_or_else(|| panic!("no number {field:?} in {view}"))
+        view[field].as_i64().unwrap_or_else(|| panic!("no number {field:?} in {view}"))
     }
 
     /// Reads the remaining stock.
@@ -274,10 +255,7 @@ impl PromotionHandle<'_> {
     /// Reads the promotion's state.
     #[track_caller]
     pub fn state(&self) -> String {
-        self.view()["state"]
-            .as_str()
-            .expect("a promotion has a state")
-            .to_owned()
+        self.view()["state"].as_str().expect("a promotion has a state").to_owned()
     }
 
     /// Replaces the given fields.
@@ -319,8 +297,7 @@ impl PromotionHandle<'_> {
     /// Resumes the sale.
     #[track_caller]
     pub fn resume(&self) -> Response {
-        self.client
-            .post_text(&format!("{}/resume", self.path()), "")
+        self.client.post_text(&format!("{}/resume", self.path()), "")
     }
 
     /// Deletes the promotion.
@@ -335,9 +312,7 @@ impl PromotionHandle<'_> {
     pub fn assert_balanced(&self, added: i64) {
         let view = self.view();
         let number = |field: &str| {
-            view[field]
-                .as_i64()
-                .unwrap_or_else(|| panic!("no number {field:?} in {view}"))
+            view[field].as_i64().unwrap_or_else(|| panic!("no number {field:?} in {view}"))
         };
         let held = number("granted") - number("returned") - number("confirmed");
         assert_eq!(
@@ -373,9 +348,7 @@ impl GrabBuilder<'_> {
     /// States what the last item costs, in CNY.
     #[must_use]
     pub fn total(mut self, cents: u64) -> Self {
-        let item = self.body["items"]
-            .as_array_mut()
-            .and_then(|items| items.last_mut());
+        let item = self.body["items"].as_array_mut().and_then(|items| items.last_mut());
         let item = item.expect("the grab has an item");
         (item["total_cents"], item["currency"]) = (cents.into(), "CNY".into());
         self
@@ -511,17 +484,13 @@ impl OrderHandle<'_> {
     /// Reads the order's state: `waiting`, `held`, `confirmed` or `returned`.
     #[track_caller]
     pub fn state(&self) -> String {
-        self.view()["state"]
-            .as_str()
-            .expect("an order has a state")
-            .to_owned()
+        self.view()["state"].as_str().expect("an order has a state").to_owned()
     }
 
     /// Confirms payment.
     #[track_caller]
     pub fn confirm(&self) -> Response {
-        self.client
-            .post_text(&format!("{}/confirm{}", self.path(), self.query), "")
+        self.client.post_text(&format!("{}/confirm{}", self.path(), self.query), "")
     }
 
     /// Confirms the payment of these promotions and quantities.
@@ -529,15 +498,13 @@ impl OrderHandle<'_> {
     pub fn pay(&self, items: &[(&str, u64)]) -> Response {
         let item = |(id, units): &(&str, u64)| json!({"promotion_id": id, "quantity": units});
         let body = json!({"items": items.iter().map(item).collect::<Vec<_>>()});
-        self.client
-            .post(&format!("{}/confirm{}", self.path(), self.query), &body)
+        self.client.post(&format!("{}/confirm{}", self.path(), self.query), &body)
     }
 
     /// Settles a payment, and returns the unchecked response.
     #[track_caller]
     pub fn settle(&self, payment: &Value) -> Response {
-        self.client
-            .post(&format!("{}/settle", self.path()), payment)
+        self.client.post(&format!("{}/settle", self.path()), payment)
     }
 
     /// Waits until the order has expired.
@@ -545,9 +512,7 @@ impl OrderHandle<'_> {
     pub fn wait_for_expiry(&self) {
         wait_until(Duration::from_mins(1), "the order expires", || {
             let view = self.view();
-            (view["reason"] == "expired")
-                .then_some(())
-                .ok_or(view.to_string())
+            (view["reason"] == "expired").then_some(()).ok_or(view.to_string())
         });
     }
 
@@ -567,7 +532,6 @@ impl OrderHandle<'_> {
     /// Cancels the order with a custom request body.
     #[track_caller]
     pub fn cancel_with(&self, body: &Value) -> Response {
-        self.client
-            .post(&format!("{}/cancel{}", self.path(), self.query), body)
+        self.client.post(&format!("{}/cancel{}", self.path(), self.query), body)
     }
 }

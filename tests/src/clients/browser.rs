@@ -79,19 +79,10 @@ impl Browser {
         std::thread::spawn(move || {
             let parsed =
                 |bytes: std::io::Result<Vec<u8>>| serde_json::from_slice(&bytes.ok()?).ok();
-            output
-                .split(0)
-                .map_while(parsed)
-                .try_for_each(|message| sender.send(message))
+            output.split(0).map_while(parsed).try_for_each(|message| sender.send(message))
         });
-        let mut browser = Self {
-            process,
-            messages,
-            calls: Cell::new(0),
-            session: None,
-            home,
-            _guard: guard,
-        };
+        let mut browser =
+            Self { process, messages, calls: Cell::new(0), session: None, home, _guard: guard };
         browser.call("Browser.setDownloadBehavior", &downloads);
         let mut tab = browser.call("Target.createTarget", &json!({"url": "about:blank"}));
         tab["flatten"] = true.into();
@@ -105,10 +96,7 @@ impl Browser {
         let hour = millis_since_epoch(SystemTime::now()) / 3_600_000 % 24;
         // In these names, a positive number is west of Greenwich.
         let zone = format!("Etc/GMT{:+}", hour - 12);
-        self.call(
-            "Emulation.setTimezoneOverride",
-            &json!({"timezoneId": zone}),
-        );
+        self.call("Emulation.setTimezoneOverride", &json!({"timezoneId": zone}));
     }
 
     /// Opens a view of a node's console, such as `orders?pin=alice`.
@@ -135,9 +123,7 @@ impl Browser {
     #[track_caller]
     pub fn sees(&self, words: &str) -> &Self {
         let words = json!(words);
-        self.until(&format!(
-            r"return front.innerText.replace(/\s+/g, ' ').includes({words})"
-        ));
+        self.until(&format!(r"return front.innerText.replace(/\s+/g, ' ').includes({words})"));
         self
     }
 
@@ -153,9 +139,7 @@ impl Browser {
     #[track_caller]
     pub fn press(&self, words: &str) -> &Self {
         let words = json!(words);
-        self.until(&format!(
-            "find('button, a, label, summary', {words}).click(); return true"
-        ));
+        self.until(&format!("find('button, a, label, summary', {words}).click(); return true"));
         self
     }
 
@@ -207,11 +191,7 @@ impl Browser {
     pub fn downloaded(&self) -> String {
         wait_until(WITHIN, "a download", || {
             let files = fs::read_dir(self.home.path().join("downloads"));
-            let paths = files
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|file| file.path());
+            let paths = files.into_iter().flatten().flatten().map(|file| file.path());
             let path = paths
                 .filter(|path| path.extension().is_some_and(|kind| kind == "csv"))
                 .min()
@@ -275,9 +255,7 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // Chromium exits when its pipe is closed.
         drop(self.process.stdin.take());
-        comes_true(Duration::from_secs(10), || {
-            !matches!(self.process.try_wait(), Ok(None))
-        });
+        comes_true(Duration::from_secs(10), || !matches!(self.process.try_wait(), Ok(None)));
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -74,29 +74,17 @@ fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration)
         .unwrap_or_else(|error| panic!("starting {shown}: {error}"));
     let deadline = Instant::now() + within;
     let mut status = None;
-    wait_until_by(
-        deadline + Duration::from_secs(5),
-        "the command ends",
-        || {
-            status = child.try_wait().expect("a child can be waited for");
-            if status.is_none() && Instant::now() > deadline {
-                child.kill().expect("the child process can be killed");
-                status = Some(child.wait().expect("a killed child ends"));
-            }
-            status.map(|_| ()).ok_or_else(|| shown.clone())
-        },
-    );
+    wait_until_by(deadline + Duration::from_secs(5), "the command ends", || {
+        status = child.try_wait().expect("a child can be waited for");
+        if status.is_none() && Instant::now() > deadline {
+            child.kill().expect("the child process can be killed");
+            status = Some(child.wait().expect("a killed child ends"));
+        }
+        status.map(|_| ()).ok_or_else(|| shown.clone())
+    });
     let code = status.and_then(|status| status.code());
-    let run = Run {
-        command: shown,
-        code,
-        stdout: slurp(&mut out),
-        stderr: slurp(&mut err),
-    };
-    assert!(
-        Instant::now() <= deadline,
-        "did not end within {within:?}: {run}"
-    );
+    let run = Run { command: shown, code, stdout: slurp(&mut out), stderr: slurp(&mut err) };
+    assert!(Instant::now() <= deadline, "did not end within {within:?}: {run}");
     assert_no_panic(&run.command, &run.stderr);
     run
 }
@@ -104,8 +92,7 @@ fn run_to(stdout: Stdio, mut out: File, command: &mut Command, within: Duration)
 fn slurp(file: &mut File) -> String {
     let mut bytes = Vec::new();
     file.rewind().expect("a temporary file can be rewound");
-    file.read_to_end(&mut bytes)
-        .expect("a temporary file can be read");
+    file.read_to_end(&mut bytes).expect("a temporary file can be read");
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -115,11 +102,7 @@ impl Run {
     /// # Errors
     /// The command and its output, if the exit code is not 0.
     pub fn if_ok(self) -> Result<Run, String> {
-        if self.code == Some(0) {
-            Ok(self)
-        } else {
-            Err(self.to_string())
-        }
+        if self.code == Some(0) { Ok(self) } else { Err(self.to_string()) }
     }
 
     /// Asserts exit code 0 and returns stdout.
@@ -140,10 +123,7 @@ impl Run {
     pub fn fails_naming(&self, code: i32, parts: &[&str]) {
         self.exits(code);
         for part in parts {
-            assert!(
-                self.stderr.contains(part),
-                "stderr does not name {part:?}: {self}"
-            );
+            assert!(self.stderr.contains(part), "stderr does not name {part:?}: {self}");
         }
     }
 
@@ -157,16 +137,8 @@ impl Run {
 
 impl std::fmt::Display for Run {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            command,
-            code,
-            stdout,
-            stderr,
-        } = self;
-        write!(
-            f,
-            "{command}\n  exit {code:?}\n  stdout: {stdout}\n  stderr: {stderr}"
-        )
+        let Self { command, code, stdout, stderr } = self;
+        write!(f, "{command}\n  exit {code:?}\n  stdout: {stdout}\n  stderr: {stderr}")
     }
 }
 
@@ -191,10 +163,7 @@ impl Node {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary());
-        command
-            .args(arguments)
-            .env("QIANG_SERVER", self.http_address())
-            .env("NO_COLOR", "1");
+        command.args(arguments).env("QIANG_SERVER", self.http_address()).env("NO_COLOR", "1");
         command
     }
 }

@@ -22,16 +22,8 @@ const NEW_TERM_WITHIN: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last path segments of the `POST` routes that are idempotent.
-const IDEMPOTENT: [&str; 8] = [
-    "grabs",
-    "settle",
-    "confirm",
-    "cancel",
-    "promotions",
-    "stop",
-    "resume",
-    "drain",
-];
+const IDEMPOTENT: [&str; 8] =
+    ["grabs", "settle", "confirm", "cancel", "promotions", "stop", "resume", "drain"];
 
 /// A request to a cluster that got a temporary error and can be sent again.
 #[derive(Debug, Clone)]
@@ -68,9 +60,7 @@ impl Client {
             }
             let status = self.cluster_status()?;
             let is_explained = self.disturbances.has_new_term(&status);
-            is_explained
-                .then_some(())
-                .ok_or("the term is unchanged".to_owned())
+            is_explained.then_some(()).ok_or("the term is unchanged".to_owned())
         });
     }
 
@@ -116,11 +106,7 @@ mod tests {
 
     #[test]
     fn only_an_idempotent_request_is_sent_again_after_an_unknown_outcome() {
-        assert!(can_resend(
-            "POST",
-            "/v1/orders/o-1/confirm?promotion_id=A",
-            504
-        ));
+        assert!(can_resend("POST", "/v1/orders/o-1/confirm?promotion_id=A", 504));
         assert!(can_resend("GET", "/v1/promotions/A", 504));
         assert!(can_resend("PATCH", "/v1/promotions/A", 503));
         assert!(!can_resend("PATCH", "/v1/promotions/A", 504));

@@ -76,12 +76,7 @@ impl EventStream {
     /// Asserts that the next event is `message`.
     #[track_caller]
     pub fn expect_event(&mut self, message: &str) -> &mut Self {
-        assert_eq!(
-            self.next_event().as_deref(),
-            Some(message),
-            "so far: {:?}",
-            self.received
-        );
+        assert_eq!(self.next_event().as_deref(), Some(message), "so far: {:?}", self.received);
         self
     }
 }

@@ -76,11 +76,8 @@ impl Flow {
     /// Parses NDJSON and asserts that the cursors increase.
     #[track_caller]
     pub fn parse_all(text: &str) -> Vec<Self> {
-        let flows: Vec<Self> = text
-            .lines()
-            .filter(|line| !line.is_empty())
-            .map(Self::parse)
-            .collect();
+        let flows: Vec<Self> =
+            text.lines().filter(|line| !line.is_empty()).map(Self::parse).collect();
         for pair in flows.windows(2) {
             assert!(
                 pair[0].cursor < pair[1].cursor,
@@ -110,9 +107,7 @@ impl Flow {
         items
             .iter()
             .map(|item| {
-                let promotion = item["promotion_id"]
-                    .as_str()
-                    .expect("an item names its promotion");
+                let promotion = item["promotion_id"].as_str().expect("an item names its promotion");
                 let quantity = item["quantity"].as_i64().expect("an item has a quantity");
                 (promotion.to_owned(), quantity)
             })
@@ -153,19 +148,14 @@ impl Client {
         let response = response.after_retries();
         assert_eq!(response.status, 200, "{response}");
         let media = response.header("content-type").unwrap_or_default();
-        assert!(
-            media.starts_with("application/x-ndjson"),
-            "content-type is {media:?}"
-        );
+        assert!(media.starts_with("application/x-ndjson"), "content-type is {media:?}");
         Flow::parse_all(&response.text)
     }
 
     /// Requests one page of flows and returns the unchecked response.
     #[track_caller]
     pub fn flow_response(&self, shard: u64, after: Option<u64>, more: &str) -> Response {
-        let after = after
-            .map(|cursor| format!("&after={cursor}"))
-            .unwrap_or_default();
+        let after = after.map(|cursor| format!("&after={cursor}")).unwrap_or_default();
         self.get(&format!("/v1/flows?shard={shard}{after}{more}"))
     }
 

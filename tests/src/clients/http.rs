@@ -52,10 +52,7 @@ impl Client {
     /// A copy of this client that sends a bearer token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
-        Self {
-            token: Some(token.to_owned()),
-            ..self.clone()
-        }
+        Self { token: Some(token.to_owned()), ..self.clone() }
     }
 
     /// A copy of this client that sends grabs, settles, confirms and cancels through
@@ -72,10 +69,7 @@ impl Client {
     /// A copy of this client that sends each request to its own route.
     #[must_use]
     pub fn unbatched(&self) -> Self {
-        Self {
-            batches_sales: false,
-            ..self.clone()
-        }
+        Self { batches_sales: false, ..self.clone() }
     }
 
     /// The node's address, as `host:port`.
@@ -98,11 +92,7 @@ impl Client {
     /// Sends a `POST` with a body that need not be valid JSON.
     #[track_caller]
     pub fn post_text(&self, path: &str, body: &str) -> Response {
-        expect_response(
-            self.try_call("POST", path, Some(body.to_owned())),
-            "POST",
-            path,
-        )
+        expect_response(self.try_call("POST", path, Some(body.to_owned())), "POST", path)
     }
 
     /// Sends a `POST` with a binary body.
@@ -118,11 +108,7 @@ impl Client {
     /// Sends a `PATCH` with a JSON body.
     #[track_caller]
     pub fn patch(&self, path: &str, body: &Value) -> Response {
-        expect_response(
-            self.try_call("PATCH", path, Some(body.to_string())),
-            "PATCH",
-            path,
-        )
+        expect_response(self.try_call("PATCH", path, Some(body.to_string())), "PATCH", path)
     }
 
     /// Sends a `PATCH` with a JSON merge patch.
@@ -136,11 +122,7 @@ impl Client {
     /// Sends a `PUT` with a JSON body.
     #[track_caller]
     pub fn put(&self, path: &str, body: &Value) -> Response {
-        expect_response(
-            self.try_call("PUT", path, Some(body.to_string())),
-            "PUT",
-            path,
-        )
+        expect_response(self.try_call("PUT", path, Some(body.to_string())), "PUT", path)
     }
 
     /// Sends a `DELETE`.
@@ -181,9 +163,7 @@ impl Client {
         body: Option<impl Into<Vec<u8>>>,
     ) -> Result<Response, ureq::Error> {
         let body: Option<Vec<u8>> = body.map(Into::into);
-        let batchable = body
-            .as_ref()
-            .filter(|_| self.batches_sales && method == "POST");
+        let batchable = body.as_ref().filter(|_| self.batches_sales && method == "POST");
         let mut response = match batchable.and_then(|body| batch_of(path, body)) {
             Some(batch) => {
                 let batch = batch.to_string();
@@ -210,9 +190,8 @@ impl Client {
         media: &str,
         body: Option<&[u8]>,
     ) -> Result<Response, ureq::Error> {
-        let mut builder = Request::builder()
-            .method(method)
-            .uri(format!("http://{}{path}", self.address));
+        let mut builder =
+            Request::builder().method(method).uri(format!("http://{}{path}", self.address));
         if let Some(token) = &self.token {
             builder = builder.header("authorization", format!("Bearer {token}"));
         }
@@ -221,33 +200,19 @@ impl Client {
             shortened(&String::from_utf8_lossy(body.unwrap_or_default()))
         );
         let mut raw = match body {
-            Some(body) => self
-                .agent
-                .run(builder.header("content-type", media).body(body)?)?,
+            Some(body) => self.agent.run(builder.header("content-type", media).body(body)?)?,
             None => self.agent.run(builder.body(())?)?,
         };
         let headers = raw
             .headers()
             .iter()
             .map(|(name, value)| {
-                (
-                    name.as_str().to_owned(),
-                    String::from_utf8_lossy(value.as_bytes()).into_owned(),
-                )
+                (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
             })
             .collect();
-        let text = raw
-            .body_mut()
-            .with_config()
-            .limit(RESPONSE_BYTES_MAX)
-            .read_to_string()?;
-        let response = Response {
-            status: raw.status().as_u16(),
-            headers,
-            text,
-            request,
-            resend: None,
-        };
+        let text = raw.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?;
+        let response =
+            Response { status: raw.status().as_u16(), headers, text, request, resend: None };
         contract::check(method, path, &response);
         Ok(response)
     }
@@ -263,11 +228,7 @@ fn shortened(text: &str) -> String {
     if text.chars().count() <= SHOWN {
         return text.to_owned();
     }
-    format!(
-        "{}… ({} bytes)",
-        text.chars().take(SHOWN).collect::<String>(),
-        text.len()
-    )
+    format!("{}… ({} bytes)", text.chars().take(SHOWN).collect::<String>(), text.len())
 }
 
 /// An HTTP response.
@@ -288,10 +249,7 @@ pub struct Response {
 impl Response {
     /// The value of a header. `name` must be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers
-            .iter()
-            .find(|(found, _)| found == name)
-            .map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str())
     }
 
     /// The body as JSON.
@@ -309,10 +267,7 @@ impl Response {
         }
         assert_eq!(self.status, status, "expected {status}: {self}");
         let media = self.header("content-type").unwrap_or_default();
-        assert!(
-            media.starts_with("application/json"),
-            "content-type is {media:?}: {self}"
-        );
+        assert!(media.starts_with("application/json"), "content-type is {media:?}: {self}");
         self.json()
     }
 
@@ -332,15 +287,9 @@ impl Response {
         }
         assert_eq!(self.status, status, "expected {status}: {self}");
         let media = self.header("content-type").unwrap_or_default();
-        assert!(
-            media.starts_with("application/problem+json"),
-            "content-type is {media:?}: {self}"
-        );
+        assert!(media.starts_with("application/problem+json"), "content-type is {media:?}: {self}");
         let problem = self.json();
-        assert_eq!(
-            problem["status"], status,
-            "the body has another status: {self}"
-        );
+        assert_eq!(problem["status"], status, "the body has another status: {self}");
         for field_name in ["type", "title", "code", "detail"] {
             let text = problem[field_name].as_str().unwrap_or_default();
             assert!(!text.is_empty(), "field {field_name:?} is missing: {self}");
@@ -353,22 +302,13 @@ impl Response {
     pub fn invalid_field(&self, field: &str) -> Value {
         let problem = self.problem(400);
         let detail = problem["detail"].as_str().unwrap_or_default();
-        assert!(
-            detail.contains(field),
-            "the detail does not name {field:?}: {self}"
-        );
+        assert!(detail.contains(field), "the detail does not name {field:?}: {self}");
         problem
     }
 }
 
 impl std::fmt::Display for Response {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{}\n  → {} {}",
-            self.request,
-            self.status,
-            shortened(&self.text)
-        )
+        write!(f, "{}\n  → {} {}", self.request, self.status, shortened(&self.text))
     }
 }

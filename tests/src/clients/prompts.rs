@@ -57,12 +57,7 @@ impl Node {
             if let Some(status) = status {
                 assert_no_panic(&command, &shown);
                 assert!(answers > 0, "{command} asked nothing: {shown}");
-                return Run {
-                    command,
-                    code: status.code(),
-                    stdout: shown,
-                    stderr: String::new(),
-                };
+                return Run { command, code: status.code(), stdout: shown, stderr: String::new() };
             }
             proxy.close_connections();
             keyboard.write_all(b"y\n").expect("the terminal is open");

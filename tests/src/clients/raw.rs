@@ -49,11 +49,7 @@ impl RawConnection {
         let stream = TcpStream::connect(address)
             .unwrap_or_else(|error| panic!("connecting to {address}: {error}"));
         stream.set_nodelay(true).expect("a TCP option");
-        Self {
-            stream,
-            tls: None,
-            buffer: Vec::new(),
-        }
+        Self { stream, tls: None, buffer: Vec::new() }
     }
 
     /// Connects to `127.0.0.1:port` with TLS.
@@ -75,10 +71,7 @@ impl RawConnection {
             None => self.stream.write_all(bytes.as_ref()),
         };
         if let Err(error) = written {
-            let closed = matches!(
-                error.kind(),
-                ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
-            );
+            let closed = matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
             assert!(closed, "sending: {error}");
         }
         self
@@ -101,9 +94,7 @@ impl RawConnection {
             let sent = Stream::new(tls, &mut self.stream).flush();
             sent.expect("an open connection takes an alert");
         }
-        self.stream
-            .shutdown(Shutdown::Write)
-            .expect("an open connection can be half-closed");
+        self.stream.shutdown(Shutdown::Write).expect("an open connection can be half-closed");
         self
     }
 
@@ -119,9 +110,7 @@ impl RawConnection {
             if left.is_zero() {
                 return RawRead::Silent(self.seen());
             }
-            self.stream
-                .set_read_timeout(Some(left))
-                .expect("a positive timeout");
+            self.stream.set_read_timeout(Some(left)).expect("a positive timeout");
             let mut chunk = [0; 16 * 1024];
             let read = match &mut self.tls {
                 Some(tls) => Stream::new(tls, &mut self.stream).read(&mut chunk),
@@ -144,10 +133,7 @@ impl RawConnection {
     /// Removes the first response from the buffer, if its headers and its `content-length` bytes of
     /// body have arrived.
     fn take_response(&mut self) -> Option<Response> {
-        let end = self
-            .buffer
-            .windows(4)
-            .position(|window| window == b"\r\n\r\n")?;
+        let end = self.buffer.windows(4).position(|window| window == b"\r\n\r\n")?;
         let head = String::from_utf8_lossy(&self.buffer[..end]).into_owned();
         let mut lines = head.split("\r\n");
         let first = lines.next()?;
@@ -164,12 +150,6 @@ impl RawConnection {
         let body = self.buffer.get(end + 4..end + 4 + length)?;
         let text = String::from_utf8_lossy(body).into_owned();
         self.buffer.drain(..end + 4 + length);
-        Some(Response {
-            status,
-            headers,
-            text,
-            request: "a raw request".to_owned(),
-            resend: None,
-        })
+        Some(Response { status, headers, text, request: "a raw request".to_owned(), resend: None })
     }
 }

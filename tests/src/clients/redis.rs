@@ -28,9 +28,7 @@ impl RedisClient {
         stream.set_nodelay(true).expect("a TCP option");
         let deadline = stream.set_read_timeout(Some(REPLY_WITHIN));
         deadline.expect("a TCP option");
-        Self {
-            stream: BufReader::new(stream),
-        }
+        Self { stream: BufReader::new(stream) }
     }
 
     /// Sends a command whose arguments are separated by spaces, and returns the reply in the format
@@ -111,9 +109,7 @@ impl RedisClient {
 
 /// Encodes a command as a RESP array.
 fn encode(words: &[&str]) -> String {
-    let words = words
-        .iter()
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
     let words: Vec<String> = words.collect();
     format!("*{}\r\n{}", words.len(), words.concat())
 }

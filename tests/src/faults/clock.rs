@@ -31,11 +31,7 @@ impl FakeClock {
             return None;
         };
         let home = TempDir::with_prefix("qiang-clock-").expect("a temporary directory");
-        let clock = FakeClock {
-            library,
-            home,
-            is_exact: false,
-        };
+        let clock = FakeClock { library, home, is_exact: false };
         clock.set_ahead(seconds);
         Some(clock)
     }
@@ -78,11 +74,7 @@ impl FakeClock {
 
     /// The environment variables that make a process use this clock.
     pub fn environment(&self) -> [(&'static str, String); 5] {
-        let caching = if self.is_exact {
-            "FAKETIME_NO_CACHE"
-        } else {
-            "FAKETIME_CACHE_DURATION"
-        };
+        let caching = if self.is_exact { "FAKETIME_NO_CACHE" } else { "FAKETIME_CACHE_DURATION" };
         [
             ("LD_PRELOAD", self.library.display().to_string()),
             (OFFSET_FILE, self.file().display().to_string()),

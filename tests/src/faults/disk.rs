@@ -27,10 +27,7 @@ impl SmallDisk {
         // The loop device keeps the file open after it is deleted.
         let image = tempfile::NamedTempFile::new().expect("a temporary file");
         let path = image.path().to_str().expect("a UTF-8 path");
-        if !crate::succeeds(
-            "mkfs.ext4",
-            &["-qF", "-m0", "-b4096", path, &format!("{mib}m")],
-        ) {
+        if !crate::succeeds("mkfs.ext4", &["-qF", "-m0", "-b4096", path, &format!("{mib}m")]) {
             return Err("mkfs.ext4 is missing or has failed".to_owned());
         }
         Self::mount_with(&["-o", "loop", path])

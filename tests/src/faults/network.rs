@@ -168,9 +168,7 @@ impl Host {
     /// program's.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("ip");
-        command
-            .args(["netns", "exec", &self.namespace])
-            .arg(program);
+        command.args(["netns", "exec", &self.namespace]).arg(program);
         command
     }
 

@@ -70,11 +70,7 @@ impl TcpProxy {
         let listener = listener.expect("a port that was just free");
         let address = listener.local_addr().expect("it is bound");
         let state = Mutex::default();
-        let shared = Arc::new(Shared {
-            target,
-            host,
-            state,
-        });
+        let shared = Arc::new(Shared { target, host, state });
         let listening = Arc::clone(&shared);
         let listener = std::thread::spawn(move || {
             for near in listener.incoming() {
@@ -169,10 +165,7 @@ impl Shared {
         for end in &ends {
             end.set_nodelay(true).expect("a TCP option");
         }
-        let connection = Arc::new(Connection {
-            ends,
-            has_lost_bytes: AtomicBool::new(is_cut),
-        });
+        let connection = Arc::new(Connection { ends, has_lost_bytes: AtomicBool::new(is_cut) });
         let mut state = self.state();
         if is_cut && !state.cut {
             // The cut ended in the meantime, so `heal` will not close this connection.
@@ -218,10 +211,7 @@ impl Shared {
     /// Whether the bytes just read must be dropped. Once true, it stays true for this connection.
     fn must_drop(&self, connection: &Connection) -> bool {
         let state = self.state();
-        connection
-            .has_lost_bytes
-            .fetch_or(state.cut, Ordering::Relaxed)
-            || state.cut
+        connection.has_lost_bytes.fetch_or(state.cut, Ordering::Relaxed) || state.cut
     }
 }
 

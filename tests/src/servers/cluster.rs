@@ -73,11 +73,7 @@ impl Cluster {
     }
 
     fn with_permit(node: Node, permit: ClusterPermit) -> Self {
-        let mut cluster = Self {
-            nodes: BTreeMap::new(),
-            network: None,
-            _permit: permit,
-        };
+        let mut cluster = Self { nodes: BTreeMap::new(), network: None, _permit: permit };
         cluster.adopt(node);
         cluster
     }
@@ -85,9 +81,7 @@ impl Cluster {
     /// The virtual network between the nodes.
     #[track_caller]
     pub fn network(&self) -> &Network {
-        self.network
-            .as_ref()
-            .expect("the cluster has a virtual network")
+        self.network.as_ref().expect("the cluster has a virtual network")
     }
 
     /// Starts a node and adds it to the cluster, without waiting for it to catch up.
@@ -104,9 +98,7 @@ impl Cluster {
         let body = json!({"node_id": id, "address": address, "dc": node.dc()});
         wait_until(SETTLES_WITHIN, "the node is added", || {
             let response = self.any().post("/v1/cluster/nodes", &body);
-            (response.status == 200)
-                .then_some(())
-                .ok_or_else(|| response.to_string())
+            (response.status == 200).then_some(()).ok_or_else(|| response.to_string())
         });
         self.adopt(node);
     }
@@ -139,16 +131,12 @@ impl Cluster {
         let path = format!("/v1/cluster/nodes/{id}");
         wait_until(SETTLES_WITHIN, "the removal is accepted", || {
             let response = self.any().delete(&path);
-            (response.status == 200)
-                .then_some(())
-                .ok_or_else(|| response.to_string())
+            (response.status == 200).then_some(()).ok_or_else(|| response.to_string())
         });
         wait_until(SETTLES_WITHIN, "the node has left", || {
             let shown = self.any().get("/v1/cluster").json();
             let nodes = shown["nodes"].as_array().expect("nodes");
-            let gone = nodes
-                .iter()
-                .all(|node| node["id"] != id || node["state"] == "removed");
+            let gone = nodes.iter().all(|node| node["id"] != id || node["state"] == "removed");
             gone.then_some(()).ok_or_else(|| shown["nodes"].to_string())
         });
         node.kill();
@@ -177,9 +165,8 @@ impl Cluster {
     /// test sells. Returns their ids.
     #[track_caller]
     pub fn promotions(&self) -> Vec<String> {
-        let ids: Vec<String> = (0..8)
-            .map(|number| id_on_shard("P", number * 2 + number % 2))
-            .collect();
+        let ids: Vec<String> =
+            (0..8).map(|number| id_on_shard("P", number * 2 + number % 2)).collect();
         for id in &ids {
             let promotion = self.any().promotion(id).quantity(1_000_000);
             promotion.price(1990, 990).create();
@@ -216,10 +203,8 @@ impl Cluster {
     /// up. From then on, earlier faults no longer explain a temporary error.
     #[track_caller]
     pub fn settle(&self) {
-        let status = wait_until(
-            SETTLES_WITHIN,
-            "every group has its planned voters and leader",
-            || {
+        let status =
+            wait_until(SETTLES_WITHIN, "every group has its planned voters and leader", || {
                 let response = self.any().get("/v1/cluster");
                 if response.status != 200 {
                     return Err(response.to_string());
@@ -232,28 +217,23 @@ impl Cluster {
                     }
                 }
                 Ok(shown)
-            },
-        );
+            });
         self.any().disturbances.on_settled(&status);
     }
 
     /// Waits until every shard has a leader that accepts writes. It need not be the planned leader.
     #[track_caller]
     pub fn wait_for_leaders(&self) {
-        wait_until(
-            SETTLES_WITHIN,
-            "every shard has a leader that accepts writes",
-            || {
-                let response = self.any().get("/v1/cluster");
-                if response.status != 200 {
-                    return Err(response.to_string());
-                }
-                let shown = response.json();
-                let shards = shown["shards"].as_array().expect("shards");
-                let waits = shards.iter().find(|group| group["deciding"] != true);
-                waits.map_or(Ok(()), |group| Err(group.to_string()))
-            },
-        );
+        wait_until(SETTLES_WITHIN, "every shard has a leader that accepts writes", || {
+            let response = self.any().get("/v1/cluster");
+            if response.status != 200 {
+                return Err(response.to_string());
+            }
+            let shown = response.json();
+            let shards = shown["shards"].as_array().expect("shards");
+            let waits = shards.iter().find(|group| group["deciding"] != true);
+            waits.map_or(Ok(()), |group| Err(group.to_string()))
+        });
     }
 
     /// Asserts that every sale exists exactly once, that every settled order is as its settle left
@@ -263,10 +243,7 @@ impl Cluster {
     #[track_caller]
     pub fn assert_has_sales(&self, sales: &[Sale]) {
         let audited = audit(self.any());
-        for Sale {
-            body, settlement, ..
-        } in sales
-        {
+        for Sale { body, settlement, .. } in sales {
             let text = |value: &Value| value.as_str().expect("a string").to_owned();
             let promotion = text(&body["items"][0]["promotion_id"]);
             let order = text(&body["order_id"]);
@@ -295,36 +272,30 @@ fn assert_replayed(node: &Node, sales: &[&Sale]) {
         None => json!({"grab": sale.body}),
     };
     let batch = json!({"requests": sales.iter().map(request).collect::<Vec<_>>()});
-    wait_until(
-        SETTLES_WITHIN,
-        "every request has a definite result",
-        || {
-            let response = node.post("/v1/batch", &batch).expect(200);
-            let results = response["results"].as_array().expect("results");
-            assert_eq!(results.len(), sales.len());
-            let mut state = Ok(());
-            for (sale, result) in sales.iter().zip(results) {
-                if matches!(result["status"].as_u64(), Some(503 | 504)) {
-                    if state.is_ok() {
-                        node.assert_disturbed(result);
-                    }
-                    state = Err(result.to_string());
-                } else if let Some(settlement) = &sale.settlement {
-                    settlement.check_repeat(result).expect("a settle stays");
-                } else {
-                    let is_replay = result["status"] == 200 && result["replayed"] == true;
-                    assert!(is_replay, "an acknowledged grab is lost: {result}");
+    wait_until(SETTLES_WITHIN, "every request has a definite result", || {
+        let response = node.post("/v1/batch", &batch).expect(200);
+        let results = response["results"].as_array().expect("results");
+        assert_eq!(results.len(), sales.len());
+        let mut state = Ok(());
+        for (sale, result) in sales.iter().zip(results) {
+            if matches!(result["status"].as_u64(), Some(503 | 504)) {
+                if state.is_ok() {
+                    node.assert_disturbed(result);
                 }
+                state = Err(result.to_string());
+            } else if let Some(settlement) = &sale.settlement {
+                settlement.check_repeat(result).expect("a settle stays");
+            } else {
+                let is_replay = result["status"] == 200 && result["replayed"] == true;
+                assert!(is_replay, "an acknowledged grab is lost: {result}");
             }
-            state
-        },
-    );
+        }
+        state
+    });
 }
 
 fn with_environment(node: NodeBuilder, environment: &[(&str, &str)]) -> NodeBuilder {
-    environment
-        .iter()
-        .fold(node, |node, (name, value)| node.env(name, value))
+    environment.iter().fold(node, |node, (name, value)| node.env(name, value))
 }
 
 fn unsettled(group: &Value) -> Option<String> {
@@ -333,10 +304,6 @@ fn unsettled(group: &Value) -> Option<String> {
     let placed = group["voters"] == group["planned_voters"] && group["changing"] == false;
     let replicas = group["replicas"].as_array()?;
     let voters = group["voters"].as_array()?.len();
-    let current = replicas
-        .iter()
-        .filter(|replica| replica["lag"] == 0)
-        .count()
-        >= voters;
+    let current = replicas.iter().filter(|replica| replica["lag"] == 0).count() >= voters;
     (!(led && placed && current && group["has_quorum"] == true)).then(|| group.to_string())
 }

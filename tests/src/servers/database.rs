@@ -142,10 +142,9 @@ fn template(kind: DatabaseKind) -> File {
     let data = home.path().join("data");
     let (program, flags) = match kind {
         DatabaseKind::MySql => (find_mysql("mysqld"), "--initialize-insecure"),
-        DatabaseKind::MariaDb => (
-            find("mariadb-install-db"),
-            "--skip-test-db --auth-root-authentication-method=normal",
-        ),
+        DatabaseKind::MariaDb => {
+            (find("mariadb-install-db"), "--skip-test-db --auth-root-authentication-method=normal")
+        }
         DatabaseKind::Postgres => (
             find("initdb"),
             "--no-sync --encoding=UTF8 --no-locale --username=root --auth-local=trust \
@@ -245,9 +244,7 @@ impl Database {
             archive.rewind().expect("a temporary file can be rewound");
             let mut tar = Command::new("tar");
             tar.args(["-xpf", "-", "-C"]).arg(&self.data);
-            let status = tar
-                .stdin(archive.try_clone().expect("a second handle"))
-                .status();
+            let status = tar.stdin(archive.try_clone().expect("a second handle")).status();
             assert!(status.expect("tar is installed").success());
         }
         if self.kind == DatabaseKind::Postgres {
@@ -287,26 +284,15 @@ impl Database {
             }
             DatabaseKind::Postgres => {
                 let mut server = unprivileged(&find("postgres").expect("it comes with initdb"));
-                server
-                    .arg("-D")
-                    .arg(data)
-                    .args(["-p", &port, "-h", "127.0.0.1"]);
-                server
-                    .arg("-k")
-                    .arg(self.home.path())
-                    .args(["-c", "fsync=off"]);
-                let (certificate, key) = (
-                    format!("ssl_cert_file={certificate}"),
-                    format!("ssl_key_file={key}"),
-                );
+                server.arg("-D").arg(data).args(["-p", &port, "-h", "127.0.0.1"]);
+                server.arg("-k").arg(self.home.path()).args(["-c", "fsync=off"]);
+                let (certificate, key) =
+                    (format!("ssl_cert_file={certificate}"), format!("ssl_key_file={key}"));
                 server.args(["-c", "ssl=on", "-c", &certificate, "-c", &key]);
                 server
             }
         };
-        server
-            .args(&self.flags)
-            .stdout(log.try_clone().expect("a second handle"))
-            .stderr(log);
+        server.args(&self.flags).stdout(log.try_clone().expect("a second handle")).stderr(log);
         // Use a new process group, so that `kill` also reaches the server's children.
         server.process_group(0);
         self.child = Some(server.spawn().expect("the server starts"));
@@ -343,11 +329,7 @@ impl Database {
     pub fn pause(&self, is_paused: bool) {
         let pid = self.child.as_ref().map_or(0, Child::id);
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-        let signal = if is_paused {
-            Signal::STOP
-        } else {
-            Signal::CONT
-        };
+        let signal = if is_paused { Signal::STOP } else { Signal::CONT };
         kill_process(pid.expect("the server runs"), signal).expect("the signal is delivered");
     }
 
@@ -386,10 +368,7 @@ impl Database {
         fs::write(&settings, text).expect("the test's own folder is writable");
         fs::write(&users, format!("\"shop\" \"{PASSWORD}\"\n")).expect("it is writable");
         let child = unprivileged(&program).arg("--quiet").arg(settings).spawn();
-        let pooler = Pooler {
-            address,
-            child: child.expect("pgbouncer starts"),
-        };
+        let pooler = Pooler { address, child: child.expect("pgbouncer starts") };
         wait_until(START_WITHIN, "pgbouncer accepts connections", || {
             TcpStream::connect(address).map_err(|error| error.to_string())
         });
@@ -429,12 +408,7 @@ impl Database {
                     _ => find("mariadb"),
                 };
                 let mut client = Command::new(program.expect("it comes with the server"));
-                client.args([
-                    "--no-defaults",
-                    "--user=root",
-                    "--batch",
-                    "--skip-column-names",
-                ]);
+                client.args(["--no-defaults", "--user=root", "--batch", "--skip-column-names"]);
                 if self.kind == DatabaseKind::MariaDb {
                     client.arg("--skip-ssl");
                 }
@@ -446,17 +420,10 @@ impl Database {
             DatabaseKind::Postgres => {
                 let mut client = Command::new(find_psql().expect("it comes with the server"));
                 let port = self.port.to_string();
-                client
-                    .arg("-h")
-                    .arg(self.home.path())
-                    .args(["-p", &port, "-U", "root"]);
+                client.arg("-h").arg(self.home.path()).args(["-p", &port, "-U", "root"]);
                 client.args(["-X", "-q", "-A", "-t", "-F", "\t", "-P", "null=NULL"]);
                 client.args(["-v", "ON_ERROR_STOP=1", "-c", sql]);
-                client.arg(if database.is_empty() {
-                    "postgres"
-                } else {
-                    database
-                });
+                client.arg(if database.is_empty() { "postgres" } else { database });
                 client
             }
         };

@@ -24,11 +24,7 @@ const LOG_LINES_SHOWN: usize = 120;
 pub fn binary() -> PathBuf {
     if let Some(named) = std::env::var_os("QIANG_BINARY") {
         let named = PathBuf::from(named);
-        assert!(
-            named.is_file(),
-            "QIANG_BINARY names {}, which is not a file",
-            named.display()
-        );
+        assert!(named.is_file(), "QIANG_BINARY names {}, which is not a file", named.display());
         return named;
     }
     let test = std::env::current_exe().expect("a test knows its executable");
@@ -142,8 +138,7 @@ impl NodeBuilder {
     /// Adds flags to `qiang serve`, for every start.
     #[must_use]
     pub fn flags(mut self, flags: &[&str]) -> Self {
-        self.flags
-            .extend(flags.iter().map(|flag| (*flag).to_owned()));
+        self.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
     }
 
@@ -183,10 +178,7 @@ impl NodeBuilder {
         let data_dir = self.data_dir.unwrap_or_else(|| home.path().join("data"));
         let (http, peer) = (free_port(), free_port());
         let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
-        let ingress = self
-            .host
-            .clone()
-            .map(|host| TcpProxy::start_into(host, listen_address));
+        let ingress = self.host.clone().map(|host| TcpProxy::start_into(host, listen_address));
         let proxy = self
             .behind_proxy
             .then(|| TcpProxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, peer))));
@@ -287,10 +279,7 @@ impl Node {
     }
 
     fn peer_listen_address(&self) -> String {
-        let host = self
-            .host
-            .as_ref()
-            .map_or(Ipv4Addr::LOCALHOST, Host::address);
+        let host = self.host.as_ref().map_or(Ipv4Addr::LOCALHOST, Host::address);
         format!("{host}:{}", self.peer)
     }
 
@@ -354,10 +343,7 @@ impl Node {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.pid())
-            .ok()
-            .and_then(Pid::from_raw)
-            .expect("a process id");
+        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("a process id");
         kill_process(pid, signal).expect("a signal reaches the node");
     }
 
@@ -423,9 +409,7 @@ impl Node {
         let log = self.open_log();
         let mut command = self.serve_command(bootstrap);
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
-        let child = command
-            .spawn()
-            .unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
+        let child = command.spawn().unwrap_or_else(|error| panic!("starting {command:?}: {error}"));
         self.child = Some(child);
         // Use a new connection pool, so that no request fails on a connection to the old process.
         self.client.agent = Client::new(&self.http_address()).agent;
@@ -499,10 +483,7 @@ impl Node {
     }
 
     fn exited(&mut self) -> Option<ExitStatus> {
-        self.child
-            .as_mut()?
-            .try_wait()
-            .expect("a child can be waited for")
+        self.child.as_mut()?.try_wait().expect("a child can be waited for")
     }
 
     /// The node's stdout and stderr so far. An incomplete last line is omitted, because a write
@@ -526,9 +507,7 @@ impl Node {
     /// Whether the process may use transparent huge pages, or `None` if `/proc` does not report it.
     pub fn may_have_huge_pages(&self) -> Option<bool> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
-        let value = status
-            .lines()
-            .find_map(|line| line.strip_prefix("THP_enabled:"))?;
+        let value = status.lines().find_map(|line| line.strip_prefix("THP_enabled:"))?;
         Some(value.trim() != "0")
     }
 }

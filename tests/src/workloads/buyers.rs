@@ -109,9 +109,7 @@ impl Buyers {
         wait_until(ORDER_TIMEOUT * 2, "the buyers make progress", || {
             *self.shared.awaited_at.lock().expect(LOCK) = Some(Instant::now());
             let count = self.count();
-            (count >= wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{count} of {wanted}"))
+            (count >= wanted).then_some(()).ok_or_else(|| format!("{count} of {wanted}"))
         });
     }
 
@@ -150,10 +148,7 @@ impl Gap {
             if let Some(before) = last.insert(of(sale), at) {
                 let length = at.saturating_duration_since(before);
                 if length > longest.length {
-                    longest = Gap {
-                        length,
-                        from: before,
-                    };
+                    longest = Gap { length, from: before };
                 }
             }
         }
@@ -236,13 +231,8 @@ impl Buyer {
         if let Some(grant) = response.filter(|response| response.status == 200) {
             let at = Instant::now();
             let payment = Payment::after(&body, &grant.json(), &mut self.random);
-            self.unsettled
-                .extend(payment.map(|payment| (self.sales.len(), payment)));
-            self.sales.push(Sale {
-                body,
-                at,
-                settlement: None,
-            });
+            self.unsettled.extend(payment.map(|payment| (self.sales.len(), payment)));
+            self.sales.push(Sale { body, at, settlement: None });
             self.shared.count.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
@@ -280,9 +270,7 @@ impl Buyer {
         let until = Instant::now() + ORDER_TIMEOUT;
         loop {
             let address = self.addresses[self.next % self.addresses.len()].clone();
-            let client = self
-                .client
-                .get_or_insert_with(|| Client::new(&address).batched());
+            let client = self.client.get_or_insert_with(|| Client::new(&address).batched());
             let why = match client.try_post(path, body) {
                 Ok(response) if is_too_old(&response) => return Err(TooOld),
                 Ok(response) if definite.contains(&response.status) => return Ok(Some(response)),

@@ -91,13 +91,7 @@ impl Payment {
             unsold.extend(line(paid_units - units, cents_short));
             sold_units.push((text(&item["promotion_id"]), units));
         }
-        Self {
-            order_id: text(&grant["order_id"]),
-            sold_units,
-            paid,
-            sold,
-            unsold,
-        }
+        Self { order_id: text(&grant["order_id"]), sold_units, paid, sold, unsold }
     }
 
     /// The path of the settle.
@@ -117,22 +111,14 @@ impl Payment {
 
     /// The state of the order after the settle.
     pub(crate) fn final_state(&self) -> &'static str {
-        if self.sold.is_empty() {
-            "returned"
-        } else {
-            "confirmed"
-        }
+        if self.sold.is_empty() { "returned" } else { "confirmed" }
     }
 
     /// Accepts the definite response to the settle, if it is the right one.
     pub fn settled_by(&self, response: &Response) -> Result<Settlement, String> {
         let mut result = response.json();
         self.check_result(&result)?;
-        Ok(Settlement {
-            payment: self.clone(),
-            order: result["order"].take(),
-            at: Instant::now(),
-        })
+        Ok(Settlement { payment: self.clone(), order: result["order"].take(), at: Instant::now() })
     }
 
     fn check_result(&self, result: &Value) -> Result<(), String> {

@@ -27,16 +27,12 @@ pub struct Acknowledged {
 impl Acknowledged {
     /// The order's id.
     pub fn order_id(&self) -> &str {
-        self.body["order_id"]
-            .as_str()
-            .expect("a grab names its order")
+        self.body["order_id"].as_str().expect("a grab names its order")
     }
 
     /// The promotion of its first item.
     pub fn promotion_id(&self) -> &str {
-        self.body["items"][0]["promotion_id"]
-            .as_str()
-            .expect("a grab names its promotion")
+        self.body["items"][0]["promotion_id"].as_str().expect("a grab names its promotion")
     }
 
     /// Repeats the settle if its outcome is unknown, as a shop's job does after an outage.

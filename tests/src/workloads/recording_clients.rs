@@ -43,12 +43,7 @@ impl RecordingClients {
             std::thread::spawn(move || caller.call_until(&stop, &made))
         });
         let threads = threads.collect();
-        Self {
-            recorder,
-            stop,
-            made,
-            threads,
-        }
+        Self { recorder, stop, made, threads }
     }
 
     /// Waits until `more` additional calls have been made.
@@ -57,9 +52,7 @@ impl RecordingClients {
         let wanted = self.made.load(Ordering::Relaxed) + more;
         wait_until(Duration::from_mins(1), "the clients make progress", || {
             let made = self.made.load(Ordering::Relaxed);
-            (made >= wanted)
-                .then_some(())
-                .ok_or_else(|| format!("{made} of {wanted}"))
+            (made >= wanted).then_some(()).ok_or_else(|| format!("{made} of {wanted}"))
         });
     }
 

@@ -68,11 +68,7 @@ impl Shop {
             let state = client.order("expires").state();
             (state == "returned").then_some(()).ok_or(state)
         });
-        Shop {
-            state: Arc::new(state),
-            random: random.fork(u64::MAX),
-            workers: Vec::new(),
-        }
+        Shop { state: Arc::new(state), random: random.fork(u64::MAX), workers: Vec::new() }
     }
 
     /// Starts `threads` customers. They ignore errors, so the node may be killed at any time.
@@ -100,9 +96,7 @@ impl Shop {
         let goal = accepted() + requests;
         wait_until(WITHIN, "the customers make progress", || {
             let now = accepted();
-            (now >= goal)
-                .then_some(())
-                .ok_or(format!("{now} of {goal}"))
+            (now >= goal).then_some(()).ok_or(format!("{now} of {goal}"))
         });
     }
 
@@ -184,16 +178,12 @@ impl Customer {
         };
         assert_ne!(response.status, 500, "{path} {body}: {response}");
         let is_accepted = response.status < 300;
-        self.shop
-            .accepted
-            .fetch_add(usize::from(is_accepted), Ordering::Relaxed);
+        self.shop.accepted.fetch_add(usize::from(is_accepted), Ordering::Relaxed);
         is_accepted.then_some(response)
     }
 
     fn promotion(&mut self) -> String {
-        self.random
-            .pick(&self.shop.on_sale.lock().expect(LOCK))
-            .clone()
+        self.random.pick(&self.shop.on_sale.lock().expect(LOCK)).clone()
     }
 
     fn pin(&mut self) -> String {
@@ -215,11 +205,7 @@ impl Customer {
         });
         if let Some(response) = self.send("POST", "/v1/grabs", &request) {
             let response = response.json();
-            self.shop
-                .grabs
-                .lock()
-                .expect(LOCK)
-                .push(GrantedGrab { request, response });
+            self.shop.grabs.lock().expect(LOCK).push(GrantedGrab { request, response });
         }
     }
 
@@ -244,11 +230,7 @@ impl Customer {
                 let kept =
                     json!({"promotion_id": item["promotion_id"], "quantity": self.random.below(2)});
                 let restock = self.random.below(3) > 0;
-                (
-                    "PATCH",
-                    path,
-                    json!({"items": [kept], "refund": true, "restock": restock}),
-                )
+                ("PATCH", path, json!({"items": [kept], "refund": true, "restock": restock}))
             }
             8 => ("PATCH", path, json!({"pin": self.pin()})),
             _ => ("PATCH", path, json!({"pay_by": rfc3339(7_200_000)})),

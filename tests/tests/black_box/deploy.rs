@@ -60,11 +60,7 @@ impl Prometheus {
             .stderr(File::create(home.path().join("log")).expect("a file for its log"))
             .spawn()
             .expect("it was tried before");
-        Self {
-            process,
-            address,
-            _home: home,
-        }
+        Self { process, address, _home: home }
     }
 
     fn data(&self, path: &str) -> Result<Value, String> {
@@ -153,10 +149,7 @@ fn the_dashboard_does_not_say_selling_while_the_leader_refuses_every_grab() {
         let series = [
             (r#"qiang_shard_deciding{job="qiang",shard="0"}"#, "1x6"),
             (r#"qiang_shard_has_quorum{job="qiang",shard="0"}"#, "1x6"),
-            (
-                r#"qiang_not_selling{job="qiang",cause="memory_full"}"#,
-                is_full,
-            ),
+            (r#"qiang_not_selling{job="qiang",cause="memory_full"}"#, is_full),
         ];
         assert_panel("Selling", &series, "{}", is_selling);
     }
@@ -168,11 +161,7 @@ fn the_dashboard_keeps_the_refusals_of_a_node_that_dies_restarts_or_misses_a_scr
         return;
     }
     let name = r#"qiang_promotion_refusals_total{job="qiang",reason="sold_out"}"#;
-    for (values, total) in [
-        ("7 9 stale", 9),
-        ("7 9 stale _ 2 3", 12),
-        ("7 9 stale 10", 10),
-    ] {
+    for (values, total) in [("7 9 stale", 9), ("7 9 stale _ 2 3", 12), ("7 9 stale 10", 10)] {
         assert_panel(
             "Refused in the last 30 minutes",
             &[(name, values)],
@@ -190,10 +179,8 @@ fn no_panel_reads_more_than_half_an_hour_for_each_point() {
         for rest in query.split('[').skip(1) {
             let range = rest.split([':', ']']).next().expect("a range");
             let (count, unit) = range.split_at(range.len() - 1);
-            let is_short = matches!(
-                (count.parse::<u32>(), unit),
-                (Ok(..=1_800), "s") | (Ok(..=30), "m")
-            );
+            let is_short =
+                matches!((count.parse::<u32>(), unit), (Ok(..=1_800), "s") | (Ok(..=30), "m"));
             assert!(is_short, "{title} reads {range}");
         }
     }
@@ -241,10 +228,7 @@ fn a_clone_on_windows_has_the_same_line_ends_as_the_sources() {
 #[test]
 fn every_alert_has_a_test_case_and_a_runbook_entry() {
     let rules = read("deploy/prometheus/alerts.yml");
-    for file in [
-        "deploy/prometheus/alerts_test.yml",
-        "docs/operations/alerts.md",
-    ] {
+    for file in ["deploy/prometheus/alerts_test.yml", "docs/operations/alerts.md"] {
         let text = read(file);
         let [alerts, named] =
             [&rules, &text].map(|text| names(text, "Qiang").collect::<BTreeSet<_>>());
@@ -265,19 +249,14 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
     // A rate needs a sample from before the change, so wait for the first scrape.
     prometheus.wait_for_series("qiang_promotion_held", |units| units > 0.0);
     node.grab("o-2", "bob").of("phone", 2).granted();
-    node.grab("o-3", "alice")
-        .of("phone", 1)
-        .refused(409, "pin_limit");
+    node.grab("o-3", "alice").of("phone", 1).refused(409, "pin_limit");
     let excess = serde_json::json!({"items": [{"promotion_id": "phone", "quantity": 3}]});
     node.order("o-2").settle(&excess).expect(200);
 
     let dashboard = serde_json::from_str(&read("deploy/grafana/dashboard.json")).expect("JSON");
     let queries = queries(&dashboard);
     let panel_shows = |panel, expected: u8| {
-        let (_, query) = queries
-            .iter()
-            .find(|(title, _)| *title == panel)
-            .expect(panel);
+        let (_, query) = queries.iter().find(|(title, _)| *title == panel).expect(panel);
         prometheus.wait_for_series(query, |value| value.total_cmp(&expected.into()).is_eq());
     };
     for (_, query) in &queries {
@@ -295,18 +274,11 @@ fn dashboard_and_rules_show_a_real_sale_and_the_death_of_its_node() {
         panel_shows(panel, expected);
     }
     // A rule on a nonexistent metric never fires, and promtool cannot detect that.
-    let (rules, variables) = (
-        read("deploy/prometheus/alerts.yml"),
-        dashboard["templating"].to_string(),
-    );
+    let (rules, variables) =
+        (read("deploy/prometheus/alerts.yml"), dashboard["templating"].to_string());
     let metrics = names(&rules, "qiang_").chain(names(&variables, "qiang_"));
     // This node has no archiver, sink, certificate or kept units. Their own tests check these.
-    let elsewhere = [
-        "qiang_archive_",
-        "qiang_sink_",
-        "qiang_certificate_",
-        "qiang_promotion_kept",
-    ];
+    let elsewhere = ["qiang_archive_", "qiang_sink_", "qiang_certificate_", "qiang_promotion_kept"];
     for metric in metrics.filter(|metric| !elsewhere.iter().any(|it| metric.starts_with(it))) {
         prometheus.wait_for_series(metric, f64::is_finite);
     }

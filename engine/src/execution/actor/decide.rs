@@ -214,9 +214,9 @@ impl DecideJob {
             mark_records(actors, audited, records, &answer);
         }
         Ok(Ok(match (answer, command) {
-            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => self
-                .shard_set(actors, task)
-                .answer_to_replace(*order, false),
+            (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
+                self.shard_set(actors, task).answer_to_replace(*order, false)
+            }
             (Answer::Order(order), Command::Settle(settle)) => {
                 refused.answer(settle, order, context)
             }

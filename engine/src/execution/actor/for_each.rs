@@ -42,10 +42,7 @@ impl<F: Fn(&mut ShardActor) -> T + Send + Sync, T: Send> Job for ForEach<F, T> {
     fn step(&self, preferred: ShardIndex) -> Step {
         self.actors.step(preferred, |mut actor| {
             let result = (actor.index, (self.work)(&mut actor));
-            self.results
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(result);
+            self.results.lock().unwrap_or_else(PoisonError::into_inner).push(result);
             self.actors.finish(actor);
         })
     }

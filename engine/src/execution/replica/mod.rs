@@ -92,9 +92,7 @@ impl Replica {
     pub fn from_shards(shards: impl IntoIterator<Item = Shard>) -> Self {
         let shards = (0..).map(ShardIndex).zip(shards);
         Replica {
-            actors: shards
-                .map(|(index, shard)| ShardActor::new(index, shard))
-                .collect(),
+            actors: shards.map(|(index, shard)| ShardActor::new(index, shard)).collect(),
             shard_range: None,
             last_change_set: ChangeSetId::default(),
             skipped_entries: Vec::new(),
@@ -111,10 +109,7 @@ impl Replica {
     /// If the range is out of bounds, or this replica is already limited to a range.
     #[must_use]
     pub fn shard_range(mut self, shards: Range<usize>) -> Self {
-        assert!(
-            self.shard_range.is_none(),
-            "a range of shards cannot be divided again"
-        );
+        assert!(self.shard_range.is_none(), "a range of shards cannot be divided again");
         self.actors = self.actors.drain(shards.clone()).collect();
         self.shard_range = Some(shards);
         self
@@ -236,13 +231,8 @@ impl Replica {
             let actor = &mut self.actors[shard.index()];
             actor.updates.extend(actor.shard.kept_update(number, kept));
         }
-        let actors = self
-            .actors
-            .iter_mut()
-            .filter(|actor| !actor.updates.is_empty());
-        actors
-            .map(|actor| (actor.index, std::mem::take(&mut actor.updates)))
-            .collect()
+        let actors = self.actors.iter_mut().filter(|actor| !actor.updates.is_empty());
+        actors.map(|actor| (actor.index, std::mem::take(&mut actor.updates))).collect()
     }
 
     /// Drops the newest updates, because their change set was reverted. Readers never see them.

@@ -49,10 +49,7 @@ impl Replica {
             for section in sections_in(bytes) {
                 let (shard, section) = section.map_err(undecodable)?;
                 let actor = self.actor_for(shard);
-                if actor
-                    .map_err(|source| Fatal::Apply { index, source })?
-                    .is_some()
-                {
+                if actor.map_err(|source| Fatal::Apply { index, source })?.is_some() {
                     loads[shard.index()] += 1 + section.len();
                     sections[shard.index()].push((index, bytes.slice_ref(section)));
                 }

@@ -99,15 +99,9 @@ impl Replica {
                 let Saving { cursor, bytes } = &mut *lock(&shared[actor.index.index()]);
                 actor.shard.save_blocks(cursor, bytes, bytes_per_shard)
             };
-            for_each(
-                &mut self.actors,
-                executor,
-                load,
-                ORDERS_PER_THREAD_MIN,
-                encode,
-            )
-            .into_iter()
-            .collect::<io::Result<()>>()?;
+            for_each(&mut self.actors, executor, load, ORDERS_PER_THREAD_MIN, encode)
+                .into_iter()
+                .collect::<io::Result<()>>()?;
             for shard in wave {
                 let mut saving = lock(&progress[shard]);
                 out.write_all(&std::mem::take(&mut saving.bytes))?;
@@ -128,10 +122,7 @@ impl Replica {
     ) -> Result<Self, LoadError> {
         let head = Head::read(input)?;
         let all = Self::load_shard_range(&head, 0..head.shards, input, hash_seed, executor)?;
-        Ok(Replica {
-            shard_range: None,
-            ..all
-        })
+        Ok(Replica { shard_range: None, ..all })
     }
 
     /// Scans a saved replica and returns the creation time of its oldest promotion. Only one block
@@ -196,15 +187,9 @@ impl Replica {
             let mut blocks = wave[&actor.index].iter();
             blocks.try_for_each(|block| actor.shard.load_block(block))
         };
-        for_each(
-            &mut self.actors,
-            executor,
-            load,
-            ENTRY_BYTES_PER_THREAD_MIN,
-            decode,
-        )
-        .into_iter()
-        .collect()
+        for_each(&mut self.actors, executor, load, ENTRY_BYTES_PER_THREAD_MIN, decode)
+            .into_iter()
+            .collect()
     }
 }
 
@@ -222,10 +207,7 @@ fn lock(saving: &Mutex<Saving>) -> MutexGuard<'_, Saving> {
 impl Head {
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut head = vec![HEAD_VERSION];
-        codec::put(
-            &(self.shards, self.last_change_set, &self.skipped_entries),
-            &mut head,
-        );
+        codec::put(&(self.shards, self.last_change_set, &self.skipped_entries), &mut head);
         let has_sites = self.sites != SiteMode::default();
         if self.audit.last_seq() > 0 || has_sites {
             head[0] = HEAD_VERSION_AUDIT;
@@ -272,13 +254,7 @@ impl Head {
         if !rest.is_empty() {
             return Err(DecodeError::Trailing { bytes: rest.len() });
         }
-        Ok(Head {
-            shards,
-            last_change_set,
-            skipped_entries,
-            audit,
-            sites,
-        })
+        Ok(Head { shards, last_change_set, skipped_entries, audit, sites })
     }
 }
 
@@ -338,10 +314,7 @@ mod tests {
         order.items.clear();
         let block = SavedBlock::Orders(codec::encode(&vec![order]));
         let error = shard_with(0).load_block(&block).unwrap_err();
-        assert!(
-            error.to_string().contains("order-0 has no items"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("order-0 has no items"), "{error}");
     }
 
     #[test]

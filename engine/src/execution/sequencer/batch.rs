@@ -46,11 +46,7 @@ impl<R> Sequencer<R> {
             context.now.max(last)
         };
         let log_index = self.applied_index + self.pending.len() as u64;
-        self.batch.context = DecisionContext {
-            now,
-            log_index,
-            ..context
-        };
+        self.batch.context = DecisionContext { now, log_index, ..context };
     }
 
     /// The time and the settings of the current batch.
@@ -84,10 +80,7 @@ impl<R> Sequencer<R> {
         {
             self.propose_batch(write_session);
         }
-        debug_assert!(
-            self.batch.replies.is_empty(),
-            "replies wait only for a change set"
-        );
+        debug_assert!(self.batch.replies.is_empty(), "replies wait only for a change set");
     }
 
     /// Joins the actors' records into one change set, and asks the caller to propose it.
@@ -99,11 +92,7 @@ impl<R> Sequencer<R> {
             &*self.executor,
             |actor| {
                 let changed = actor.shard.dirty_count();
-                if actor.records.is_empty() {
-                    changed
-                } else {
-                    changed + 1
-                }
+                if actor.records.is_empty() { changed } else { changed + 1 }
             },
             PROMOTIONS_PER_THREAD_MIN,
             move |actor: &mut ShardActor| actor.end_batch(at),
@@ -111,9 +100,7 @@ impl<R> Sequencer<R> {
         let previous = self
             .pending
             .back()
-            .map_or(self.replica.last_change_set, |pending| {
-                pending.change_set_id
-            });
+            .map_or(self.replica.last_change_set, |pending| pending.change_set_id);
         // An older leader would reset the count, so counting starts when there is none.
         let counts = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
         let client_changes = std::mem::take(&mut self.batch.client_changes);
@@ -135,10 +122,7 @@ impl<R> Sequencer<R> {
             removed_limits: self.replica.take_removed_limits(),
             replies: std::mem::replace(&mut self.batch.replies, next_replies),
         });
-        self.actions.push(SequencerAction::Propose {
-            change_set_id,
-            bytes,
-        });
+        self.actions.push(SequencerAction::Propose { change_set_id, bytes });
     }
 
     /// Accepts a change that the leader makes without a command, such as an expiry. If some node
@@ -168,10 +152,8 @@ impl<R> Sequencer<R> {
     /// entry.
     fn describe(&mut self, records: &Records) {
         let (context, (shard, first)) = (&self.batch.context, &records[0]);
-        let closes_order = matches!(
-            first,
-            FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. }
-        );
+        let closes_order =
+            matches!(first, FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. });
         if closes_order && context.protocol_version >= protocol::ORDER_DETAILS {
             let answer = self.shard_set().answer_to(records, context);
             if let Some(details) = NewDetails::of(first, &answer, None) {

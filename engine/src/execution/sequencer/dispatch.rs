@@ -145,19 +145,11 @@ impl<R> Sequencer<R> {
     /// Puts each command into the queue of every shard that it requires.
     fn plan(&mut self, routed: &FindShardsJob) -> Plan {
         let commands = routed.work_units().map(<[RoutedCommand]>::len).sum();
-        let mut plan = Plan {
-            outcome_holders: Vec::with_capacity(commands),
-            barriers: Vec::new(),
-        };
+        let mut plan = Plan { outcome_holders: Vec::with_capacity(commands), barriers: Vec::new() };
         let mut earlier = EarlierCommands::with_capacity(commands);
         let mut tied = ShardMask::NONE;
         for unit in routed.work_units() {
-            for &RoutedCommand {
-                mut task,
-                order_key,
-                ties_shards,
-            } in unit
-            {
+            for &RoutedCommand { mut task, order_key, ties_shards } in unit {
                 // `task.required` predates the commands of this call. An earlier command of the
                 // call may tie more shards together, by setting pools or joining a waiting list.
                 if tied.intersects(task.required) {
@@ -220,9 +212,7 @@ impl<R> Sequencer<R> {
                 (self.batch.changed_waiting).extend(changed.map(|position| (reply, position)));
             }
             if chunk < first_awaiting_commit {
-                self.batch
-                    .awaiting_lease
-                    .push(DeferredReply { to, outcomes });
+                self.batch.awaiting_lease.push(DeferredReply { to, outcomes });
             } else {
                 self.batch.replies.push(DeferredReply { to, outcomes });
             }

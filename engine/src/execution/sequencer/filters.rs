@@ -71,9 +71,7 @@ impl<R> Sequencer<R> {
         let Some(ends) = &rebuild.ends else {
             if rebuild.filters.allocate(STEP_CHUNKS) {
                 for actor in &mut self.replica.actors {
-                    actor
-                        .shard
-                        .begin_next_filters(&rebuild.filters, actor.index);
+                    actor.shard.begin_next_filters(&rebuild.filters, actor.index);
                 }
                 rebuild.ends = Some(self.replica.shards().map(Shard::order_slots).collect());
             }

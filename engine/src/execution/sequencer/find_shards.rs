@@ -92,11 +92,7 @@ impl FindShardsJob {
                 let order_key = command.order_id().map(|id| self.order_filter.order(id));
                 let ties_shards =
                     !required.is_single() && ShardSet::may_tie_shards(command.inner());
-                routed.push(RoutedCommand {
-                    task,
-                    order_key,
-                    ties_shards,
-                });
+                routed.push(RoutedCommand { task, order_key, ties_shards });
             }
         }
         self.locate_orders(&shards, &mut routed);
@@ -131,9 +127,7 @@ impl FindShardsJob {
 impl Job for FindShardsJob {
     fn step(&self, _preferred: ShardIndex) -> Step {
         let next = |started: usize| (started < self.work_units.len()).then_some(started + 1);
-        let Ok(number) = self
-            .started
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+        let Ok(number) = self.started.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
         else {
             let is_done = self.finished.load(Ordering::Acquire) == self.work_units.len();
             return if is_done { Step::Done } else { Step::Idle };
@@ -151,10 +145,7 @@ fn work_units_of(chunks: &[CommandChunk]) -> Vec<WorkUnit> {
     for (end, chunk) in (1..).zip(chunks) {
         commands += chunk.positions().len();
         if commands >= WORK_UNIT_COMMANDS || end == chunks.len() {
-            work_units.push(WorkUnit {
-                chunks: first..end,
-                routed: OnceLock::new(),
-            });
+            work_units.push(WorkUnit { chunks: first..end, routed: OnceLock::new() });
             (first, commands) = (end, 0);
         }
     }

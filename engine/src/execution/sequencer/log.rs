@@ -160,10 +160,8 @@ impl<R> Sequencer<R> {
     /// Handles a change set that Raft refused to append, or that the replicas skip. Each change set
     /// depends on the previous one, so no later pending change set can take effect either.
     pub fn handle_refused(&mut self, change_set_id: ChangeSetId) -> Result<(), Fatal> {
-        let Some(position) = self
-            .pending
-            .iter()
-            .position(|pending| pending.change_set_id == change_set_id)
+        let Some(position) =
+            self.pending.iter().position(|pending| pending.change_set_id == change_set_id)
         else {
             return Ok(());
         };
@@ -174,11 +172,7 @@ impl<R> Sequencer<R> {
     /// Handles a proposal whose result is unknown. The write session ends, and the change set stays
     /// pending until the log shows whether it was committed.
     pub fn handle_unknown(&mut self, change_set_id: ChangeSetId) {
-        if self
-            .pending
-            .iter()
-            .any(|pending| pending.change_set_id == change_set_id)
-        {
+        if self.pending.iter().any(|pending| pending.change_set_id == change_set_id) {
             self.write_session = None;
         }
     }
@@ -189,15 +183,12 @@ impl<R> Sequencer<R> {
             previous == self.replica.last_change_set,
             "the oldest pending change set follows the tail"
         );
-        let committed = self
-            .pending
-            .pop_front()
-            .expect("the caller checked that a change set is pending");
+        let committed =
+            self.pending.pop_front().expect("the caller checked that a change set is pending");
         self.replica.last_change_set = committed.change_set_id;
         self.replica.free_tables_of(committed.removed_limits);
         self.publish(committed.updates);
-        self.actions
-            .extend(committed.replies.into_iter().map(DeferredReply::send));
+        self.actions.extend(committed.replies.into_iter().map(DeferredReply::send));
     }
 
     /// Reverts all pending change sets and ends the write session.
@@ -222,9 +213,7 @@ impl<R> Sequencer<R> {
     }
 
     fn publish(&mut self, updates: Updates) {
-        let actions = updates
-            .into_iter()
-            .map(|(_, updates)| SequencerAction::Publish(updates));
+        let actions = updates.into_iter().map(|(_, updates)| SequencerAction::Publish(updates));
         self.actions.extend(actions);
     }
 }

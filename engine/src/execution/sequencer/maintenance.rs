@@ -32,9 +32,7 @@ impl<R> Sequencer<R> {
             && self.write_session.is_some()
             && !self.batch_full()
         {
-            let next = self
-                .shard_set()
-                .resolve_next_two_phase_order(from, self.batch.context.now);
+            let next = self.shard_set().resolve_next_two_phase_order(from, self.batch.context.now);
             self.two_phase_orders_from = next.as_ref().map(|(from, _)| *from);
             if let Some((_, records)) = next {
                 self.accept(&records)?;
@@ -159,13 +157,10 @@ impl<R> Sequencer<R> {
         retention: Retention,
         orders_max: usize,
     ) -> Result<usize, Fatal> {
-        let (cursor, now) = (
-            self.replica.actors[shard.index()].purge_cursor,
-            self.batch.context.now,
-        );
-        let (records, next) = self
-            .shard_set()
-            .purge_records(shard, cursor, now, retention, orders_max);
+        let (cursor, now) =
+            (self.replica.actors[shard.index()].purge_cursor, self.batch.context.now);
+        let (records, next) =
+            self.shard_set().purge_records(shard, cursor, now, retention, orders_max);
         self.replica.actors[shard.index()].purge_cursor = next;
         self.accept(&records)?;
         let scanned = self.replica.shard_mut(shard);

@@ -160,11 +160,7 @@ impl<R> Sequencer<R> {
         known_keys: KnownKeys,
         executor: Arc<dyn Executor>,
     ) -> Self {
-        assert_eq!(
-            replica.shards().len(),
-            known_keys.shards(),
-            "both are of the same shards"
-        );
+        assert_eq!(replica.shards().len(), known_keys.shards(), "both are of the same shards");
         let mut sequencer = Sequencer {
             replica,
             executor,

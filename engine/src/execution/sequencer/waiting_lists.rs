@@ -87,10 +87,7 @@ impl OldestFirst {
     /// Includes every list that may have an older order than the included lists.
     fn include_candidates(&mut self, rules: WaitingRules<'_>, now: UnixMs) {
         while let Some(&Reverse(candidate)) = self.candidates.peek()
-            && self
-                .orders
-                .peek()
-                .is_none_or(|oldest| candidate.may_precede(oldest.0))
+            && self.orders.peek().is_none_or(|oldest| candidate.may_precede(oldest.0))
         {
             self.candidates.pop();
             if self.must_wait(rules, candidate.list) {
@@ -127,10 +124,7 @@ impl OldestFirst {
     /// The lists from which the next batch must continue.
     fn into_unfinished(self) -> impl Iterator<Item = ListRef> {
         let orders = self.orders.into_iter().map(|order| order.0.list);
-        let candidates = self
-            .candidates
-            .into_iter()
-            .map(|candidate| candidate.0.list);
+        let candidates = self.candidates.into_iter().map(|candidate| candidate.0.list);
         orders.chain(candidates).chain(self.postponed_lists)
     }
 }
@@ -158,14 +152,10 @@ impl<R> Sequencer<R> {
         if lists.is_empty() && candidates.is_empty() {
             return Ok(());
         }
-        let starts = lists
-            .iter()
-            .filter_map(|list| rules.future_start(*list, now));
+        let starts = lists.iter().filter_map(|list| rules.future_start(*list, now));
         self.lists_to_visit.scan_at = starts.chain(self.lists_to_visit.scan_at).min();
         let mut oldest = OldestFirst::default();
-        oldest
-            .candidates
-            .extend(candidates.into_iter().map(Reverse));
+        oldest.candidates.extend(candidates.into_iter().map(Reverse));
         for list in &lists {
             oldest.include(rules, *list, now);
         }
@@ -193,10 +183,8 @@ impl<R> Sequencer<R> {
 
     /// Starts a scan of all lists, because this node cannot know which have changed.
     pub(super) fn visit_all_lists(&mut self) {
-        self.lists_to_visit = ListsToVisit {
-            scan_from: Some(ListRef::default()),
-            ..ListsToVisit::default()
-        };
+        self.lists_to_visit =
+            ListsToVisit { scan_from: Some(ListRef::default()), ..ListsToVisit::default() };
     }
 
     fn perform_draws(&mut self) -> Result<(), Fatal> {
@@ -234,9 +222,7 @@ impl<R> Sequencer<R> {
             budget = budget.saturating_sub(items);
             oldest.push_next_order(WaitingRules::of(&self.shard_set()), order.list, now);
         }
-        self.lists_to_visit
-            .unfinished
-            .extend(oldest.into_unfinished());
+        self.lists_to_visit.unfinished.extend(oldest.into_unfinished());
         Ok(budget)
     }
 

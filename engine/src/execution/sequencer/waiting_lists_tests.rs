@@ -48,12 +48,10 @@ fn reads_of(
 }
 
 fn create(sequencer: &mut Sequencer<()>, id: &str, quantity: u64, terms: Terms) -> u64 {
-    reads_of(sequencer, id.parse().unwrap(), |promotion_id| {
-        Command::CreatePromotion {
-            promotion_id,
-            quantity,
-            terms: Box::new(terms),
-        }
+    reads_of(sequencer, id.parse().unwrap(), |promotion_id| Command::CreatePromotion {
+        promotion_id,
+        quantity,
+        terms: Box::new(terms),
     })
 }
 
@@ -62,11 +60,7 @@ fn grab(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, wait: bool) -> u64
 }
 
 fn grab_units(sequencer: &mut Sequencer<()>, id: &str, buyer: &str, units: u32, wait: bool) -> u64 {
-    let options = GrabOptions {
-        wait,
-        keys: Vec::new(),
-        replace: Since(None),
-    };
+    let options = GrabOptions { wait, keys: Vec::new(), replace: Since(None) };
     reads_of(sequencer, id.parse().unwrap(), |id| {
         Command::Grab(Grab {
             order_id: buyer.parse().unwrap(),
@@ -88,22 +82,11 @@ fn idle_waiting_lists_add_no_work_to_an_unrelated_grab() {
     let alone = grab(&mut sequencer, "plain", "ann", false);
     for number in 0..5_000 {
         let (id, waiting_list) = (format!("list-{number}"), Some(WaitingList::of(9)));
-        create(
-            &mut sequencer,
-            &id,
-            0,
-            Terms {
-                waiting_list,
-                ..Terms::default()
-            },
-        );
+        create(&mut sequencer, &id, 0, Terms { waiting_list, ..Terms::default() });
         grab(&mut sequencer, &id, &id, true);
     }
     let beside_lists = grab(&mut sequencer, "plain", "bob", false);
-    assert!(
-        beside_lists <= alone + 1,
-        "{beside_lists} reads against {alone}"
-    );
+    assert!(beside_lists <= alone + 1, "{beside_lists} reads against {alone}");
 }
 
 #[test]
@@ -112,35 +95,22 @@ fn the_last_member_of_a_pool_takes_as_much_work_as_the_first() {
     create(&mut sequencer, "hall", 9, Terms::default());
     let member = |number| {
         let pools = vec!["hall".parse().unwrap()];
-        create(
-            &mut sequencer,
-            &format!("seat-{number}"),
-            1,
-            Terms {
-                pools,
-                ..Terms::default()
-            },
-        )
+        create(&mut sequencer, &format!("seat-{number}"), 1, Terms { pools, ..Terms::default() })
     };
     let reads: Vec<u64> = (0..8_000).map(member).collect();
     assert_eq!(reads.iter().max(), Some(&reads[0]));
 }
 
 fn add_units(sequencer: &mut Sequencer<()>, id: &str, units: i64) -> u64 {
-    let change = PromotionChange {
-        add_quantity: Some(units),
-        ..PromotionChange::default()
-    };
+    let change = PromotionChange { add_quantity: Some(units), ..PromotionChange::default() };
     change_promotion(sequencer, id, change)
 }
 
 fn change_promotion(sequencer: &mut Sequencer<()>, id: &str, change: PromotionChange) -> u64 {
     let change = Box::new(change);
-    reads_of(sequencer, id.parse().unwrap(), |promotion_id| {
-        Command::ChangePromotion {
-            promotion_id,
-            change,
-        }
+    reads_of(sequencer, id.parse().unwrap(), |promotion_id| Command::ChangePromotion {
+        promotion_id,
+        change,
     })
 }
 
@@ -215,9 +185,7 @@ fn a_release_finds_the_oldest_fitting_order_without_visiting_all_lists_of_the_po
 #[test]
 fn a_new_leader_scans_the_lists_in_steps_and_serves_all_of_them() {
     let old = &mut leader();
-    let ids: Vec<_> = (0..8 * LISTS_SCAN_BUDGET)
-        .map(|number| format!("list-{number}"))
-        .collect();
+    let ids: Vec<_> = (0..8 * LISTS_SCAN_BUDGET).map(|number| format!("list-{number}")).collect();
     for id in &ids {
         create(old, id, 0, with_list(&[]));
         grab(old, id, id, true);
@@ -252,15 +220,7 @@ fn after_a_clock_is_set_back_orders_are_served_once_their_pool_starts_again() {
     let sequencer = &mut leader();
     idle_batch_at(sequencer, 60_000);
     let starts_at = Some(UnixMs(50_000));
-    create(
-        sequencer,
-        "hall",
-        9,
-        Terms {
-            starts_at,
-            ..Terms::default()
-        },
-    );
+    create(sequencer, "hall", 9, Terms { starts_at, ..Terms::default() });
     create(sequencer, "seat", 0, with_list(&["hall"]));
     grab(sequencer, "seat", "ann", true);
     idle_batch_at(sequencer, 10_000);
@@ -295,39 +255,19 @@ fn an_order_moved_to_the_front_precedes_a_draw_that_is_dated_at_the_epoch() {
     let sequencer = &mut leader();
     create(sequencer, "hall", 0, Terms::default());
     let draw = Some(Draw::new(UnixMs(9_000), [7; 32]));
-    create(
-        sequencer,
-        "drawn",
-        9,
-        Terms {
-            draw,
-            ..with_list(&["hall"])
-        },
-    );
+    create(sequencer, "drawn", 9, Terms { draw, ..with_list(&["hall"]) });
     create(sequencer, "seat", 9, with_list(&["hall"]));
     for buyer in ["ann", "bob", "cai", "dan"] {
         grab(sequencer, "drawn", buyer, true);
     }
     grab(sequencer, "seat", "eve", true);
-    let extras = Since(Some(ExtraTermsChange {
-        draw_at: Some(UnixMs(0)),
-        ..ExtraTermsChange::default()
-    }));
-    change_promotion(
-        sequencer,
-        "drawn",
-        PromotionChange {
-            extras,
-            ..PromotionChange::default()
-        },
-    );
+    let extras =
+        Since(Some(ExtraTermsChange { draw_at: Some(UnixMs(0)), ..ExtraTermsChange::default() }));
+    change_promotion(sequencer, "drawn", PromotionChange { extras, ..PromotionChange::default() });
     reads_of(sequencer, "seat".parse().unwrap(), |id| {
         Command::ChangeOrder(Box::new(OrderChange {
             promotion_hint: Some(id),
-            options: Since(Some(ChangeOptions {
-                to_front: true,
-                ..ChangeOptions::default()
-            })),
+            options: Since(Some(ChangeOptions { to_front: true, ..ChangeOptions::default() })),
             ..OrderChange::of(&"eve".parse().unwrap())
         }))
     });
@@ -391,11 +331,9 @@ fn a_pool_that_becomes_ample_when_a_strict_order_leaves_serves_the_blocked_order
 fn a_resumed_ample_pool_serves_more_lists_than_fit_in_one_batch() {
     let sequencer = &mut leader();
     let set_stopped = |sequencer: &mut Sequencer<()>, stopped| {
-        reads_of(sequencer, "day".parse().unwrap(), |promotion_id| {
-            Command::StopPromotion {
-                promotion_id,
-                stopped,
-            }
+        reads_of(sequencer, "day".parse().unwrap(), |promotion_id| Command::StopPromotion {
+            promotion_id,
+            stopped,
         })
     };
     create(sequencer, "day", 1_000_000, Terms::default());
@@ -421,15 +359,7 @@ fn orders_are_served_at_the_start_of_a_pool_that_became_ample_before_it() {
     let sequencer = &mut leader();
     idle_batch_at(sequencer, 60_000);
     let starts_at = Some(UnixMs(50_000));
-    create(
-        sequencer,
-        "hall",
-        1,
-        Terms {
-            starts_at,
-            ..Terms::default()
-        },
-    );
+    create(sequencer, "hall", 1, Terms { starts_at, ..Terms::default() });
     create(sequencer, "seat", 0, with_list(&["hall"]));
     grab(sequencer, "hall", "ann", false);
     grab(sequencer, "seat", "bob", true);

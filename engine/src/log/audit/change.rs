@@ -105,10 +105,9 @@ impl AuditedChange {
             Answer::Promotion { view, .. } => records
                 .find_map(|record| AuditedPromotion::of(record, &view.promotion))
                 .map(Self::Promotion),
-            Answer::Order(order) if order.state.is_waiting() => records
-                .next()
-                .and_then(AuditedWaitingOrder::of)
-                .map(Self::Waiting),
+            Answer::Order(order) if order.state.is_waiting() => {
+                records.next().and_then(AuditedWaitingOrder::of).map(Self::Waiting)
+            }
             Answer::Order(order) => {
                 let effect = OrderEffect::of(records.clone(), &order.order_id);
                 Some(match &audited.called_off {
@@ -207,10 +206,8 @@ impl AuditedPromotion {
                     CloseReason::Ended => PromotionAction::CalledOff,
                     CloseReason::Deleted => PromotionAction::Deleted,
                 };
-                let before = PromotionValues {
-                    closed: before.map(|(reason, _)| reason),
-                    ..after.clone()
-                };
+                let before =
+                    PromotionValues { closed: before.map(|(reason, _)| reason), ..after.clone() };
                 (action, Some(before))
             }
             FlowRecord::PromotionCalledOff(call_off) => {

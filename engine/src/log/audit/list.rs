@@ -59,10 +59,7 @@ struct Block {
 
 impl<C> Default for EntryList<C> {
     fn default() -> Self {
-        EntryList {
-            blocks: VecDeque::new(),
-            change: PhantomData,
-        }
+        EntryList { blocks: VecDeque::new(), change: PhantomData }
     }
 }
 
@@ -109,9 +106,7 @@ impl<C: Serialize + DeserializeOwned> EntryList<C> {
             Ok(entry) => (entry.seq > seq) == (direction == Direction::OldestFirst),
             Err(_) => true,
         };
-        blocks
-            .flat_map(move |block| block.decode(direction))
-            .filter(is_wanted)
+        blocks.flat_map(move |block| block.decode(direction)).filter(is_wanted)
     }
 }
 
@@ -147,11 +142,7 @@ pub fn merge<T, E>(
             (None, _) | (_, Some(Err(_))) => false,
             (Some(_), _) => true,
         };
-        if takes_left {
-            left.next()
-        } else {
-            right.next()
-        }
+        if takes_left { left.next() } else { right.next() }
     })
 }
 
@@ -163,12 +154,7 @@ mod tests {
     fn list(bytes_max: usize) -> EntryList<String> {
         let mut list = EntryList::default();
         for seq in (2..=400).step_by(2) {
-            let entry = AuditEntry {
-                seq,
-                at: UnixMs(seq),
-                by: None,
-                change: "x".repeat(1024),
-            };
+            let entry = AuditEntry { seq, at: UnixMs(seq), by: None, change: "x".repeat(1024) };
             list.push(&entry, bytes_max);
         }
         list
@@ -202,11 +188,7 @@ mod tests {
     fn a_damaged_block_is_reported() {
         let mut list = list(usize::MAX);
         Arc::make_mut(&mut list.blocks[1]).bytes.pop();
-        let read = merge(
-            std::iter::empty(),
-            list.entries(0, Direction::OldestFirst),
-            |_, _| true,
-        );
+        let read = merge(std::iter::empty(), list.entries(0, Direction::OldestFirst), |_, _| true);
         assert!(read.collect::<Result<Vec<_>, _>>().is_err());
     }
 }

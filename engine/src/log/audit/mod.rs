@@ -124,12 +124,7 @@ impl AuditTrail {
             }
         };
         self.last_seq += 1;
-        let entry = AuditEntry {
-            seq: self.last_seq,
-            at,
-            by,
-            change,
-        };
+        let entry = AuditEntry { seq: self.last_seq, at, by, change };
         list.push(&entry, bytes_max);
     }
 }

@@ -65,14 +65,12 @@ impl AuditedWaitingOrder {
         };
         let (before, after) = (replaced.before.as_ref()?, &replaced.after);
         let lines = after.all_items().iter();
-        replaced
-            .changes_waiting_order()
-            .then(|| AuditedWaitingOrder {
-                order_id: after.order_id.clone(),
-                promotion_ids: lines.map(|line| line.promotion_id.clone()).collect(),
-                quantity: (before.items[0].quantity, after.items[0].quantity),
-                is_moved: replaced.moves_to_front(),
-            })
+        replaced.changes_waiting_order().then(|| AuditedWaitingOrder {
+            order_id: after.order_id.clone(),
+            promotion_ids: lines.map(|line| line.promotion_id.clone()).collect(),
+            quantity: (before.items[0].quantity, after.items[0].quantity),
+            is_moved: replaced.moves_to_front(),
+        })
     }
 }
 

@@ -164,9 +164,7 @@ fn withdrawals_after(record: &FlowRecord, has_missing: bool) -> Vec<Withdrawal> 
     match record {
         FlowRecord::OrderChanged(changed) => {
             let lines = changed.lines.iter();
-            lines
-                .map(|line| of(&line.promotion_id, Some(line.quantity)))
-                .collect()
+            lines.map(|line| of(&line.promotion_id, Some(line.quantity))).collect()
         }
         FlowRecord::OrderReplaced(replaced)
             if !replaced.is_grant()

@@ -131,14 +131,8 @@ fn members_of(records: &[StoredRecord]) -> Vec<Positions> {
             if let FlowRecord::OrderReplaced(replaced) = &stored.record {
                 sub_orders.insert((stored.section, order_id), replaced.sub_orders);
             }
-            let count = sub_orders
-                .get(&(stored.section, order_id))
-                .map_or(0, |count| *count);
-            join(
-                by_order.entry((order_id, count)).or_default(),
-                position,
-                records,
-            );
+            let count = sub_orders.get(&(stored.section, order_id)).map_or(0, |count| *count);
+            join(by_order.entry((order_id, count)).or_default(), position, records);
         }
     }
     let mut members: Vec<Positions> = (0..records.len()).map(|own| smallvec![own]).collect();
@@ -184,10 +178,7 @@ fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
         FlowRecord::OrderChanged(changed) => Some(&changed.order_id),
         FlowRecord::Placed(placed) => Some(&placed.grant.order_id),
         FlowRecord::OrderReplaced(replaced) => Some(&replaced.after.order_id),
-        FlowRecord::Returned {
-            from: ReturnedFrom::Unknown { .. },
-            ..
-        } => None,
+        FlowRecord::Returned { from: ReturnedFrom::Unknown { .. }, .. } => None,
         FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {
             Some(order_id)
         }
@@ -199,11 +190,8 @@ fn order_to_join(record: &FlowRecord) -> Option<&OrderId> {
 /// group, or starts a new group.
 fn join(decisions: &mut SmallVec<[Positions; 1]>, position: usize, records: &[StoredRecord]) {
     let stored = &records[position];
-    let has_shard = |members: &Positions| {
-        members
-            .iter()
-            .any(|at| records[*at].section == stored.section)
-    };
+    let has_shard =
+        |members: &Positions| members.iter().any(|at| records[*at].section == stored.section);
     let first = decisions.iter().rposition(has_shard).map_or(0, |at| at + 1);
     // Only one record of a decision has details.
     let fits = |other: &StoredRecord| {

@@ -27,10 +27,7 @@ use crate::record::{CallOff, FlowRecord, PromotionChanged};
 
 /// One decision, as readers of the change feed see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all events concern orders"
-)]
+#[expect(clippy::large_enum_variant, reason = "nearly all events concern orders")]
 pub enum ChangeEvent {
     /// An order joined a waiting list, or was granted, paid, changed or returned.
     Order(OrderEvent),
@@ -128,12 +125,7 @@ impl ChangeEvent {
             | FlowRecord::PromotionReopened { changed, .. } => {
                 Self::PromotionChanged(changed.clone())
             }
-            FlowRecord::PromotionClosed {
-                promotion_id,
-                reason,
-                at,
-                ..
-            } => Self::PromotionClosed {
+            FlowRecord::PromotionClosed { promotion_id, reason, at, .. } => Self::PromotionClosed {
                 promotion_id: promotion_id.clone(),
                 reason: *reason,
                 at: *at,

@@ -111,29 +111,19 @@ impl OrderEvent {
     pub(super) fn of(all: &[&StoredRecord]) -> Option<Self> {
         let main = all.iter().find(|stored| stored.details.is_some());
         let main = main.or(all.first())?;
-        let decision = DecisionRecords {
-            all,
-            main: &main.record,
-            details: main.details.as_ref(),
-        };
+        let decision = DecisionRecords { all, main: &main.record, details: main.details.as_ref() };
         if let Some(grant) = decision.main.grant() {
             return decision.granted(&grant);
         }
         match decision.main {
             // In the legacy two-phase commit, `Sealed` on the first shard granted the order.
-            FlowRecord::Sealed {
-                order_id,
-                pay_by,
-                items,
-                ..
-            } if !items.is_empty() => Some(decision.sealed(order_id, *pay_by, items)),
+            FlowRecord::Sealed { order_id, pay_by, items, .. } if !items.is_empty() => {
+                Some(decision.sealed(order_id, *pay_by, items))
+            }
             FlowRecord::Confirmed { order_id, .. } => Some(decision.confirmed(order_id)),
-            FlowRecord::Returned {
-                order_id,
-                reason,
-                from,
-                ..
-            } => Some(decision.returned(order_id, *reason, from)),
+            FlowRecord::Returned { order_id, reason, from, .. } => {
+                Some(decision.returned(order_id, *reason, from))
+            }
             FlowRecord::OrderChanged(changed) => Some(decision.changed(changed)),
             FlowRecord::OrderReplaced(_) => whole_order_event::replaced(all, decision.details),
             _ => None,
@@ -149,11 +139,9 @@ impl<'a> DecisionRecords<'a> {
             GrantKind::Served(_) | GrantKind::Again => {
                 return whole_order_event::replaced(self.all, self.details);
             }
-            GrantKind::Waiting(ticket) => OrderEventKind::Waiting {
-                ip: main.ip,
-                channel: *main.channel,
-                ticket,
-            },
+            GrantKind::Waiting(ticket) => {
+                OrderEventKind::Waiting { ip: main.ip, channel: *main.channel, ticket }
+            }
             GrantKind::Immediate => OrderEventKind::Granted {
                 ip: Some(main.ip),
                 channel: Some(*main.channel),
@@ -196,12 +184,7 @@ impl<'a> DecisionRecords<'a> {
     }
 
     fn sealed(self, order_id: &OrderId, pay_by: UnixMs, items: &[GrantedItem]) -> OrderEvent {
-        let kind = OrderEventKind::Granted {
-            ip: None,
-            channel: None,
-            pay_by,
-            is_again: false,
-        };
+        let kind = OrderEventKind::Granted { ip: None, channel: None, pay_by, is_again: false };
         let items = items.iter().map(|item| (&item.promotion_id, item.quantity));
         self.event(order_id, self.priced(items), kind)
     }
@@ -221,10 +204,7 @@ impl<'a> DecisionRecords<'a> {
             item.released = item.quantity.unwrap_or_default();
         }
         let kind = OrderEventKind::Returned {
-            release: Release {
-                reason,
-                restocked: self.missing().is_empty(),
-            },
+            release: Release { reason, restocked: self.missing().is_empty() },
             paid: matches!(from, ReturnedFrom::Confirmed { .. }),
             before_grab,
         };
@@ -284,10 +264,7 @@ impl<'a> DecisionRecords<'a> {
             item.quantity = Some(item.released);
         }
         let kind = OrderEventKind::Returned {
-            release: Release {
-                reason,
-                restocked: false,
-            },
+            release: Release { reason, restocked: false },
             paid,
             before_grab: false,
         };
@@ -336,9 +313,7 @@ impl<'a> DecisionRecords<'a> {
     fn lines(self) -> impl Iterator<Item = &'a Item> {
         let kind = std::mem::discriminant(self.main);
         let records = self.all.iter().map(|stored| &stored.record);
-        records
-            .filter(move |record| std::mem::discriminant(*record) == kind)
-            .flat_map(lines_of)
+        records.filter(move |record| std::mem::discriminant(*record) == kind).flat_map(lines_of)
     }
 
     /// Builds the order's items from promotions and quantities. The prices come from the details.
@@ -348,11 +323,7 @@ impl<'a> DecisionRecords<'a> {
     ) -> SmallVec<[EventItem; 1]> {
         let prices = self.details.map_or(&[][..], |details| &details.prices);
         let item = |(at, (promotion_id, quantity)): (usize, (&PromotionId, u32))| {
-            EventItem::of(
-                promotion_id.clone(),
-                quantity,
-                prices.get(at).copied().flatten(),
-            )
+            EventItem::of(promotion_id.clone(), quantity, prices.get(at).copied().flatten())
         };
         units.enumerate().map(item).collect()
     }
@@ -361,13 +332,7 @@ impl<'a> DecisionRecords<'a> {
 impl EventItem {
     /// An item whose quantity the decision does not change.
     pub(super) fn of(promotion_id: PromotionId, quantity: u32, price: Option<UnitPrice>) -> Self {
-        EventItem {
-            promotion_id,
-            quantity: Some(quantity),
-            released: 0,
-            taken: 0,
-            price,
-        }
+        EventItem { promotion_id, quantity: Some(quantity), released: 0, taken: 0, price }
     }
 }
 
@@ -380,10 +345,8 @@ pub(super) fn pools_of(items: &[EventItem], extras: Option<&OrderExtras>) -> Vec
         };
         match pools.iter_mut().find(|pool| pool.promotion_id == link.pool) {
             Some(pool) => {
-                pool.quantity = pool
-                    .quantity
-                    .zip(member.quantity)
-                    .map(|(a, b)| a.saturating_add(b));
+                pool.quantity =
+                    pool.quantity.zip(member.quantity).map(|(a, b)| a.saturating_add(b));
                 pool.released = pool.released.saturating_add(member.released);
                 pool.taken = pool.taken.saturating_add(member.taken);
             }

@@ -35,22 +35,10 @@ pub(super) fn replaced(
     }
     let item = |line: &OrderLine| {
         let id = &line.promotion_id;
-        let has = if is_returned {
-            0
-        } else {
-            after.quantity_of(id)
-        };
-        let had = if first.holds_again() {
-            has
-        } else {
-            before.quantity_of(id)
-        };
+        let has = if is_returned { 0 } else { after.quantity_of(id) };
+        let had = if first.holds_again() { has } else { before.quantity_of(id) };
         (had > 0 || has > 0).then(|| EventItem {
-            released: if first.changes_waiting_order() {
-                0
-            } else {
-                had.saturating_sub(has)
-            },
+            released: if first.changes_waiting_order() { 0 } else { had.saturating_sub(has) },
             taken: has.saturating_sub(had),
             ..EventItem::of(id.clone(), if is_returned { had } else { has }, line.price)
         })

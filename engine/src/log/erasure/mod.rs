@@ -88,11 +88,7 @@ impl ErasedOrderIds {
                 }
             }
         }
-        for list in [
-            &mut ids.order_ids,
-            &mut ids.handed_over_ids,
-            &mut ids.received_ids,
-        ] {
+        for list in [&mut ids.order_ids, &mut ids.handed_over_ids, &mut ids.received_ids] {
             list.sort_unstable();
             list.dedup();
         }

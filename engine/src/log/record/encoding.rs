@@ -69,9 +69,7 @@ impl<'de> Visitor<'de> for GrantVisitor {
         let channel = fields.next_element()?.ok_or_else(|| missing("channel"))?;
         let items = fields.next_element()?.ok_or_else(|| missing("items"))?;
         let at = fields.next_element()?.ok_or_else(|| missing("at"))?;
-        let pay_within_ms = fields
-            .next_element()?
-            .ok_or_else(|| missing("pay_within_ms"))?;
+        let pay_within_ms = fields.next_element()?.ok_or_else(|| missing("pay_within_ms"))?;
         let more: MoreGrant<EncodedLink> = fields.next_element()?.ok_or_else(|| missing("cart"))?;
         let (revision, cart) = match more {
             MoreGrant::Nothing => (None, None),
@@ -164,19 +162,9 @@ pub(super) mod returned {
         Missing(ReturnReason, Cow<'a, [PromotionId]>),
     }
 
-    type Fields = (
-        OrderId,
-        Items,
-        ReturnReason,
-        Vec<PromotionId>,
-        ReturnedFrom,
-        UnixMs,
-    );
+    type Fields = (OrderId, Items, ReturnReason, Vec<PromotionId>, ReturnedFrom, UnixMs);
 
-    #[expect(
-        clippy::trivially_copy_pass_by_ref,
-        reason = "serde passes each field by reference"
-    )]
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes each field by reference")]
     pub(crate) fn serialize<S: Serializer>(
         order_id: &OrderId,
         lines: &Items,

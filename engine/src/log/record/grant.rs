@@ -139,11 +139,7 @@ impl<'a> Grant<'a> {
     fn placed(placed: &'a PlacedOrder) -> Self {
         let ticket = placed.ticket;
         let kind = ticket.map_or(GrantKind::Immediate, GrantKind::Waiting);
-        Grant {
-            pools: &placed.pools,
-            keys: &placed.keys,
-            ..Grant::stored(&placed.grant, kind)
-        }
+        Grant { pools: &placed.pools, keys: &placed.keys, ..Grant::stored(&placed.grant, kind) }
     }
 
     fn replaced(replaced: &'a OrderReplaced) -> Option<Self> {

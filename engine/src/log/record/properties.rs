@@ -102,11 +102,7 @@ impl FlowRecord {
     /// What the record adds to the size of a change set.
     #[inline]
     pub(crate) fn size(&self) -> ChangeSetSize {
-        ChangeSetSize {
-            records: 1,
-            items: self.item_count(),
-            terms_bytes: self.terms_bytes(),
-        }
+        ChangeSetSize { records: 1, items: self.item_count(), terms_bytes: self.terms_bytes() }
     }
 
     /// The number of order items in the record. It is used to estimate the record's size, so a
@@ -121,9 +117,7 @@ impl FlowRecord {
             FlowRecord::OrderChanged(changed) => changed.lines.len() + changed.order_lines.len(),
             FlowRecord::OrdersErased(erased) => erased.item_count(),
             FlowRecord::Booked(booking) => booking.item_count(),
-            FlowRecord::Undone {
-                order: Some(order), ..
-            } => order.items.len(),
+            FlowRecord::Undone { order: Some(order), .. } => order.items.len(),
             FlowRecord::Placed(placed) => {
                 placed.grant.items.len() + placed.pools.len() + placed.keys.len().div_ceil(2)
             }

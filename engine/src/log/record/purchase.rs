@@ -98,12 +98,7 @@ impl<'a> PurchaseRecord<'a> {
             }
             _ => return None,
         };
-        Some(PurchaseRecord {
-            order_id,
-            promotion_id,
-            step,
-            at: UnixMs(at),
-        })
+        Some(PurchaseRecord { order_id, promotion_id, step, at: UnixMs(at) })
     }
 
     /// Validates the ids. Consecutive records mostly name one promotion, so `last_promotion` keeps
@@ -116,46 +111,28 @@ impl<'a> PurchaseRecord<'a> {
         let (order_id, promotion_id, at) =
             (parse(self.order_id)?, last_promotion.clone()?, self.at);
         Some(match self.step {
-            PurchaseStep::Grant {
-                quantity,
-                pin,
-                ip,
-                channel,
-                pay_within_ms,
-                revision,
-            } => FlowRecord::Granted(GrantRecord {
-                order_id,
-                pin: parse(pin)?,
-                ip,
-                channel,
-                items: [Item {
-                    promotion_id,
-                    quantity,
-                }]
-                .into(),
-                at,
-                pay_within_ms,
-                cart: None,
-                revision,
-            }),
+            PurchaseStep::Grant { quantity, pin, ip, channel, pay_within_ms, revision } => {
+                FlowRecord::Granted(GrantRecord {
+                    order_id,
+                    pin: parse(pin)?,
+                    ip,
+                    channel,
+                    items: [Item { promotion_id, quantity }].into(),
+                    at,
+                    pay_within_ms,
+                    cart: None,
+                    revision,
+                })
+            }
             PurchaseStep::Payment { quantity } => FlowRecord::Confirmed {
                 order_id,
-                lines: [Item {
-                    promotion_id,
-                    quantity,
-                }]
-                .into(),
+                lines: [Item { promotion_id, quantity }].into(),
                 from: OrderState::Held,
                 at,
             },
             PurchaseStep::Booking(total) => FlowRecord::Booked(Box::new(Booking {
                 order_id,
-                amounts: [Amount {
-                    promotion_id,
-                    total,
-                    moved: 0,
-                }]
-                .into(),
+                amounts: [Amount { promotion_id, total, moved: 0 }].into(),
                 refund: None,
                 at,
             })),

@@ -12,10 +12,7 @@ fn purchases() -> impl Strategy<Value = [FlowRecord; 3]> {
     ([id; 3], channel, any::<IpAddr>(), numbers).prop_map(|(ids, channel, ip, numbers)| {
         let [quantity, at, pay_within_ms, revision, paid, refunded] = numbers;
         let (order_id, at) = (|| ids[0].parse().unwrap(), UnixMs(at));
-        let item = Item {
-            promotion_id: ids[1].parse().unwrap(),
-            quantity: quantity as u32,
-        };
+        let item = Item { promotion_id: ids[1].parse().unwrap(), quantity: quantity as u32 };
         let amount = Amount {
             promotion_id: item.promotion_id.clone(),
             total: Total {

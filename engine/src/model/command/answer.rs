@@ -49,10 +49,7 @@ impl Granted {
             pay_by: order.pay_by,
             items: items.collect(),
             prices: listed_prices(order.held_items().map(|item| item.price)),
-            current: Since(Some(Box::new(CurrentOrder {
-                order,
-                is_changed: false,
-            }))),
+            current: Since(Some(Box::new(CurrentOrder { order, is_changed: false }))),
         }
     }
 }
@@ -144,11 +141,7 @@ pub struct Rejection {
 impl Rejection {
     /// A rejection that refers to no order.
     pub fn new(code: Code, promotion_id: Option<PromotionId>) -> Self {
-        Rejection {
-            code,
-            promotion_id,
-            basis: Basis::NoOrder,
-        }
+        Rejection { code, promotion_id, basis: Basis::NoOrder }
     }
 }
 

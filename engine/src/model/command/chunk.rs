@@ -116,31 +116,17 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         Command::Audited(audited) => {
             let size = size_max_of(&audited.command);
             let repeated = size.items.div_ceil(3) + size.terms_bytes / AUDIT_BYTES_PER_ITEM;
-            (
-                size.records,
-                size.items + size.records + repeated,
-                size.terms_bytes,
-            )
+            (size.records, size.items + size.records + repeated, size.terms_bytes)
         }
         // The sequencer adds the size of a grab that may change an existing order.
         // Each item may have pools. For the size limit, pool links and keys also count as items.
         Command::Grab(grab) => {
             let lines = ITEMS_MAX.min(grab.items.len() * (1 + POOLS_MAX));
-            let items_per_line = if grab.keys().is_empty() {
-                2
-            } else {
-                2 + KEYS_MAX / 2
-            };
+            let items_per_line = if grab.keys().is_empty() { 2 } else { 2 + KEYS_MAX / 2 };
             (lines.min(SHARDS.into()), lines * items_per_line, 0)
         }
-        Command::Cancel {
-            scope: Since(Some(_)),
-            ..
-        }
-        | Command::Confirm {
-            payment: Since(Some(_)),
-            ..
-        }
+        Command::Cancel { scope: Since(Some(_)), .. }
+        | Command::Confirm { payment: Since(Some(_)), .. }
         | Command::Settle(_)
         | Command::ChangeOrder(_) => (COMMAND_RECORDS_MAX, COMMAND_ITEMS_MAX, 0),
         // A record and a booking for each shard, plus a record for a legacy two-phase commit order.
@@ -170,9 +156,5 @@ fn size_max_of(command: &Command) -> ChangeSetSize {
         | Command::FindHolders { .. }
         | Command::FindOrders(_) => (0, 0, 0),
     };
-    ChangeSetSize {
-        records,
-        items,
-        terms_bytes,
-    }
+    ChangeSetSize { records, items, terms_bytes }
 }

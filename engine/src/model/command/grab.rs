@@ -99,14 +99,8 @@ pub fn sum_items(
 ) -> Result<Items, PromotionId> {
     let mut summed = Items::new();
     for (promotion_id, quantity) in items {
-        match summed
-            .iter_mut()
-            .find(|item| item.promotion_id == promotion_id)
-        {
-            None => summed.push(crate::order::Item {
-                promotion_id,
-                quantity,
-            }),
+        match summed.iter_mut().find(|item| item.promotion_id == promotion_id) {
+            None => summed.push(crate::order::Item { promotion_id, quantity }),
             Some(item) => match item.quantity.checked_add(quantity) {
                 Some(sum) if u64::from(sum) <= crate::limits::QUANTITY_MAX => item.quantity = sum,
                 _ => return Err(promotion_id),

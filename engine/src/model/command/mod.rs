@@ -183,24 +183,17 @@ impl Command {
         let has_extras = match self.inner() {
             Command::Settle(_) => return protocol::SETTLE,
             command if command.states_items() => return protocol::CHECKOUT,
-            Command::Grab(Grab {
-                flags: Since(Some(_)),
-                ..
-            })
-            | Command::Cancel {
-                scope: Since(Some(_)),
-                ..
-            } => return protocol::ORDER_OPTIONS,
+            Command::Grab(Grab { flags: Since(Some(_)), .. })
+            | Command::Cancel { scope: Since(Some(_)), .. } => return protocol::ORDER_OPTIONS,
             Command::Grab(grab) => grab.options.0.is_some() || grab.channel.is_declared(),
             Command::ChangeOrder(change) => return change.min_protocol_version(),
             Command::CreatePromotion { terms, .. } => return terms.min_protocol_version(),
             Command::CallOff { .. } => return protocol::CALL_OFFS,
             Command::DiscardPromotion { .. } => return protocol::DISCARDS,
             Command::Plan(_) => return protocol::PLANS,
-            Command::ListPromotions {
-                search: Since(Some(_)),
-                ..
-            } => return protocol::PROMOTION_SEARCH,
+            Command::ListPromotions { search: Since(Some(_)), .. } => {
+                return protocol::PROMOTION_SEARCH;
+            }
             Command::ErasePin { .. } => return protocol::ERASURE,
             Command::ChangePromotion { change, .. } => return change.min_protocol_version(),
             Command::FindOrders(search)
@@ -214,11 +207,7 @@ impl Command {
             Command::FindOrders(search) => search.filter.state == Some(OrderStage::Waiting),
             _ => false,
         };
-        if has_extras {
-            protocol::FAIR_SALES
-        } else {
-            protocol::OLDEST
-        }
+        if has_extras { protocol::FAIR_SALES } else { protocol::OLDEST }
     }
 
     /// Whether this is a grab with `replace`, a confirm with items, or a settle.
@@ -235,10 +224,9 @@ impl Command {
     /// The promotions that a cancel reports as [missing](CancelScope::Missing).
     pub(crate) fn missing(&self) -> Option<&[PromotionId]> {
         match self.inner() {
-            Command::Cancel {
-                scope: Since(Some(CancelScope::Missing(missing))),
-                ..
-            } => Some(missing),
+            Command::Cancel { scope: Since(Some(CancelScope::Missing(missing))), .. } => {
+                Some(missing)
+            }
             _ => None,
         }
     }

@@ -14,10 +14,7 @@ pub enum PlanCommand {
     Get(PromotionId),
     /// Read one page of a plan, in the order of the ids. It leaves out the promotions that are
     /// over both in the plan and in fact.
-    List {
-        plan: PlanName,
-        after: Option<PromotionId>,
-    },
+    List { plan: PlanName, after: Option<PromotionId> },
     /// Replace or remove a statement, and run a command: both, or neither.
     Write {
         promotion_id: PromotionId,

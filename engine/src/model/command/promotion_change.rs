@@ -86,9 +86,6 @@ impl PromotionChange {
             list.as_ref().map(WaitingList::min_protocol_version),
             self.revision.0.as_ref().map(Revision::min_protocol_version),
         ];
-        needed
-            .into_iter()
-            .flatten()
-            .fold(protocol::OLDEST, u16::max)
+        needed.into_iter().flatten().fold(protocol::OLDEST, u16::max)
     }
 }

@@ -18,15 +18,11 @@ pub struct PromotionSearch {
 impl PromotionSearch {
     pub fn matches(&self, promotion: &Promotion) -> bool {
         let terms = &promotion.terms;
-        let start = promotion
-            .created_at
-            .max(terms.starts_at.unwrap_or_default());
+        let start = promotion.created_at.max(terms.starts_at.unwrap_or_default());
         let end = terms.ends_at.or(promotion.closed.map(|(_, at)| at));
         let lasts_until = |from| start >= from || end.is_none_or(|end| end > from);
         let skus = terms.sku_ids.iter().map(String::as_str);
-        let mut texts = [promotion.id.as_str(), &terms.title]
-            .into_iter()
-            .chain(skus);
+        let mut texts = [promotion.id.as_str(), &terms.title].into_iter().chain(skus);
         self.from.is_none_or(lasts_until)
             && self.to.is_none_or(|to| start < to)
             && texts.any(|text| text.to_lowercase().contains(&self.text))
@@ -46,12 +42,8 @@ pub enum OrderStage {
 
 impl OrderStage {
     /// All states.
-    pub const ALL: [OrderStage; 4] = [
-        OrderStage::Held,
-        OrderStage::Confirmed,
-        OrderStage::Returned,
-        OrderStage::Waiting,
-    ];
+    pub const ALL: [OrderStage; 4] =
+        [OrderStage::Held, OrderStage::Confirmed, OrderStage::Returned, OrderStage::Waiting];
 
     /// The state's name in the API.
     pub fn as_str(self) -> &'static str {

@@ -77,12 +77,7 @@ impl Settle {
                 unsold.push(line(item.quantity - units, rest_cents));
             }
         }
-        Box::new(Settlement {
-            sold,
-            unsold,
-            order,
-            unsold_reasons: Since(None),
-        })
+        Box::new(Settlement { sold, unsold, order, unsold_reasons: Since(None) })
     }
 }
 

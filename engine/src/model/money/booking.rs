@@ -35,10 +35,7 @@ impl Amount {
     /// What the amount adds to the revenue of its promotion. A payment that moves away makes `paid`
     /// wrap around, and adding it to the revenue wraps it back.
     pub fn revenue(&self) -> Total {
-        Total {
-            paid: Cents(self.total.paid.0.wrapping_add_signed(self.moved)),
-            ..self.total
-        }
+        Total { paid: Cents(self.total.paid.0.wrapping_add_signed(self.moved)), ..self.total }
     }
 }
 
@@ -145,11 +142,7 @@ impl Booking {
 
     /// The booking's size, counted in order items, for the size limit of a log entry.
     pub(crate) fn item_count(&self) -> usize {
-        self.amounts.len()
-            + self
-                .refund
-                .as_ref()
-                .map_or(0, |refund| refund.amounts.len())
+        self.amounts.len() + self.refund.as_ref().map_or(0, |refund| refund.amounts.len())
     }
 }
 
@@ -174,11 +167,8 @@ impl Refund {
         let found =
             (self.amounts).binary_search_by(|known| known.key().cmp(&(promotion_id, currency)));
         let position = found.unwrap_or_else(|position| {
-            let nothing = RefundedAmount {
-                promotion_id: promotion_id.clone(),
-                currency,
-                cents: Cents(0),
-            };
+            let nothing =
+                RefundedAmount { promotion_id: promotion_id.clone(), currency, cents: Cents(0) };
             self.amounts.insert(position, nothing);
             position
         });

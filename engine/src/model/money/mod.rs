@@ -42,11 +42,7 @@ impl Cents {
 
     /// Adds `other`, or subtracts it again if `forward` is false.
     fn add(&mut self, other: Cents, forward: bool) {
-        self.0 = if forward {
-            self.0.wrapping_add(other.0)
-        } else {
-            self.0.wrapping_sub(other.0)
-        };
+        self.0 = if forward { self.0.wrapping_add(other.0) } else { self.0.wrapping_sub(other.0) };
     }
 }
 

@@ -63,10 +63,7 @@ impl Revenue {
 
     /// The sum of these totals.
     pub fn of(totals: impl IntoIterator<Item = Total>, coverage: Coverage) -> Self {
-        let mut revenue = Revenue {
-            totals: Vec::new(),
-            coverage,
-        };
+        let mut revenue = Revenue { totals: Vec::new(), coverage };
         for total in totals {
             revenue.add(total, true);
         }
@@ -80,9 +77,7 @@ impl Revenue {
 
     /// Adds an amount, or subtracts it again if `forward` is false.
     pub fn add(&mut self, amount: Total, forward: bool) {
-        let found = self
-            .totals
-            .binary_search_by_key(&amount.currency, |total| total.currency);
+        let found = self.totals.binary_search_by_key(&amount.currency, |total| total.currency);
         let position = found.unwrap_or_else(|position| {
             self.totals.insert(position, Total::zero(amount.currency));
             position
@@ -113,11 +108,7 @@ impl Revenue {
 
 impl Total {
     pub(crate) fn zero(currency: Currency) -> Self {
-        Total {
-            currency,
-            paid: Cents(0),
-            refunded: Cents(0),
-        }
+        Total { currency, paid: Cents(0), refunded: Cents(0) }
     }
 
     pub(crate) fn is_zero(self) -> bool {

@@ -106,18 +106,8 @@ impl OrderExtras {
         }
         let taken = after.all.saturating_sub(before.all);
         let own = taken.min(after.own.saturating_sub(before.own));
-        for (quantity, price) in prices
-            .take(own, None)
-            .0
-            .into_iter()
-            .chain([(taken - own, None)])
-        {
-            self.additions.push(Addition {
-                promotion_id: id.clone(),
-                quantity,
-                price,
-                at,
-            });
+        for (quantity, price) in prices.take(own, None).0.into_iter().chain([(taken - own, None)]) {
+            self.additions.push(Addition { promotion_id: id.clone(), quantity, price, at });
         }
         // The buyer's other new units were taken from the pool earlier, for one of its members.
         for (units, price) in prices.0.into_iter().filter(|(_, price)| price.is_some()) {
@@ -148,12 +138,7 @@ impl OrderExtras {
                 None => (units, granted_at),
             };
             units -= quantity;
-            self.additions.push(Addition {
-                promotion_id: pool.clone(),
-                quantity,
-                price,
-                at,
-            });
+            self.additions.push(Addition { promotion_id: pool.clone(), quantity, price, at });
         }
     }
 
@@ -171,11 +156,7 @@ impl OrderExtras {
             if left > 0 && is_priced(added) {
                 let quantity = added.quantity.min(left);
                 (added.quantity, left) = (added.quantity - quantity, left - quantity);
-                let unpriced = Addition {
-                    quantity,
-                    price: None,
-                    ..added.clone()
-                };
+                let unpriced = Addition { quantity, price: None, ..added.clone() };
                 self.additions.insert(position + 1, unpriced);
             }
         }

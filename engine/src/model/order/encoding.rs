@@ -67,24 +67,15 @@ impl From<SubOrder> for EncodedOrder {
             pay_by: order.pay_by,
             state: order.state,
             more: match (cart, order.as_granted, order.extras, order.refund) {
-                (cart, as_granted, extras, Some(refund)) => MoreFields::Refunded {
-                    cart,
-                    as_granted,
-                    prices: order.prices,
-                    extras,
-                    refund,
-                },
-                (cart, as_granted, Some(extras), None) => MoreFields::WithExtras {
-                    cart,
-                    as_granted,
-                    prices: order.prices,
-                    extras,
-                },
-                (cart, as_granted, None, None) if !order.prices.is_empty() => MoreFields::Priced {
-                    cart,
-                    as_granted,
-                    prices: order.prices,
-                },
+                (cart, as_granted, extras, Some(refund)) => {
+                    MoreFields::Refunded { cart, as_granted, prices: order.prices, extras, refund }
+                }
+                (cart, as_granted, Some(extras), None) => {
+                    MoreFields::WithExtras { cart, as_granted, prices: order.prices, extras }
+                }
+                (cart, as_granted, None, None) if !order.prices.is_empty() => {
+                    MoreFields::Priced { cart, as_granted, prices: order.prices }
+                }
                 (None, None, None, None) => MoreFields::Nothing,
                 (Some(cart), None, None, None) => MoreFields::Cart(cart),
                 (cart, Some(as_granted), None, None) => MoreFields::Changed(cart, as_granted),
@@ -100,24 +91,11 @@ impl From<EncodedOrder> for SubOrder {
             MoreFields::Nothing => (None, None, Prices::new(), None),
             MoreFields::Cart(cart) => (Some(cart), None, Prices::new(), None),
             MoreFields::Changed(cart, as_granted) => (cart, Some(as_granted), Prices::new(), None),
-            MoreFields::Priced {
-                cart,
-                as_granted,
-                prices,
-            } => (cart, as_granted, prices, None),
-            MoreFields::WithExtras {
-                cart,
-                as_granted,
-                prices,
-                extras,
-            } => (cart, as_granted, prices, Some(extras)),
-            MoreFields::Refunded {
-                cart,
-                as_granted,
-                prices,
-                extras,
-                refund: stored,
-            } => {
+            MoreFields::Priced { cart, as_granted, prices } => (cart, as_granted, prices, None),
+            MoreFields::WithExtras { cart, as_granted, prices, extras } => {
+                (cart, as_granted, prices, Some(extras))
+            }
+            MoreFields::Refunded { cart, as_granted, prices, extras, refund: stored } => {
                 refund = Some(stored);
                 (cart, as_granted, prices, extras)
             }
@@ -214,20 +192,11 @@ impl From<EncodedExtras<'_>> for OrderExtras {
         match stored.more {
             MoreExtras::Nothing => {}
             MoreExtras::Position(position) => extras.position = Some(position),
-            MoreExtras::All {
-                position,
-                missing,
-                key_owners,
-            } => {
+            MoreExtras::All { position, missing, key_owners } => {
                 (extras.missing, owners) = (missing.into_owned(), key_owners);
                 extras.position = position;
             }
-            MoreExtras::WithCheckout {
-                missing,
-                key_owners,
-                checkout,
-                earlier_unpaid,
-            } => {
+            MoreExtras::WithCheckout { missing, key_owners, checkout, earlier_unpaid } => {
                 (extras.missing, owners) = (missing.into_owned(), key_owners);
                 extras.checkout = Some(checkout);
                 extras.earlier_unpaid = earlier_unpaid.into_owned();

@@ -133,8 +133,6 @@ impl SubOrder {
 
     /// The size of its refund, counted in order items.
     pub(crate) fn refund_item_count(&self) -> usize {
-        self.refund
-            .as_ref()
-            .map_or(0, |refund| refund.amounts.len())
+        self.refund.as_ref().map_or(0, |refund| refund.amounts.len())
     }
 }

@@ -53,11 +53,7 @@ impl Told {
 impl TwoPhaseCommit {
     /// The stored values of an order that did not use two-phase commit.
     fn unused(granted_at: UnixMs) -> Self {
-        TwoPhaseCommit {
-            try_id: ATOMIC_TRY,
-            tentative_until: granted_at,
-            told: Told::Nothing,
-        }
+        TwoPhaseCommit { try_id: ATOMIC_TRY, tentative_until: granted_at, told: Told::Nothing }
     }
 }
 
@@ -130,11 +126,7 @@ enum EncodedRole<Items, Id> {
 
 impl<Items, Id> EncodedLink<Items, Id> {
     fn new(fields: TwoPhaseCommit, role: EncodedRole<Items, Id>) -> Self {
-        EncodedLink {
-            try_id: fields.try_id,
-            tentative_until: fields.tentative_until,
-            role,
-        }
+        EncodedLink { try_id: fields.try_id, tentative_until: fields.tentative_until, role }
     }
 }
 
@@ -147,11 +139,8 @@ impl EncodedLink {
                 (CartRole::Other { first_promotion }, Told::Nothing)
             }
         };
-        let fields = TwoPhaseCommit {
-            try_id: self.try_id,
-            tentative_until: self.tentative_until,
-            told,
-        };
+        let fields =
+            TwoPhaseCommit { try_id: self.try_id, tentative_until: self.tentative_until, told };
         let legacy = (fields != TwoPhaseCommit::unused(granted_at)).then(|| Box::new(fields));
         SubOrderLink { role, legacy }
     }

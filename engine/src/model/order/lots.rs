@@ -28,11 +28,7 @@ impl Order {
     /// The [lots](Order::lots) of one item.
     #[inline]
     pub(crate) fn lots_of<'a>(&'a self, item: &'a OrderLine) -> impl Iterator<Item = Lot<'a>> {
-        let lot = move |price, quantity| Lot {
-            promotion_id: &item.promotion_id,
-            price,
-            quantity,
-        };
+        let lot = move |price, quantity| Lot { promotion_id: &item.promotion_id, price, quantity };
         let added: u32 = self.additions_to(item).map(|added| added.quantity).sum();
         let original = lot(item.price, item.quantity.saturating_sub(added));
         let additions = self.additions_to(item);
@@ -52,10 +48,7 @@ impl Order {
 
 impl UnitPrice {
     pub(crate) fn times(self, units: u32) -> LineTotal {
-        LineTotal {
-            cents: self.cents.saturating_mul(units.into()),
-            currency: self.currency_code(),
-        }
+        LineTotal { cents: self.cents.saturating_mul(units.into()), currency: self.currency_code() }
     }
 }
 
@@ -64,17 +57,7 @@ impl Total {
     pub(crate) fn of_units(price: UnitPrice, units: i64) -> Self {
         let cents = Cents(u128::from(price.cents) * u128::from(units.unsigned_abs()));
         let zero = Total::zero(price.currency_code());
-        if units < 0 {
-            Total {
-                refunded: cents,
-                ..zero
-            }
-        } else {
-            Total {
-                paid: cents,
-                ..zero
-            }
-        }
+        if units < 0 { Total { refunded: cents, ..zero } } else { Total { paid: cents, ..zero } }
     }
 }
 
@@ -105,11 +88,7 @@ pub(crate) fn amounts_between(
         match known.find(|known| (&known.promotion_id, known.total.currency) == key) {
             Some(known) => known.total.add(total, true),
             None if total.is_zero() => {}
-            None => amounts.push(Amount {
-                promotion_id: promotion_id.clone(),
-                total,
-                moved: 0,
-            }),
+            None => amounts.push(Amount { promotion_id: promotion_id.clone(), total, moved: 0 }),
         }
     }
     amounts

@@ -122,11 +122,7 @@ pub type Prices = SmallVec<[Option<UnitPrice>; 1]>;
 /// Collects prices for a response or a stored order. The list is empty if no item has a price.
 pub(crate) fn listed_prices(prices: impl Iterator<Item = Option<UnitPrice>>) -> Prices {
     let prices = list_of(prices);
-    if prices.iter().any(Option::is_some) {
-        prices
-    } else {
-        Prices::new()
-    }
+    if prices.iter().any(Option::is_some) { prices } else { Prices::new() }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -279,10 +275,7 @@ impl SubOrder {
     /// The items of the whole order on its first shard. On another shard, only that shard's items.
     pub fn all_items(&self) -> &GrantedItems {
         match self.cart.as_deref() {
-            Some(SubOrderLink {
-                role: CartRole::First { items },
-                ..
-            }) => items,
+            Some(SubOrderLink { role: CartRole::First { items }, .. }) => items,
             _ => &self.items,
         }
     }

@@ -42,10 +42,7 @@ pub fn with_pools(requested: &[Item], links: &[PoolLink]) -> Items {
         let quantity = units_in(requested, member);
         match lines.iter_mut().find(|line| line.promotion_id == *pool) {
             Some(line) => line.quantity = line.quantity.saturating_add(quantity),
-            None => lines.push(Item {
-                promotion_id: pool.clone(),
-                quantity,
-            }),
+            None => lines.push(Item { promotion_id: pool.clone(), quantity }),
         }
     }
     lines
@@ -60,10 +57,7 @@ pub(crate) fn without_pools(lines: &[GrantedItem], links: &[PoolLink]) -> Grante
     let requested = |line: &GrantedItem| {
         let pooled = units_from(links, &line.promotion_id, units_of);
         let quantity = line.quantity.saturating_sub(pooled);
-        (quantity > 0).then(|| GrantedItem {
-            quantity,
-            ..line.clone()
-        })
+        (quantity > 0).then(|| GrantedItem { quantity, ..line.clone() })
     };
     lines.iter().filter_map(requested).collect()
 }

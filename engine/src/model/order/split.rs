@@ -130,9 +130,7 @@ impl Order {
             }
             sub_order.extras = extras.boxed();
             sub_order.refund = sub_order.refund.and_then(|mut refund| {
-                refund
-                    .amounts
-                    .retain(|amount| is_here(&amount.promotion_id));
+                refund.amounts.retain(|amount| is_here(&amount.promotion_id));
                 refund.confirmed_at.take_if(|_| !is_first);
                 refund.boxed()
             });

@@ -57,10 +57,7 @@ pub type OrderLines = SmallVec<[OrderLine; 1]>;
 
 impl OrderLine {
     pub fn to_item(&self) -> Item {
-        Item {
-            promotion_id: self.promotion_id.clone(),
-            quantity: self.quantity,
-        }
+        Item { promotion_id: self.promotion_id.clone(), quantity: self.quantity }
     }
 }
 
@@ -93,11 +90,7 @@ impl Order {
     /// units of its members. An order in a response has no pool lines, so its lines equal its
     /// items.
     pub fn lines(&self) -> &[OrderLine] {
-        if self.lines_with_pools.is_empty() {
-            &self.items
-        } else {
-            &self.lines_with_pools
-        }
+        if self.lines_with_pools.is_empty() { &self.items } else { &self.lines_with_pools }
     }
 
     /// Replaces the lines, and derives the items from them. Set `extras.pools` first.

@@ -145,18 +145,11 @@ const HAS_DECLARED: u8 = 1 << 5;
 impl Channels {
     /// The protocol version that a cluster must use before these channels may be sent or written.
     pub(crate) fn min_protocol_version(&self) -> u16 {
-        if self.has_declared() {
-            crate::protocol::FAIR_SALES
-        } else {
-            crate::protocol::OLDEST
-        }
+        if self.has_declared() { crate::protocol::FAIR_SALES } else { crate::protocol::OLDEST }
     }
 
     /// The built-in channels.
-    pub const ALL: Channels = Channels {
-        bits: BUILT_IN,
-        declared: None,
-    };
+    pub const ALL: Channels = Channels { bits: BUILT_IN, declared: None };
 
     /// The default for a new promotion: all built-in and all currently declared channels.
     pub fn by_default(declared: &[Channel]) -> Self {
@@ -189,9 +182,7 @@ impl Channels {
     pub fn contains(&self, channel: Channel) -> bool {
         match &channel {
             Channel::Declared(name) => self.declared().contains(name),
-            _ => channel
-                .built_in_index()
-                .is_some_and(|index| self.bits & 1 << index != 0),
+            _ => channel.built_in_index().is_some_and(|index| self.bits & 1 << index != 0),
         }
     }
 

@@ -188,44 +188,27 @@ impl From<Limits> for EncodedLimits {
             }
             (None, None, None) => MoreLimits::Nothing,
             (Some(per_ip), None, None) => MoreLimits::PerIp(per_ip),
-            (per_ip, Some(unpaid_per_pin), None) => MoreLimits::Unpaid {
-                per_ip,
-                unpaid_per_pin,
-            },
-            (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => MoreLimits::WithIpv6Prefix {
-                per_ip,
-                unpaid_per_pin,
-                ipv6_prefix,
-            },
+            (per_ip, Some(unpaid_per_pin), None) => MoreLimits::Unpaid { per_ip, unpaid_per_pin },
+            (per_ip, unpaid_per_pin, Some(ipv6_prefix)) => {
+                MoreLimits::WithIpv6Prefix { per_ip, unpaid_per_pin, ipv6_prefix }
+            }
         };
-        EncodedLimits {
-            per_order: limits.per_order,
-            per_pin: limits.per_pin,
-            more,
-        }
+        EncodedLimits { per_order: limits.per_order, per_pin: limits.per_pin, more }
     }
 }
 
 impl From<EncodedLimits> for Limits {
     fn from(stored: EncodedLimits) -> Self {
-        let mut limits = Limits {
-            per_order: stored.per_order,
-            per_pin: stored.per_pin,
-            ..Limits::default()
-        };
+        let mut limits =
+            Limits { per_order: stored.per_order, per_pin: stored.per_pin, ..Limits::default() };
         (limits.per_ip, limits.unpaid_per_pin, limits.ipv6_prefix) = match stored.more {
             MoreLimits::Tagged(tags) => return LimitTag::put_into(limits, tags),
             MoreLimits::Nothing => (None, None, None),
             MoreLimits::PerIp(per_ip) => (Some(per_ip), None, None),
-            MoreLimits::Unpaid {
-                per_ip,
-                unpaid_per_pin,
-            } => (per_ip, Some(unpaid_per_pin), None),
-            MoreLimits::WithIpv6Prefix {
-                per_ip,
-                unpaid_per_pin,
-                ipv6_prefix,
-            } => (per_ip, unpaid_per_pin, Some(ipv6_prefix)),
+            MoreLimits::Unpaid { per_ip, unpaid_per_pin } => (per_ip, Some(unpaid_per_pin), None),
+            MoreLimits::WithIpv6Prefix { per_ip, unpaid_per_pin, ipv6_prefix } => {
+                (per_ip, unpaid_per_pin, Some(ipv6_prefix))
+            }
             MoreLimits::WithExtras {
                 per_ip,
                 unpaid_per_pin,
@@ -321,20 +304,9 @@ impl From<EncodedTerms> for Terms {
                 let price = Some(price);
                 Terms { price, ..terms }
             }
-            MoreTerms::WithExtras {
-                price,
-                waiting_list,
-                draw,
-                pools,
-                caller_rate,
-            } => Terms {
-                price,
-                waiting_list,
-                draw,
-                pools,
-                caller_rate,
-                ..terms
-            },
+            MoreTerms::WithExtras { price, waiting_list, draw, pools, caller_rate } => {
+                Terms { price, waiting_list, draw, pools, caller_rate, ..terms }
+            }
             MoreTerms::Tagged(tags) => TermTag::put_into(terms, tags),
         }
     }

@@ -166,9 +166,7 @@ impl Terms {
     /// The length of the rate window: from the promotion's rate, else from the default rate, else
     /// [`WINDOW_MS_DEFAULT`].
     pub fn window_ms(&self, default: Option<Rate>) -> u64 {
-        self.rate
-            .or(default)
-            .map_or(WINDOW_MS_DEFAULT, |rate| rate.window_ms)
+        self.rate.or(default).map_or(WINDOW_MS_DEFAULT, |rate| rate.window_ms)
     }
 }
 
@@ -219,11 +217,7 @@ pub struct Counters {
 impl Counters {
     /// The counters of a new promotion.
     pub fn offered(original: u64) -> Self {
-        Counters {
-            original,
-            remaining: original,
-            ..Counters::default()
-        }
+        Counters { original, remaining: original, ..Counters::default() }
     }
 
     /// Whether the invariant holds.

@@ -47,10 +47,7 @@ impl Shard {
     pub(crate) fn set_erased_pin(&mut self, hash: PinHash, through: Option<u64>) -> Option<u64> {
         let before = self.erased_pins.set(hash, through);
         let term = |through: Option<u64>| through.map_or(0, |through| hash.digest_term(through));
-        self.digest = self
-            .digest
-            .wrapping_sub(term(before))
-            .wrapping_add(term(through));
+        self.digest = self.digest.wrapping_sub(term(before)).wrapping_add(term(through));
         before
     }
 

@@ -19,19 +19,13 @@ impl Shard {
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &granted.items {
             let number = self.number(&item.promotion_id)?;
-            let mut line = Line {
-                promotion: number,
-                quantity: item.quantity,
-                ..Line::default()
-            };
+            let mut line = Line { promotion: number, quantity: item.quantity, ..Line::default() };
             // A waiting order gets its price when it is served.
             if state.holds_units() {
                 self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
                 let remaining = self.promotions[number].counters.remaining;
-                (line.remaining, line.price) = (
-                    stored_remaining(remaining),
-                    self.promotions.derived(number).price,
-                );
+                (line.remaining, line.price) =
+                    (stored_remaining(remaining), self.promotions.derived(number).price);
             }
             lines.push(line);
         }

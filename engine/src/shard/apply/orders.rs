@@ -36,10 +36,7 @@ impl Shard {
         let new = NewOrder {
             order_id: &order.order_id,
             vacancy,
-            buyer: order
-                .buyer
-                .as_ref()
-                .map(|buyer| (&buyer.pin, buyer.ip, &buyer.channel)),
+            buyer: order.buyer.as_ref().map(|buyer| (&buyer.pin, buyer.ip, &buyer.channel)),
             granted_at: order.granted_at,
             pay_within_ms: u32::try_from(order.pay_by.ms_since(order.granted_at))
                 .unwrap_or(u32::MAX),
@@ -51,8 +48,7 @@ impl Shard {
         let slot = self.put_order(new, &mut lines)?;
         self.digest = self.digest.wrapping_add(self.erasure_term(slot));
         if let Some(as_granted) = &order.as_granted {
-            self.orders
-                .keep_original_grant(slot, (**as_granted).clone());
+            self.orders.keep_original_grant(slot, (**as_granted).clone());
         }
         if let Some(refund) = &order.refund {
             self.set_refund(slot, (**refund).clone());
@@ -85,11 +81,9 @@ impl Shard {
                 (line.pin, line.ip) = (UsageSlot::MAX, UsageSlot::MAX);
                 continue;
             };
-            self.buyers
-                .add_line(slot, line, (pin, ip), &self.orders, &self.promotions);
+            self.buyers.add_line(slot, line, (pin, ip), &self.orders, &self.promotions);
             if line.counts(state, &self.promotions) {
-                self.buyers
-                    .count_units(*line, line.quantity, true, &self.promotions);
+                self.buyers.count_units(*line, line.quantity, true, &self.promotions);
             }
         }
         self.orders.insert(new, lines);
@@ -104,8 +98,7 @@ impl Shard {
         self.set_refund(slot, Refund::default());
         let state = self.orders.get(slot).state();
         self.count_state(slot, state, false);
-        self.buyers
-            .count_usage(slot, state, false, &self.orders, &self.promotions);
+        self.buyers.count_usage(slot, state, false, &self.orders, &self.promotions);
         let lines: smallvec::SmallVec<[Line; 1]> = self.orders.lines(slot).collect();
         let has_buyer = !self.orders.get(slot).tombstone();
         for line in lines {
@@ -124,10 +117,8 @@ impl Shard {
         order_id: &OrderId,
         state: OrderState,
     ) -> Result<OrderSlot, ApplyError> {
-        let slot = self
-            .orders
-            .slot_of(order_id)
-            .ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
+        let slot =
+            self.orders.slot_of(order_id).ok_or_else(|| ApplyError::NoOrder(order_id.clone()))?;
         if self.orders.get(slot).state() == state {
             Ok(slot)
         } else {
@@ -150,14 +141,12 @@ impl Shard {
         self.digest = self.digest.wrapping_add(term);
         match state {
             OrderState::Waiting { ticket } => self.index_waiting(slot, ticket, add),
-            OrderState::Returned {
-                reason: ReturnReason::Expired,
-                ..
-            } => self.buyers.count_expired(slot, add, &self.orders),
+            OrderState::Returned { reason: ReturnReason::Expired, .. } => {
+                self.buyers.count_expired(slot, add, &self.orders)
+            }
             _ => {}
         }
-        self.buyers
-            .count_for_limits(slot, add, &self.orders, &self.promotions);
+        self.buyers.count_for_limits(slot, add, &self.orders, &self.promotions);
         self.note_change_for_revenue(slot);
     }
 
@@ -184,14 +173,9 @@ impl Shard {
         if !is_first || order.has_more_lines() {
             let own = || self.promotions[order.line.promotion].id.clone();
             let member = other_shard_of.unwrap_or_else(own);
-            let pools: Vec<_> = self
-                .orders
-                .lines(slot)
-                .skip(usize::from(is_first))
-                .collect();
+            let pools: Vec<_> = self.orders.lines(slot).skip(usize::from(is_first)).collect();
             for pool in pools {
-                self.waiting
-                    .index_pool_line(pool.promotion, &member, slot, add);
+                self.waiting.index_pool_line(pool.promotion, &member, slot, add);
             }
         }
     }

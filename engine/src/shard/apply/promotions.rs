@@ -146,11 +146,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let number = self.number(&changed.promotion_id)?;
         let before = self.promotions[number].terms.clone();
-        if let Some((old, new)) = changed
-            .terms_before
-            .as_ref()
-            .zip(changed.terms_after.as_ref())
-        {
+        if let Some((old, new)) = changed.terms_before.as_ref().zip(changed.terms_after.as_ref()) {
             self.recount_waiting(number, direction.target(&old.limits, &new.limits));
         }
         self.change_promotion(&changed.promotion_id, |promotion| {
@@ -194,9 +190,7 @@ impl Shard {
                     &shard.orders,
                     &shard.promotions,
                 );
-                shard
-                    .buyers
-                    .count_for_limits(slot, add, &shard.orders, &shard.promotions);
+                shard.buyers.count_for_limits(slot, add, &shard.orders, &shard.promotions);
             }
         };
         count(self, false);

@@ -14,12 +14,9 @@ impl Shard {
         match record {
             FlowRecord::PromotionCreated { promotion } => self.put_promotion(promotion),
             FlowRecord::PromotionChanged(changed) => self.change_terms(changed, Apply),
-            FlowRecord::PromotionClosed {
-                promotion_id,
-                reason,
-                at,
-                ..
-            } => self.set_closed(promotion_id, Some((*reason, *at)), Apply),
+            FlowRecord::PromotionClosed { promotion_id, reason, at, .. } => {
+                self.set_closed(promotion_id, Some((*reason, *at)), Apply)
+            }
             FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, Apply),
             FlowRecord::Granted(granted) => self.place(granted, state_of(granted), None),
             FlowRecord::GrantedTogether(granted) => self.place(granted, OrderState::Held, None),
@@ -27,36 +24,22 @@ impl Shard {
                 self.place(&placed.grant, placed.state(), Some(&placed.extras()))
             }
             FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, Apply),
-            FlowRecord::Sealed {
-                order_id,
-                pay_by,
-                items,
-                ..
-            } => self.two_phase_commit(order_id, *pay_by, items, Apply),
-            FlowRecord::Confirmed {
-                order_id, from, at, ..
-            } => {
+            FlowRecord::Sealed { order_id, pay_by, items, .. } => {
+                self.two_phase_commit(order_id, *pay_by, items, Apply)
+            }
+            FlowRecord::Confirmed { order_id, from, at, .. } => {
                 let slot = self.slot_in(order_id, *from)?;
                 self.move_order(slot, OrderState::Confirmed { at: *at })
             }
             // `noting_refunds` only keeps totals for promotions of older releases.
-            FlowRecord::Returned {
-                order_id,
-                reason,
-                missing,
-                from,
-                at,
-                ..
-            } => self.noting_refunds(order_id, Apply, |shard| {
-                shard.return_order(order_id, *reason, missing, from, *at)
-            }),
+            FlowRecord::Returned { order_id, reason, missing, from, at, .. } => self
+                .noting_refunds(order_id, Apply, |shard| {
+                    shard.return_order(order_id, *reason, missing, from, *at)
+                }),
             FlowRecord::Undone { order, .. } => self.two_phase_abort(order.as_deref()),
-            FlowRecord::Told {
-                order_id,
-                before,
-                after,
-                ..
-            } => self.set_two_phase_ack(order_id, *before, *after),
+            FlowRecord::Told { order_id, before, after, .. } => {
+                self.set_two_phase_ack(order_id, *before, *after)
+            }
             FlowRecord::Forgotten { orders, .. } => self.purge_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.take_promotion(&promotion.id),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Apply),
@@ -80,41 +63,28 @@ impl Shard {
         match record {
             FlowRecord::PromotionCreated { promotion } => self.take_promotion(&promotion.id),
             FlowRecord::PromotionChanged(changed) => self.change_terms(changed, Revert),
-            FlowRecord::PromotionClosed {
-                promotion_id,
-                before,
-                ..
-            } => self.set_closed(promotion_id, *before, Revert),
+            FlowRecord::PromotionClosed { promotion_id, before, .. } => {
+                self.set_closed(promotion_id, *before, Revert)
+            }
             FlowRecord::PromotionCalledOff(call_off) => self.call_off(call_off, Revert),
             FlowRecord::Granted(granted) => self.unplace(granted, state_of(granted)),
             FlowRecord::GrantedTogether(granted) => self.unplace(granted, OrderState::Held),
             FlowRecord::Placed(placed) => self.unplace(&placed.grant, placed.state()),
             FlowRecord::OrderReplaced(replaced) => self.replace_order(replaced, Revert),
-            FlowRecord::Sealed {
-                order_id,
-                pay_by_before,
-                ..
-            } => self.two_phase_commit(order_id, *pay_by_before, &[], Revert),
-            FlowRecord::Confirmed {
-                order_id, from, at, ..
-            } => {
+            FlowRecord::Sealed { order_id, pay_by_before, .. } => {
+                self.two_phase_commit(order_id, *pay_by_before, &[], Revert)
+            }
+            FlowRecord::Confirmed { order_id, from, at, .. } => {
                 let slot = self.slot_in(order_id, OrderState::Confirmed { at: *at })?;
                 self.move_order(slot, *from)
             }
-            FlowRecord::Returned {
-                order_id,
-                reason,
-                from,
-                at,
-                ..
-            } => self.unreturn_order(order_id, *reason, from, *at),
+            FlowRecord::Returned { order_id, reason, from, at, .. } => {
+                self.unreturn_order(order_id, *reason, from, *at)
+            }
             FlowRecord::Undone { order, .. } => self.revert_two_phase_abort(order.as_deref()),
-            FlowRecord::Told {
-                order_id,
-                before,
-                after,
-                ..
-            } => self.set_two_phase_ack(order_id, *after, *before),
+            FlowRecord::Told { order_id, before, after, .. } => {
+                self.set_two_phase_ack(order_id, *after, *before)
+            }
             FlowRecord::Forgotten { orders, .. } => self.restore_orders(orders),
             FlowRecord::PromotionForgotten { promotion, .. } => self.put_promotion(promotion),
             FlowRecord::OrderChanged(changed) => self.change_order(changed, Revert),
@@ -135,11 +105,7 @@ impl Shard {
 
     pub(crate) fn check_digest(&self, recorded: u64) -> Result<(), ApplyError> {
         let here = self.digest;
-        if here == recorded {
-            Ok(())
-        } else {
-            Err(ApplyError::Diverged { here, recorded })
-        }
+        if here == recorded { Ok(()) } else { Err(ApplyError::Diverged { here, recorded }) }
     }
 
     fn purge_orders(&mut self, orders: &[SubOrder]) -> Result<(), ApplyError> {

@@ -29,10 +29,7 @@ impl Shard {
             self.take_order(slot);
         }
         let holding = after.into_iter().chain(before).map(|order| order.state);
-        let held = holding
-            .filter(|state| state.holds_units())
-            .map(Units::of)
-            .next();
+        let held = holding.filter(|state| state.holds_units()).map(Units::of).next();
         // If neither version of the order holds units, no units move and this default is unused.
         let held = held.unwrap_or(Units::Held);
         for (promotion_id, before, after) in replaced.units() {

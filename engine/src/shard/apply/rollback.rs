@@ -33,8 +33,7 @@ impl Shard {
         if from == OrderState::Held {
             self.mark_abandoned(slot, reason);
         }
-        self.orders
-            .mark(slot, |extras| &mut extras.missing, missing);
+        self.orders.mark(slot, |extras| &mut extras.missing, missing);
         self.move_order(slot, returned)
     }
 
@@ -47,10 +46,7 @@ impl Shard {
         at: UnixMs,
     ) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(order_id)?;
-        let line = Line {
-            promotion: self.number(promotion_id)?,
-            ..Line::default()
-        };
+        let line = Line { promotion: self.number(promotion_id)?, ..Line::default() };
         let tombstone = NewOrder {
             order_id,
             vacancy,
@@ -107,8 +103,7 @@ impl Shard {
         };
         let abandoned: Vec<PromotionId> = self.orders.lines(slot).filter_map(abandoned).collect();
         if !self.orders.get(slot).is_offer() {
-            self.orders
-                .mark(slot, |extras| &mut extras.abandoned, &abandoned);
+            self.orders.mark(slot, |extras| &mut extras.abandoned, &abandoned);
         }
     }
 }

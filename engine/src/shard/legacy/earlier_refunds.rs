@@ -55,13 +55,7 @@ impl Shard {
             let number = self.promotions.number_of(&amount.promotion_id);
             if let Some(refunds) = number.and_then(|number| self.earlier_refunds.get_mut(&number)) {
                 let paid = Cents(0);
-                refunds.add(
-                    Total {
-                        paid,
-                        ..amount.total
-                    },
-                    direction == Direction::Apply,
-                );
+                refunds.add(Total { paid, ..amount.total }, direction == Direction::Apply);
             }
         }
         Ok(())

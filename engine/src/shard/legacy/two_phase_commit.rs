@@ -93,17 +93,11 @@ impl ShardSet<'_> {
         now: UnixMs,
     ) -> Option<((ShardIndex, u32), Records)> {
         let (first, slot) = from;
-        let sub_order = self
-            .shard_indexes()
-            .skip(first.index())
-            .find_map(|shard_index| {
-                let from = if shard_index == first { slot } else { 0 };
-                let slot = self
-                    .shard(shard_index)
-                    .orders
-                    .next_two_phase_in_doubt(OrderSlot(from))?;
-                Some(SubOrderRef { shard_index, slot })
-            })?;
+        let sub_order = self.shard_indexes().skip(first.index()).find_map(|shard_index| {
+            let from = if shard_index == first { slot } else { 0 };
+            let slot = self.shard(shard_index).orders.next_two_phase_in_doubt(OrderSlot(from))?;
+            Some(SubOrderRef { shard_index, slot })
+        })?;
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
         let order = self.order_at(first).stored();
         let record = |sub_order: &SubOrderRef| {
@@ -156,12 +150,7 @@ fn told(order: OrderView<'_>, after: Told, at: UnixMs) -> Option<FlowRecord> {
     let first = order.cart().filter(|cart| cart.is_first())?;
     let before = first.two_phase_commit()?.told;
     let is_new = after != Told::Nothing && before != after;
-    is_new.then(|| FlowRecord::Told {
-        order_id: order.id(),
-        before,
-        after,
-        at,
-    })
+    is_new.then(|| FlowRecord::Told { order_id: order.id(), before, after, at })
 }
 
 /// The record that aborts a tentative order.

@@ -34,15 +34,13 @@ impl Shard {
             FlowRecord::GrantedTogether(_) | FlowRecord::Placed(_) => record
                 .new_sub_order()
                 .and_then(|granted| self.orders.slot_of(&granted.order_id))
-                .map_or(Answer::Done, |slot| {
-                    self.order_at(slot).granted_answer(false)
-                }),
+                .map_or(Answer::Done, |slot| self.order_at(slot).granted_answer(false)),
             FlowRecord::OrdersErased(erased) => {
                 Answer::Erased(ErasureStep::Orders(erased.order_count))
             }
-            FlowRecord::PinErased(erased) => Answer::Erased(ErasureStep::Complete {
-                through: erased.through,
-            }),
+            FlowRecord::PinErased(erased) => {
+                Answer::Erased(ErasureStep::Complete { through: erased.through })
+            }
             FlowRecord::OrderReplaced(_)
             | FlowRecord::Confirmed { .. }
             | FlowRecord::Returned { .. }
@@ -71,10 +69,7 @@ impl Shard {
                 quantity: item.quantity,
                 remaining: u64::from(stored_remaining(remaining)),
             };
-            (
-                item,
-                self.promotions.price(self.promotions.derived(number).price),
-            )
+            (item, self.promotions.price(self.promotions.derived(number).price))
         };
         let (items, prices) = if let [one] = granted.items.as_slice() {
             let (item, price) = granted_item(one);
@@ -102,9 +97,7 @@ impl Shard {
     ) -> Answer {
         self.promotions
             .number_of(promotion_id)
-            .map_or(Answer::Done, |number| {
-                self.promotion_answer(number, created, context)
-            })
+            .map_or(Answer::Done, |number| self.promotion_answer(number, created, context))
     }
 
     pub(crate) fn promotion_answer(
@@ -113,10 +106,7 @@ impl Shard {
         created: bool,
         context: &DecisionContext,
     ) -> Answer {
-        Answer::Promotion {
-            view: Box::new(self.view_at(number, context)),
-            created,
-        }
+        Answer::Promotion { view: Box::new(self.view_at(number, context)), created }
     }
 }
 

@@ -87,7 +87,5 @@ fn mix_amount(hash: u64, currency: Currency, cents: Cents) -> u64 {
 
 /// One step of a multiply-and-rotate mix; the constant is 2⁶⁴ divided by the golden ratio.
 fn mix(hash: u64, word: u64) -> u64 {
-    (hash ^ word)
-        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        .rotate_left(29)
+    (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
 }

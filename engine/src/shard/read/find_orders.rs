@@ -53,16 +53,10 @@ impl ShardSet<'_> {
             Some(OrderStage::Confirmed | OrderStage::Returned | OrderStage::Waiting)
                 if search.filter.pay_before.is_none() =>
             {
-                Position::Slot {
-                    shard_index,
-                    slot: 0,
-                }
+                Position::Slot { shard_index, slot: 0 }
             }
             _ => Position::Due {
-                bucket: search
-                    .after
-                    .as_ref()
-                    .map_or(0, |(time, _)| bucket_number(*time)),
+                bucket: search.after.as_ref().map_or(0, |(time, _)| bucket_number(*time)),
                 shard_index,
                 slot: None,
             },
@@ -131,24 +125,13 @@ impl ShardSet<'_> {
         filter: &OrderFilter,
     ) -> (Option<SubOrderRef>, Option<Position>) {
         match position {
-            Position::Due {
-                bucket,
-                shard_index,
-                slot,
-            } => {
+            Position::Due { bucket, shard_index, slot } => {
                 let shard = self.shard(shard_index);
                 let Some((slot, next)) = shard.orders.in_bucket(bucket, slot.map(OrderSlot)) else {
-                    return (
-                        None,
-                        Some(self.next_bucket_position(bucket, shard_index, filter)),
-                    );
+                    return (None, Some(self.next_bucket_position(bucket, shard_index, filter)));
                 };
                 let next = match next {
-                    Some(next) => Some(Position::Due {
-                        bucket,
-                        shard_index,
-                        slot: Some(next.0),
-                    }),
+                    Some(next) => Some(Position::Due { bucket, shard_index, slot: Some(next.0) }),
                     None => Some(self.next_bucket_position(bucket, shard_index, filter)),
                 };
                 (Some(SubOrderRef { shard_index, slot }), next)
@@ -161,10 +144,7 @@ impl ShardSet<'_> {
                     Some(Position::Slot { shard_index, slot })
                 } else {
                     let shard_index = self.next_shard_index(shard_index, filter);
-                    shard_index.map(|shard_index| Position::Slot {
-                        shard_index,
-                        slot: 0,
-                    })
+                    shard_index.map(|shard_index| Position::Slot { shard_index, slot: 0 })
                 };
                 let taken = found.filter(|slot| shard.orders.get(*slot).taken());
                 (taken.map(|slot| SubOrderRef { shard_index, slot }), next)
@@ -174,10 +154,7 @@ impl ShardSet<'_> {
                 let found = list.and_then(|list| list.find(|key| key.rank >= rank));
                 let next = found.and_then(|found| list?.find(|key| key.rank > found.rank));
                 (
-                    found.map(|key| SubOrderRef {
-                        shard_index,
-                        slot: key.slot,
-                    }),
+                    found.map(|key| SubOrderRef { shard_index, slot: key.slot }),
                     next.map(|key| Position::Waiting { rank: key.rank }),
                 )
             }
@@ -195,11 +172,7 @@ impl ShardSet<'_> {
         filter: &OrderFilter,
     ) -> Position {
         if let Some(shard_index) = self.next_shard_index(shard_index, filter) {
-            return Position::Due {
-                bucket,
-                shard_index,
-                slot: None,
-            };
+            return Position::Due { bucket, shard_index, slot: None };
         }
         let shard_index = self.first_shard_index(filter);
         let mut shard_indexes = Some(shard_index);
@@ -209,15 +182,8 @@ impl ShardSet<'_> {
             Some(self.shard(shard_index).orders.next_bucket(bucket))
         });
         match next.flatten().min() {
-            Some(bucket) => Position::Due {
-                bucket,
-                shard_index,
-                slot: None,
-            },
-            None => Position::Slot {
-                shard_index,
-                slot: 0,
-            },
+            Some(bucket) => Position::Due { bucket, shard_index, slot: None },
+            None => Position::Slot { shard_index, slot: 0 },
         }
     }
 
@@ -271,10 +237,7 @@ impl ShardSet<'_> {
                     let mut lines = shard.orders.lines(sub_order.slot);
                     lines.any(|line| Some(line.promotion) == number && line.quantity > 0)
                 }
-                None => shard
-                    .orders
-                    .cart(sub_order.slot)
-                    .is_none_or(SubOrderLink::is_first),
+                None => shard.orders.cart(sub_order.slot).is_none_or(SubOrderLink::is_first),
             }
     }
 }

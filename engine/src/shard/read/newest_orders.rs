@@ -72,10 +72,7 @@ impl ShardSet<'_> {
             // A new order lifts its run above the position, perhaps before any step has read it.
             if let Some(since) = from.scanned_at {
                 let since = since.max(UnixMs(from.last.0.saturating_add(1)));
-                for run in times
-                    .runs((since, 0)..)
-                    .filter(|run| run.first <= from.last)
-                {
+                for run in times.runs((since, 0)..).filter(|run| run.first <= from.last) {
                     self.scan_run(shard_index, run, filter, &mut found);
                 }
             }
@@ -114,10 +111,7 @@ impl ShardSet<'_> {
 
     /// The shards that may have a matching order.
     fn shards_to_search(&self, filter: &OrderFilter) -> Vec<ShardIndex> {
-        let only = filter
-            .promotion_id
-            .as_ref()
-            .map(|id| self.shard_index_of(id));
+        let only = filter.promotion_id.as_ref().map(|id| self.shard_index_of(id));
         let may_match = |shard_index: &ShardIndex| {
             only.is_none_or(|only| only == *shard_index)
                 && (filter.pin.as_ref())

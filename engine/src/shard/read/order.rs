@@ -135,10 +135,7 @@ impl<'a> OrderView<'a> {
 
     /// The order's current pin and items, for comparison with its original grant.
     pub(crate) fn current_grant(self) -> AsGranted {
-        AsGranted {
-            pin: self.pin(),
-            items: self.granted_items(),
-        }
+        AsGranted { pin: self.pin(), items: self.granted_items() }
     }
 
     /// Whether the whole order has an item of this promotion.
@@ -196,10 +193,7 @@ impl<'a> OrderView<'a> {
             refund: self.shard.orders.refund(self.slot).cloned().map(Box::new),
         };
         order.prices = if order.cart.is_none() {
-            listed_prices(
-                self.lines()
-                    .map(|line| self.shard.promotions.price(line.price)),
-            )
+            listed_prices(self.lines().map(|line| self.shard.promotions.price(line.price)))
         } else {
             listed_prices(order.all_items().iter().map(|item| self.price_of(item)))
         };

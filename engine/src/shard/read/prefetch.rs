@@ -57,13 +57,7 @@ impl<'a> Prefetcher<'a> {
     pub fn record(&mut self, shard: &'a Shard, record: &FlowRecord) {
         if let Some(granted) = record.new_sub_order() {
             let promotions = granted.items.iter().map(|item| &item.promotion_id);
-            return self.grab(
-                shard,
-                &granted.order_id,
-                &granted.pin,
-                granted.ip,
-                promotions,
-            );
+            return self.grab(shard, &granted.order_id, &granted.pin, granted.ip, promotions);
         }
         match record {
             FlowRecord::Confirmed { order_id, .. } | FlowRecord::Returned { order_id, .. } => {

@@ -74,14 +74,12 @@ impl SharedCounters {
 
     fn begin_change(&self) {
         let uncommitted_changes = self.uncommitted_changes.load(Ordering::Relaxed);
-        self.uncommitted_changes
-            .store(uncommitted_changes + 1, Ordering::Release);
+        self.uncommitted_changes.store(uncommitted_changes + 1, Ordering::Release);
     }
 
     fn end_change(&self) {
         let uncommitted_changes = self.uncommitted_changes.load(Ordering::Relaxed);
-        self.uncommitted_changes
-            .store(uncommitted_changes - 1, Ordering::Release);
+        self.uncommitted_changes.store(uncommitted_changes - 1, Ordering::Release);
     }
 }
 
@@ -195,12 +193,7 @@ impl ViewUpdate {
         published: Arc<PublishedPromotion>,
         ends_change: bool,
     ) -> Self {
-        ViewUpdate {
-            number,
-            published,
-            kind: UpdateKind::Remove,
-            ends_change,
-        }
+        ViewUpdate { number, published, kind: UpdateKind::Remove, ends_change }
     }
 }
 
@@ -221,10 +214,7 @@ impl PublishedPromotion {
 
     /// The promotion as it was last committed.
     pub fn promotion(&self) -> Promotion {
-        Promotion {
-            counters: self.counters(),
-            ..self.promotion.clone()
-        }
+        Promotion { counters: self.counters(), ..self.promotion.clone() }
     }
 
     /// The committed counters.
@@ -276,8 +266,7 @@ impl PublishedPromotion {
 
     /// Checks that the promotion is on sale to this grab at `now`.
     pub(crate) fn check_on_sale(&self, grab: &Grab, now: UnixMs) -> Result<(), Code> {
-        self.promotion
-            .check_on_sale(&grab.channel, grab.waits(), now)
+        self.promotion.check_on_sale(&grab.channel, grab.waits(), now)
     }
 
     /// The attempts in the current rate window.
@@ -309,10 +298,7 @@ impl Shard {
     pub(crate) fn mark_dirty(&mut self, number: PromotionNumber) {
         if !std::mem::replace(&mut self.promotions.derived_mut(number).is_dirty, true) {
             let kept_max = self.waiting.get(number).and_then(|orders| {
-                let strict = self
-                    .promotions
-                    .get(number)
-                    .filter(|one| one.has_strict_list())?;
+                let strict = self.promotions.get(number).filter(|one| one.has_strict_list())?;
                 Some(orders.units.min(strict.counters.remaining))
             });
             self.dirty.push(Dirty {
@@ -363,12 +349,7 @@ impl Shard {
     ) -> PromotionView {
         let may_send = context.protocol_version >= protocol::STOCK_DETAILS;
         PromotionView {
-            kept: Since(
-                self.promotions
-                    .newest_kept(number)
-                    .filter(|_| may_send)
-                    .cloned(),
-            ),
+            kept: Since(self.promotions.newest_kept(number).filter(|_| may_send).cloned()),
             ..self.view_at(number, context)
         }
     }
@@ -439,10 +420,7 @@ impl Shard {
                     && old.promotion.version == promotion.version
                     && old.promotion.revenue == promotion.revenue =>
             {
-                (
-                    old.clone(),
-                    UpdateKind::Counters(promotion.counters, waiting),
-                )
+                (old.clone(), UpdateKind::Counters(promotion.counters, waiting))
             }
             (Some(promotion), _) => {
                 // The number may have belonged to another promotion, which was purged.
@@ -469,11 +447,6 @@ impl Shard {
             shared.begin_change();
         }
         self.promotions.derived_mut(number).published = newest;
-        updates.push(ViewUpdate {
-            number,
-            published,
-            kind,
-            ends_change: affects_refusals,
-        });
+        updates.push(ViewUpdate { number, published, kind, ends_change: affects_refusals });
     }
 }

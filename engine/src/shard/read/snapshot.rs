@@ -31,12 +31,8 @@ const _: () = assert!(BLOCK_PROMOTIONS * TERMS_BYTES_MAX < BLOCK_BYTES_MAX as us
 
 /// The counts of promotions, orders and nonces; the digest; and the counts of erased accounts and
 /// of statements.
-type FirstBlock = (
-    (u64, u64, u64),
-    u64,
-    Since<{ protocol::ERASURE }, u64>,
-    Since<{ protocol::PLANS }, u64>,
-);
+type FirstBlock =
+    ((u64, u64, u64), u64, Since<{ protocol::ERASURE }, u64>, Since<{ protocol::PLANS }, u64>);
 
 /// Why a saved state could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -147,21 +143,13 @@ impl Shard {
         bytes_max: usize,
     ) -> io::Result<()> {
         if *cursor == SaveCursor::Start {
-            let counts = (
-                self.promotions.len() as u64,
-                self.orders.len() as u64,
-                0_u64,
-            );
+            let counts = (self.promotions.len() as u64, self.orders.len() as u64, 0_u64);
             let erased_pins: Vec<_> = self.erased_pins.iter().collect();
             let erased_count = Some(erased_pins.len() as u64).filter(|count| *count > 0);
             let statements: Vec<_> = self.plans.iter().collect();
             let statement_count = Some(statements.len() as u64).filter(|count| *count > 0);
-            let first: FirstBlock = (
-                counts,
-                self.digest,
-                Since(erased_count),
-                Since(statement_count),
-            );
+            let first: FirstBlock =
+                (counts, self.digest, Since(erased_count), Since(statement_count));
             write_block(out, &codec::encode(&first))?;
             let promotions: Vec<&Promotion> = self.promotions().collect();
             for block in promotions.chunks(BLOCK_PROMOTIONS) {

@@ -91,13 +91,9 @@ impl ShardSet<'_> {
             let own = list_of(amounts.iter().filter(is_here).cloned());
             let confirmed_at = paid_at.filter(|_| is_returned && shard_index == first.shard_index);
             let shard = self.shard(shard_index);
-            if let Some(booking) = booking(
-                &shard.orders,
-                &order.order_id,
-                own,
-                confirmed_at,
-                context.now,
-            ) {
+            if let Some(booking) =
+                booking(&shard.orders, &order.order_id, own, confirmed_at, context.now)
+            {
                 let record = FlowRecord::Booked(Box::new(booking));
                 records.insert(position + 1, (shard_index, record));
             }
@@ -146,10 +142,7 @@ fn booking(
     let refunds = |amount: &Amount| !amount.total.refunded.is_zero();
     let refund = (confirmed_at.is_some() || amounts.iter().any(refunds)).then(|| {
         let known = (orders.slot_of(order_id)).and_then(|slot| orders.refund(slot));
-        let mut refund = Box::new(Refund {
-            confirmed_at,
-            ..known.cloned().unwrap_or_default()
-        });
+        let mut refund = Box::new(Refund { confirmed_at, ..known.cloned().unwrap_or_default() });
         for amount in &amounts {
             refund.add(amount, true);
         }

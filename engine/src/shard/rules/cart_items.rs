@@ -93,14 +93,9 @@ impl ShardSet<'_> {
         // All items of an order count towards the address of its first grab.
         purchase.ip = self.order_at(first).ip();
         LimitRules::of(shard).check_limits(number, &purchase, &mut Vec::new())?;
-        let exchange = Exchange {
-            take: grab.items.clone(),
-            keys: Vec::new(),
-        };
-        let change = OrderChange {
-            exchange: Since(Some(exchange)),
-            ..OrderChange::of(&grab.order_id)
-        };
+        let exchange = Exchange { take: grab.items.clone(), keys: Vec::new() };
+        let change =
+            OrderChange { exchange: Since(Some(exchange)), ..OrderChange::of(&grab.order_id) };
         let decision = self.decide_change_of(first, &change, context)?;
         if let Decision::Records(records) = &decision {
             check_size(records, &self.whole_order(first))?;
@@ -152,12 +147,8 @@ impl ShardSet<'_> {
         items.push(empty_item(id));
         let mut pools = view.pool_links().to_vec();
         pools.extend(links_of(promotion));
-        let target = TargetLines {
-            lines: &with_pools(&items, &pools),
-            pools,
-            withdrawn: &[],
-            grown: &[],
-        };
+        let target =
+            TargetLines { lines: &with_pools(&items, &pools), pools, withdrawn: &[], grown: &[] };
         let records = self.exchange_records(first, change, &target, context)?;
         Ok(Decision::Records(records))
     }
@@ -183,8 +174,5 @@ fn is_retry(order: &Order, line: &OrderLine, grab: &Grab) -> bool {
 }
 
 fn empty_item(id: &PromotionId) -> Item {
-    Item {
-        promotion_id: id.clone(),
-        quantity: 0,
-    }
+    Item { promotion_id: id.clone(), quantity: 0 }
 }

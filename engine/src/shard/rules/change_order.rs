@@ -106,12 +106,7 @@ impl ShardSet<'_> {
         let extras = view.rare_extras();
         let has_additions = extras.is_some_and(|extras| !extras.additions.is_empty());
         let mut records = if grows || has_additions && !back.is_empty() {
-            let target = TargetLines {
-                lines: &kept,
-                pools,
-                withdrawn,
-                grown: &grown,
-            };
+            let target = TargetLines { lines: &kept, pools, withdrawn, grown: &grown };
             self.exchange_records(first, change, &target, context)?
         } else {
             // An emptied order's quantities are set to 0 before it is returned, so that a retry of
@@ -157,9 +152,7 @@ impl ShardSet<'_> {
         }
         // As in a grab, `ITEMS_MAX` limits the number of items plus the number of their pools.
         let is_pool = |item: &Item| pools.iter().any(|link| link.pool == item.promotion_id);
-        let items = kept
-            .iter()
-            .filter(|item| item.quantity > 0 && !is_pool(item));
+        let items = kept.iter().filter(|item| item.quantity > 0 && !is_pool(item));
         let links = pools.iter().filter(|link| units_in(kept, &link.member) > 0);
         if !grown.is_empty() && items.count() + links.count() > ITEMS_MAX {
             return reject(Code::TooManyItems, None);
@@ -215,12 +208,8 @@ impl ShardSet<'_> {
     pub(super) fn withdrawal_record(&self, item: &Item, at: UnixMs) -> (ShardIndex, FlowRecord) {
         let shard_index = self.shard_index_of(&item.promotion_id);
         let units = -i64::from(item.quantity);
-        let record = quantity_changed(
-            &self.shard(shard_index).promotions,
-            &item.promotion_id,
-            units,
-            at,
-        );
+        let record =
+            quantity_changed(&self.shard(shard_index).promotions, &item.promotion_id, units, at);
         (shard_index, record)
     }
 }
@@ -236,24 +225,15 @@ fn without_units((shard_index, mut record): (ShardIndex, FlowRecord)) -> (ShardI
 /// Reduces `items` to the quantities in `remaining`, and returns the removed units.
 pub(super) fn reduce_items(items: &mut Items, remaining: &[Item]) -> Result<Items, Rejection> {
     let mut back = Items::new();
-    for Item {
-        promotion_id,
-        quantity,
-    } in remaining
-    {
-        let item = items
-            .iter_mut()
-            .find(|item| item.promotion_id == *promotion_id);
+    for Item { promotion_id, quantity } in remaining {
+        let item = items.iter_mut().find(|item| item.promotion_id == *promotion_id);
         let ordered = item.as_ref().map_or(0, |item| item.quantity);
         let Some(item) = item.filter(|_| *quantity <= ordered) else {
             return reject(Code::MoreThanOrdered { ordered }, Some(promotion_id));
         };
         item.quantity = *quantity;
         if *quantity < ordered {
-            back.push(Item {
-                promotion_id: promotion_id.clone(),
-                quantity: ordered - quantity,
-            });
+            back.push(Item { promotion_id: promotion_id.clone(), quantity: ordered - quantity });
         }
     }
     Ok(back)

@@ -36,11 +36,7 @@ impl ShardSet<'_> {
         let quantity = items[0].quantity;
         if quantity == 0 {
             let (sub_orders, left) = (self.sub_orders_of(first), Closing::Returned(change.reason));
-            return Ok(Decision::Records(self.close_sub_orders(
-                &sub_orders,
-                left,
-                now,
-            )));
+            return Ok(Decision::Records(self.close_sub_orders(&sub_orders, left, now)));
         }
         let mut order = self.whole_order(first);
         if to_front && let Some(ticket) = self.front_ticket(first, now)? {
@@ -48,13 +44,9 @@ impl ShardSet<'_> {
         } else if !shrinks {
             return Ok(self.answer(first));
         }
-        let shrunk = |line: &OrderLine| OrderLine {
-            quantity,
-            ..line.clone()
-        };
+        let shrunk = |line: &OrderLine| OrderLine { quantity, ..line.clone() };
         order.set_lines(order.lines().iter().map(shrunk).collect());
-        self.replacement_records(first, &order, now)
-            .map(Decision::Records)
+        self.replacement_records(first, &order, now).map(Decision::Records)
     }
 
     /// The ticket that puts an order ahead of all others, on its own list and on competing lists.

@@ -36,11 +36,7 @@ pub(crate) fn check_totals(
     stated: &[Option<LineTotal>],
     total_of: impl Fn(&Item) -> Option<LineTotal>,
 ) -> Result<(), Rejection> {
-    for (item, stated) in items
-        .iter()
-        .zip(stated)
-        .filter(|(_, stated)| stated.is_some())
-    {
+    for (item, stated) in items.iter().zip(stated).filter(|(_, stated)| stated.is_some()) {
         let total = total_of(item);
         if total != *stated {
             return Err(Rejection {
@@ -55,11 +51,7 @@ pub(crate) fn check_totals(
 
 /// Rejects with `ShardFull` if the shard has no capacity for another order.
 pub(crate) fn check_capacity(shard: &Shard) -> Result<(), Rejection> {
-    if shard.has_capacity() {
-        Ok(())
-    } else {
-        reject(Code::ShardFull, None)
-    }
+    if shard.has_capacity() { Ok(()) } else { reject(Code::ShardFull, None) }
 }
 
 pub(crate) fn known_promotion(

@@ -89,14 +89,7 @@ pub(crate) fn closing_record(
             if !state.holds_units() {
                 lines.iter_mut().for_each(|line| line.quantity = 0);
             }
-            Some(FlowRecord::Returned {
-                order_id,
-                lines,
-                reason,
-                missing: Vec::new(),
-                from,
-                at,
-            })
+            Some(FlowRecord::Returned { order_id, lines, reason, missing: Vec::new(), from, at })
         }
     }
 }

@@ -54,8 +54,5 @@ pub(super) fn answer(purged: &Promotion) -> Answer {
         pool_remaining: Since(None),
         kept: Since(None),
     };
-    Answer::Promotion {
-        view: Box::new(view),
-        created: false,
-    }
+    Answer::Promotion { view: Box::new(view), created: false }
 }

@@ -95,11 +95,7 @@ impl ShardSet<'_> {
         }
         let old = count.subtotals.insert(chunk, new.into_iter().collect());
         for (number, subtotal) in old.into_iter().flatten() {
-            count
-                .totals
-                .entry(number)
-                .or_default()
-                .add(&subtotal, false);
+            count.totals.entry(number).or_default().add(&subtotal, false);
         }
     }
 
@@ -127,10 +123,7 @@ impl ShardSet<'_> {
         });
         match state {
             OrderState::Confirmed { .. } => count.confirmed += units,
-            OrderState::Returned {
-                reason: ReturnReason::Expired,
-                ..
-            } => {
+            OrderState::Returned { reason: ReturnReason::Expired, .. } => {
                 count.returned_unpaid += units;
             }
             OrderState::Returned { .. } => count.returned_unpaid += units.saturating_sub(bought),

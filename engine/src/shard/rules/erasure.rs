@@ -141,12 +141,7 @@ impl<'a> ShardSet<'a> {
         if let Some(through) = before.filter(|before| *before >= context.log_index) {
             return Decision::Answer(Answer::Erased(ErasureStep::Complete { through }));
         }
-        let erased = PinErased {
-            hash,
-            through: context.log_index,
-            before,
-            at: context.now,
-        };
+        let erased = PinErased { hash, through: context.log_index, before, at: context.now };
         let record = FlowRecord::PinErased(Box::new(erased));
         Decision::Records(smallvec![(ERASED_PINS_SHARD, record)])
     }
@@ -156,10 +151,9 @@ impl<'a> ShardSet<'a> {
         &self,
         slots_of: impl Fn(&'a Shard) -> I,
     ) -> impl Iterator<Item = SubOrderRef> {
-        self.included_shards()
-            .flat_map(move |(shard_index, shard)| {
-                let slots = slots_of(shard);
-                slots.map(move |slot| SubOrderRef { shard_index, slot })
-            })
+        self.included_shards().flat_map(move |(shard_index, shard)| {
+            let slots = slots_of(shard);
+            slots.map(move |slot| SubOrderRef { shard_index, slot })
+        })
     }
 }

@@ -60,9 +60,7 @@ impl ShardSet<'_> {
         let before = self.stored_sub_orders(first);
         // After a forced recovery of legacy data, a sub-order may be missing or in another state.
         let state = before[0].1.state.as_str();
-        let holding = before
-            .iter()
-            .filter(|(_, order)| order.state.as_str() == state);
+        let holding = before.iter().filter(|(_, order)| order.state.as_str() == state);
         if holding.map(|(_, order)| order.items.len()).sum::<usize>()
             != before[0].1.all_items().len()
         {
@@ -98,12 +96,7 @@ impl ShardSet<'_> {
         let record = |(shard_index, after): (ShardIndex, SubOrder)| {
             let before = before.iter().find(|(known, _)| *known == shard_index);
             // Only legacy orders can share an id.
-            if before.is_none()
-                && self
-                    .shard(shard_index)
-                    .orders
-                    .slot_of(&after.order_id)
-                    .is_some()
+            if before.is_none() && self.shard(shard_index).orders.slot_of(&after.order_id).is_some()
             {
                 return reject(Code::AmbiguousOrder, None);
             }
@@ -139,11 +132,8 @@ impl ShardSet<'_> {
             listing.is_offer &= target.grown.is_empty();
         }
         let is_swap = change.options().keep_price;
-        let mut paid = if is_swap {
-            original.released_prices(own_units)
-        } else {
-            PricedUnits::default()
-        };
+        let mut paid =
+            if is_swap { original.released_prices(own_units) } else { PricedUnits::default() };
         for item in target.grown {
             self.apply_terms(&mut order, change, &item.promotion_id, now)?;
         }
@@ -165,14 +155,9 @@ impl ShardSet<'_> {
                 all: had,
                 own: line_of(&original.items, id).map_or(0, |item| item.quantity),
             };
-            let after = LineUnits {
-                all: wanted.quantity,
-                own: own_units(id),
-            };
-            let prices = paid.take(
-                after.own.saturating_sub(before.own),
-                shard.promotions.price_now(id),
-            );
+            let after = LineUnits { all: wanted.quantity, own: own_units(id) };
+            let prices =
+                paid.take(after.own.saturating_sub(before.own), shard.promotions.price_now(id));
             let price = prices.first_price().or(shard.promotions.price_now(id));
             extras.note_exchange(id, (before, after), prices, (original.granted_at, now));
             let promotion = &shard.promotions[number];
@@ -220,10 +205,7 @@ impl ShardSet<'_> {
             before.state.has_deadline() && promotion.terms.limits.unpaid_counts_cancels
         };
         line_of(before.lines(), id).is_some_and(|line| line.quantity == 0)
-            && before
-                .refunded()
-                .iter()
-                .all(|amount| amount.promotion_id != *id)
+            && before.refunded().iter().all(|amount| amount.promotion_id != *id)
             && !self.shard_of(id).promotion(id).is_none_or(may_count)
     }
 

@@ -92,10 +92,7 @@ impl ShardSet<'_> {
 
     /// Rejects with `SoldOut` unless the promotion has `units` in stock that no waiting order
     /// claims.
-    #[expect(
-        clippy::inline_always,
-        reason = "the call costs a plain grab 1 % of its instructions"
-    )]
+    #[expect(clippy::inline_always, reason = "the call costs a plain grab 1 % of its instructions")]
     #[inline(always)]
     pub(super) fn check_stock(
         &self,
@@ -135,10 +132,8 @@ impl ShardSet<'_> {
             }
             let shard_index = self.shard_index_of(id);
             let shard = self.shard(shard_index);
-            let purchase = Purchase {
-                caller_limits: CallerLimits::default(),
-                ..purchase_of(grab, line, now)
-            };
+            let purchase =
+                Purchase { caller_limits: CallerLimits::default(), ..purchase_of(grab, line, now) };
             let number = check_on_sale(&shard.promotions, id, &grab.channel, false, now)?;
             LimitRules::of(shard).check_limits(number, &purchase, &mut placement.keys)?;
             self.check_stock(shard, number, line.quantity, now)

@@ -25,9 +25,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let before = Box::new(self.whole_order(first));
         let check_prices = |order: &Order| {
-            check_totals(&payment.items, &payment.totals, |item| {
-                order.total_of(&item.promotion_id)
-            })
+            check_totals(&payment.items, &payment.totals, |item| order.total_of(&item.promotion_id))
         };
         match before.state {
             OrderState::Confirmed { .. }
@@ -101,9 +99,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         let sub_orders = self.sub_orders_of(first);
-        let mut extras = sub_orders
-            .iter()
-            .filter_map(|it| self.order_at(*it).rare_extras());
+        let mut extras = sub_orders.iter().filter_map(|it| self.order_at(*it).rare_extras());
         if extras.any(|extras| !extras.earlier_unpaid.is_empty()) {
             return self.replace_and_pay(first, self.whole_order(first), context);
         }

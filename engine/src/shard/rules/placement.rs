@@ -221,10 +221,7 @@ impl ShardSet<'_> {
                 quantity: item.quantity,
                 remaining: remaining.saturating_sub(u64::from(item.quantity)),
             });
-            match sub_orders
-                .iter_mut()
-                .find(|(known, _)| *known == shard_index)
-            {
+            match sub_orders.iter_mut().find(|(known, _)| *known == shard_index) {
                 Some((_, items)) => items.push(item.clone()),
                 None => sub_orders.push((shard_index, Items::from_buf([item.clone()]))),
             }
@@ -234,9 +231,7 @@ impl ShardSet<'_> {
             // The first sub-order keeps the list of all items.
             let role = match whole.take() {
                 Some(items) => CartRole::First { items },
-                None => CartRole::Other {
-                    first_promotion: grab.items[0].promotion_id.clone(),
-                },
+                None => CartRole::Other { first_promotion: grab.items[0].promotion_id.clone() },
             };
             let cart = Box::new(SubOrderLink::new(role));
             let granted = grant_record(grab, items, Some(cart), pay_within_ms, context);
@@ -246,10 +241,7 @@ impl ShardSet<'_> {
 }
 
 /// The record that grants these items of `grab`. All checks must have passed.
-#[expect(
-    clippy::inline_always,
-    reason = "the calls cost a plain grab 2 % of its instructions"
-)]
+#[expect(clippy::inline_always, reason = "the calls cost a plain grab 2 % of its instructions")]
 #[inline(always)]
 pub(super) fn grant_record(
     grab: &Grab,

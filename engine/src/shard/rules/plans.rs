@@ -19,9 +19,7 @@ pub(super) fn decide(
     command: &PlanCommand,
     context: &DecisionContext,
 ) -> Result<Decision, Rejection> {
-    let Shard {
-        plans, promotions, ..
-    } = shards.shard(shard_index);
+    let Shard { plans, promotions, .. } = shards.shard(shard_index);
     match command {
         PlanCommand::Get(id) => Ok(Decision::Answer(Answer::Planned {
             found: vec![find(plans, promotions, id)],
@@ -31,21 +29,14 @@ pub(super) fn decide(
             let page = page(plans, promotions, plan, after.clone(), context.now);
             Ok(Decision::Answer(page))
         }
-        PlanCommand::Write {
-            promotion_id,
-            expected_version,
-            statement,
-            command,
-        } => {
+        PlanCommand::Write { promotion_id, expected_version, statement, command } => {
             let before = plans.get(promotion_id);
             let version = before.map(|own| own.version);
             if version != *expected_version {
                 let version = version.unwrap_or(0);
                 return reject(Code::VersionConflict { version }, Some(promotion_id));
             }
-            let decided = command
-                .as_ref()
-                .map(|own| shards.decide(shard_index, own, context));
+            let decided = command.as_ref().map(|own| shards.decide(shard_index, own, context));
             let mut records = match decided.transpose()? {
                 Some(Decision::Records(records) | Decision::Paid(records, _)) => records,
                 Some(Decision::Answer(_)) | None => Records::new(),
@@ -85,10 +76,7 @@ fn page(
         let is_over = own.statement.as_ref().is_some_and(|it| it.is_over(now));
         // No purge removes the statement of a discarded promotion, so the importer must see it.
         if !is_over || own.is_open(now) || own.promotion.is_none() {
-            let terms = own
-                .promotion
-                .iter()
-                .flat_map(|it| [&it.terms, &it.created_terms]);
+            let terms = own.promotion.iter().flat_map(|it| [&it.terms, &it.created_terms]);
             let terms = terms.chain(own.statement.iter().map(|it| &it.terms));
             bytes += terms.map(|terms| terms.bytes()).sum::<usize>();
             found.push(own);
@@ -107,10 +95,7 @@ pub(crate) fn statement_purge(shard: &Shard, purge: &FlowRecord) -> Option<FlowR
     let FlowRecord::PromotionForgotten { promotion, at } = purge else {
         return None;
     };
-    let statement = shard
-        .plans
-        .get(&promotion.id)
-        .filter(|own| own.is_over(*at))?;
+    let statement = shard.plans.get(&promotion.id).filter(|own| own.is_over(*at))?;
     Some(FlowRecord::PromotionPlanned(Box::new(StatementChanged {
         promotion_id: promotion.id.clone(),
         before: Some(statement.clone()),

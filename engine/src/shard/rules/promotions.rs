@@ -35,34 +35,25 @@ pub(super) fn decide(
     let rules = PromotionRules::of(shard);
     let respond = |answer| Ok(Decision::Answer(shards.complete(answer)));
     let decided = match command {
-        Command::CreatePromotion {
-            promotion_id,
-            quantity,
-            terms,
-        } => rules.decide_create(promotion_id, *quantity, terms, context),
-        Command::ChangePromotion {
-            promotion_id,
-            change,
-        } => rules.decide_change(promotion_id, change, context),
-        Command::StopPromotion {
-            promotion_id,
-            stopped,
-        } => rules.decide_stop(promotion_id, *stopped, context),
+        Command::CreatePromotion { promotion_id, quantity, terms } => {
+            rules.decide_create(promotion_id, *quantity, terms, context)
+        }
+        Command::ChangePromotion { promotion_id, change } => {
+            rules.decide_change(promotion_id, change, context)
+        }
+        Command::StopPromotion { promotion_id, stopped } => {
+            rules.decide_stop(promotion_id, *stopped, context)
+        }
         Command::DeletePromotion { promotion_id } => {
             rules.decide_close(promotion_id, CloseReason::Deleted, context)
         }
         Command::EndPromotion { promotion_id } => {
             rules.decide_close(promotion_id, CloseReason::Ended, context)
         }
-        Command::CallOff {
-            promotion_id,
-            refund,
-        } => rules.decide_call_off(promotion_id, *refund, context),
-        Command::FindHolders {
-            promotion_id,
-            paid,
-            from,
-        } => {
+        Command::CallOff { promotion_id, refund } => {
+            rules.decide_call_off(promotion_id, *refund, context)
+        }
+        Command::FindHolders { promotion_id, paid, from } => {
             let number = known_promotion(&shard.promotions, promotion_id)?;
             let from = OrderSlot(*from);
             let page = find_holders(&shard.promotions, &shard.orders, number, *paid, from);
@@ -76,22 +67,10 @@ pub(super) fn decide(
             };
             return respond(answer);
         }
-        Command::ListPromotions {
-            state,
-            after,
-            limit,
-            search,
-        } => {
+        Command::ListPromotions { state, after, limit, search } => {
             let search = search.0.as_deref();
-            let page = list_promotions(
-                shard,
-                shards,
-                *state,
-                search,
-                after.as_ref(),
-                *limit,
-                context,
-            );
+            let page =
+                list_promotions(shard, shards, *state, search, after.as_ref(), *limit, context);
             return respond(page);
         }
         Command::Grab(_)
@@ -151,10 +130,7 @@ impl<'a> PromotionRules<'a> {
         context: &DecisionContext,
     ) -> Result<PromotionDecision, Rejection> {
         let Some(number) = self.promotions.number_of(promotion_id) else {
-            if terms
-                .draw
-                .is_some_and(|draw| draw.drawn || terms.waiting_list.is_none())
-            {
+            if terms.draw.is_some_and(|draw| draw.drawn || terms.waiting_list.is_none()) {
                 return reject(Code::InvalidDraw, Some(promotion_id));
             }
             let terms = Arc::new(terms.clone());
@@ -242,17 +218,15 @@ impl<'a> PromotionRules<'a> {
         if promotion.stopped == stopped {
             return Ok(PromotionDecision::Unchanged(number));
         }
-        Ok(PromotionDecision::Record(FlowRecord::PromotionChanged(
-            Box::new(PromotionChanged {
-                promotion_id: promotion_id.clone(),
-                terms_before: None,
-                terms_after: None,
-                add_quantity: 0,
-                stopped_before: promotion.stopped,
-                stopped_after: stopped,
-                at: context.now,
-            }),
-        )))
+        Ok(PromotionDecision::Record(FlowRecord::PromotionChanged(Box::new(PromotionChanged {
+            promotion_id: promotion_id.clone(),
+            terms_before: None,
+            terms_after: None,
+            add_quantity: 0,
+            stopped_before: promotion.stopped,
+            stopped_after: stopped,
+            at: context.now,
+        }))))
     }
 
     /// Closes a promotion. Does nothing if it is deleted, or already closed for the same reason.
@@ -327,9 +301,7 @@ pub(crate) fn quantity_changed(
     units: i64,
     at: UnixMs,
 ) -> FlowRecord {
-    let stopped = promotions
-        .with_id(promotion_id)
-        .is_some_and(|promotion| promotion.stopped);
+    let stopped = promotions.with_id(promotion_id).is_some_and(|promotion| promotion.stopped);
     FlowRecord::PromotionChanged(Box::new(PromotionChanged {
         promotion_id: promotion_id.clone(),
         terms_before: None,
@@ -367,18 +339,8 @@ pub(crate) fn list_promotions(
         let by_state = state.is_some() && **stage == PromotionStage::Open;
         search.is_some() || by_state && context.protocol_version >= protocol::SCAN_LIMITS
     };
-    let last_of = |stage: &_| {
-        shard
-            .promotions
-            .after(*stage, after)
-            .nth(PROMOTIONS_SCAN_BUDGET - 1)
-    };
-    let last = stages
-        .iter()
-        .filter(may_skip)
-        .filter_map(last_of)
-        .map(id_of)
-        .min();
+    let last_of = |stage: &_| shard.promotions.after(*stage, after).nth(PROMOTIONS_SCAN_BUDGET - 1);
+    let last = stages.iter().filter(may_skip).filter_map(last_of).map(id_of).min();
     let first_of = |stage: &PromotionStage| {
         let numbers = shard.promotions.after(*stage, after);
         let numbers = numbers.take_while(|number| last.is_none_or(|last| id_of(*number) <= last));
@@ -387,9 +349,7 @@ pub(crate) fn list_promotions(
     let mut numbers: Vec<_> = stages.iter().flat_map(first_of).collect();
     numbers.sort_by_key(|number| id_of(*number));
     let first = numbers.into_iter().take(limit);
-    let views: Vec<_> = first
-        .map(|number| shard.view_with_kept(number, context))
-        .collect();
+    let views: Vec<_> = first.map(|number| shard.view_with_kept(number, context)).collect();
     match last.filter(|_| views.len() < limit).cloned() {
         Some(scanned_to) => Answer::PromotionsUpTo { views, scanned_to },
         None => Answer::Promotions(views),
@@ -465,10 +425,7 @@ fn check_change(
     let draw_at = change.extras.0.as_ref().and_then(|extras| extras.draw_at);
     if state == PromotionState::Deleted {
         Err(Code::Deleted)
-    } else if change
-        .expected_version
-        .is_some_and(|expected| expected != version)
-    {
+    } else if change.expected_version.is_some_and(|expected| expected != version) {
         Err(Code::VersionConflict { version })
     } else if state == PromotionState::Ended && !reopens {
         Err(Code::Ended)
@@ -496,12 +453,7 @@ fn units_to_add(
     change: &PromotionChange,
     terms: &Terms,
 ) -> Result<i64, Code> {
-    let Counters {
-        original,
-        added,
-        remaining,
-        ..
-    } = promotion.counters;
+    let Counters { original, added, remaining, .. } = promotion.counters;
     let imported = terms.imported_quantity.unwrap_or(original);
     let difference = i128::from(imported) - i128::from(promotion.imported_quantity());
     let revision = change.revision.0.as_ref();

@@ -41,20 +41,13 @@ pub(crate) struct LimitRules<'a> {
 impl<'a> LimitRules<'a> {
     #[inline]
     pub(crate) fn of(shard: &'a Shard) -> Self {
-        LimitRules {
-            promotions: &shard.promotions,
-            buyers: &shard.buyers,
-            orders: &shard.orders,
-        }
+        LimitRules { promotions: &shard.promotions, buyers: &shard.buyers, orders: &shard.orders }
     }
 
     /// Checks that the purchase has every key that the promotion limits. Then checks the limits per
     /// order, pin, IP address and key, in that sequence. `keys` holds the order's hashed keys. This
     /// function appends any new keys.
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls cost a plain grab 2 % of its instructions"
-    )]
+    #[expect(clippy::inline_always, reason = "the calls cost a plain grab 2 % of its instructions")]
     #[inline(always)]
     pub(crate) fn check_limits(
         &self,
@@ -85,10 +78,8 @@ impl<'a> LimitRules<'a> {
     pub(crate) fn is_waiting_over_limit(&self, slot: OrderSlot, now: UnixMs) -> bool {
         let state = self.orders.get(slot).state();
         let keys = self.orders.keys().get(slot);
-        let mut uncounted = self
-            .orders
-            .lines(slot)
-            .filter(|line| !line.counts(state, self.promotions));
+        let mut uncounted =
+            self.orders.lines(slot).filter(|line| !line.counts(state, self.promotions));
         uncounted.any(|line| {
             let purchase = Purchase {
                 pin: &Pin::from_stored(self.buyers.pin_of(&line)),
@@ -105,10 +96,7 @@ impl<'a> LimitRules<'a> {
     }
 
     /// Checks the limits per order, pin, IP address and key.
-    #[expect(
-        clippy::inline_always,
-        reason = "the calls cost a plain grab 2 % of its instructions"
-    )]
+    #[expect(clippy::inline_always, reason = "the calls cost a plain grab 2 % of its instructions")]
     #[inline(always)]
     fn check_usage<const LIMITS_UNPAID: bool>(
         &self,
@@ -119,26 +107,16 @@ impl<'a> LimitRules<'a> {
     ) -> Result<(), Rejection> {
         let promotion = &self.promotions[number];
         let (id, limits) = (&promotion.id, &promotion.terms.limits);
-        if limits
-            .per_order
-            .is_some_and(|limit| purchase.order_units > limit)
-        {
+        if limits.per_order.is_some_and(|limit| purchase.order_units > limit) {
             return reject(Code::OrderLimit, Some(id));
         }
         // An erased order has no usage, so it is checked alone, with all its units.
-        let units = if purchase.pin.is_erased() {
-            purchase.order_units
-        } else {
-            purchase.new_units
-        };
+        let units =
+            if purchase.pin.is_erased() { purchase.order_units } else { purchase.new_units };
         let caller_limits = purchase.caller_limits;
-        if let Err(rejection) = self.check_pin(
-            number,
-            units,
-            purchase.pin,
-            caller_limits.per_pin,
-            purchase.now,
-        ) && (LIMITS_UNPAID || rejection.code != Code::UnpaidLimit)
+        if let Err(rejection) =
+            self.check_pin(number, units, purchase.pin, caller_limits.per_pin, purchase.now)
+            && (LIMITS_UNPAID || rejection.code != Code::UnpaidLimit)
         {
             return Err(rejection);
         }
@@ -174,12 +152,8 @@ impl<'a> LimitRules<'a> {
                 .then(|| holders_at(self.orders, period.ips.slots_since(ip, start)));
         }
         let used = self.buyers.units_from(number, ip, prefix);
-        is_over(used.into(), new_units, limit).then(|| {
-            self.holders(
-                number,
-                self.buyers.orders_from(number, ip, prefix, self.orders),
-            )
-        })
+        is_over(used.into(), new_units, limit)
+            .then(|| self.holders(number, self.buyers.orders_from(number, ip, prefix, self.orders)))
     }
 
     /// If adding `new_units` would exceed the pin's `limit`, returns the orders that count towards
@@ -246,11 +220,7 @@ impl<'a> LimitRules<'a> {
             let Some(at) = keys.iter().position(is_limited) else {
                 continue;
             };
-            let new_units = if at < known_keys {
-                purchase.new_units
-            } else {
-                purchase.order_units
-            };
+            let new_units = if at < known_keys { purchase.new_units } else { purchase.order_units };
             self.check_key(number, &keys[at], new_units, purchase.now)?;
         }
         Ok(())
@@ -268,15 +238,9 @@ impl<'a> LimitRules<'a> {
         let Some(limit) = limits.of_key(&key.name) else {
             return Ok(());
         };
-        let used = self
-            .buyers
-            .key_units_since(key.hash, limits.period_start(now));
+        let used = self.buyers.key_units_since(key.hash, limits.period_start(now));
         if is_over(used, new_units, limit) {
-            return reject_with(
-                Code::KeyLimit,
-                &key.promotion_id,
-                Basis::Key(key.name.clone()),
-            );
+            return reject_with(Code::KeyLimit, &key.promotion_id, Basis::Key(key.name.clone()));
         }
         Ok(())
     }
@@ -344,11 +308,7 @@ fn is_over(used: u64, new_units: u32, limit: u32) -> bool {
 }
 
 fn reject_with(code: Code, promotion_id: &PromotionId, basis: Basis) -> Result<(), Rejection> {
-    Err(Rejection {
-        code,
-        promotion_id: Some(promotion_id.clone()),
-        basis,
-    })
+    Err(Rejection { code, promotion_id: Some(promotion_id.clone()), basis })
 }
 
 /// The first few distinct orders at these slots.

@@ -56,9 +56,7 @@ impl ShardSet<'_> {
         if let (Code::RateLimited { .. }, Some(id)) = (rejection.code, &rejection.promotion_id)
             && let Some(promotion) = self.shard_of(id).promotion(id)
         {
-            let pools = PoolRules::of(self)
-                .pool_remaining(promotion)
-                .unwrap_or(u64::MAX);
+            let pools = PoolRules::of(self).pool_remaining(promotion).unwrap_or(u64::MAX);
             let available = promotion.counters.remaining.min(pools);
             rejection.note_sell_out(grab, &promotion.terms, available, context.protocol_version);
         }
@@ -78,27 +76,18 @@ impl ShardSet<'_> {
         if let Some(held) = self.replaced_items(grab) {
             // Only the items that would grow are attempts.
             let counts = granted.unwrap_or_else(|rejection| !precedes_attempt(rejection.code));
-            for Item {
-                promotion_id: id,
-                quantity,
-            } in &grab.items
-            {
+            for Item { promotion_id: id, quantity } in &grab.items {
                 if counts && *quantity > units_in(&held, id) {
-                    self.shard_of(id)
-                        .promotions
-                        .count_attempt(id, grab, context);
+                    self.shard_of(id).promotions.count_attempt(id, grab, context);
                 }
             }
             return;
         }
-        for (shard_index, item) in self
-            .items_with_shards(first_shard, grab)
-            .take(attempts_of(grab, granted))
+        for (shard_index, item) in
+            self.items_with_shards(first_shard, grab).take(attempts_of(grab, granted))
         {
             let shard = self.shard(shard_index);
-            shard
-                .promotions
-                .count_attempt(&item.promotion_id, grab, context);
+            shard.promotions.count_attempt(&item.promotion_id, grab, context);
         }
     }
 }

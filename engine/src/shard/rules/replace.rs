@@ -45,12 +45,7 @@ impl ShardSet<'_> {
         if decided.is_ok() {
             check_totals(&grab.items, &replace.totals, |item| {
                 let id = &item.promotion_id;
-                Some(
-                    self.shard_of(id)
-                        .promotions
-                        .price_now(id)?
-                        .times(item.quantity),
-                )
+                Some(self.shard_of(id).promotions.price_now(id)?.times(item.quantity))
             })?;
         }
         decided
@@ -72,10 +67,7 @@ impl ShardSet<'_> {
     /// Adds the order as it is now to the rejection of a command that states its items.
     pub(super) fn showing_order(&self, rejection: Rejection, first: SubOrderRef) -> Rejection {
         let order = Box::new(self.order_response(first));
-        Rejection {
-            basis: Basis::WithOrder(Box::new(rejection.basis), order),
-            ..rejection
-        }
+        Rejection { basis: Basis::WithOrder(Box::new(rejection.basis), order), ..rejection }
     }
 
     #[inline(never)]
@@ -93,9 +85,7 @@ impl ShardSet<'_> {
             if !before.holds_exactly(&grab.items) {
                 return reject(Code::StaleRevision, None);
             }
-            check_totals(&grab.items, &replace.totals, |item| {
-                before.total_of(&item.promotion_id)
-            })?;
+            check_totals(&grab.items, &replace.totals, |item| before.total_of(&item.promotion_id))?;
             let answer = self.answer_to_replace(self.order_response(first), true);
             return Ok(Decision::Answer(answer));
         }
@@ -111,9 +101,7 @@ impl ShardSet<'_> {
         } else {
             self.held_again(&before, grab, context)?
         };
-        check_totals(&grab.items, &replace.totals, |item| {
-            order.total_of(&item.promotion_id)
-        })?;
+        check_totals(&grab.items, &replace.totals, |item| order.total_of(&item.promotion_id))?;
         order.extras.get_or_insert_default().checkout = Some(Checkout { revision, reuse });
         let records = self.replacement_records(first, &order, context.now)?;
         check_size(&records, &order)?;
@@ -125,9 +113,7 @@ impl ShardSet<'_> {
         if order.state.live() {
             let reason = ReturnReason::User;
             let is_abandoned = |line: &&OrderLine| {
-                let promotion = self
-                    .shard_of(&line.promotion_id)
-                    .promotion(&line.promotion_id);
+                let promotion = self.shard_of(&line.promotion_id).promotion(&line.promotion_id);
                 !order.extras().is_offer()
                     && promotion.is_some_and(|it| it.is_abandoned_by(reason, line.quantity))
             };
@@ -184,10 +170,7 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Order, Rejection> {
         let change = OrderChange {
-            exchange: Since(Some(Exchange {
-                take: items.clone(),
-                keys: keys.to_vec(),
-            })),
+            exchange: Since(Some(Exchange { take: items.clone(), keys: keys.to_vec() })),
             ..OrderChange::of(&before.order_id)
         };
         let mut kept = self.order_at(first).requested_items();
@@ -199,12 +182,8 @@ impl ShardSet<'_> {
         if !grown.is_empty() {
             check_room(context)?;
         }
-        let target = TargetLines {
-            lines: &with_pools(&kept, &pools),
-            pools,
-            withdrawn: &[],
-            grown: &grown,
-        };
+        let target =
+            TargetLines { lines: &with_pools(&kept, &pools), pools, withdrawn: &[], grown: &grown };
         if changed_keys.is_empty() {
             return self.exchanged_order(first, before, &change, &target, context);
         }
@@ -239,11 +218,9 @@ impl ShardSet<'_> {
         let mut pay_by = context.now;
         for grant in records.iter().filter_map(|(_, record)| record.grant()) {
             let links = grant.pools.iter();
-            extras.pools.extend(
-                links
-                    .filter(|link| !before.extras().pools.contains(link))
-                    .cloned(),
-            );
+            extras
+                .pools
+                .extend(links.filter(|link| !before.extras().pools.contains(link)).cloned());
             extras.keys.extend_from_slice(grant.keys);
             pay_by = grant.pay_by();
         }
@@ -251,25 +228,15 @@ impl ShardSet<'_> {
         for line in &mut lines {
             (line.quantity, line.granted_quantity) = (0, 0);
         }
-        for item in with_pools(&grab.items, &extras.pools)
-            .iter()
-            .filter(|item| item.quantity > 0)
-        {
-            match lines
-                .iter_mut()
-                .find(|line| line.promotion_id == item.promotion_id)
-            {
+        for item in with_pools(&grab.items, &extras.pools).iter().filter(|item| item.quantity > 0) {
+            match lines.iter_mut().find(|line| line.promotion_id == item.promotion_id) {
                 Some(line) => *line = self.granted_line(item),
                 None => lines.push(self.granted_line(item)),
             }
         }
         let (order_id, extras) = (before.order_id.clone(), extras.boxed());
         let mut order = Order::new(order_id, OrderState::Held, context.now, lines, extras);
-        order.buyer = Some(Buyer {
-            pin: grab.pin.clone(),
-            ip: grab.ip,
-            channel: grab.channel,
-        });
+        order.buyer = Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel });
         order.pay_by = pay_by;
         // Readers must have seen a line empty before it is dropped.
         let was_empty = |id: &PromotionId| {

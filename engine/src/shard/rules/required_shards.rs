@@ -48,23 +48,18 @@ impl<'a> ShardSet<'a> {
             Command::ChangeOrder(change) if change.options().to_front => all(),
             // It may add an empty line to the order, with the pools of that line.
             Command::Cancel {
-                promotion_ids,
-                scope: Since(Some(CancelScope::CartItem)),
-                ..
+                promotion_ids, scope: Since(Some(CancelScope::CartItem)), ..
             } => {
                 let pools = |id| PoolRules::of(self).shards_of_pools(self.shard_index_of(id), id);
                 let pools = promotion_ids.iter().map(pools);
                 pools.fold(self.shards_of(promotion_ids), |all, pools| all | pools)
             }
-            Command::Cancel {
-                promotion_ids,
-                promotion_hint,
-                ..
-            } => self.shards_of(promotion_ids.iter().chain(promotion_hint)),
-            Command::Confirm {
-                payment: Since(Some(payment)),
-                ..
-            } => self.shards_to_pay(payment) | self.shards_of(command.promotion_hint()),
+            Command::Cancel { promotion_ids, promotion_hint, .. } => {
+                self.shards_of(promotion_ids.iter().chain(promotion_hint))
+            }
+            Command::Confirm { payment: Since(Some(payment)), .. } => {
+                self.shards_to_pay(payment) | self.shards_of(command.promotion_hint())
+            }
             Command::Settle(settle) => self.shards_to_pay(&settle.payment),
             Command::Confirm { .. } | Command::GetOrder { .. } | Command::ChangeOrder(_) => {
                 self.shards_of(command.promotion_hint())
@@ -80,11 +75,7 @@ impl<'a> ShardSet<'a> {
             Command::ListPromotions { .. } => {
                 let shard = sent_to.unwrap_or_default();
                 let has_pools = self.shard(shard).promotions.has_members();
-                if has_pools {
-                    all()
-                } else {
-                    ShardMask::of(shard)
-                }
+                if has_pools { all() } else { ShardMask::of(shard) }
             }
             Command::GetPromotion { promotion_id } if sent_to.is_none() => {
                 return self.named_shards(Some(self.shard_index_of(promotion_id)), command);

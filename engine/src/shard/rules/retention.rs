@@ -28,10 +28,7 @@ pub struct Retention {
 impl Retention {
     /// Uses `closed_ms` for `while_open_ms` too.
     pub fn of(closed_ms: u64) -> Self {
-        Retention {
-            closed_ms,
-            while_open_ms: closed_ms,
-        }
+        Retention { closed_ms, while_open_ms: closed_ms }
     }
 }
 
@@ -62,10 +59,7 @@ impl ShardSet<'_> {
                 slot = next.min(end);
                 continue;
             }
-            let sub_order = SubOrderRef {
-                shard_index,
-                slot: OrderSlot(slot),
-            };
+            let sub_order = SubOrderRef { shard_index, slot: OrderSlot(slot) };
             if shard.orders.get(sub_order.slot).taken()
                 && self.is_past_retention(sub_order, now, retention)
                 && self.first_sub_order(sub_order).is_none()

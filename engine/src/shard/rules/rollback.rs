@@ -45,11 +45,7 @@ impl ShardSet<'_> {
         {
             return Err(self.mismatch(first));
         }
-        let missing = if order.tombstone() {
-            None
-        } else {
-            cancel.missing
-        };
+        let missing = if order.tombstone() { None } else { cancel.missing };
         match (order.state(), missing) {
             (OrderState::Confirmed { .. }, _) if !cancel.refund => {
                 reject(Code::OrderConfirmed, None)
@@ -88,10 +84,7 @@ impl ShardSet<'_> {
     ) -> Result<Items, Rejection> {
         let mut items = self.order_at(first).requested_items();
         if let Some(absent) = missing.iter().find(|id| units_in(&items, id) == 0) {
-            return Err(Rejection {
-                promotion_id: Some(absent.clone()),
-                ..self.mismatch(first)
-            });
+            return Err(Rejection { promotion_id: Some(absent.clone()), ..self.mismatch(first) });
         }
         items.retain(|item| {
             item.quantity > 0 && (missing.is_empty() || missing.contains(&item.promotion_id))
@@ -109,11 +102,7 @@ impl ShardSet<'_> {
     ) -> Result<bool, Rejection> {
         let (items, order) = (self.missing_items(first, missing)?, self.whole_order(first));
         let is_withdrawn = |item: &Item| order.extras().missing.contains(&item.promotion_id);
-        Ok(if order.was_granted() {
-            items.iter().all(is_withdrawn)
-        } else {
-            has_same_reason
-        })
+        Ok(if order.was_granted() { items.iter().all(is_withdrawn) } else { has_same_reason })
     }
 
     /// Marks the items as missing in the `records` of a cancel. Adds the records that take their
@@ -151,18 +140,13 @@ impl ShardSet<'_> {
         }
         let shard_index = self.shard_index_of(first);
         check_capacity(self.shard(shard_index))?;
-        let nothing = Item {
-            promotion_id: first.clone(),
-            quantity: 0,
-        };
+        let nothing = Item { promotion_id: first.clone(), quantity: 0 };
         let record = FlowRecord::Returned {
             order_id: order_id.clone(),
             lines: Items::from_iter([nothing]),
             reason,
             missing: Vec::new(),
-            from: ReturnedFrom::Unknown {
-                promotion_id: first.clone(),
-            },
+            from: ReturnedFrom::Unknown { promotion_id: first.clone() },
             at: context.now,
         };
         Ok(Decision::Records(smallvec![(shard_index, record)]))

@@ -18,9 +18,7 @@ pub struct ScheduleRules<'a> {
 impl<'a> ScheduleRules<'a> {
     #[inline]
     pub fn of(shard: &'a Shard) -> Self {
-        ScheduleRules {
-            promotions: &shard.promotions,
-        }
+        ScheduleRules { promotions: &shard.promotions }
     }
 
     /// At most `limit` records that close promotions whose end time has passed.
@@ -32,9 +30,7 @@ impl<'a> ScheduleRules<'a> {
             before: None,
             at: now,
         };
-        over.take(limit)
-            .map(|promotion| close(&promotion.id))
-            .collect()
+        over.take(limit).map(|promotion| close(&promotion.id)).collect()
     }
 
     /// The record that performs one draw whose time has come. After the record is applied, the next
@@ -83,9 +79,6 @@ impl<'a> ScheduleRules<'a> {
         let closed_by = UnixMs(now.0.checked_sub(retention.closed_ms)?);
         let first = |stage| self.promotions.due(stage, closed_by).next();
         let promotion = first(PromotionStage::Deleted).or_else(|| first(PromotionStage::Ended))?;
-        Some(FlowRecord::PromotionForgotten {
-            promotion: Box::new(promotion.clone()),
-            at: now,
-        })
+        Some(FlowRecord::PromotionForgotten { promotion: Box::new(promotion.clone()), at: now })
     }
 }

@@ -18,12 +18,8 @@ use crate::order::{Items, Order, OrderState, ReturnReason, Reuse, copy_of};
 use crate::protocol;
 use crate::shard::DecisionContext;
 
-const CANCEL_UNSOLD: Cancel<'static> = Cancel {
-    reason: ReturnReason::Downstream,
-    refund: false,
-    promotion_ids: &[],
-    missing: None,
-};
+const CANCEL_UNSOLD: Cancel<'static> =
+    Cancel { reason: ReturnReason::Downstream, refund: false, promotion_ids: &[], missing: None };
 
 /// The refusals of one settle's tries, oldest first. Its response is built after its records are
 /// applied, when the state no longer shows them.

@@ -70,11 +70,7 @@ impl<'a> ShardSet<'a> {
         count: usize,
         order_shards: ShardMask,
     ) -> Self {
-        let mut set = ShardSet {
-            shards: [None; SHARDS as usize],
-            count,
-            order_shards,
-        };
+        let mut set = ShardSet { shards: [None; SHARDS as usize], count, order_shards };
         for (index, shard) in shards {
             set.shards[index.index()] = Some(shard);
         }
@@ -92,11 +88,7 @@ impl<'a> ShardSet<'a> {
         match command {
             Command::Audited(audited) => self.decide(shard_index, &audited.command, context),
             Command::Grab(grab) => self.decide_grab(shard_index, grab, context),
-            Command::Confirm {
-                order_id,
-                promotion_hint,
-                payment,
-            } => self.decide_confirm(
+            Command::Confirm { order_id, promotion_hint, payment } => self.decide_confirm(
                 order_id,
                 promotion_hint.as_ref(),
                 payment.0.as_deref(),
@@ -105,48 +97,37 @@ impl<'a> ShardSet<'a> {
             Command::Settle(settle) => {
                 self.decide_settle(settle, &mut RefusedLines::default(), context)
             }
-            Command::Cancel {
-                order_id,
-                reason,
-                refund,
-                promotion_ids,
-                promotion_hint,
-                scope,
-            } => match self.find(order_id, promotion_hint.as_ref()) {
-                Ok(first) => {
-                    let cancel = Cancel {
-                        reason: *reason,
-                        refund: *refund,
-                        promotion_ids,
-                        missing: command.missing(),
-                    };
-                    if scope.0 == Some(CancelScope::CartItem) {
-                        self.decide_cart_rollback(first, cancel, context)
-                    } else {
-                        self.decide_cancel(first, cancel, context)
+            Command::Cancel { order_id, reason, refund, promotion_ids, promotion_hint, scope } => {
+                match self.find(order_id, promotion_hint.as_ref()) {
+                    Ok(first) => {
+                        let cancel = Cancel {
+                            reason: *reason,
+                            refund: *refund,
+                            promotion_ids,
+                            missing: command.missing(),
+                        };
+                        if scope.0 == Some(CancelScope::CartItem) {
+                            self.decide_cart_rollback(first, cancel, context)
+                        } else {
+                            self.decide_cancel(first, cancel, context)
+                        }
                     }
+                    Err(Rejection { code: Code::OrderNotFound, .. }) => {
+                        self.decide_cancel_in_advance(order_id, *reason, promotion_ids, context)
+                    }
+                    Err(rejection) => Err(rejection),
                 }
-                Err(Rejection {
-                    code: Code::OrderNotFound,
-                    ..
-                }) => self.decide_cancel_in_advance(order_id, *reason, promotion_ids, context),
-                Err(rejection) => Err(rejection),
-            },
+            }
             Command::ChangeOrder(change) => self.decide_change_order(change, context),
             Command::DiscardPromotion { promotion_id } => {
                 discard::decide(self, shard_index, promotion_id, context.now)
             }
             Command::Plan(plan) => plans::decide(self, shard_index, plan, context),
             Command::FindOrders(search) => Ok(Decision::Answer(self.find_orders(search, context))),
-            Command::ErasePin {
-                pin,
-                is_resumed,
-                may_complete,
-            } => self.decide_erasure(pin, *is_resumed, *may_complete, context),
-            Command::GetOrder {
-                order_id,
-                promotion_hint,
-            } => {
+            Command::ErasePin { pin, is_resumed, may_complete } => {
+                self.decide_erasure(pin, *is_resumed, *may_complete, context)
+            }
+            Command::GetOrder { order_id, promotion_hint } => {
                 let sub_order = self.find(order_id, promotion_hint.as_ref());
                 sub_order.map(|sub_order| self.answer(sub_order))
             }
@@ -235,9 +216,7 @@ impl<'a> ShardSet<'a> {
             }
         };
         shard.orders.slot_of(order_id).map_or(Answer::Done, |slot| {
-            Answer::Order(Box::new(
-                self.order_response(SubOrderRef { shard_index, slot }),
-            ))
+            Answer::Order(Box::new(self.order_response(SubOrderRef { shard_index, slot })))
         })
     }
 
@@ -246,9 +225,7 @@ impl<'a> ShardSet<'a> {
         let prices = |order_id: &OrderId, items: &GrantedItems| {
             let price = |item: &GrantedItem| {
                 let shard = self.shard(self.shard_index_of(&item.promotion_id));
-                shard
-                    .order_at(shard.orders.slot_of(order_id)?)
-                    .price_of(item)
+                shard.order_at(shard.orders.slot_of(order_id)?).price_of(item)
             };
             listed_prices(items.iter().map(price))
         };

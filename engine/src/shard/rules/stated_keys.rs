@@ -66,19 +66,11 @@ impl ShardSet<'_> {
     /// and that the grab omits. A key that a former owner added is not the buyer's, and is dropped.
     pub(super) fn omitted_keys(&self, order: &Order, stated: &[RequestKey]) -> Vec<OrderKey> {
         let is_kept = |known: &&OrderKey| {
-            let promotion = self
-                .shard_of(&known.promotion_id)
-                .promotion(&known.promotion_id);
+            let promotion = self.shard_of(&known.promotion_id).promotion(&known.promotion_id);
             promotion.is_some_and(|it| it.terms.limits.of_key(&known.name).is_some())
                 && known.added_by.is_none()
                 && stated.iter().all(|key| key.name != known.name)
         };
-        order
-            .extras()
-            .keys
-            .iter()
-            .filter(is_kept)
-            .cloned()
-            .collect()
+        order.extras().keys.iter().filter(is_kept).cloned().collect()
     }
 }

@@ -58,8 +58,7 @@ impl ShardSet<'_> {
     /// a tombstone.
     fn find_with(&self, order_id: &OrderId, promotion_hint: &PromotionId) -> Option<SubOrderRef> {
         let cancelled = || {
-            self.orders(order_id)
-                .find(|sub_order| self.order_at(*sub_order).stored().tombstone())
+            self.orders(order_id).find(|sub_order| self.order_at(*sub_order).stored().tombstone())
         };
         self.order_with(order_id, promotion_hint).or_else(cancelled)
     }
@@ -74,9 +73,7 @@ impl ShardSet<'_> {
         let slot = self.shard(shard_index).orders.slot_of(order_id)?;
         let sub_order = SubOrderRef { shard_index, slot };
         let order = self.first_sub_order(sub_order).unwrap_or(sub_order);
-        self.order_at(order)
-            .has_item(promotion_hint)
-            .then_some(order)
+        self.order_at(order).has_item(promotion_hint).then_some(order)
     }
 
     /// The first sub-order of each order with this id.
@@ -99,10 +96,7 @@ impl ShardSet<'_> {
         };
         let shard_index = self.shard_index_of(first_promotion);
         let order_id = view.id();
-        let slot = self
-            .shard(shard_index)
-            .orders
-            .linked_slot(&order_id, link)?;
+        let slot = self.shard(shard_index).orders.linked_slot(&order_id, link)?;
         Some(SubOrderRef { shard_index, slot })
     }
 
@@ -115,13 +109,8 @@ impl ShardSet<'_> {
         };
         if let CartRole::First { items } = &link.role {
             let order_id = view.id();
-            for shard_index in items
-                .iter()
-                .map(|item| self.shard_index_of(&item.promotion_id))
-            {
-                if sub_orders
-                    .iter()
-                    .all(|sub_order| sub_order.shard_index != shard_index)
+            for shard_index in items.iter().map(|item| self.shard_index_of(&item.promotion_id)) {
+                if sub_orders.iter().all(|sub_order| sub_order.shard_index != shard_index)
                     && let Some(slot) = self.shard(shard_index).orders.linked_slot(&order_id, link)
                 {
                     sub_orders.push(SubOrderRef { shard_index, slot });

@@ -64,15 +64,9 @@ impl ShardSet<'_> {
         let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
         let pay_by = now.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms));
         let units = order.units;
-        let is_shrunk = self
-            .shard(shard_index)
-            .orders
-            .original_grant(slot)
-            .is_some();
+        let is_shrunk = self.shard(shard_index).orders.original_grant(slot).is_some();
         let grant = |item: &mut GrantedItem| {
-            let promotion = self
-                .shard_of(&item.promotion_id)
-                .promotion(&item.promotion_id);
+            let promotion = self.shard_of(&item.promotion_id).promotion(&item.promotion_id);
             let remaining = promotion.map_or(0, |promotion| promotion.counters.remaining);
             item.remaining = remaining.saturating_sub(u64::from(units));
         };
@@ -91,15 +85,10 @@ impl ShardSet<'_> {
             {
                 items.iter_mut().for_each(grant);
             }
-            let prices = after
-                .all_items()
-                .iter()
-                .map(|item| shard.promotions.price_now(&item.promotion_id));
+            let prices =
+                after.all_items().iter().map(|item| shard.promotions.price_now(&item.promotion_id));
             after.prices = listed_prices(prices);
-            if let Some(listing) = after
-                .extras
-                .as_mut()
-                .and_then(|extras| extras.listing.as_mut())
+            if let Some(listing) = after.extras.as_mut().and_then(|extras| extras.listing.as_mut())
             {
                 (listing.served, listing.is_offer) = (true, offer_ms.is_some());
                 listing.is_shrunk = is_shrunk;
@@ -112,10 +101,7 @@ impl ShardSet<'_> {
                 sub_orders: sub_orders.len() as u8,
                 at: now,
             };
-            (
-                sub_order.shard_index,
-                FlowRecord::OrderReplaced(Box::new(replaced)),
-            )
+            (sub_order.shard_index, FlowRecord::OrderReplaced(Box::new(replaced)))
         };
         sub_orders.iter().map(record).collect()
     }

@@ -46,9 +46,7 @@ impl DecisionContext {
 
     /// Whether every node of the cluster can read these records.
     pub(crate) fn allows(&self, records: &[(ShardIndex, FlowRecord)]) -> bool {
-        records
-            .iter()
-            .all(|(_, record)| record.min_protocol_version() <= self.protocol_version)
+        records.iter().all(|(_, record)| record.min_protocol_version() <= self.protocol_version)
     }
 }
 
@@ -64,11 +62,7 @@ pub struct Attempts {
 impl Attempts {
     /// The number of attempts in the current window.
     pub fn at(&self, terms: &Terms, context: &DecisionContext) -> u64 {
-        if self.has_passed(terms, context) {
-            0
-        } else {
-            self.count.load(Ordering::Acquire)
-        }
+        if self.has_passed(terms, context) { 0 } else { self.count.load(Ordering::Acquire) }
     }
 
     /// Whether the window is over. If so, the next attempt that the shard actor counts starts a new
@@ -120,8 +114,7 @@ impl Attempts {
     pub(crate) fn count(&self, terms: &Terms, context: &DecisionContext) {
         if self.has_passed(terms, context) {
             self.count.store(0, Ordering::Release);
-            self.window_started_at
-                .store(context.now.0, Ordering::Release);
+            self.window_started_at.store(context.now.0, Ordering::Release);
         }
         self.count.fetch_add(1, Ordering::AcqRel);
     }

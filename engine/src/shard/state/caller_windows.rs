@@ -133,10 +133,7 @@ fn replaceable(bucket: &[Window; BUCKET_WINDOWS], now: UnixMs) -> Option<usize> 
         let is_open = window.left_ms(now).is_some();
         (if is_open { window.attempts } else { 0 }, window.started_at)
     };
-    let (at, window) = bucket
-        .iter()
-        .enumerate()
-        .min_by_key(|(_, one)| worth(one))?;
+    let (at, window) = bucket.iter().enumerate().min_by_key(|(_, one)| worth(one))?;
     (worth(window).0 & USED_UP == 0).then_some(at)
 }
 
@@ -148,11 +145,7 @@ mod tests {
 
     /// All these callers share one bucket.
     fn caller(number: u64, attempts_max: u32) -> LimitedCaller {
-        LimitedCaller {
-            hash: number * BUCKETS as u64 + 1,
-            window_ms: 100,
-            attempts_max,
-        }
+        LimitedCaller { hash: number * BUCKETS as u64 + 1, window_ms: 100, attempts_max }
     }
 
     #[test]
@@ -193,9 +186,6 @@ mod tests {
         windows.count(caller(0, 2), before(1));
         let allowance = |now| windows.allowance(caller(0, 2), now);
         assert_eq!(allowance(before(1)), Allowance::WaitMs(100));
-        assert_eq!(
-            allowance(before(CLOCK_PAUSE_MS_MAX + 1)),
-            Allowance::Attempts(2)
-        );
+        assert_eq!(allowance(before(CLOCK_PAUSE_MS_MAX + 1)), Allowance::Attempts(2));
     }
 }

@@ -89,9 +89,7 @@ impl<T> ChunkedVec<T> {
     }
 
     pub(crate) fn get(&self, at: usize) -> Option<&T> {
-        self.chunks
-            .get(at / VEC_CHUNK_ITEMS)?
-            .get(at % VEC_CHUNK_ITEMS)
+        self.chunks.get(at / VEC_CHUNK_ITEMS)?.get(at % VEC_CHUNK_ITEMS)
     }
 
     pub(crate) fn last(&self) -> Option<&T> {

@@ -50,10 +50,7 @@ pub(crate) struct KeyHasher(SeedableRandomState);
 
 impl KeyHasher {
     pub(crate) fn new(seed: u64) -> Self {
-        KeyHasher(SeedableRandomState::with_seed(
-            seed,
-            SharedSeed::global_fixed(),
-        ))
+        KeyHasher(SeedableRandomState::with_seed(seed, SharedSeed::global_fixed()))
     }
 
     pub(crate) fn hash(&self, bytes: &[u8]) -> u64 {
@@ -134,19 +131,13 @@ impl Search<'_> {
         const LINE_ENTRIES: usize = 64 / size_of::<u64>();
         let home = self.partition.home(self.tag);
         let word = |line| self.partition.entries.get(home + line * LINE_ENTRIES);
-        (0..LINES_AHEAD)
-            .filter_map(word)
-            .fold(0, |all, word| all ^ word)
+        (0..LINES_AHEAD).filter_map(word).fold(0, |all, word| all ^ word)
     }
 }
 
 impl Index {
     pub(crate) fn new() -> Self {
-        Index {
-            partitions: vec![Partition::default()],
-            mask: 0,
-            len: 0,
-        }
+        Index { partitions: vec![Partition::default()], mask: 0, len: 0 }
     }
 
     /// Finds the slot that has this hash and satisfies the predicate `is`.
@@ -182,10 +173,7 @@ impl Index {
 
     /// Prepares a search for this hash without reading the partition.
     pub(crate) fn search(&self, hash: u64) -> Search<'_> {
-        Search {
-            partition: &self.partitions[self.partition_of(hash)],
-            tag: tag_of_hash(hash),
-        }
+        Search { partition: &self.partitions[self.partition_of(hash)], tag: tag_of_hash(hash) }
     }
 
     /// Adds a slot whose key is not in the index.
@@ -203,10 +191,7 @@ impl Index {
         let partition = self.partition_mut(hash);
         let entry = entry_of(hash, slot);
         let is_insert_position = partition.is_insert_position(position, tag_of_hash(hash));
-        assert!(
-            is_insert_position,
-            "the index must not change between a search and the insertion"
-        );
+        assert!(is_insert_position, "the index must not change between a search and the insertion");
         if partition.used * 8 >= partition.homes * 7 {
             partition.resize();
             position = partition.position(tag_of_hash(hash));
@@ -285,11 +270,7 @@ impl Partition {
             entries[position] = entry;
             free = position + 1;
         }
-        Partition {
-            entries: entries.into_boxed_slice(),
-            homes,
-            used,
-        }
+        Partition { entries: entries.into_boxed_slice(), homes, used }
     }
 
     fn entries(&self) -> impl Iterator<Item = u64> {
@@ -317,11 +298,7 @@ impl Partition {
         // Every entry with a smaller tag is less than `least`. A gap is never less than it.
         let least = u64::from(tag) << 32;
         let mut position = self.home(tag);
-        while self
-            .entries
-            .get(position)
-            .is_some_and(|entry| *entry < least)
-        {
+        while self.entries.get(position).is_some_and(|entry| *entry < least) {
             position += 1;
         }
         while let Some(&entry) = self.entries.get(position)
@@ -338,8 +315,7 @@ impl Partition {
 
     /// The position for a new entry with this tag: after all entries with a smaller or equal tag.
     fn position(&self, tag: u32) -> usize {
-        self.find(tag, |_| false)
-            .unwrap_or_else(|position| position)
+        self.find(tag, |_| false).unwrap_or_else(|position| position)
     }
 
     /// Whether an unsuccessful search for this tag ends at this position.
@@ -371,8 +347,7 @@ impl Partition {
         };
         let behind = (position + 1..).zip(&self.entries[position + 1..]);
         let length = behind.take_while(|entry| !at_home(*entry)).count();
-        self.entries
-            .copy_within(position + 1..=position + length, position);
+        self.entries.copy_within(position + 1..=position + length, position);
         self.entries[position + length] = GAP;
         self.used -= 1;
         if self.homes > HOMES_MIN && self.used * 8 < self.homes {

@@ -27,21 +27,12 @@ fn every_slot_is_found_until_it_is_removed() {
                 let found = index.find(hash_of(*slot), |other| other == *slot);
                 assert_eq!(found, Some(*slot), "in turn {turn}");
             }
-            let used: usize = index
-                .partitions
-                .iter()
-                .map(|partition| partition.used)
-                .sum();
+            let used: usize = index.partitions.iter().map(|partition| partition.used).sum();
             assert_eq!(used, slots.len());
         }
     }
     assert!(slots.len() < 10, "{} are left", slots.len());
-    assert!(
-        index
-            .partitions
-            .iter()
-            .all(|partition| partition.homes <= 80)
-    );
+    assert!(index.partitions.iter().all(|partition| partition.homes <= 80));
 }
 
 #[test]
@@ -84,18 +75,13 @@ fn parts_stay_sorted_and_without_gaps_before_an_entry() {
     for partition in &index.partitions {
         let tags = partition.entries.iter().filter(|entry| **entry != GAP);
         assert!(tags.clone().map(|entry| tag_of(*entry)).is_sorted());
-        for (position, entry) in partition
-            .entries
-            .iter()
-            .enumerate()
-            .filter(|(_, entry)| **entry != GAP)
+        for (position, entry) in
+            partition.entries.iter().enumerate().filter(|(_, entry)| **entry != GAP)
         {
             let home = partition.home(tag_of(*entry));
             assert!(
                 home <= position
-                    && partition.entries[home..position]
-                        .iter()
-                        .all(|entry| *entry != GAP)
+                    && partition.entries[home..position].iter().all(|entry| *entry != GAP)
             );
         }
     }
@@ -109,10 +95,7 @@ fn no_partition_grows_with_the_index_and_all_are_merged_again() {
     let check = |index: &Index, slots: std::ops::Range<u32>| {
         let used = index.partitions.iter().map(|partition| partition.used);
         assert!(index.largest_partition() < PARTITION_ENTRIES * 9 / 4);
-        assert_eq!(
-            (used.sum(), index.slots().count()),
-            (slots.len(), slots.len())
-        );
+        assert_eq!((used.sum(), index.slots().count()), (slots.len(), slots.len()));
         for slot in slots {
             assert_eq!(index.find(hash(slot), |other| other == slot), Some(slot));
         }

@@ -21,10 +21,7 @@ pub(crate) struct Interner<T> {
 
 impl<T: Ord + Clone> Interner<T> {
     pub(crate) fn new() -> Self {
-        Interner {
-            rows: BTreeMap::new(),
-            lists_bytes: 0,
-        }
+        Interner { rows: BTreeMap::new(), lists_bytes: 0 }
     }
 
     /// The shared copy of a list, for one more row.

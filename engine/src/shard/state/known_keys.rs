@@ -11,10 +11,7 @@ pub(crate) struct TableFilters<F> {
 }
 
 impl<F> TableFilters<F> {
-    pub(super) const NONE: Self = TableFilters {
-        current: None,
-        next: None,
-    };
+    pub(super) const NONE: Self = TableFilters { current: None, next: None };
 
     /// The filters that a new key is inserted into. During a rebuild, there are two.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &F> {

@@ -93,11 +93,7 @@ impl Queue {
 
     /// Adds the claims of a list, or subtracts them.
     fn count(&mut self, list: &ListSummary, add: bool) {
-        let claims = if list.is_strict() {
-            &mut self.strict_claims
-        } else {
-            &mut self.claims
-        };
+        let claims = if list.is_strict() { &mut self.strict_claims } else { &mut self.claims };
         claims.count(list.units_min, list.claim_max, add);
         for &(total, units) in &list.keeps {
             self.keeps.count(total, units, add);
@@ -231,18 +227,10 @@ impl ListSummary {
             && !member.stopped
             && member.terms.waiting_list.is_some()
             && member.terms.pending_draw().is_none();
-        let stock = if may_serve {
-            member.counters.remaining
-        } else {
-            0
-        };
+        let stock = if may_serve { member.counters.remaining } else { 0 };
         let own = u32::try_from(stock).unwrap_or(u32::MAX);
         let is_strict = member.has_strict_list();
-        let units_max = if is_strict && own > 0 {
-            member.order_units_max()
-        } else {
-            own
-        };
+        let units_max = if is_strict && own > 0 { member.order_units_max() } else { own };
         let mut candidates = candidates(member, &orders.tree, units_max);
         let mut keeps = Vec::new();
         if is_strict {
@@ -290,11 +278,7 @@ fn keeps_of(candidates: &[(RankKey, u32)], orders: &RankTree, own: u32) -> Vec<(
     let mut steps = Vec::new();
     let mut below = 0;
     for &(_, units) in candidates.iter().rev() {
-        let total = if steps.is_empty() {
-            orders.units_min()
-        } else {
-            units
-        };
+        let total = if steps.is_empty() { orders.units_min() } else { units };
         let kept = units.min(own);
         steps.push((total, u64::from(kept - below)));
         below = kept;

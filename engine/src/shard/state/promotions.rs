@@ -45,11 +45,7 @@ impl PromotionStage {
     /// The stages that a promotion in this state can have. `None` means any state.
     pub(crate) fn of_state(state: Option<PromotionState>) -> &'static [PromotionStage] {
         match state {
-            None => &[
-                PromotionStage::Open,
-                PromotionStage::Ended,
-                PromotionStage::Deleted,
-            ],
+            None => &[PromotionStage::Open, PromotionStage::Ended, PromotionStage::Deleted],
             // The record that closes a promotion is written shortly after its end time has passed.
             Some(PromotionState::Ended) => &[PromotionStage::Open, PromotionStage::Ended],
             Some(PromotionState::Deleted) => &[PromotionStage::Deleted],
@@ -170,9 +166,7 @@ impl Promotions {
     #[inline(never)]
     fn find(&self, id: &PromotionId) -> Option<PromotionNumber> {
         let hash = self.hasher.hash(id.as_bytes());
-        let number = self
-            .by_id
-            .find(hash, |number| self.has_at(PromotionNumber(number), id))?;
+        let number = self.by_id.find(hash, |number| self.has_at(PromotionNumber(number), id))?;
         self.latest.0.store(number, Ordering::Relaxed);
         Some(PromotionNumber(number))
     }
@@ -180,9 +174,7 @@ impl Promotions {
     /// Like [`Promotions::number_of`], but reads no promotion. It rarely returns a wrong one.
     #[inline]
     pub(crate) fn likely_number_of(&self, id: &PromotionId) -> Option<PromotionNumber> {
-        self.by_id
-            .find(self.hasher.hash(id.as_bytes()), |_| true)
-            .map(PromotionNumber)
+        self.by_id.find(self.hasher.hash(id.as_bytes()), |_| true).map(PromotionNumber)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -253,8 +245,7 @@ impl Promotions {
     ) -> Option<Callers<'_>> {
         terms.caller_rate.as_ref()?;
         let generation = self.generation(number);
-        self.caller_attempts
-            .callers(number, generation, terms, grab)
+        self.caller_attempts.callers(number, generation, terms, grab)
     }
 
     /// Counts an attempt on a promotion, if the promotion exists.
@@ -311,17 +302,13 @@ impl Promotions {
         stage: PromotionStage,
         by: UnixMs,
     ) -> impl Iterator<Item = &Promotion> {
-        let due = self.lists[stage as usize]
-            .by_time
-            .range(..=(by, PromotionNumber::MAX));
+        let due = self.lists[stage as usize].by_time.range(..=(by, PromotionNumber::MAX));
         due.map(|(_, number)| &self[*number])
     }
 
     /// The promotions whose end time is after `time`, but that were already closed for reaching it.
     pub(crate) fn timed_out_after(&self, time: UnixMs) -> impl Iterator<Item = &Promotion> {
-        let after = self
-            .timed_out
-            .range((time.plus_ms(1), PromotionNumber::MIN)..);
+        let after = self.timed_out.range((time.plus_ms(1), PromotionNumber::MIN)..);
         after.map(|(_, number)| &self[*number])
     }
 

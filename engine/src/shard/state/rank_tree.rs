@@ -53,12 +53,8 @@ impl RankTree {
             Children::Orders(orders) => orders.first().map(|order| order.key),
             Children::Trees(trees) => trees.first().map(|tree| tree.from),
         };
-        let mut tree = RankTree {
-            from: from.unwrap_or_default(),
-            len: 0,
-            units_min: u32::MAX,
-            children,
-        };
+        let mut tree =
+            RankTree { from: from.unwrap_or_default(), len: 0, units_min: u32::MAX, children };
         tree.recount();
         tree
     }

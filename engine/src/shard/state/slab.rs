@@ -48,8 +48,7 @@ impl<N: RowNumber, T: Copy + Default> Slab<N, T> {
             self.used += 1;
             N::from(self.used - 1)
         };
-        self.chunks
-            .take_slot(slot.index() / CHUNK_SLOTS, CHUNK_SLOTS);
+        self.chunks.take_slot(slot.index() / CHUNK_SLOTS, CHUNK_SLOTS);
         *self.get_mut(slot) = value;
         slot
     }
@@ -108,9 +107,6 @@ mod tests {
         for _ in 2..slots.len() {
             slab.insert(9);
         }
-        assert_eq!(
-            (slab.get(slots[CHUNK_SLOTS]), slab.len()),
-            (&9, slots.len())
-        );
+        assert_eq!((slab.get(slots[CHUNK_SLOTS]), slab.len()), (&9, slots.len()));
     }
 }

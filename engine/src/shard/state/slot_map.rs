@@ -37,11 +37,7 @@ impl<T> SlotRange<T> {
     fn find(&self, slot: impl RowNumber) -> Result<usize, usize> {
         let bit = bit_of(slot);
         let position = (self.present & (bit - 1)).count_ones() as usize;
-        if self.present & bit == 0 {
-            Err(position)
-        } else {
-            Ok(position)
-        }
+        if self.present & bit == 0 { Err(position) } else { Ok(position) }
     }
 }
 
@@ -55,11 +51,7 @@ fn bit_of(slot: impl RowNumber) -> u128 {
 
 impl<N: RowNumber, T> SlotMap<N, T> {
     pub(crate) fn new() -> Self {
-        SlotMap {
-            chunks: Vec::new(),
-            len: 0,
-            slots: PhantomData,
-        }
+        SlotMap { chunks: Vec::new(), len: 0, slots: PhantomData }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -85,12 +77,10 @@ impl<N: RowNumber, T> SlotMap<N, T> {
     pub(crate) fn insert(&mut self, slot: N, value: T) {
         let number = chunk_of(slot);
         if number >= self.chunks.len() {
-            self.chunks
-                .resize_with(number, || SlotRange::with_capacity(0));
+            self.chunks.resize_with(number, || SlotRange::with_capacity(0));
             // Expect as many values as in the chunk before, so that it need not grow.
             let expected = self.chunks.last().map_or(0, |last| last.values.len());
-            self.chunks
-                .push(SlotRange::with_capacity(expected.next_power_of_two()));
+            self.chunks.push(SlotRange::with_capacity(expected.next_power_of_two()));
         }
         let chunk = &mut self.chunks[number];
         match chunk.find(slot) {

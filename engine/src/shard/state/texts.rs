@@ -54,11 +54,7 @@ pub(crate) struct Texts {
 impl TextAddress {
     fn class(self) -> usize {
         let class = (self.0 >> 28) as usize;
-        if class < SHORT_CLASSES {
-            class
-        } else {
-            class + self.padding()
-        }
+        if class < SHORT_CLASSES { class } else { class + self.padding() }
     }
 
     fn padding(self) -> usize {
@@ -93,11 +89,7 @@ impl Texts {
     }
 
     fn of_size(class_texts_max: usize) -> Self {
-        let class = Class {
-            chunks: Chunks::default(),
-            used: 0,
-            free: ChunkedVec::default(),
-        };
+        let class = Class { chunks: Chunks::default(), used: 0, free: ChunkedVec::default() };
         Texts {
             classes: vec![class; SHORT_CLASSES + LONG_TEXTS.len()],
             class_texts_max,
@@ -142,9 +134,7 @@ impl Texts {
         });
         let at = index as usize;
         let mut offset = at % CHUNK_TEXTS * width;
-        class
-            .chunks
-            .take_slot(at / CHUNK_TEXTS, CHUNK_TEXTS * width);
+        class.chunks.take_slot(at / CHUNK_TEXTS, CHUNK_TEXTS * width);
         let chunk = class.chunks.items_mut(at / CHUNK_TEXTS);
         let (class, padding) = match number.checked_sub(SHORT_CLASSES) {
             None => (number, width - bytes.len()),
@@ -203,9 +193,7 @@ mod tests {
         let mut texts = Texts::new();
         let all = [b'x'; crate::limits::ID_BYTES_MAX];
         let lengths = || (1..=all.len()).chain((1..=all.len()).rev());
-        let kept: Vec<TextAddress> = lengths()
-            .map(|length| texts.insert(&all[..length]))
-            .collect();
+        let kept: Vec<TextAddress> = lengths().map(|length| texts.insert(&all[..length])).collect();
         for (length, text) in lengths().zip(&kept) {
             assert_eq!(texts.get(*text), &all[..length]);
         }
@@ -240,8 +228,7 @@ mod tests {
         }
         assert!(!texts.has_capacity());
         assert_eq!(texts.get(kept[0]), b"a-pin-of-14-by");
-        kept.drain(..RECORD_TEXTS_MAX)
-            .for_each(|text| texts.remove(text));
+        kept.drain(..RECORD_TEXTS_MAX).for_each(|text| texts.remove(text));
         assert!(texts.has_capacity());
     }
 }

@@ -117,8 +117,7 @@ impl WaitingOrders {
     /// The ticket that a new order must exceed.
     pub(crate) fn last_ticket(&self) -> Ticket {
         let last = self.tree.last().map(RankKey::ticket);
-        last.filter(|ticket| !ticket.is_moved())
-            .unwrap_or(Ticket::DRAW)
+        last.filter(|ticket| !ticket.is_moved()).unwrap_or(Ticket::DRAW)
     }
 }
 
@@ -149,21 +148,15 @@ impl WaitingLists {
 
     /// The slots of a pin's orders on one list, given the slot of its usage.
     pub(crate) fn orders_of_pin(&self, pin: UsageSlot) -> impl Iterator<Item = OrderSlot> {
-        let orders = self
-            .by_pin
-            .range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX));
+        let orders = self.by_pin.range((pin, OrderSlot::MIN)..=(pin, OrderSlot::MAX));
         orders.map(|(_, slot)| *slot)
     }
 
     /// The slots of the waiting sub-orders that have a line of this promotion.
     pub(crate) fn slots_with(&self, promotion: PromotionNumber) -> impl Iterator<Item = OrderSlot> {
-        let own = self
-            .get(promotion)
-            .into_iter()
-            .flat_map(|orders| orders.tree.keys());
-        let pooled = self
-            .pool_lines
-            .range((promotion, OrderSlot::MIN)..=(promotion, OrderSlot::MAX));
+        let own = self.get(promotion).into_iter().flat_map(|orders| orders.tree.keys());
+        let pooled =
+            self.pool_lines.range((promotion, OrderSlot::MIN)..=(promotion, OrderSlot::MAX));
         own.map(|key| key.slot).chain(pooled.map(|(_, slot)| *slot))
     }
 

@@ -26,19 +26,11 @@ pub fn check(
     let pools: Vec<_> = promotion.terms.pools.iter().map(pool).collect();
     let waiting = published.waiting().unwrap_or(0);
     let shown = Availability::of(&published.view(0), &pools, None, context.now);
-    let mut kept = pools
-        .iter()
-        .flatten()
-        .filter_map(|pool| pool.kept.0.as_ref());
-    seen.note_if(
-        kept.any(|kept| kept.promotion_id != *id),
-        "kept_by_another_list",
-    );
+    let mut kept = pools.iter().flatten().filter_map(|pool| pool.kept.0.as_ref());
+    seen.note_if(kept.any(|kept| kept.promotion_id != *id), "kept_by_another_list");
 
     let shards = ShardSet::new(leader.replica().shards());
-    let read = Command::GetPromotion {
-        promotion_id: id.clone(),
-    };
+    let read = Command::GetPromotion { promotion_id: id.clone() };
     let read = shards.decide(shard_of(id).shard_index(), &read, context);
     let Ok(Decision::Answer(Answer::Promotion { view, .. })) = read else {
         panic!("{read:?}");
@@ -48,10 +40,7 @@ pub fn check(
     assert_eq!(restarted.published[id].kept(), published.kept(), "{id}");
     let decide_on_each_channel = |wait| -> Vec<Option<Code>> {
         let decide = |channel| {
-            let command = Command::Grab(Grab {
-                channel,
-                ..new_buyers_grab(id, wait)
-            });
+            let command = Command::Grab(Grab { channel, ..new_buyers_grab(id, wait) });
             let decided = shards.decide(shard_of(id).shard_index(), &command, context);
             decided.err().map(|rejection| rejection.code)
         };
@@ -65,10 +54,7 @@ pub fn check(
     // If a pool shares no channel, a grab may first meet the units that a strict list keeps.
     let is_kept = shown.rejection == Some(Code::ChannelClosed)
         && (promotion.terms.waiting_list).is_some_and(|list| list.strict && waiting > 0);
-    assert!(
-        is_kept || plain.contains(&shown.rejection),
-        "{shown:?}: {plain:?}"
-    );
+    assert!(is_kept || plain.contains(&shown.rejection), "{shown:?}: {plain:?}");
     assert_eq!(shown.rejection.is_none(), plain.contains(&None));
     for (channel, decided) in promotion.terms.channels.iter().zip(&plain) {
         let shown = Availability::of(&published.view(0), &pools, Some(channel), context.now);
@@ -81,17 +67,10 @@ pub fn check(
 }
 
 fn new_buyers_grab(id: &PromotionId, wait: bool) -> Grab {
-    let key = |name: &str| RequestKey {
-        name: name.to_owned(),
-        value: "unused".to_owned(),
-    };
+    let key = |name: &str| RequestKey { name: name.to_owned(), value: "unused".to_owned() };
     let keys = KEY_NAMES.map(key).into();
     Grab {
-        options: Since(Some(Box::new(GrabOptions {
-            wait,
-            keys,
-            replace: Since(None),
-        }))),
+        options: Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) }))),
         ..grab("unused", "unused", "192.0.2.200", &[(id.as_str(), 1)])
     }
 }

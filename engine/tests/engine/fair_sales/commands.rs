@@ -39,17 +39,12 @@ impl Clients {
                     .map(|pick| self.pick(pick, model))
                     .filter(|id| model.orders.contains_key(id));
                 let grab = replace(picked.unwrap_or(new), cart, model);
-                self.grabs
-                    .entry(grab.order_id.clone())
-                    .or_insert_with(|| grab.clone());
+                self.grabs.entry(grab.order_id.clone()).or_insert_with(|| grab.clone());
                 Command::Grab(grab)
             }
             Step::Pay(pick, more, excess_cents) => {
                 let order_id = self.pick(*pick, model);
-                confirm(
-                    order_id.clone(),
-                    payment(&order_id, *more, *excess_cents, model),
-                )
+                confirm(order_id.clone(), payment(&order_id, *more, *excess_cents, model))
             }
             Step::Settle(pick, more, excess_cents, keys) => {
                 let order_id = self.pick(*pick, model);
@@ -68,10 +63,7 @@ impl Clients {
             Step::Retry(pick) => {
                 let order_id = self.pick(*pick, model);
                 let read = read(&order_id);
-                self.grabs
-                    .get(&order_id)
-                    .cloned()
-                    .map_or(read, Command::Grab)
+                self.grabs.get(&order_id).cloned().map_or(read, Command::Grab)
             }
             Step::Confirm(pick) => Command::Confirm {
                 order_id: self.pick(*pick, model),
@@ -98,11 +90,9 @@ impl Clients {
                 from: None,
                 wanted: usize::MAX,
             })),
-            Step::Erase(name) => Command::ErasePin {
-                pin: pin(name),
-                is_resumed: false,
-                may_complete: true,
-            },
+            Step::Erase(name) => {
+                Command::ErasePin { pin: pin(name), is_resumed: false, may_complete: true }
+            }
             Step::Promotion(command) => at_time(command.clone(), now),
         };
         self.previous = command.order_id().cloned().or(self.previous.take());
@@ -115,10 +105,9 @@ impl Clients {
             Pick::Same => self.previous.clone(),
             Pick::Holding(n) => nth(model.order_ids(|order| order.state.holds_units()), n),
             Pick::Waiting(n) => nth(model.order_ids(|order| order.state.is_waiting()), n),
-            Pick::Returned(n) => nth(
-                model.order_ids(|it| !it.state.live() && it.extras().checkout.is_some()),
-                n,
-            ),
+            Pick::Returned(n) => {
+                nth(model.order_ids(|it| !it.state.live() && it.extras().checkout.is_some()), n)
+            }
             Pick::Any(n) => nth(model.order_ids(|_| true), n),
         };
         picked.unwrap_or_else(|| order_id("unknown"))
@@ -126,10 +115,7 @@ impl Clients {
 }
 
 pub fn read(order_id: &OrderId) -> Command {
-    Command::GetOrder {
-        order_id: order_id.clone(),
-        promotion_hint: None,
-    }
+    Command::GetOrder { order_id: order_id.clone(), promotion_hint: None }
 }
 
 fn listed_items(order_id: &OrderId, model: &Model) -> Items {
@@ -151,10 +137,7 @@ fn totals(items: &Items, excess_cents: Option<u64>, model: &Model) -> StatedTota
 
 fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
     let (order, mut kept) = (model.orders.get(&order_id), listed_items(&order_id, model));
-    let mut grab = Grab {
-        order_id,
-        ..cart.grab.clone()
-    };
+    let mut grab = Grab { order_id, ..cart.grab.clone() };
     if let Some(buyer) = order.and_then(|order| order.buyer.as_ref())
         && cart.is_of_owner
         && !buyer.pin.is_erased()
@@ -162,11 +145,7 @@ fn replace(order_id: OrderId, cart: &Cart, model: &Model) -> Grab {
         grab.pin = buyer.pin.clone();
     }
     kept.retain(|old| {
-        cart.keeps_items
-            && grab
-                .items
-                .iter()
-                .all(|new| new.promotion_id != old.promotion_id)
+        cart.keeps_items && grab.items.iter().all(|new| new.promotion_id != old.promotion_id)
     });
     grab.items.extend(kept);
     let known = order
@@ -196,11 +175,7 @@ fn payment(order_id: &OrderId, more: i32, excess_cents: Option<u64>, model: &Mod
 }
 
 fn confirm(order_id: OrderId, payment: Payment) -> Command {
-    Command::Confirm {
-        order_id,
-        promotion_hint: None,
-        payment: Since(Some(Box::new(payment))),
-    }
+    Command::Confirm { order_id, promotion_hint: None, payment: Since(Some(Box::new(payment))) }
 }
 
 /// With the reason `stock`, the units are missing: all of them, or those of the order's first item.
@@ -245,10 +220,8 @@ fn change_of(order_id: OrderId, change: &Amendment, model: &Model, now: UnixMs) 
         let id = &ordered.promotion_id;
         Some((id, keep.as_ref().filter(|_| !change.take.contains_key(id))?))
     });
-    let exchange = Exchange {
-        take: change.take.iter().map(item).collect(),
-        keys: change.keys.clone(),
-    };
+    let exchange =
+        Exchange { take: change.take.iter().map(item).collect(), keys: change.keys.clone() };
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,
         promotion_hint: None,
@@ -269,9 +242,7 @@ fn items_of<'m>(
     model: &'m Model,
 ) -> impl Iterator<Item = &'m GrantedItem> + use<'m> {
     let order = model.orders.get(order_id).into_iter();
-    order
-        .flat_map(|order| &order.items)
-        .filter(|item| item.quantity > 0)
+    order.flat_map(|order| &order.items).filter(|item| item.quantity > 0)
 }
 
 fn waiting_change(order_id: &OrderId, keep: Option<u32>, to_front: bool, model: &Model) -> Command {
@@ -294,16 +265,9 @@ fn swap(
     let had = items_of(order_id, model).find(|item| item.promotion_id == *id);
     let mut wanted = had.map_or(0, |item| item.quantity);
     if let Some(item) = items_of(order_id, model).find(|item| item.promotion_id != *id) {
-        change.items = sale::items(
-            item.promotion_id.as_str(),
-            item.quantity.saturating_sub(units),
-        );
+        change.items = sale::items(item.promotion_id.as_str(), item.quantity.saturating_sub(units));
         // A swap of three units is uneven if the item has fewer.
-        wanted += if units == 3 {
-            3
-        } else {
-            units.min(item.quantity)
-        };
+        wanted += if units == 3 { 3 } else { units.min(item.quantity) };
     }
     let (take, keys) = (sale::items(id.as_str(), wanted), keys.to_vec());
     change.exchange = Since(Some(Exchange { take, keys }));

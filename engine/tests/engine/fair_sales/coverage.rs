@@ -26,10 +26,7 @@ impl Coverage {
     /// Notes a refusal by its code, with this prefix.
     pub fn note_refusal(&mut self, prefix: &str, rejection: &Rejection) {
         let code = format!("{:?}", rejection.code);
-        self.note_if(
-            true,
-            &format!("{prefix}{}", code.split(' ').next().unwrap()),
-        );
+        self.note_if(true, &format!("{prefix}{}", code.split(' ').next().unwrap()));
     }
 
     /// Notes the outcome of a command. `model` has executed it.
@@ -42,10 +39,7 @@ impl Coverage {
             (_, Ok(Answer::Settled(settled))) => {
                 let (has_sold, rest) = (!settled.sold.is_empty(), settled.unsold.first());
                 self.note_if(!has_sold, "settled_nothing");
-                self.note_if(
-                    has_sold && rest.is_some_and(|it| it.quantity > 0),
-                    "settled_in_part",
-                );
+                self.note_if(has_sold && rest.is_some_and(|it| it.quantity > 0), "settled_in_part");
                 self.note_if(rest.is_some_and(|it| it.quantity == 0), "settled_for_less");
                 for (_, reason) in settled.unsold_reasons.0.iter().flatten() {
                     self.note_if(true, reason.as_str());
@@ -93,10 +87,7 @@ impl Coverage {
                 }
                 FlowRecord::OrderReplaced(replaced) if replaced.is_grant() => {
                     served.push(&model.orders[&replaced.after.order_id]);
-                    self.note_if(
-                        replaced.after.as_granted.is_some(),
-                        "served_after_shrinking",
-                    );
+                    self.note_if(replaced.after.as_granted.is_some(), "served_after_shrinking");
                     self.note_if(replaced.after.extras().listing.unwrap().is_offer, "offered");
                 }
                 FlowRecord::OrderReplaced(replaced) if replaced.changes_keys() => {
@@ -118,16 +109,11 @@ impl Coverage {
                 FlowRecord::Returned { reason, lines, .. } => {
                     self.note_if(true, reason.as_str());
                     let is_open = || !model.is_over(&lines[0].promotion_id);
-                    self.note_if(
-                        reason.as_str() == "not_served" && is_open(),
-                        "served_over_limit",
-                    );
+                    self.note_if(reason.as_str() == "not_served" && is_open(), "served_over_limit");
                 }
                 FlowRecord::OrdersErased(erased) => {
-                    let has_extras = erased
-                        .orders
-                        .iter()
-                        .any(|order| order.before.extras.is_some());
+                    let has_extras =
+                        erased.orders.iter().any(|order| order.before.extras.is_some());
                     self.note_if(has_extras, "erased_with_extras");
                 }
                 FlowRecord::Forgotten { orders, .. } => {
@@ -143,10 +129,7 @@ impl Coverage {
     fn note_new_shard(&mut self, order_id: &OrderId, model: &Model) {
         let updates = model.updates.iter();
         let updates = updates.filter(|update| update.order_id == *order_id);
-        self.note_if(
-            updates.count() >= 3,
-            "exchange_adds_shard_among_other_changes",
-        );
+        self.note_if(updates.count() >= 3, "exchange_adds_shard_among_other_changes");
         let is_paid = matches!(model.orders[order_id].state, OrderState::Confirmed { .. });
         self.note_if(is_paid, "exchange_of_paid_order");
     }
@@ -155,10 +138,7 @@ impl Coverage {
         let list = |order: &SubOrder| order.items[0].promotion_id.clone();
         let size = |order: &SubOrder| order.items[0].quantity;
         let in_draw = |order: &SubOrder| order.extras().listing.unwrap().in_draw;
-        let waiting = model
-            .orders
-            .values()
-            .filter(|order| order.state.as_str() == "waiting");
+        let waiting = model.orders.values().filter(|order| order.state.as_str() == "waiting");
         let waiting: Vec<&SubOrder> = waiting.collect();
         let mut note = |name, others: &[&SubOrder], is: &dyn Fn(&SubOrder, &SubOrder) -> bool| {
             let is_reached = served.iter().any(|a| others.iter().any(|b| is(a, b)));
@@ -168,15 +148,9 @@ impl Coverage {
             let mut pools = model.pools_of(&list(a)).iter();
             list(a) != list(b) && pools.any(|pool| model.pools_of(&list(b)).contains(pool))
         };
-        note("served_mixed_sizes", served, &|a, b| {
-            list(a) == list(b) && size(a) != size(b)
-        });
+        note("served_mixed_sizes", served, &|a, b| list(a) == list(b) && size(a) != size(b));
         note("served_two_lists_of_a_pool", served, &share_a_pool);
-        note(
-            "served_while_another_list_of_the_pool_waits",
-            &waiting,
-            &share_a_pool,
-        );
+        note("served_while_another_list_of_the_pool_waits", &waiting, &share_a_pool);
         note("served_before_a_larger_order", &waiting, &|a, b| {
             list(a) == list(b) && size(a) < size(b)
         });

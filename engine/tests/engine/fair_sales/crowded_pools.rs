@@ -98,10 +98,7 @@ fn a_strict_list_keeps_units_for_a_head_behind_many_orders_that_exceed_a_pool() 
         })
     };
     let strict = Terms {
-        waiting_list: Some(WaitingList {
-            strict: true,
-            ..WaitingList::of(99)
-        }),
+        waiting_list: Some(WaitingList { strict: true, ..WaitingList::of(99) }),
         pools: pools.to_vec(),
         ..Terms::default()
     };
@@ -113,9 +110,7 @@ fn a_strict_list_keeps_units_for_a_head_behind_many_orders_that_exceed_a_pool() 
             grab_step(&pools[1], total, false),
         ];
         let waiting = (1..=11).rev().map(|units| grab_step(member, units, true));
-        let grabs = (1..=12)
-            .rev()
-            .map(|units| grab_step(&pools[0], units, false));
+        let grabs = (1..=12).rev().map(|units| grab_step(&pools[0], units, false));
         let batches = [set_up, waiting.collect(), grabs.collect()].map(|steps| Batch {
             after_ms: 50,
             steps,

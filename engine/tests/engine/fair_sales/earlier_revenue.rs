@@ -61,9 +61,7 @@ impl Cluster {
                 assert!(record.min_protocol_version() <= self.context.protocol_version);
             }
             let entries = [(1, entry.clone())];
-            self.follower
-                .apply_entries(&entries, &SingleThread)
-                .unwrap();
+            self.follower.apply_entries(&entries, &SingleThread).unwrap();
         }
         let mut saved = Vec::new();
         self.follower.save(&mut saved, &SingleThread).unwrap();
@@ -97,11 +95,7 @@ impl Cluster {
 }
 
 fn price(cents: u64) -> Price {
-    Price {
-        original_cents: cents,
-        promotion_cents: cents,
-        currency: "CNY".to_owned(),
-    }
+    Price { original_cents: cents, promotion_cents: cents, currency: "CNY".to_owned() }
 }
 
 fn create(name: &str, cents: u64, pools: &[&str]) -> Command {
@@ -132,11 +126,7 @@ fn grab(order: &str, items: &[(&str, u32)]) -> Command {
 }
 
 fn confirm(order: &str) -> Command {
-    Command::Confirm {
-        order_id: order_id(order),
-        promotion_hint: None,
-        payment: Since(None),
-    }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
 }
 
 fn cancel(order: &str) -> Command {
@@ -151,10 +141,7 @@ fn cancel(order: &str) -> Command {
 }
 
 fn take(order: &str, name: &str, quantity: u32) -> Command {
-    let item = Item {
-        promotion_id: promotion_id(name),
-        quantity,
-    };
+    let item = Item { promotion_id: promotion_id(name), quantity };
     Command::ChangeOrder(Box::new(OrderChange {
         order_id: order_id(order),
         promotion_hint: None,
@@ -164,10 +151,7 @@ fn take(order: &str, name: &str, quantity: u32) -> Command {
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(Some(Exchange {
-            take: [item].into(),
-            ..Exchange::default()
-        })),
+        exchange: Since(Some(Exchange { take: [item].into(), ..Exchange::default() })),
         options: Since(None),
     }))
 }
@@ -205,12 +189,7 @@ fn a_pool_is_counted_without_the_units_of_its_members() {
     assert_ne!(shard_of(&promotion_id("A")), shard_of(&promotion_id("C")));
     let mut cluster = Cluster::before_upgrade(&[create("A", 100, &[]), create("C", 7, &["A"])]);
     cluster.run(&[grab("1", &[("C", 3)]), grab("2", &[("C", 2), ("A", 1)])]);
-    cluster.run(&[
-        confirm("1"),
-        confirm("2"),
-        grab("3", &[("C", 1)]),
-        cancel("3"),
-    ]);
+    cluster.run(&[confirm("1"), confirm("2"), grab("3", &[("C", 1)]), cancel("3")]);
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(100, 0)], false));
     assert_eq!(cluster.revenue("C"), (vec![(35, 0)], false));
@@ -220,12 +199,7 @@ fn a_pool_is_counted_without_the_units_of_its_members() {
 fn earlier_refunds_are_counted_by_a_leader_that_has_applied_them() {
     let mut cluster = one_payment();
     cluster.run(&[reprice("A", 10), take("1", "A", 4), take("1", "A", 1)]);
-    cluster.run(&[
-        grab("2", &[("A", 3)]),
-        confirm("2"),
-        take("2", "A", 2),
-        cancel("2"),
-    ]);
+    cluster.run(&[grab("2", &[("A", 3)]), confirm("2"), take("2", "A", 2), cancel("2")]);
     cluster.run(&[grab("3", &[("A", 7)]), cancel("3")]);
     cluster.switch(&[]);
     assert_eq!(cluster.revenue("A"), (vec![(250, 150)], false));
@@ -244,10 +218,7 @@ fn a_return_before_the_leaders_snapshot_makes_the_revenue_incomplete() {
 fn an_earlier_purge_of_a_paid_order_makes_the_revenue_incomplete() {
     let mut cluster = one_payment();
     let promotion_id = promotion_id("A");
-    cluster.run(&[
-        grab("2", &[("A", 1)]),
-        Command::EndPromotion { promotion_id },
-    ]);
+    cluster.run(&[grab("2", &[("A", 1)]), Command::EndPromotion { promotion_id }]);
     cluster.retention = Retention::of(100);
     cluster.wait(200);
     cluster.switch(&[confirm("2")]);

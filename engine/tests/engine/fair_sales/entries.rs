@@ -19,10 +19,7 @@ pub fn check_events(entry: &[u8], expected: &[OrderUpdate]) {
     let by_order = |updates: Vec<OrderUpdate>| {
         let mut by_order: BTreeMap<OrderId, Vec<OrderUpdate>> = BTreeMap::new();
         for update in updates {
-            by_order
-                .entry(update.order_id.clone())
-                .or_default()
-                .push(update);
+            by_order.entry(update.order_id.clone()).or_default().push(update);
         }
         by_order
     };
@@ -46,16 +43,13 @@ pub fn check_scan(entry: &[u8], decoded: &ChangeSet) {
                 quantity: grant.items[0].quantity,
                 at: grant.at,
             },
-            FlowRecord::Confirmed {
-                lines,
-                from: OrderState::Held,
-                at,
-                ..
-            } if lines.len() == 1 => ScannedRecord::Payment {
-                promotion_id: lines[0].promotion_id.as_str(),
-                quantity: lines[0].quantity,
-                at: *at,
-            },
+            FlowRecord::Confirmed { lines, from: OrderState::Held, at, .. } if lines.len() == 1 => {
+                ScannedRecord::Payment {
+                    promotion_id: lines[0].promotion_id.as_str(),
+                    quantity: lines[0].quantity,
+                    at: *at,
+                }
+            }
             other => ScannedRecord::Record(other),
         };
         assert_eq!(scanned, expected);
@@ -92,23 +86,13 @@ fn update_of(event: &OrderEvent, type_name: &'static str) -> OrderUpdate {
     taken.retain(|_, units| *units != 0);
     let items = event.items.iter().filter(|item| item.quantity != Some(0));
     let items = items.map(|item| (item.promotion_id.clone(), item.quantity.unwrap().into()));
-    OrderUpdate {
-        order_id: event.order_id.clone(),
-        type_name,
-        items: items.collect(),
-        taken,
-    }
+    OrderUpdate { order_id: event.order_id.clone(), type_name, items: items.collect(), taken }
 }
 
 fn remaining(shards: &[Shard]) -> BTreeMap<PromotionId, i64> {
     let promotions = shards.iter().flat_map(Shard::promotions);
     promotions
-        .map(|promotion| {
-            (
-                promotion.id.clone(),
-                promotion.counters.remaining.cast_signed(),
-            )
-        })
+        .map(|promotion| (promotion.id.clone(), promotion.counters.remaining.cast_signed()))
         .collect()
 }
 
@@ -119,9 +103,7 @@ fn deletes_in(entry: &[u8]) -> BTreeMap<PromotionId, VecDeque<bool>> {
     for (_, record) in change_set.records() {
         match record {
             FlowRecord::PromotionClosed {
-                promotion_id: id,
-                reason: CloseReason::Deleted,
-                ..
+                promotion_id: id, reason: CloseReason::Deleted, ..
             } => deletes.entry(id.clone()).or_default().push_back(false),
             FlowRecord::PromotionForgotten { promotion, .. } => {
                 if let Some(last) = deletes.get_mut(&promotion.id).and_then(VecDeque::back_mut) {
@@ -151,18 +133,14 @@ pub fn check_cuts(entry: &[u8], shards: &mut [Shard]) {
                     }
                 }
                 ChangeEvent::PromotionCreated(promotion) => {
-                    expected.insert(
-                        promotion.id.clone(),
-                        promotion.counters.original.cast_signed(),
-                    );
+                    expected
+                        .insert(promotion.id.clone(), promotion.counters.original.cast_signed());
                 }
                 ChangeEvent::PromotionChanged(changed) => {
                     *expected.get_mut(&changed.promotion_id).unwrap() += changed.add_quantity;
                 }
                 ChangeEvent::PromotionClosed {
-                    promotion_id,
-                    reason: CloseReason::Deleted,
-                    ..
+                    promotion_id, reason: CloseReason::Deleted, ..
                 } => {
                     let is_discard = deletes.get_mut(promotion_id).unwrap().pop_front().unwrap();
                     expected.retain(|id, _| !is_discard || id != promotion_id);

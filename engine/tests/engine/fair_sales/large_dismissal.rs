@@ -39,11 +39,7 @@ fn with_full_list() -> Driver {
     let join = |number: u32| {
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[("D", 1)]);
         let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions {
-            wait,
-            keys,
-            replace: Since(None),
-        })));
+        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
         Command::Grab(grab)
     };
     for joins in (0..WAITING).map(join).collect::<Vec<_>>().chunks(500) {
@@ -59,17 +55,12 @@ fn waiting(leader: &Driver) -> Option<u32> {
 
 fn change(name: &str, change: PromotionChange) -> Command {
     let (promotion_id, change) = (promotion_id(name), Box::new(change));
-    Command::ChangePromotion {
-        promotion_id,
-        change,
-    }
+    Command::ChangePromotion { promotion_id, change }
 }
 
 fn set_list(list: Option<WaitingList>) -> Command {
-    let extras = Since(Some(ExtraTermsChange {
-        waiting_list: Some(list),
-        ..ExtraTermsChange::default()
-    }));
+    let extras =
+        Since(Some(ExtraTermsChange { waiting_list: Some(list), ..ExtraTermsChange::default() }));
     let nothing = PromotionChange::default();
     change("D", PromotionChange { extras, ..nothing })
 }

@@ -47,11 +47,7 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
         let list = if number.is_multiple_of(10) { "E" } else { "D" };
         let mut grab = grab(&format!("o-{number}"), "alice", "1.2.3.4", &[(list, 1)]);
         let (wait, keys) = (true, Vec::new());
-        grab.options = Since(Some(Box::new(GrabOptions {
-            wait,
-            keys,
-            replace: Since(None),
-        })));
+        grab.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
         Command::Grab(grab)
     };
     let joins: Vec<Command> = (0..WAITING).map(join).collect();
@@ -68,11 +64,7 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
         }),
     };
     let (_, mut served) = batch(&mut leader, &[release]);
-    assert!(
-        (1..winners.len()).contains(&served.len()),
-        "{}",
-        served.len()
-    );
+    assert!((1..winners.len()).contains(&served.len()), "{}", served.len());
     let late = ["A", "D", "E"].map(|name| grab(name, "bob", "1.2.3.4", &[(name, 1)]));
     while served.len() < winners.len() {
         let (results, granted) = batch(&mut leader, &late.clone().map(Command::Grab));
@@ -85,9 +77,5 @@ fn a_large_release_is_served_in_steps_oldest_first_and_no_grab_gets_between() {
         assert!(!granted.is_empty(), "stalled after {}", served.len());
         served.extend(granted);
     }
-    assert!(
-        served
-            .iter()
-            .eq(winners.iter().filter_map(Command::order_id))
-    );
+    assert!(served.iter().eq(winners.iter().filter_map(Command::order_id)));
 }

@@ -99,19 +99,14 @@ impl Scenario<'_> {
                 && matches!(expected.last(), Some(Ok(Answer::Order(order))) if order.state.is_waiting())
             {
                 expected.retain(|_| !has_commit);
-                expected.push(
-                    self.model
-                        .execute(&commands::read(&change.order_id), &self.context),
-                );
+                expected.push(self.model.execute(&commands::read(&change.order_id), &self.context));
             }
         }
 
         let retention = Retention::of(retention_ms);
         let entry = self.parallel.propose(&commands, self.context, retention);
         let serial = self.serial.propose(&commands, self.context, retention);
-        let decoded = entry
-            .as_ref()
-            .map(|entry| ChangeSet::decode(entry).unwrap());
+        let decoded = entry.as_ref().map(|entry| ChangeSet::decode(entry).unwrap());
         assert!(entry == serial, "parallel and serial differ: {decoded:?}");
         if entry.is_some() && is_refused {
             for leader in [&mut self.parallel, &mut self.serial] {
@@ -229,10 +224,8 @@ impl Scenario<'_> {
         let restarted = leader.restarted();
         let mut reads: Vec<Command> = self.model.orders.keys().map(commands::read).collect();
         for promotion_id in ids {
-            let (view, published) = (
-                self.model.view(&promotion_id, context),
-                &leader.published[&promotion_id],
-            );
+            let (view, published) =
+                (self.model.view(&promotion_id, context), &leader.published[&promotion_id]);
             assert_eq!(published.promotion(), view.promotion, "the read view");
             assert_eq!(published.waiting(), view.waiting.0, "the read view");
             availability::check([leader, &restarted], &promotion_id, context, self.coverage);
@@ -241,19 +234,13 @@ impl Scenario<'_> {
         let all = ShardSet::new(leader.replica().shards());
         for read in reads {
             let shard = sent_to(&read).unwrap_or_default();
-            let found = all
-                .decide(shard, &read, context)
-                .map(|decision| match decision {
-                    Decision::Answer(answer) => answer,
-                    change => panic!("a read wrote {change:?}"),
-                });
+            let found = all.decide(shard, &read, context).map(|decision| match decision {
+                Decision::Answer(answer) => answer,
+                change => panic!("a read wrote {change:?}"),
+            });
             responses::assert_among(found, [self.model.execute(&read, context)], &read);
         }
-        for shard in leader
-            .replica()
-            .shards()
-            .filter(|shard| shard.order_count() > 0)
-        {
+        for shard in leader.replica().shards().filter(|shard| shard.order_count() > 0) {
             for order in shard.orders() {
                 assert!(self.model.orders.contains_key(&order.order_id), "{order:?}");
             }

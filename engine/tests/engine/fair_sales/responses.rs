@@ -22,10 +22,7 @@ pub fn assert_among(found: Outcome, acceptable: impl IntoIterator<Item = Outcome
             all.retain(|id| shown.contains(id));
         }
     }
-    assert!(
-        acceptable.contains(&found),
-        "for {to:?}\nengine: {found:?}\n model: {acceptable:?}"
-    );
+    assert!(acceptable.contains(&found), "for {to:?}\nengine: {found:?}\n model: {acceptable:?}");
 }
 
 fn holders(outcome: &mut Outcome) -> Option<&mut Vec<qiang_engine::OrderId>> {
@@ -42,10 +39,9 @@ fn holders(outcome: &mut Outcome) -> Option<&mut Vec<qiang_engine::OrderId>> {
 fn comparable(mut outcome: Outcome) -> Outcome {
     match &mut outcome {
         Ok(Answer::Order(order))
-        | Err(Rejection {
-            basis: Basis::Order(order) | Basis::WithOrder(_, order),
-            ..
-        }) => without_layout(order),
+        | Err(Rejection { basis: Basis::Order(order) | Basis::WithOrder(_, order), .. }) => {
+            without_layout(order)
+        }
         Ok(Answer::Settled(settled)) => without_layout(&mut settled.order),
         // `availability` compares the kept units with the decisions on grabs.
         Ok(Answer::Promotion { view, .. }) => view.kept.0 = None,
@@ -78,9 +74,7 @@ fn comparable(mut outcome: Outcome) -> Outcome {
 /// position of items that were added or emptied.
 fn without_layout(order: &mut Order) {
     order.items.retain(|item| item.quantity > 0);
-    order
-        .items
-        .sort_by(|a, b| a.promotion_id.cmp(&b.promotion_id));
+    order.items.sort_by(|a, b| a.promotion_id.cmp(&b.promotion_id));
     let mut additions = order.extras().additions.clone();
     additions.sort_by(|a, b| a.promotion_id.cmp(&b.promotion_id));
     for item in &mut order.items {
@@ -88,12 +82,7 @@ fn without_layout(order: &mut Order) {
     }
     let mut missing = order.extras().missing.clone();
     missing.sort();
-    let extras = OrderExtras {
-        pools: Vec::new(),
-        additions,
-        missing,
-        ..order.extras().clone()
-    };
+    let extras = OrderExtras { pools: Vec::new(), additions, missing, ..order.extras().clone() };
     order.extras = extras.boxed();
     if let OrderState::Waiting { ticket } = &mut order.state {
         *ticket = Ticket(0);

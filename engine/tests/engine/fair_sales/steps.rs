@@ -132,10 +132,7 @@ fn size() -> impl Strategy<Value = u32> {
 
 fn keys() -> impl Strategy<Value = Vec<RequestKey>> {
     let key = |name: &'static str| {
-        let key = move |value: u8| RequestKey {
-            name: name.to_owned(),
-            value: value.to_string(),
-        };
+        let key = move |value: u8| RequestKey { name: name.to_owned(), value: value.to_string() };
         option::weighted(0.9, (0..2u8).prop_map(key))
     };
     let keys = KEY_NAMES.map(key);
@@ -329,11 +326,7 @@ fn excess_cents() -> impl Strategy<Value = Option<u64>> {
 /// A buyer empties the cart and fills it with other items, several times.
 fn refills() -> impl Strategy<Value = Vec<Step>> {
     let refill = |cart: Cart| {
-        let full = Cart {
-            ahead: 1,
-            keeps_items: false,
-            ..cart
-        };
+        let full = Cart { ahead: 1, keeps_items: false, ..cart };
         let mut empty = full.clone();
         empty.grab.items.clear();
         [empty, full].map(|cart| Step::Replace(Some(Pick::Same), cart))
@@ -345,13 +338,7 @@ fn refills() -> impl Strategy<Value = Vec<Step>> {
 
 /// Buyers check out, come back to their carts, and pay in time or late.
 fn checkouts() -> impl Strategy<Value = Vec<Step>> {
-    let pick = || {
-        prop_oneof![
-            Just(Pick::Same),
-            (0..60usize).prop_map(Pick::Returned),
-            pick()
-        ]
-    };
+    let pick = || prop_oneof![Just(Pick::Same), (0..60usize).prop_map(Pick::Returned), pick()];
     let step = prop_oneof![
         8 => (option::weighted(0.6, pick()), cart()).prop_map(|(pick, cart)| Step::Replace(pick, cart)),
         3 => (pick(), select(&[0, 0, 0, -1, -1, 1][..]), excess_cents())
@@ -408,9 +395,7 @@ fn swaps() -> impl Strategy<Value = Vec<Step>> {
     let swap = swap.prop_map(|(units, id, keys)| Step::Swap(Pick::Same, units, id, keys));
     let step = prop_oneof![4 => swap, 1 => promotion_step()];
     let first = (0..60usize).prop_map(|n| vec![Step::Confirm(Pick::Holding(n))]);
-    (first, collection::vec(step, 1..5))
-        .prop_map(|(first, steps)| [first, steps].concat())
-        .boxed()
+    (first, collection::vec(step, 1..5)).prop_map(|(first, steps)| [first, steps].concat()).boxed()
 }
 
 /// The strategies are boxed, because their nested value trees would overflow the stack.
@@ -450,18 +435,10 @@ fn rush() -> impl Strategy<Value = Vec<Step>> {
 fn release() -> impl Strategy<Value = Vec<Step>> {
     let steps = (2..=7i64, collection::vec(step(), 0..5));
     steps.prop_map(|(units, mut steps)| {
-        let change = Box::new(PromotionChange {
-            add_quantity: Some(units),
-            ..PromotionChange::default()
-        });
+        let change =
+            Box::new(PromotionChange { add_quantity: Some(units), ..PromotionChange::default() });
         let promotion_id = promotion_id(POOLS[0]);
-        steps.insert(
-            0,
-            Step::Promotion(Command::ChangePromotion {
-                promotion_id,
-                change,
-            }),
-        );
+        steps.insert(0, Step::Promotion(Command::ChangePromotion { promotion_id, change }));
         steps
     })
 }
@@ -474,10 +451,7 @@ fn amendments() -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Step::Cancel(Pick::Same, ReturnReason::User, true)),
         1 => Just(Step::Retry(Pick::Same)),
     ];
-    let first = prop_oneof![
-        grab_step(),
-        (0..60usize).prop_map(|n| Step::Retry(Pick::Holding(n)))
-    ];
+    let first = prop_oneof![grab_step(), (0..60usize).prop_map(|n| Step::Retry(Pick::Holding(n)))];
     (first, collection::vec(step, 2..7)).prop_map(|(first, steps)| [vec![first], steps].concat())
 }
 
@@ -534,9 +508,7 @@ pub fn batches() -> impl Strategy<Value = Vec<Batch>> {
     (creates, rush, batches, late, cards).prop_map(|(creates, rush, mut batches, late, cards)| {
         let middle = batches.len().div_ceil(2);
         batches.splice(middle..middle, late.into_iter().chain(cards).flatten());
-        batches[0]
-            .steps
-            .splice(..0, creates.into_iter().chain(rush));
+        batches[0].steps.splice(..0, creates.into_iter().chain(rush));
         batches[0].ending = Ending::Commit;
         batches
     })

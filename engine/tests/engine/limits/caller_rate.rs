@@ -21,19 +21,9 @@ const WINDOW_MS: u64 = 100;
 fn shard_with(per_pin: Option<u32>, per_ip: Option<u32>, attempts: u64) -> DrivenShard {
     let (mut driven, window_ms) = (DrivenShard::new(7), WINDOW_MS);
     let terms = Terms {
-        rate: Some(Rate {
-            window_ms,
-            attempts,
-        }),
-        caller_rate: Some(CallerRate {
-            window_ms,
-            per_pin,
-            per_ip,
-        }),
-        limits: Limits {
-            ipv6_prefix: Some(64),
-            ..Limits::default()
-        },
+        rate: Some(Rate { window_ms, attempts }),
+        caller_rate: Some(CallerRate { window_ms, per_pin, per_ip }),
+        limits: Limits { ipv6_prefix: Some(64), ..Limits::default() },
         ..Terms::default()
     };
     for name in ["A", "B"] {
@@ -92,12 +82,8 @@ fn refuse_early(
     let mut published = updates.iter().map(|update| update.promotion().0);
     let published = published.find(|one| one.id().as_str() == name).unwrap();
     let context = DecisionContext::at(UnixMs(now));
-    let refused = early_refusal::refuse(
-        published,
-        &grab,
-        (&KnownKeys::new(1, 1), ShardIndex(0)),
-        &context,
-    )?;
+    let refused =
+        early_refusal::refuse(published, &grab, (&KnownKeys::new(1, 1), ShardIndex(0)), &context)?;
     if refused.counts_as_attempt {
         published.count_early_attempt(&grab, context.now);
     }
@@ -114,10 +100,7 @@ fn an_early_refusal_overtakes_no_grab_that_could_need_its_callers_attempt() {
         (wait_ms(refused.rejection.code), refused.overtakes_max)
     });
     let limited = (Some(WINDOW_MS), u64::MAX);
-    assert_eq!(
-        refusals,
-        [(None, 1), (None, 0), limited, (None, 0), limited]
-    );
+    assert_eq!(refusals, [(None, 1), (None, 0), limited, (None, 0), limited]);
 }
 
 proptest! {

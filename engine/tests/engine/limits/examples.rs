@@ -43,25 +43,15 @@ fn change(sale: &mut Sale, change: OrderChange) -> Option<Code> {
 
 fn taking(order: &str, quantity: u32) -> OrderChange {
     let (take, keys) = (sale::items("A", quantity), card("visa"));
-    OrderChange {
-        exchange: Since(Some(Exchange { take, keys })),
-        ..sale::change_of(order)
-    }
+    OrderChange { exchange: Since(Some(Exchange { take, keys })), ..sale::change_of(order) }
 }
 
 fn one_per_card() -> Limits {
-    Limits {
-        per_key: per_card(1),
-        ..Limits::default()
-    }
+    Limits { per_key: per_card(1), ..Limits::default() }
 }
 
 fn one_unpaid() -> Limits {
-    Limits {
-        unpaid_per_pin: Some(1),
-        unpaid_counts_cancels: true,
-        ..Limits::default()
-    }
+    Limits { unpaid_per_pin: Some(1), unpaid_counts_cancels: true, ..Limits::default() }
 }
 
 #[test]
@@ -70,9 +60,7 @@ fn a_key_limits_all_accounts_until_its_order_is_returned() {
     assert_eq!(sale.grab(one("o-0", "alice")), Some(Code::MissingKey));
     assert_eq!(sale.grab(paying("o-1", "alice", "visa")), None);
     let refused = sale.execute(&Command::Grab(paying("o-2", "bob", "visa")));
-    let Err(Refusal::Rejected(refused)) = refused else {
-        panic!("{refused:?}")
-    };
+    let Err(Refusal::Rejected(refused)) = refused else { panic!("{refused:?}") };
     assert_eq!(refused.code, Code::KeyLimit);
     assert_eq!(refused.basis, Basis::Key("card".to_owned()));
     assert_eq!(sale.grab(paying("o-3", "bob", "amex")), None);
@@ -86,27 +74,19 @@ fn a_key_limits_all_accounts_until_its_order_is_returned() {
 fn an_exchange_that_gives_a_line_its_first_key_is_checked_with_all_its_units() {
     let mut sale = sale_of(9, &Limits::default());
     assert_eq!(sale.grab(one("o-1", "alice")), None);
-    sale.execute(&sale::set_limits("A", one_per_card()))
-        .unwrap();
+    sale.execute(&sale::set_limits("A", one_per_card())).unwrap();
     assert_eq!(change(&mut sale, taking("o-1", 2)), Some(Code::KeyLimit));
 }
 
 #[test]
 fn a_grant_counts_for_exactly_one_period_also_after_a_transfer() {
-    let limits = Limits {
-        per_pin: Some(1),
-        period_ms: Some(1_000),
-        ..Limits::default()
-    };
+    let limits = Limits { per_pin: Some(1), period_ms: Some(1_000), ..Limits::default() };
     let mut sale = sale_of(9, &limits);
     assert_eq!(sale.grab(one("o-1", "alice")), None);
     sale.wait(999);
     assert_eq!(change(&mut sale, taking("o-1", 2)), Some(Code::PinLimit));
     assert_eq!(sale.grab(one("o-2", "bob")), None);
-    let to = |buyer| OrderChange {
-        pin: Some(pin(buyer)),
-        ..sale::change_of("o-1")
-    };
+    let to = |buyer| OrderChange { pin: Some(pin(buyer)), ..sale::change_of("o-1") };
     assert_eq!(change(&mut sale, to("bob")), Some(Code::PinLimit));
     assert_eq!(change(&mut sale, to("carol")), None);
     assert_eq!(sale.grab(one("o-3", "carol")), Some(Code::PinLimit));
@@ -120,10 +100,7 @@ fn a_grant_counts_for_exactly_one_period_also_after_a_transfer() {
 fn a_period_cannot_be_started_on_too_many_orders_but_can_be_changed() {
     let mut driven = DrivenShard::new(1);
     let period = |period_ms| {
-        let limits = Limits {
-            period_ms,
-            ..Limits::default()
-        };
+        let limits = Limits { period_ms, ..Limits::default() };
         sale::set_limits("A", limits)
     };
     driven.at(1, &create("A", 1 << 20)).unwrap();
@@ -142,10 +119,7 @@ fn a_period_cannot_be_started_on_too_many_orders_but_can_be_changed() {
 
 #[test]
 fn the_units_of_waiting_orders_may_exceed_32_bits() {
-    let limits = Limits {
-        ipv6_prefix: Some(64),
-        ..Limits::default()
-    };
+    let limits = Limits { ipv6_prefix: Some(64), ..Limits::default() };
     let mut sale = sale_of(0, &limits);
     for order in ["o-1", "o-2", "o-3"] {
         let most = grab(order, "alice", "2001:db8::1", &[("A", 1 << 31)]);
@@ -177,11 +151,7 @@ fn only_a_buyers_own_return_of_an_unpaid_order_counts_as_unpaid() {
         (9, vec![grow, patch(false)], true),
         (9, vec![cancel(ReturnReason::Stock)], false),
         (9, vec![cancel(ReturnReason::Downstream)], false),
-        (
-            9,
-            vec![sale::confirm("o-1"), cancel(ReturnReason::User)],
-            false,
-        ),
+        (9, vec![sale::confirm("o-1"), cancel(ReturnReason::User)], false),
         (9, vec![sale::confirm("o-1"), patch(false)], false),
         // Without stock, the order waits, and the cancel leaves the list.
         (0, vec![cancel(ReturnReason::User)], false),
@@ -191,9 +161,7 @@ fn only_a_buyers_own_return_of_an_unpaid_order_counts_as_unpaid() {
         let waiting = |order| with_options(one(order, "alice"), true, Vec::new());
         assert_eq!(sale.grab(waiting("o-1")), None);
         for command in &commands {
-            let Ok(Answer::Order(order)) = sale.execute(command) else {
-                panic!("{command:?}")
-            };
+            let Ok(Answer::Order(order)) = sale.execute(command) else { panic!("{command:?}") };
             assert!(order.extras().abandoned.is_empty());
         }
         let expected = counts.then_some(Code::UnpaidLimit);
@@ -215,15 +183,8 @@ fn emptying_an_item_before_its_cart_expires_does_not_evade_the_limit() {
 
 #[test]
 fn the_table_of_a_limit_is_freed_when_its_removal_is_committed() {
-    let only_prefix = Limits {
-        per_ip: Some(9),
-        ipv6_prefix: Some(64),
-        ..Limits::default()
-    };
-    let both = Limits {
-        period_ms: Some(60_000),
-        ..only_prefix.clone()
-    };
+    let only_prefix = Limits { per_ip: Some(9), ipv6_prefix: Some(64), ..Limits::default() };
+    let both = Limits { period_ms: Some(60_000), ..only_prefix.clone() };
     let mut sale = sale_of(9, &both);
     for (order, promotion) in [("o-1", "A"), ("o-2", "C")] {
         let grab = grab(order, "alice", "2001:db8::1", &[(promotion, 1)]);

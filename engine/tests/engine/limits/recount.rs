@@ -112,9 +112,7 @@ impl Run {
     }
 
     fn any_grab(&mut self, order: &str, promotions: &[&str]) -> Grab {
-        let items = promotions
-            .iter()
-            .map(|name| (*name, self.pick(&[1, 1, 2, 3])));
+        let items = promotions.iter().map(|name| (*name, self.pick(&[1, 1, 2, 3])));
         let items: Vec<_> = items.collect();
         let grab = grab(order, self.pick(&PINS), self.pick(&IPS), &items);
         with_options(grab, true, card(self.pick(&CARDS)))
@@ -206,10 +204,7 @@ impl Run {
                 }
                 (&change.order_id, targets, keys, change.restock)
             }
-            Command::ChangePromotion {
-                promotion_id,
-                change,
-            } => {
+            Command::ChangePromotion { promotion_id, change } => {
                 let limits = change.limits.clone().unwrap();
                 self.limits.insert(promotion_id.to_string(), limits);
                 return;
@@ -309,31 +304,19 @@ impl Run {
         let per_ip = [limits.per_ip, grab.caller_limits.per_ip];
         let per_key = [limits.per_key.first().map(|limit| limit.units), None];
         let card = Some(&grab.keys()[0].value);
-        over(Code::PinLimit, per_pin, &|order, _| {
-            order.pin == grab.pin.as_str()
-        })
-        .or(unpaid.map(|_| (Code::UnpaidLimit, BTreeSet::new())))
-        .or(over(Code::IpLimit, per_ip, &|order, _| {
-            network(order.ip) == network(grab.ip)
-        }))
-        .or(over(Code::KeyLimit, per_key, &|_, line| {
-            line.card.as_ref() == card
-        }))
+        over(Code::PinLimit, per_pin, &|order, _| order.pin == grab.pin.as_str())
+            .or(unpaid.map(|_| (Code::UnpaidLimit, BTreeSet::new())))
+            .or(over(Code::IpLimit, per_ip, &|order, _| network(order.ip) == network(grab.ip)))
+            .or(over(Code::KeyLimit, per_key, &|_, line| line.card.as_ref() == card))
     }
 
     /// Decides a grab on the leader and on the follower, without applying it.
     fn probe(&mut self, name: &str) {
         let mut grab = self.any_grab("probe", &[name]);
         let units = [None, None, None, Some(1), Some(2), Some(4)];
-        grab.caller_limits = CallerLimits {
-            attempts: None,
-            per_pin: self.pick(&units),
-            per_ip: self.pick(&units),
-        };
-        let (id, context) = (
-            promotion_id(name),
-            DecisionContext::at(UnixMs(self.sale.now)),
-        );
+        grab.caller_limits =
+            CallerLimits { attempts: None, per_pin: self.pick(&units), per_ip: self.pick(&units) };
+        let (id, context) = (promotion_id(name), DecisionContext::at(UnixMs(self.sale.now)));
         let (expected, command) = (self.expected(&grab), Command::Grab(grab.clone()));
         let has_period = self.limits[name].period_ms.is_some();
         for replica in [self.sale.driver.replica(), self.sale.driver.follower()] {
@@ -351,10 +334,7 @@ impl Run {
                 self.sale.now,
                 self.orders
             );
-            match rejection
-                .map(|rejection| rejection.basis)
-                .zip(expected.as_ref())
-            {
+            match rejection.map(|rejection| rejection.basis).zip(expected.as_ref()) {
                 Some((Basis::Holders(ids), (_, holders))) if has_period => {
                     assert_eq!(ids.len(), holders.len().min(10));
                     assert!(ids.iter().all(|id| holders.contains(id.as_str())));

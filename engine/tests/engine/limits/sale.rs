@@ -42,28 +42,17 @@ pub fn card(value: &str) -> Vec<RequestKey> {
 }
 
 pub fn with_options(grab: Grab, wait: bool, keys: Vec<RequestKey>) -> Grab {
-    let options = Since(Some(Box::new(GrabOptions {
-        wait,
-        keys,
-        replace: Since(None),
-    })));
+    let options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
     Grab { options, ..grab }
 }
 
 pub fn items(promotion: &str, quantity: u32) -> Items {
     let promotion_id = promotion_id(promotion);
-    Items::from_buf([Item {
-        promotion_id,
-        quantity,
-    }])
+    Items::from_buf([Item { promotion_id, quantity }])
 }
 
 pub fn confirm(order: &str) -> Command {
-    Command::Confirm {
-        order_id: order_id(order),
-        promotion_hint: None,
-        payment: Since(None),
-    }
+    Command::Confirm { order_id: order_id(order), promotion_hint: None, payment: Since(None) }
 }
 
 /// A cancel that also refunds.
@@ -97,19 +86,13 @@ pub fn change_of(order: &str) -> OrderChange {
 pub fn set_limits(promotion: &str, limits: Limits) -> Command {
     Command::ChangePromotion {
         promotion_id: promotion_id(promotion),
-        change: Box::new(PromotionChange {
-            limits: Some(limits),
-            ..PromotionChange::default()
-        }),
+        change: Box::new(PromotionChange { limits: Some(limits), ..PromotionChange::default() }),
     }
 }
 
 impl Sale {
     pub fn new() -> Self {
-        Sale {
-            driver: Driver::with_follower(SHARDS.into()),
-            now: 1_750_000_000_000,
-        }
+        Sale { driver: Driver::with_follower(SHARDS.into()), now: 1_750_000_000_000 }
     }
 
     pub fn create(&mut self, promotion: &str, quantity: u64, terms: Terms) {

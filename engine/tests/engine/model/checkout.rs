@@ -23,25 +23,15 @@ use crate::limits::sale::change_of;
 type Checked = Result<(), Rejection>;
 
 fn units(items: &[Item]) -> Units {
-    items
-        .iter()
-        .map(|item| (item.promotion_id.clone(), item.quantity.into()))
-        .collect()
+    items.iter().map(|item| (item.promotion_id.clone(), item.quantity.into())).collect()
 }
 
 fn held(order: &SubOrder) -> Units {
-    if live(order) {
-        requested(order)
-    } else {
-        Units::new()
-    }
+    if live(order) { requested(order) } else { Units::new() }
 }
 
 fn reuse(order: &SubOrder) -> Reuse {
-    order
-        .extras()
-        .checkout
-        .map_or(Reuse::Never, |checkout| checkout.reuse)
+    order.extras().checkout.map_or(Reuse::Never, |checkout| checkout.reuse)
 }
 
 fn is_reusable(order: &SubOrder) -> bool {
@@ -49,20 +39,14 @@ fn is_reusable(order: &SubOrder) -> bool {
         return false;
     };
     buyer.ip != ERASED_IP
-        && order
-            .as_granted
-            .as_ref()
-            .is_none_or(|granted| granted.pin == buyer.pin)
+        && order.as_granted.as_ref().is_none_or(|granted| granted.pin == buyer.pin)
         && (reuse(order) == Reuse::Emptied
             || reuse(order) == Reuse::AfterExpiry && has_expired(order))
 }
 
 /// Makes the order's present units its original grant.
 fn reset_grant(order: &mut SubOrder) {
-    let (pin, mut items) = (
-        order.buyer.as_ref().unwrap().pin.clone(),
-        order.items.clone(),
-    );
+    let (pin, mut items) = (order.buyer.as_ref().unwrap().pin.clone(), order.items.clone());
     items.retain(|item| item.quantity > 0);
     order.as_granted = (items != order.items).then(|| Box::new(AsGranted { pin, items }));
 }
@@ -111,18 +95,12 @@ impl Model {
             }
             let answer = self.new_grab(grab, context)?;
             self.set_checkout(id, Checkout::granted(revision));
-            return self
-                .check_totals(id, &grab.items, &replace.totals)
-                .map(|()| answer);
+            return self.check_totals(id, &grab.items, &replace.totals).map(|()| answer);
         };
         let known = order.extras().checkout.map(|checkout| checkout.revision);
         let repeats_emptying = grab.items.is_empty() && known == Some(revision);
         match order.state {
-            _ if order
-                .buyer
-                .as_ref()
-                .is_some_and(|buyer| buyer.pin != grab.pin) =>
-            {
+            _ if order.buyer.as_ref().is_some_and(|buyer| buyer.pin != grab.pin) => {
                 refuse(Code::OrderMismatch, None)
             }
             OrderState::Confirmed { .. } => refuse(Code::OrderConfirmed, None),
@@ -150,26 +128,18 @@ impl Model {
         }
         self.check_totals(id, &grab.items, &replace.totals)?;
         let order = &self.orders[id];
-        let items = order
-            .items
-            .iter()
-            .filter(|item| live(order) && item.quantity > 0);
+        let items = order.items.iter().filter(|item| live(order) && item.quantity > 0);
         (granted.pay_by, granted.items) = (order.pay_by, items.cloned().collect());
         for item in &mut granted.items {
             item.remaining = self.remaining(&item.promotion_id);
         }
-        granted.current.0 = Some(Box::new(CurrentOrder {
-            order: self.shown(order),
-            is_changed: false,
-        }));
+        granted.current.0 =
+            Some(Box::new(CurrentOrder { order: self.shown(order), is_changed: false }));
         Ok(Answer::Granted(granted))
     }
 
     fn change_cart(&mut self, order: &SubOrder, grab: &Grab, context: &DecisionContext) -> Checked {
-        let (sales, growth) = (
-            self.sales.clone(),
-            difference(&held(order), &units(&grab.items)),
-        );
+        let (sales, growth) = (self.sales.clone(), difference(&held(order), &units(&grab.items)));
         let mut ids = grab
             .items
             .iter()
@@ -183,11 +153,7 @@ impl Model {
             let stored = self.orders.get_mut(&order.order_id).unwrap();
             stored.buyer.as_mut().unwrap().channel = grab.channel;
             let (take, keys) = (grab.items.clone(), grab.keys().to_vec());
-            let stated = if self.protocol >= protocol::KEY_CHANGES {
-                grab.keys()
-            } else {
-                &[]
-            };
+            let stated = if self.protocol >= protocol::KEY_CHANGES { grab.keys() } else { &[] };
             self.exchange_all(order, Exchange { take, keys }, stated, context.now)
         };
         let exchanged = exchange();
@@ -206,11 +172,7 @@ impl Model {
             // It was no attempt.
             self.sales = sales;
         }
-        self.orders
-            .get_mut(&order.order_id)
-            .unwrap()
-            .buyer
-            .clone_from(&order.buyer);
+        self.orders.get_mut(&order.order_id).unwrap().buyer.clone_from(&order.buyer);
         exchanged
     }
 
@@ -232,12 +194,7 @@ impl Model {
         self.set_keys(order, &changed);
         let updates = self.updates.len();
         let dropped = held(order).into_keys().filter(|id| !taken.contains_key(id));
-        change.items = dropped
-            .map(|promotion_id| Item {
-                promotion_id,
-                quantity: 0,
-            })
-            .collect();
+        change.items = dropped.map(|promotion_id| Item { promotion_id, quantity: 0 }).collect();
         change.exchange.0 = Some(exchange);
         self.change_order(&change, now)?;
         if !changed.is_empty() && self.updates.len() == updates {
@@ -282,9 +239,7 @@ impl Model {
     /// The keys of a grab for one promotion. An order that is held again has some already.
     pub(super) fn keys_for(&self, grab: &Grab, id: &PromotionId) -> Vec<RequestKey> {
         let known = self.notes.get(&grab.order_id).into_iter();
-        let known = known
-            .flat_map(|notes| &notes.keys)
-            .filter(|(of, _)| of == id);
+        let known = known.flat_map(|notes| &notes.keys).filter(|(of, _)| of == id);
         let keys = grab.keys().iter().chain(known.map(|(_, key)| key));
         keys.cloned().collect()
     }
@@ -303,24 +258,14 @@ impl Model {
         (notes.key_owners, notes.additions) = Default::default();
         notes.keys = kept;
         self.new_grab(grab, context)?;
-        let expired = self
-            .with_pools(&requested(old))
-            .into_keys()
-            .filter(|_| has_expired(old));
+        let expired = self.with_pools(&requested(old)).into_keys().filter(|_| has_expired(old));
         let notes = self.notes.get_mut(id).unwrap();
         notes.abandoned.extend(expired);
-        notes
-            .earlier_unpaid
-            .extend(std::mem::take(&mut notes.abandoned));
+        notes.earlier_unpaid.extend(std::mem::take(&mut notes.abandoned));
         let mut order = self.orders[id].clone();
-        let dropped = old
-            .items
-            .iter()
-            .filter(|item| !units(&grab.items).contains_key(&item.promotion_id));
-        order.items.extend(dropped.map(|item| GrantedItem {
-            quantity: 0,
-            ..item.clone()
-        }));
+        let dropped =
+            old.items.iter().filter(|item| !units(&grab.items).contains_key(&item.promotion_id));
+        order.items.extend(dropped.map(|item| GrantedItem { quantity: 0, ..item.clone() }));
         reset_grant(&mut order);
         self.set_prices(&mut order, std::iter::empty());
         self.orders.insert(id.clone(), order);
@@ -348,10 +293,7 @@ impl Model {
             _ => return refuse(Code::OrderReturned, None),
         }
         let growth = difference(&requested(&order), &units(items));
-        if let Some(item) = items
-            .iter()
-            .find(|item| growth.get(&item.promotion_id) > Some(&0))
-        {
+        if let Some(item) = items.iter().find(|item| growth.get(&item.promotion_id) > Some(&0)) {
             return refuse(Code::NotHeld, Some(&item.promotion_id));
         }
         if open(&order) {
@@ -369,15 +311,13 @@ impl Model {
     /// The first step of a late payment.
     fn take_back(&mut self, mut order: SubOrder, paid: &Units, now: UnixMs) -> Checked {
         let (all, last) = (self.with_pools(paid), requested(&order));
-        let refusals = all
-            .iter()
-            .filter_map(|(id, units)| self.check_late(&order, id, *units, now).err());
+        let refusals =
+            all.iter().filter_map(|(id, units)| self.check_late(&order, id, *units, now).err());
         self.other_refusals = refusals.collect();
         self.other_refusals.pop().map_or(Ok(()), Err)?;
         for item in &mut order.items {
-            item.quantity = paid
-                .get(&item.promotion_id)
-                .map_or(0, |units| (*units).try_into().unwrap());
+            item.quantity =
+                paid.get(&item.promotion_id).map_or(0, |units| (*units).try_into().unwrap());
         }
         let moves = difference(&self.with_pools(&last), &all);
         self.note_additions(&order, &moves, &difference(&last, paid), &[], now);
@@ -400,10 +340,7 @@ impl Model {
             _ if sale.stopped => refuse(Code::Stopped, Some(id)),
             _ => Ok(()),
         }?;
-        let keys = self.notes[&order.order_id]
-            .keys
-            .iter()
-            .filter(|(of, _)| of == id);
+        let keys = self.notes[&order.order_id].keys.iter().filter(|(of, _)| of == id);
         let demand = Demand {
             promotion_id: id,
             order_id: &order.order_id,
@@ -456,12 +393,7 @@ impl Model {
     }
 
     fn set_checkout(&mut self, id: &OrderId, checkout: Checkout) {
-        self.orders
-            .get_mut(id)
-            .unwrap()
-            .extras
-            .get_or_insert_default()
-            .checkout = Some(checkout);
+        self.orders.get_mut(id).unwrap().extras.get_or_insert_default().checkout = Some(checkout);
         self.revisions += 1;
     }
 }

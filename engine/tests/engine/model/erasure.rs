@@ -42,9 +42,7 @@ impl Model {
                 .take_if(|granted| granted.pin == buyer.pin && granted.items == order.items);
         }
         Ok(Answer::Erased(match count {
-            0 => ErasureStep::Complete {
-                through: context.log_index,
-            },
+            0 => ErasureStep::Complete { through: context.log_index },
             count => ErasureStep::Orders(count),
         }))
     }

@@ -13,9 +13,9 @@ use super::{Model, Outcome, refuse, requested, waits};
 impl Model {
     pub(super) fn grab(&mut self, grab: &Grab, context: &DecisionContext) -> Outcome {
         match (grab.replace(), self.orders.get(&grab.order_id)) {
-            (Some(replace), _) => self.state_items(&grab.order_id, |model| {
-                model.replace(grab, replace, context)
-            }),
+            (Some(replace), _) => {
+                self.state_items(&grab.order_id, |model| model.replace(grab, replace, context))
+            }
             (None, Some(order)) => self.retry(order, grab),
             (None, None) => self.new_grab(grab, context),
         }
@@ -26,15 +26,8 @@ impl Model {
         let windows: Vec<_> = grab.items.iter().map(windows).collect();
         let outcome = self.place(grab, context);
         // The items after the one that a refusal names are no attempts, even if it names a pool.
-        let named = outcome
-            .as_ref()
-            .err()
-            .and_then(|refused| refused.promotion_id.as_ref());
-        let items = grab
-            .items
-            .iter()
-            .map(|item| &item.promotion_id)
-            .zip(windows);
+        let named = outcome.as_ref().err().and_then(|refused| refused.promotion_id.as_ref());
+        let items = grab.items.iter().map(|item| &item.promotion_id).zip(windows);
         for (id, windows) in items.skip_while(|(id, _)| Some(*id) != named).skip(1) {
             if let Some(windows) = windows {
                 self.sale(id)?.windows = windows;
@@ -52,10 +45,7 @@ impl Model {
         let may_wait = options.wait && grab.items.len() == 1 && has_list;
         let mut must_wait = false;
         let (items, all) = (requested(&order), self.with_pools(&requested(&order)));
-        let requested_ids = grab
-            .items
-            .iter()
-            .map(|item| (item.promotion_id.clone(), true));
+        let requested_ids = grab.items.iter().map(|item| (item.promotion_id.clone(), true));
         let mut pools = self.promotions_of(&order);
         pools.retain(|id| all.get(id) != items.get(id));
         for (id, is_item) in requested_ids.chain(pools.into_iter().map(|id| (id, false))) {
@@ -131,11 +121,7 @@ impl Model {
             timeout_ms = timeout_ms.min(self.sales[id].terms.payment_timeout_ms);
         }
         let list = self.sales[&order.items[0].promotion_id].terms.waiting_list;
-        if let Some(listing) = order
-            .extras
-            .as_mut()
-            .and_then(|extras| extras.listing.as_mut())
-        {
+        if let Some(listing) = order.extras.as_mut().and_then(|extras| extras.listing.as_mut()) {
             let offer_ms = list.unwrap().payment_timeout_ms;
             (listing.served, listing.is_offer) = (true, offer_ms.is_some());
             listing.is_shrunk = order.as_granted.is_some();
@@ -209,11 +195,7 @@ impl Model {
     fn grab_answer(&self, order: &SubOrder, replayed: bool) -> Answer {
         let order_id = order.order_id.clone();
         if waits(order) {
-            return Answer::Waiting(Waiting {
-                order_id,
-                replayed,
-                position: self.position(order),
-            });
+            return Answer::Waiting(Waiting { order_id, replayed, position: self.position(order) });
         }
         // Exchanges add their items at the end.
         let mut prices = order.prices.clone();
@@ -241,11 +223,7 @@ fn new_order(grab: &Grab, now: UnixMs) -> SubOrder {
     });
     SubOrder {
         order_id: grab.order_id.clone(),
-        buyer: Some(Buyer {
-            pin: grab.pin.clone(),
-            ip: grab.ip,
-            channel: grab.channel,
-        }),
+        buyer: Some(Buyer { pin: grab.pin.clone(), ip: grab.ip, channel: grab.channel }),
         items: items.collect(),
         granted_at: now,
         pay_by: now,

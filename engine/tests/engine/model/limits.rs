@@ -44,10 +44,7 @@ fn has_pin(order: &SubOrder, pin: &Pin) -> bool {
 }
 
 fn rejection(code: Code, promotion_id: &PromotionId, basis: Basis) -> Rejection {
-    Rejection {
-        basis,
-        ..Rejection::new(code, Some(promotion_id.clone()))
-    }
+    Rejection { basis, ..Rejection::new(code, Some(promotion_id.clone())) }
 }
 
 /// The units that count towards a limit, and the orders that have them.
@@ -102,11 +99,7 @@ impl Model {
         }
         // What was erased counts only for its own order, with all its units.
         let units = |is_erased| {
-            if is_erased {
-                demand.total
-            } else {
-                demand.added
-            }
+            if is_erased { demand.total } else { demand.added }
         };
         let pin_units = units(buyer.pin.is_erased());
         self.check_pin(id, &buyer.pin, pin_units, demand.caller_limits, now)?;
@@ -123,11 +116,8 @@ impl Model {
                 continue;
             };
             // An order that gets a key counts for it with all its units.
-            let added = if self.has_key(demand.order_id, id, key) {
-                demand.added
-            } else {
-                demand.total
-            };
+            let added =
+                if self.has_key(demand.order_id, id, key) { demand.added } else { demand.total };
             self.check_key(id, key, added, now)?;
         }
         Ok(())
@@ -170,10 +160,7 @@ impl Model {
     ) -> Result<(), Rejection> {
         let limits = &self.sales[id].terms.limits;
         let of_pin = self.usage(id, now, |order| has_pin(order, pin) && !pin.is_erased());
-        if is_over(
-            [limits.per_pin, caller_limits.per_pin],
-            of_pin.units + added,
-        ) {
+        if is_over([limits.per_pin, caller_limits.per_pin], of_pin.units + added) {
             return of_pin.refuse(Code::PinLimit, id);
         }
         if is_over([limits.unpaid_per_pin, None], self.unpaid(id, pin) + 1) {
@@ -185,11 +172,7 @@ impl Model {
     /// The usage of the live orders that satisfy `is`.
     fn usage(&self, id: &PromotionId, now: UnixMs, is: impl Fn(&SubOrder) -> bool) -> Usage {
         let (mut units, mut holders) = (0, Vec::new());
-        for order in self
-            .orders
-            .values()
-            .filter(|order| self.counts(order, id) && is(order))
-        {
+        for order in self.orders.values().filter(|order| self.counts(order, id) && is(order)) {
             let counted = self.counted(order, id, now);
             units += counted;
             holders.extend((counted > 0).then(|| order.order_id.clone()));
@@ -221,18 +204,14 @@ impl Model {
             .orders
             .values()
             .filter(|order| has_pin(order, pin) && !pin.is_erased() && !is_offer(order));
-        let earlier = orders
-            .clone()
-            .flat_map(|order| &self.notes[&order.order_id].earlier_unpaid);
+        let earlier = orders.clone().flat_map(|order| &self.notes[&order.order_id].earlier_unpaid);
         (orders.filter(is_unpaid).count() + earlier.filter(|of| *of == id).count()) as u64
     }
 
     /// Notes the promotions for which an order that was held until now counts as unpaid.
     pub(super) fn note_abandoned(&mut self, order: &SubOrder) {
-        let OrderState::Returned {
-            reason: ReturnReason::User | ReturnReason::Expired,
-            ..
-        } = order.state
+        let OrderState::Returned { reason: ReturnReason::User | ReturnReason::Expired, .. } =
+            order.state
         else {
             return;
         };
@@ -243,9 +222,7 @@ impl Model {
     }
 
     pub fn pin_units(&self, promotion_id: &PromotionId, pin: &Pin) -> u64 {
-        self.units(promotion_id, |order| {
-            self.counts(order, promotion_id) && has_pin(order, pin)
-        })
+        self.units(promotion_id, |order| self.counts(order, promotion_id) && has_pin(order, pin))
     }
 
     pub fn ip_units(&self, promotion_id: &PromotionId, ip: IpAddr) -> u64 {

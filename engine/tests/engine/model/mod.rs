@@ -153,11 +153,9 @@ impl Model {
         self.protocol = context.protocol_version;
         match command {
             Command::Grab(grab) => self.grab(grab, context),
-            Command::Confirm {
-                order_id,
-                payment: Since(Some(payment)),
-                ..
-            } => self.state_items(order_id, |model| model.pay(order_id, payment, &[], now)),
+            Command::Confirm { order_id, payment: Since(Some(payment)), .. } => {
+                self.state_items(order_id, |model| model.pay(order_id, payment, &[], now))
+            }
             Command::Settle(settle) => self.settle(settle, now),
             Command::Confirm { order_id, .. } => {
                 let order = self.known(order_id)?;
@@ -178,13 +176,9 @@ impl Model {
                 scope: Since(Some(CancelScope::Missing(missing))),
                 ..
             } => self.cancel_missing(order_id, *reason, *refund, missing, now),
-            Command::Cancel {
-                order_id,
-                reason,
-                refund,
-                promotion_ids,
-                ..
-            } => self.cancel(order_id, *reason, *refund, promotion_ids, now),
+            Command::Cancel { order_id, reason, refund, promotion_ids, .. } => {
+                self.cancel(order_id, *reason, *refund, promotion_ids, now)
+            }
             Command::ChangeOrder(change) => self.change_order(change, now),
             Command::Audited(_) => unreachable!("no scenario audits its commands"),
             Command::FindOrders(search) => Ok(self.find_orders(&search.filter)),
@@ -193,19 +187,13 @@ impl Model {
                 self.known(order_id)?;
                 Ok(self.order_answer(order_id))
             }
-            Command::CreatePromotion {
-                promotion_id,
-                quantity,
-                terms,
-            } => self.create(promotion_id, *quantity, terms, context),
-            Command::ChangePromotion {
-                promotion_id,
-                change,
-            } => self.change(promotion_id, change, context),
-            Command::StopPromotion {
-                promotion_id,
-                stopped,
-            } => {
+            Command::CreatePromotion { promotion_id, quantity, terms } => {
+                self.create(promotion_id, *quantity, terms, context)
+            }
+            Command::ChangePromotion { promotion_id, change } => {
+                self.change(promotion_id, change, context)
+            }
+            Command::StopPromotion { promotion_id, stopped } => {
                 let sale = self.changeable(promotion_id, now)?;
                 if sale.stopped != *stopped {
                     sale.stopped = *stopped;
@@ -230,9 +218,7 @@ impl Model {
                 }
                 Ok(self.view_answer(promotion_id, false, context))
             }
-            Command::FindHolders {
-                promotion_id, paid, ..
-            } => {
+            Command::FindHolders { promotion_id, paid, .. } => {
                 let is_over = self.sale(promotion_id)?.closed.is_some();
                 let holds = |order: &&SubOrder| {
                     is_over
@@ -250,12 +236,7 @@ impl Model {
                 Ok(self.view_answer(promotion_id, false, context))
             }
             Command::Plan(_) => unreachable!("plans have a model of their own"),
-            Command::ListPromotions {
-                state,
-                after,
-                limit,
-                ..
-            } => {
+            Command::ListPromotions { state, after, limit, .. } => {
                 let mut views = Vec::new();
                 for promotion_id in self.sales.keys() {
                     let wanted = state.is_none_or(|state| state == self.state(promotion_id, now));
@@ -274,16 +255,9 @@ impl Model {
             let is_held = order.state == OrderState::Held;
             let buyer = order.buyer.as_ref();
             buyer.is_some_and(|buyer| filter.pin.as_ref().is_none_or(|pin| buyer.pin == *pin))
-                && filter
-                    .state
-                    .is_none_or(|state| order.state.as_str() == state.as_str())
-                && filter
-                    .pay_before
-                    .is_none_or(|time| is_held && order.pay_by < time)
-                && filter
-                    .promotion_id
-                    .as_ref()
-                    .is_none_or(|id| self.units_of(order, id) > 0)
+                && filter.state.is_none_or(|state| order.state.as_str() == state.as_str())
+                && filter.pay_before.is_none_or(|time| is_held && order.pay_by < time)
+                && filter.promotion_id.as_ref().is_none_or(|id| self.units_of(order, id) > 0)
         };
         let found = self.orders.values().filter(fits);
         Answer::FoundOrders {
@@ -309,10 +283,7 @@ impl Model {
             missing: self.notes[&order.order_id].missing.clone(),
             ..order.extras().clone()
         };
-        let shown = SubOrder {
-            extras: extras.boxed(),
-            ..order.clone()
-        };
+        let shown = SubOrder { extras: extras.boxed(), ..order.clone() };
         Order::join(shown, [])
     }
 
@@ -343,10 +314,7 @@ impl Model {
         if matches!(state, OrderState::Confirmed { .. }) {
             self.notes.get_mut(order_id).unwrap().earlier_unpaid.clear();
         }
-        self.store(SubOrder {
-            state,
-            ..self.orders[order_id].clone()
-        });
+        self.store(SubOrder { state, ..self.orders[order_id].clone() });
     }
 
     /// Adds or replaces an order, and counts the units that this takes and releases.
@@ -389,10 +357,7 @@ impl Model {
             Some(_) => {}
             None => {
                 self.arrivals += 1;
-                self.notes
-                    .entry(order.order_id.clone())
-                    .or_default()
-                    .arrival = self.arrivals;
+                self.notes.entry(order.order_id.clone()).or_default().arrival = self.arrivals;
             }
         }
         self.orders.insert(order.order_id.clone(), order);
@@ -412,11 +377,7 @@ impl Model {
         items.retain(|id, _| missing.is_empty() || missing.contains(id));
         let is_on_sale = |id| !self.notes[order_id].missing.contains(id);
         if let OrderState::Returned { reason: first, .. } = order.state
-            && if order.was_granted() {
-                items.keys().any(is_on_sale)
-            } else {
-                first != reason
-            }
+            && if order.was_granted() { items.keys().any(is_on_sale) } else { first != reason }
         {
             return refuse(Code::OrderReturned, None);
         }
@@ -446,11 +407,8 @@ impl Model {
                 return refuse(Code::OrderNotFound, None);
             };
             self.sale(promotion_id)?;
-            let nothing = GrantedItem {
-                promotion_id: promotion_id.clone(),
-                quantity: 0,
-                remaining: 0,
-            };
+            let nothing =
+                GrantedItem { promotion_id: promotion_id.clone(), quantity: 0, remaining: 0 };
             let tombstone = SubOrder {
                 order_id: order_id.clone(),
                 buyer: None,
@@ -470,11 +428,7 @@ impl Model {
         let is_named = |item: &GrantedItem| promotion_ids.contains(&item.promotion_id);
         if order.buyer.is_some()
             && !promotion_ids.is_empty()
-            && !order
-                .items
-                .iter()
-                .filter(|item| item.quantity > 0)
-                .all(is_named)
+            && !order.items.iter().filter(|item| item.quantity > 0).all(is_named)
         {
             return Err(self.mismatch(order));
         }

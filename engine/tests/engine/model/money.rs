@@ -88,10 +88,6 @@ fn add_refund(order: &mut SubOrder, promotion_id: PromotionId, currency: Currenc
     let mut amounts = refund.amounts.iter_mut();
     match amounts.find(|known| known.promotion_id == promotion_id && known.currency == currency) {
         Some(known) => known.cents.0 += cents,
-        None => refund.extend([RefundedAmount {
-            promotion_id,
-            currency,
-            cents: Cents(cents),
-        }]),
+        None => refund.extend([RefundedAmount { promotion_id, currency, cents: Cents(cents) }]),
     }
 }

@@ -37,15 +37,10 @@ impl Model {
     /// The price of each unit of an item, newest first.
     pub(super) fn prices_of(&self, order: &SubOrder, id: &PromotionId) -> Vec<Option<UnitPrice>> {
         let shown = self.shown(order);
-        let item = shown
-            .items
-            .iter()
-            .find(|item| item.promotion_id == *id)
-            .unwrap();
+        let item = shown.items.iter().find(|item| item.promotion_id == *id).unwrap();
         let added = shown.additions_to(item);
-        let mut prices: Vec<_> = added
-            .flat_map(|added| (0..added.quantity).map(|_| added.price))
-            .collect();
+        let mut prices: Vec<_> =
+            added.flat_map(|added| (0..added.quantity).map(|_| added.price)).collect();
         prices.reverse();
         prices.resize(item.quantity as usize, item.price);
         prices
@@ -87,9 +82,7 @@ impl Model {
     ) -> Result<Vec<Option<UnitPrice>>, Rejection> {
         let released = by_item.iter().filter(|(_, units)| **units < 0);
         let prices = released.flat_map(|(id, units)| {
-            self.prices_of(order, id)
-                .into_iter()
-                .take(usize::try_from(-units).unwrap())
+            self.prices_of(order, id).into_iter().take(usize::try_from(-units).unwrap())
         });
         let prices: Vec<_> = prices.collect();
         let grows = by_item.values().any(|units| *units > 0);
@@ -139,15 +132,11 @@ impl Model {
             refusals.push(Rejection::new(Code::OrderConfirmed, None));
         }
         let swapped = (change.options().keep_price).then(|| self.swapped_prices(&order, &by_item));
-        let swapped = swapped
-            .transpose()
-            .map_err(|refused| refusals.push(refused));
+        let swapped = swapped.transpose().map_err(|refused| refusals.push(refused));
         let swapped = swapped.unwrap_or_default().unwrap_or_default();
         let [before, after] = [&order, &changed].map(|order| self.with_pools(&requested(order)));
         let moves = difference(&before, &after);
-        let withdrawn = by_item
-            .iter()
-            .filter(|(_, units)| !change.restock && **units < 0);
+        let withdrawn = by_item.iter().filter(|(_, units)| !change.restock && **units < 0);
         let withdrawn = withdrawn.map(|(id, units)| (id.clone(), units.unsigned_abs()));
         let withdrawn = self.with_pools(&withdrawn.collect());
         let mut keys = Vec::new();
@@ -167,9 +156,7 @@ impl Model {
                 let closed = pools.map(|pool| self.check_may_take(&order, change, pool, now));
                 refusals.extend(closed.filter_map(Result::err));
                 if open(&order) && change.pay_by.is_none() {
-                    let latest = now
-                        .max(order.granted_at)
-                        .plus_ms(sale.terms.payment_timeout_ms);
+                    let latest = now.max(order.granted_at).plus_ms(sale.terms.payment_timeout_ms);
                     changed.pay_by = changed.pay_by.min(latest);
                 }
             }
@@ -237,10 +224,7 @@ impl Model {
         now: UnixMs,
     ) -> Vec<Rejection> {
         let mut refusals = Vec::new();
-        if let Some(pay_by) = change
-            .pay_by
-            .filter(|at| open(order) && *at != order.pay_by)
-        {
+        if let Some(pay_by) = change.pay_by.filter(|at| open(order) && *at != order.pay_by) {
             if pay_by <= now || pay_by.0 > order.granted_at.0 + PAY_WITHIN_MS_MAX {
                 refusals.push(Rejection::new(Code::PayByOutOfBounds, None));
             }
@@ -306,9 +290,8 @@ impl Model {
             let additions = &mut self.notes.get_mut(&order.order_id).unwrap().additions;
             // One element for each unit, with the number of its addition.
             let mut units: Vec<(usize, Option<UnitPrice>, UnixMs)> = Vec::new();
-            for (number, added) in additions
-                .extract_if(.., |added| added.promotion_id == id)
-                .enumerate()
+            for (number, added) in
+                additions.extract_if(.., |added| added.promotion_id == id).enumerate()
             {
                 units.extend((0..added.quantity).map(|_| (number, added.price, added.at)));
             }
@@ -353,9 +336,7 @@ impl Model {
             Some(_) => self.promotions_of(order).contains(id) && !requested(order).contains_key(id),
         };
         let names_all = !named.is_empty() && requested(order).keys().all(is_named);
-        named
-            .iter()
-            .all(|item| item.quantity == 0 && has_none(&item.promotion_id))
+        named.iter().all(|item| item.quantity == 0 && has_none(&item.promotion_id))
             && (names_all
                 || change.pay_by.is_none() && change.pin.is_none() && !change.options().to_front)
     }
@@ -390,10 +371,7 @@ fn with_quantities(
 
 /// Keeps the original pin and items as long as the order differs from them.
 fn keep_first_grant(changed: &mut SubOrder, before: SubOrder) {
-    let first = AsGranted {
-        pin: before.buyer.unwrap().pin,
-        items: before.items,
-    };
+    let first = AsGranted { pin: before.buyer.unwrap().pin, items: before.items };
     let first = before.as_granted.unwrap_or_else(|| Box::new(first));
     let differs = first.pin != changed.buyer.as_ref().unwrap().pin || first.items != changed.items;
     changed.as_granted = differs.then_some(first);

@@ -15,9 +15,7 @@ pub type Units = BTreeMap<PromotionId, u64>;
 /// The units that the buyer asked for.
 pub fn requested(order: &SubOrder) -> Units {
     let items = order.items.iter().filter(|item| item.quantity > 0);
-    items
-        .map(|item| (item.promotion_id.clone(), item.quantity.into()))
-        .collect()
+    items.map(|item| (item.promotion_id.clone(), item.quantity.into())).collect()
 }
 
 /// `after` minus `before`, without the entries that are 0.

@@ -156,10 +156,7 @@ impl Model {
         };
         let add = i128::from(add_quantity.unwrap_or(0)) + correction;
         if i128::from(remaining) + add < 0 {
-            return refuse(
-                Code::InsufficientRemaining { remaining },
-                Some(promotion_id),
-            );
+            return refuse(Code::InsufficientRemaining { remaining }, Some(promotion_id));
         }
         if i128::from(sale.original) + i128::from(sale.added) + add > 1 << 31 {
             return refuse(Code::QuantityTooLarge, Some(promotion_id));

@@ -38,9 +38,7 @@ impl Model {
         let sale = &self.sales[promotion_id];
         let rate = sale.terms.rate.or(context.default_rate);
         let window_ms = rate.map_or(WINDOW_MS_DEFAULT, |rate| rate.window_ms);
-        sale.windows
-            .current(&Callers::All, window_ms, context.now)
-            .1
+        sale.windows.current(&Callers::All, window_ms, context.now).1
     }
 
     /// Refuses when a window is used up, otherwise counts this attempt in every window.
@@ -64,9 +62,7 @@ impl Model {
         }
         let rate = sale.terms.rate.or(context.default_rate);
         let own = rate.map(|rate| (rate.attempts * u64::from(context.rate_percent)).div_ceil(100));
-        let limits = own
-            .into_iter()
-            .chain(grab.caller_limits.attempts.map(u64::from));
+        let limits = own.into_iter().chain(grab.caller_limits.attempts.map(u64::from));
         let window_ms = rate.map_or(WINDOW_MS_DEFAULT, |rate| rate.window_ms);
         let shared = vec![(Callers::All, window_ms, limits.min().unwrap_or(u64::MAX))];
         for windows in [&of_caller, &shared] {
@@ -79,11 +75,7 @@ impl Model {
                 let joins = grab.waits() && sale.terms.waiting_list.is_some();
                 let is_sold_out = self.available(promotion_id) == 0 && !joins;
                 return Err(Rejection {
-                    basis: if is_sold_out {
-                        Basis::SoldOut
-                    } else {
-                        Basis::NoOrder
-                    },
+                    basis: if is_sold_out { Basis::SoldOut } else { Basis::NoOrder },
                     ..Rejection::new(code, Some(promotion_id.clone()))
                 });
             }

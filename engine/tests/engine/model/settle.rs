@@ -22,9 +22,7 @@ impl Model {
         if ends.is_empty() || self.protocol < protocol::UNSOLD_REASONS {
             return Ok(answer(settlement(&settle.payment, order)));
         }
-        let results = ends
-            .iter()
-            .map(|end| end.settlement(&settle.payment, order.clone()));
+        let results = ends.iter().map(|end| end.settlement(&settle.payment, order.clone()));
         self.other_answers = results.map(answer).collect();
         Ok(self.other_answers.pop().unwrap())
     }
@@ -53,11 +51,7 @@ impl Model {
         while let Some(wanted) = tries.pop() {
             let (mut trial, payment) = (self.clone(), wanted.payment());
             trial.other_refusals.clear();
-            let confirm = |payment| {
-                trial
-                    .pay(&settle.order_id, payment, &settle.keys, now)
-                    .err()
-            };
+            let confirm = |payment| trial.pay(&settle.order_id, payment, &settle.keys, now).err();
             let Some(refusal) = payment.as_ref().and_then(confirm) else {
                 ends.push(wanted);
                 continue;

@@ -64,10 +64,8 @@ impl Model {
         let used: BTreeSet<_> = orders.flat_map(|order| self.promotions_of(order)).collect();
         let mut purged = Vec::new();
         self.sales.retain(|id, sale| {
-            let stays = sale
-                .closed
-                .is_none_or(|(_, at)| now.0 < at.0 + retention_ms)
-                || used.contains(id);
+            let stays =
+                sale.closed.is_none_or(|(_, at)| now.0 < at.0 + retention_ms) || used.contains(id);
             if !stays {
                 purged.push(id.clone());
             }

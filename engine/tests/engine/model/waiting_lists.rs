@@ -22,10 +22,7 @@ fn size(waiting: &SubOrder) -> u64 {
 }
 
 fn is_in_draw(waiting: &SubOrder) -> bool {
-    waiting
-        .extras()
-        .listing
-        .is_some_and(|listing| listing.in_draw)
+    waiting.extras().listing.is_some_and(|listing| listing.in_draw)
 }
 
 impl Model {
@@ -34,10 +31,7 @@ impl Model {
         let id = &order.items[0].promotion_id;
         let terms = &self.sales[id].terms;
         let pin = |order: &SubOrder| order.buyer.as_ref().unwrap().pin.clone();
-        let own = self
-            .waiting_orders(id)
-            .into_iter()
-            .filter(|waiting| pin(waiting) == pin(&order));
+        let own = self.waiting_orders(id).into_iter().filter(|waiting| pin(waiting) == pin(&order));
         let own: Vec<OrderId> = own.map(|waiting| waiting.order_id.clone()).collect();
         let ignores = |id: &PromotionId| self.sales[id].terms.limits.ignores_waiting;
         if !own.is_empty() && self.promotions_of(&order).iter().any(ignores) {
@@ -53,10 +47,7 @@ impl Model {
             in_draw: terms.draw.is_some_and(|draw| !draw.drawn && now < draw.at),
             ..Listing::default()
         };
-        let extras = OrderExtras {
-            listing: Some(listing),
-            ..OrderExtras::default()
-        };
+        let extras = OrderExtras { listing: Some(listing), ..OrderExtras::default() };
         // The model sorts its waiting orders without tickets.
         order.state = OrderState::Waiting { ticket: Ticket(0) };
         order.extras = extras.boxed();
@@ -70,12 +61,7 @@ impl Model {
         let mut waiting_orders: Vec<&SubOrder> = self.orders.values().filter(is_listed).collect();
         waiting_orders.sort_by_cached_key(|waiting| {
             let notes = &self.notes[&waiting.order_id];
-            (
-                Reverse(notes.moved),
-                !is_in_draw(waiting),
-                self.rank(waiting),
-                notes.arrival,
-            )
+            (Reverse(notes.moved), !is_in_draw(waiting), self.rank(waiting), notes.arrival)
         });
         waiting_orders
     }
@@ -109,10 +95,7 @@ impl Model {
             && sale.terms.pending_draw().is_none()
             && sale.closed.is_none()
             && !sale.stopped
-            && self
-                .pools_of(id)
-                .iter()
-                .all(|pool| self.may_grant(pool, now))
+            && self.pools_of(id).iter().all(|pool| self.may_grant(pool, now))
     }
 
     fn may_grant(&self, id: &PromotionId, now: UnixMs) -> bool {
@@ -125,18 +108,10 @@ impl Model {
 
     /// The first order that fits `free` units. For a strict list, the first that could ever fit.
     fn next_order(&self, list: &PromotionId, free: u64) -> Option<&SubOrder> {
-        let totals = self
-            .then_pools(std::slice::from_ref(list))
-            .into_iter()
-            .map(|id| self.total_of(&id));
-        let most = if self.is_strict(list) {
-            totals.min()?
-        } else {
-            free
-        };
-        self.waiting_orders(list)
-            .into_iter()
-            .find(|waiting| size(waiting) <= most)
+        let totals =
+            self.then_pools(std::slice::from_ref(list)).into_iter().map(|id| self.total_of(&id));
+        let most = if self.is_strict(list) { totals.min()? } else { free };
+        self.waiting_orders(list).into_iter().find(|waiting| size(waiting) <= most)
     }
 
     /// The pool units that a strict list withholds from grabs for its head. The engine indexes only
@@ -195,10 +170,7 @@ impl Model {
     /// Whether a command would reopen a promotion or restore a list while orders that this should
     /// have returned are still waiting.
     pub fn interrupts_dismissal(&self, command: &Command, context: &DecisionContext) -> bool {
-        let Command::ChangePromotion {
-            promotion_id: id, ..
-        } = command
-        else {
+        let Command::ChangePromotion { promotion_id: id, .. } = command else {
             return false;
         };
         let mut changed = self.clone();
@@ -246,9 +218,7 @@ impl Model {
             let next = |list| self.next_order(list, free(list));
             let lists = self.sales.keys();
             let lists = lists.filter(|list| self.can_serve(list, now) && !blocked.contains(*list));
-            let oldest = lists
-                .filter_map(next)
-                .min_by_key(|waiting| self.age(waiting));
+            let oldest = lists.filter_map(next).min_by_key(|waiting| self.age(waiting));
             let Some(waiting) = oldest.cloned() else {
                 return served;
             };

@@ -53,10 +53,7 @@ impl StoredTransfers {
     pub fn audit(&self, client: ClientView<'_>) -> Differences {
         let mut stored = StoredOrders::new(client);
         for (order, units) in &self.orders {
-            let item = OrderItem {
-                promotion: 0,
-                quantity: units.reserved,
-            };
+            let item = OrderItem { promotion: 0, quantity: units.reserved };
             let state = match units.posted {
                 0 => OrderState::Held,
                 _ => OrderState::Confirmed,
@@ -116,10 +113,7 @@ mod tests {
         stored.on_line("stock", &balance).unwrap();
         let client = ClientView {
             run: &RunId::now(),
-            workload: &Workload {
-                quantity,
-                ..Workload::new(WorkloadKind::Purchase, 1)
-            },
+            workload: &Workload { quantity, ..Workload::new(WorkloadKind::Purchase, 1) },
             ledger: &recorder.finish().ledger,
         };
         stored.audit(client).to_string()

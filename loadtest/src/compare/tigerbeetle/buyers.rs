@@ -49,11 +49,7 @@ impl Buyers {
                 "cannot build the load for TigerBeetle, which needs a C compiler (apt-get install gcc): {error}"
             ))
         })?;
-        Ok(Self {
-            program,
-            library: library.to_owned(),
-            stop,
-        })
+        Ok(Self { program, library: library.to_owned(), stop })
     }
 
     /// Runs one command to its end. Each line of its output is a word and some numbers. `on_line`

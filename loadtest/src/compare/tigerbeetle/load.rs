@@ -70,10 +70,8 @@ impl LoadRecorder {
             [sent_us, answered_us].map(|us| self.start + Duration::from_micros(us));
         self.last_response = self.last_response.max(answered);
         self.responses.clear();
-        self.responses
-            .resize(count as usize, ResponseStatus::new(200, code));
-        self.recorder
-            .on_responses(kind, sent, answered, &self.responses);
+        self.responses.resize(count as usize, ResponseStatus::new(200, code));
+        self.recorder.on_responses(kind, sent, answered, &self.responses);
         Some(())
     }
 

@@ -151,9 +151,8 @@ impl TigerBeetleSetup {
             )?;
         }
         for address in &addresses {
-            servers.wait_up_to(START_TIMEOUT, "TigerBeetle", || {
-                TcpStream::connect(address).ok()
-            })?;
+            servers
+                .wait_up_to(START_TIMEOUT, "TigerBeetle", || TcpStream::connect(address).ok())?;
         }
         Ok(addresses)
     }
@@ -199,10 +198,7 @@ impl TigerBeetle {
     pub fn preload(&self, plan: &LoadPlan, orders: u64) -> Result<(), LoadTestError> {
         let sale = Sale {
             item: PRELOADED_ITEM,
-            workload: &Workload {
-                batch: PRELOAD_BATCH,
-                ..Workload::clone(&plan.workload)
-            },
+            workload: &Workload { batch: PRELOAD_BATCH, ..Workload::clone(&plan.workload) },
             callers: WorkloadKind::Batch.connections() as usize,
             warm_up: Duration::ZERO,
             limit: RunLimit::Orders(orders),
@@ -264,20 +260,15 @@ impl TigerBeetle {
         buy.extend(numbers.iter().map(u64::to_string));
         let measured = measure(monitored, || {
             let mut recorder = LoadRecorder::new(sale.warm_up, sale.limit);
-            self.buyers
-                .run(&buy, |word, numbers| recorder.on_line(word, numbers))?;
+            self.buyers.run(&buy, |word, numbers| recorder.on_line(word, numbers))?;
             Ok(recorder.finish())
         })?;
 
         let mut stored = StoredTransfers::default();
         let list = ["list", &joined(&self.addresses), &sale.item.to_string()];
-        self.buyers
-            .run(&list, |word, numbers| stored.on_line(word, numbers))?;
-        let client = ClientView {
-            run: &RunId::now(),
-            workload: sale.workload,
-            ledger: &measured.0.ledger,
-        };
+        self.buyers.run(&list, |word, numbers| stored.on_line(word, numbers))?;
+        let client =
+            ClientView { run: &RunId::now(), workload: sale.workload, ledger: &measured.0.ledger };
         stored.audit(client).require_none()?;
         Ok(measured)
     }

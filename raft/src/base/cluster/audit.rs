@@ -92,12 +92,8 @@ impl MetaState {
                 after: without_common_nodes(&self.cluster, &cluster),
             }),
             (None, MetaCommand::Lineage(_)) => take_over(&lineage, &self.lineage),
-            (None, MetaCommand::SetProtocol { .. }) => {
-                (self.protocol > protocol).then_some(MetaChange::Upgrade {
-                    before: protocol,
-                    after: self.protocol,
-                })
-            }
+            (None, MetaCommand::SetProtocol { .. }) => (self.protocol > protocol)
+                .then_some(MetaChange::Upgrade { before: protocol, after: self.protocol }),
             (None, _) => Some(MetaChange::Config {
                 version: self.config_version(),
                 before: config,
@@ -139,10 +135,7 @@ fn take_over(before: &LineageRecord, after: &LineageRecord) -> Option<MetaChange
 /// Whether a client's request gets an audit record. A repeated request gets none if it changes only
 /// the revision. A recovery always gets one, because it starts a new incarnation.
 pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Cluster) -> bool {
-    let unchanged = Cluster {
-        revision: after.revision,
-        ..before.clone()
-    };
+    let unchanged = Cluster { revision: after.revision, ..before.clone() };
     *after != unchanged || matches!(request, ClusterChange::Recovered { .. })
 }
 
@@ -151,9 +144,5 @@ pub(crate) fn is_audited(request: &ClusterChange, before: &Cluster, after: &Clus
 fn without_common_nodes(cluster: &Cluster, other: &Cluster) -> Box<Cluster> {
     let mut nodes: BTreeMap<u64, Member> = cluster.nodes.clone();
     nodes.retain(|id, member| other.nodes.get(id) != Some(member));
-    Box::new(Cluster {
-        nodes,
-        removed: BTreeSet::new(),
-        ..cluster.clone()
-    })
+    Box::new(Cluster { nodes, removed: BTreeSet::new(), ..cluster.clone() })
 }

@@ -46,28 +46,18 @@ impl Cluster {
         match change {
             ClusterChange::Found { node_id, info } => {
                 if !self.nodes.is_empty() {
-                    return Err(ClusterRefusal::Nothing(
-                        "the cluster exists already".to_owned(),
-                    ));
+                    return Err(ClusterRefusal::Nothing("the cluster exists already".to_owned()));
                 }
                 next.preferred_dc.clone_from(&info.dc);
                 next.join(*node_id, info, Duty::Serves);
             }
-            ClusterChange::Add {
-                node_id,
-                info,
-                learner,
-            } => {
+            ClusterChange::Add { node_id, info, learner } => {
                 let former = self.check_new_node(*node_id, info, alive)?;
                 if let Some(former) = former {
                     next.nodes.remove(&former);
                     next.removed.insert(former);
                 }
-                next.join(
-                    *node_id,
-                    info,
-                    if *learner { Duty::Spare } else { Duty::Serves },
-                );
+                next.join(*node_id, info, if *learner { Duty::Spare } else { Duty::Serves });
                 next.replan();
                 // Reject a replacement from another data centre if one data centre could then
                 // commit alone, or if there is a primary. For such a change, an operator must first
@@ -168,18 +158,11 @@ impl Cluster {
         }
         next.replan();
         next.avoid_unreachable_leader(change, self.placement.leader, alive);
-        let unchanged = Cluster {
-            revision: next.revision,
-            ..self.clone()
-        };
-        if matches!(
-            change,
-            ClusterChange::Rebalance | ClusterChange::PreferDc { .. }
-        ) && next == unchanged
+        let unchanged = Cluster { revision: next.revision, ..self.clone() };
+        if matches!(change, ClusterChange::Rebalance | ClusterChange::PreferDc { .. })
+            && next == unchanged
         {
-            return Err(ClusterRefusal::Nothing(
-                "everything is where it should be".to_owned(),
-            ));
+            return Err(ClusterRefusal::Nothing("everything is where it should be".to_owned()));
         }
         Ok(next)
     }
@@ -191,12 +174,7 @@ impl Cluster {
     }
 
     fn replan(&mut self) {
-        self.placement = plan(
-            &self.nodes,
-            &self.placement,
-            &self.preferred_dc,
-            self.primary_dc(),
-        );
+        self.placement = plan(&self.nodes, &self.placement, &self.preferred_dc, self.primary_dc());
     }
 
     /// If the plan moves the leadership from `before` to an unreachable node, chooses the best
@@ -224,9 +202,7 @@ impl Cluster {
     }
 
     fn member(&mut self, node_id: u64) -> Result<&mut Member, ClusterRefusal> {
-        self.nodes
-            .get_mut(&node_id)
-            .ok_or(ClusterRefusal::UnknownNode(node_id))
+        self.nodes.get_mut(&node_id).ok_or(ClusterRefusal::UnknownNode(node_id))
     }
 
     fn join(&mut self, node_id: u64, info: &NodeInfo, duty: Duty) {
@@ -282,10 +258,7 @@ impl Cluster {
         if *dc == info.dc {
             return Ok(());
         }
-        Err(ClusterRefusal::ReplacesOtherDc {
-            node_id: former,
-            dc: dc.clone(),
-        })
+        Err(ClusterRefusal::ReplacesOtherDc { node_id: former, dc: dc.clone() })
     }
 
     /// Whether one data centre has a majority of the voters in this state, although none had a
@@ -300,11 +273,8 @@ impl Cluster {
 
     fn drain(&mut self, node_id: u64, drain: bool) -> Result<(), ClusterRefusal> {
         let member = self.member(node_id)?;
-        let (from, to) = if drain {
-            (Duty::Serves, Duty::NoLeading)
-        } else {
-            (Duty::NoLeading, Duty::Serves)
-        };
+        let (from, to) =
+            if drain { (Duty::Serves, Duty::NoLeading) } else { (Duty::NoLeading, Duty::Serves) };
         if member.duty != from {
             let state = match member.duty {
                 Duty::Serves => "is not draining",

@@ -12,11 +12,7 @@ fn info(number: u64, dc: &str) -> NodeInfo {
 }
 
 fn add(number: u64, dc: &str) -> ClusterChange {
-    ClusterChange::Add {
-        node_id: number,
-        info: info(number, dc),
-        learner: false,
-    }
+    ClusterChange::Add { node_id: number, info: info(number, dc), learner: false }
 }
 
 fn all(cluster: &Cluster) -> BTreeSet<u64> {
@@ -25,17 +21,10 @@ fn all(cluster: &Cluster) -> BTreeSet<u64> {
 
 /// Nodes 1 and 2 in data centre a, 3 and 4 in b.
 fn four() -> Cluster {
-    let found = ClusterChange::Found {
-        node_id: 1,
-        info: info(1, "a"),
-    };
-    let mut cluster = Cluster::default()
-        .decide(&found, &BTreeSet::new())
-        .expect("the first node");
+    let found = ClusterChange::Found { node_id: 1, info: info(1, "a") };
+    let mut cluster = Cluster::default().decide(&found, &BTreeSet::new()).expect("the first node");
     for (number, dc) in [(2, "a"), (3, "b"), (4, "b")] {
-        cluster = cluster
-            .decide(&add(number, dc), &all(&cluster))
-            .expect("a node");
+        cluster = cluster.decide(&add(number, dc), &all(&cluster)).expect("a node");
     }
     cluster
 }
@@ -58,30 +47,17 @@ fn nothing_is_changed_before_the_cluster_is_founded() {
 fn invalid_changes_are_refused_with_a_reason() {
     let cluster = four();
     let refused = |change: ClusterChange| {
-        cluster
-            .decide(&change, &all(&cluster))
-            .expect_err("a refusal")
-            .to_string()
+        cluster.decide(&change, &all(&cluster)).expect_err("a refusal").to_string()
     };
     assert!(refused(add(3, "b")).contains("node 3 is already a member"));
     assert!(refused(add(5, "c")).contains("third"));
-    assert!(
-        refused(ClusterChange::Drain {
-            node_id: 9,
-            drain: true
-        })
-        .contains("no node 9")
-    );
+    assert!(refused(ClusterChange::Drain { node_id: 9, drain: true }).contains("no node 9"));
     assert!(refused(ClusterChange::Lead { node_id: 7 }).contains("no node 7"));
     assert!(refused(ClusterChange::PreferDc { dc: "x".to_owned() }).contains("\"x\""));
     assert!(refused(ClusterChange::Rebalance).contains("where it should be"));
     let mut taken = info(5, "a");
     taken.peer_address = info(2, "a").peer_address;
-    let add = ClusterChange::Add {
-        node_id: 5,
-        info: taken,
-        learner: false,
-    };
+    let add = ClusterChange::Add { node_id: 5, info: taken, learner: false };
     assert!(refused(add).contains("node 2 already has the address"));
 }
 
@@ -90,17 +66,10 @@ fn a_removal_that_would_lose_a_quorum_is_refused_unless_forced() {
     let cluster = four();
     let remove = |force| ClusterChange::Remove { node_id: 3, force };
     let alive: BTreeSet<u64> = [1, 3].into();
-    let refused = cluster
-        .decide(&remove(false), &alive)
-        .expect_err("two of four live");
-    assert!(
-        refused.to_string().contains("without a quorum"),
-        "{refused}"
-    );
+    let refused = cluster.decide(&remove(false), &alive).expect_err("two of four live");
+    assert!(refused.to_string().contains("without a quorum"), "{refused}");
     assert!(cluster.decide(&remove(true), &alive).is_ok());
-    let next = cluster
-        .decide(&remove(false), &all(&cluster))
-        .expect("all live");
+    let next = cluster.decide(&remove(false), &all(&cluster)).expect("all live");
     assert_eq!(next.nodes[&3].duty, Duty::Leaving);
     assert_eq!(next.voters(), [1, 2, 4]);
 }
@@ -109,20 +78,11 @@ fn a_removal_that_would_lose_a_quorum_is_refused_unless_forced() {
 fn a_removed_node_never_comes_back_but_its_number_does() {
     let cluster = four();
     let removed = cluster
-        .decide(
-            &ClusterChange::Remove {
-                node_id: 4,
-                force: false,
-            },
-            &all(&cluster),
-        )
+        .decide(&ClusterChange::Remove { node_id: 4, force: false }, &all(&cluster))
         .and_then(|cluster| cluster.decide(&ClusterChange::Retire { node_id: 4 }, &all(&cluster)))
         .expect("a removal");
     assert!(!removed.nodes.contains_key(&4));
-    assert_eq!(
-        removed.decide(&add(4, "b"), &all(&removed)),
-        Err(ClusterRefusal::Removed(4))
-    );
+    assert_eq!(removed.decide(&add(4, "b"), &all(&removed)), Err(ClusterRefusal::Removed(4)));
     let again = removed.decide(&add_made(4), &all(&removed));
     assert!(again.expect("another node").find(4).is_ok());
 }
@@ -149,10 +109,7 @@ fn a_node_that_returns_without_its_data_replaces_its_old_id() {
     let id = next.find(4).expect("another node");
     assert_eq!(next.voters(), [1, 2, 3, id]);
     assert!(id != 4 && next.removed.contains(&4) && next.nodes.len() == 4);
-    let drained = ClusterChange::Drain {
-        node_id: 4,
-        drain: true,
-    };
+    let drained = ClusterChange::Drain { node_id: 4, drain: true };
     let drained = next.decide(&drained, &all(&next)).expect("by its number");
     assert_eq!(drained.nodes[&id].duty, Duty::NoLeading);
 }
@@ -183,39 +140,22 @@ fn a_majority_in_one_of_two_data_centres_is_found() {
 fn after_recovery_only_the_surviving_data_centre_is_left() {
     let cluster = four();
     let next = cluster
-        .decide(
-            &ClusterChange::Recovered { dc: "b".to_owned() },
-            &[3, 4].into(),
-        )
+        .decide(&ClusterChange::Recovered { dc: "b".to_owned() }, &[3, 4].into())
         .expect("recovered");
     assert_eq!(next.nodes.keys().copied().collect::<Vec<_>>(), [3, 4]);
     assert_eq!(next.removed, [1, 2].into());
-    assert_eq!(
-        (next.voters(), next.placement.leader),
-        (&[3, 4][..], Some(3))
-    );
+    assert_eq!((next.voters(), next.placement.leader), (&[3, 4][..], Some(3)));
 }
 
 #[test]
 fn a_learner_does_not_vote_until_it_is_added_to_serve() {
     let cluster = four();
-    let learner = ClusterChange::Add {
-        node_id: 5,
-        info: info(5, "b"),
-        learner: true,
-    };
+    let learner = ClusterChange::Add { node_id: 5, info: info(5, "b"), learner: true };
     let cluster = cluster.decide(&learner, &all(&cluster)).expect("a learner");
-    let remove = ClusterChange::Remove {
-        node_id: 4,
-        force: false,
-    };
-    let cluster = cluster
-        .decide(&remove, &all(&cluster))
-        .expect("others stay");
+    let remove = ClusterChange::Remove { node_id: 4, force: false };
+    let cluster = cluster.decide(&remove, &all(&cluster)).expect("others stay");
     assert_eq!(cluster.voters(), [1, 2, 3]);
-    let cluster = cluster
-        .decide(&add(5, "b"), &all(&cluster))
-        .expect("it serves");
+    let cluster = cluster.decide(&add(5, "b"), &all(&cluster)).expect("it serves");
     assert_eq!(cluster.voters(), [1, 2, 3, 5]);
 }
 
@@ -235,10 +175,7 @@ fn the_last_node_with_data_stays_though_a_witness_is_there() {
     let cluster = four();
     let cluster = cluster.decide(&add(9, WITNESS_DC), &all(&cluster));
     let mut cluster = cluster.expect("a witness");
-    let remove = |node_id| ClusterChange::Remove {
-        node_id,
-        force: false,
-    };
+    let remove = |node_id| ClusterChange::Remove { node_id, force: false };
     for node_id in [1, 2, 3] {
         let next = cluster.decide(&remove(node_id), &all(&cluster));
         cluster = next.expect("others take over");
@@ -263,15 +200,8 @@ fn a_learner_replaces_a_lost_voter_of_the_same_data_centre() {
     let replaced = replace(3, &[1, 2, 4, 5, 7]).expect("node 7 is there");
     assert_eq!(replaced.voters, [1, 2, 4, 7]);
     let replaced = replace(1, &[2, 3, 4, 5]).expect("node 5 is there");
-    assert_eq!(
-        (replaced.voters, replaced.leader),
-        (vec![2, 3, 4, 5], Some(2))
-    );
-    for (lost, alive) in [
-        (3, vec![1, 2, 4, 5]),
-        (3, vec![1, 2, 3, 4, 6]),
-        (6, vec![1, 7]),
-    ] {
+    assert_eq!((replaced.voters, replaced.leader), (vec![2, 3, 4, 5], Some(2)));
+    for (lost, alive) in [(3, vec![1, 2, 4, 5]), (3, vec![1, 2, 3, 4, 6]), (6, vec![1, 7])] {
         let refused = Err(ClusterRefusal::Irreplaceable(lost));
         assert_eq!(replace(lost, &alive), refused, "{alive:?}");
     }
@@ -284,10 +214,7 @@ fn an_unreachable_node_does_not_take_over_the_vote_of_a_leaving_node() {
         let next = cluster.decide(&add(number, "b"), &all(&cluster));
         cluster = next.expect("a node");
     }
-    let remove = ClusterChange::Remove {
-        node_id: 3,
-        force: false,
-    };
+    let remove = ClusterChange::Remove { node_id: 3, force: false };
     let next = cluster.decide(&remove, &BTreeSet::from([1, 2, 3, 4, 6]));
     assert_eq!(next.expect("node 6 is there").voters(), [1, 2, 4, 6]);
 }
@@ -318,10 +245,7 @@ fn the_leadership_is_not_planned_for_an_unreachable_node_if_another_can_take_it(
     let to_b = || ClusterChange::PreferDc { dc: "b".to_owned() };
     assert_eq!(leader_after(1, to_b(), &[1, 2, 4]), 4);
     assert_eq!(leader_after(1, to_b(), &[1, 2]), 3, "the operator wants b");
-    let drain = ClusterChange::Drain {
-        node_id: 1,
-        drain: true,
-    };
+    let drain = ClusterChange::Drain { node_id: 1, drain: true };
     assert_eq!(leader_after(1, drain, &[1, 3, 4]), 3);
 }
 

@@ -168,10 +168,7 @@ pub enum ClusterRefusal {
 impl Cluster {
     /// Whether `change` adds a node that is already a member and already has the requested role.
     pub(crate) fn has_added(&self, change: &ClusterChange) -> bool {
-        let ClusterChange::Add {
-            node_id, learner, ..
-        } = change
-        else {
+        let ClusterChange::Add { node_id, learner, .. } = change else {
             return false;
         };
         self.nodes.get(node_id).is_some_and(|member| {

@@ -68,11 +68,7 @@ impl Generation {
     /// whose protocol has no such record.
     pub fn implicit(cluster_id: &str, incarnation: u64) -> Self {
         Generation {
-            id: GenerationId {
-                cluster_id: cluster_id.to_owned(),
-                incarnation,
-                nonce: 0,
-            },
+            id: GenerationId { cluster_id: cluster_id.to_owned(), incarnation, nonce: 0 },
             created_at: UnixMs(0),
             began_at: UnixMs(0),
             has_begun: true,
@@ -102,11 +98,7 @@ impl Generation {
         if self.has_begun {
             return self.clone();
         }
-        Generation {
-            began_at: now.max(self.began_at.plus_ms(1)),
-            has_begun: true,
-            ..self.clone()
-        }
+        Generation { began_at: now.max(self.began_at.plus_ms(1)), has_begun: true, ..self.clone() }
     }
 
     /// Both sides agree on this order. Ids break ties.
@@ -231,10 +223,7 @@ impl LineageRecord {
         let parent = self.generation.clone();
         let parent = parent.unwrap_or_else(|| Generation::implicit("", 0));
         let id = GenerationId::default();
-        LineageRecord {
-            replaced: Since(replaced),
-            ..Generation { id, ..parent }.into()
-        }
+        LineageRecord { replaced: Since(replaced), ..Generation { id, ..parent }.into() }
     }
 
     /// What the next generation replaces. A restore has already decided that, and any other
@@ -299,19 +288,13 @@ impl LineageRecord {
 
 impl From<Generation> for LineageRecord {
     fn from(generation: Generation) -> Self {
-        LineageRecord {
-            generation: Some(generation),
-            ..Self::default()
-        }
+        LineageRecord { generation: Some(generation), ..Self::default() }
     }
 }
 
 impl From<Vec<Verdict>> for LineageRecord {
     fn from(verdicts: Vec<Verdict>) -> Self {
-        LineageRecord {
-            verdicts,
-            ..Self::default()
-        }
+        LineageRecord { verdicts, ..Self::default() }
     }
 }
 
@@ -338,11 +321,7 @@ pub(crate) mod tests {
     }
 
     pub fn verdict(round: u32, winner: &Generation, loser: &Generation) -> Verdict {
-        Verdict {
-            round,
-            winner: side(winner),
-            loser: side(loser),
-        }
+        Verdict { round, winner: side(winner), loser: side(loser) }
     }
 
     #[test]
@@ -403,10 +382,8 @@ pub(crate) mod tests {
             replaced: Since(Some(Replaced::default())),
             ..generation.clone().into()
         };
-        let take_over = LineageRecord {
-            taken_over: Since(Some(first.id.clone())),
-            ..LineageRecord::default()
-        };
+        let take_over =
+            LineageRecord { taken_over: Since(Some(first.id.clone())), ..LineageRecord::default() };
         let mut record = LineageRecord::default();
         record.apply(create(&first));
         record.apply(take_over.clone());

@@ -31,10 +31,7 @@ impl HistoryChange {
         }
         replaces.extend_from_slice(&self.replaces);
         replaces.drain(..replaces.len().saturating_sub(REPLACED_MAX));
-        Ok(HistoryChange {
-            replaces,
-            ..self.clone()
-        })
+        Ok(HistoryChange { replaces, ..self.clone() })
     }
 }
 
@@ -43,11 +40,7 @@ mod tests {
     use super::*;
 
     fn change(old: &str, new: &str) -> HistoryChange {
-        HistoryChange {
-            id: new.to_owned(),
-            replaces: vec![old.to_owned()],
-            entry: (3, 1, 70),
-        }
+        HistoryChange { id: new.to_owned(), replaces: vec![old.to_owned()], entry: (3, 1, 70) }
     }
 
     #[test]

@@ -92,10 +92,7 @@ impl Member {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DcError {
     #[error("the data centre {dc:?} {source}")]
-    Malformed {
-        dc: String,
-        source: qiang_engine::ids::NameError,
-    },
+    Malformed { dc: String, source: qiang_engine::ids::NameError },
     #[error(
         "the data centre {dc:?} would be a third one: this cluster has {known:?}. Start a node at a third site \
          with `qiang serve --dc {WITNESS_DC}`, or with dc = {WITNESS_DC:?} in its settings"
@@ -109,17 +106,12 @@ pub enum DcError {
 
 /// Checks that a node of data centre `dc` can join `members`.
 pub fn check_dc<'a>(members: impl Iterator<Item = &'a Member>, dc: &str) -> Result<(), DcError> {
-    qiang_engine::ids::check_name(dc).map_err(|source| DcError::Malformed {
-        dc: dc.to_owned(),
-        source,
-    })?;
+    qiang_engine::ids::check_name(dc)
+        .map_err(|source| DcError::Malformed { dc: dc.to_owned(), source })?;
     let others = members.filter(|member| !member.is_witness());
     let known: BTreeSet<&str> = others.map(|member| member.info.dc.as_str()).collect();
     if dc == WITNESS_DC || known.len() < DCS_MAX || known.contains(dc) {
         return Ok(());
     }
-    Err(DcError::Third {
-        dc: dc.to_owned(),
-        known: known.into_iter().map(str::to_owned).collect(),
-    })
+    Err(DcError::Third { dc: dc.to_owned(), known: known.into_iter().map(str::to_owned).collect() })
 }

@@ -49,17 +49,11 @@ mod tests {
     /// A cluster of nodes with these numbers, each at the address `member-<number>`.
     fn cluster_of(numbers: &[u64]) -> Cluster {
         let member = |number: &u64| {
-            let info = NodeInfo {
-                peer_address: format!("member-{number}"),
-                ..NodeInfo::default()
-            };
+            let info = NodeInfo { peer_address: format!("member-{number}"), ..NodeInfo::default() };
             let (id, duty) = (new_node_id(*number, 7).unwrap(), Duty::Serves);
             (id, Member { info, duty })
         };
-        Cluster {
-            nodes: numbers.iter().map(member).collect(),
-            ..Cluster::default()
-        }
+        Cluster { nodes: numbers.iter().map(member).collect(), ..Cluster::default() }
     }
 
     #[test]
@@ -75,10 +69,7 @@ mod tests {
     fn a_reservation_is_dropped_when_another_node_joins_with_its_number() {
         let mut number_reservations = NumberReservations::default();
         assert_eq!(number_reservations.number_for("a", &cluster_of(&[1]), 1), 2);
-        assert_eq!(
-            number_reservations.number_for("a", &cluster_of(&[1, 2]), 1),
-            3
-        );
+        assert_eq!(number_reservations.number_for("a", &cluster_of(&[1, 2]), 1), 3);
     }
 
     #[test]

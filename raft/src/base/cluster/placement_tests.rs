@@ -7,10 +7,7 @@ use super::*;
 use crate::cluster::member::{NodeInfo, WITNESS_DC};
 
 fn member(dc: &str, duty: Duty) -> Member {
-    let info = NodeInfo {
-        dc: dc.to_owned(),
-        ..NodeInfo::default()
-    };
+    let info = NodeInfo { dc: dc.to_owned(), ..NodeInfo::default() };
     Member { info, duty }
 }
 
@@ -21,10 +18,7 @@ fn serving(dcs: &[&str]) -> BTreeMap<u64, Member> {
 }
 
 fn place(voters: &[u64], leader: Option<u64>) -> Placement {
-    Placement {
-        voters: voters.to_vec(),
-        leader,
-    }
+    Placement { voters: voters.to_vec(), leader }
 }
 
 fn fresh(nodes: &BTreeMap<u64, Member>) -> Placement {
@@ -73,22 +67,12 @@ fn a_draining_node_keeps_its_vote_and_leads_only_if_all_are_draining() {
         nodes.get_mut(&id).expect("a node").duty = Duty::NoLeading;
     };
     drain(&mut nodes, 1);
-    assert_eq!(
-        plan(&nodes, &before, "a", None),
-        place(&[1, 2, 4, 5], Some(2))
-    );
+    assert_eq!(plan(&nodes, &before, "a", None), place(&[1, 2, 4, 5], Some(2)));
     drain(&mut nodes, 2);
-    assert_eq!(
-        plan(&nodes, &before, "a", None),
-        place(&[1, 2, 4, 5], Some(4))
-    );
+    assert_eq!(plan(&nodes, &before, "a", None), place(&[1, 2, 4, 5], Some(4)));
     drain(&mut nodes, 4);
     drain(&mut nodes, 5);
-    assert_eq!(
-        plan(&nodes, &before, "a", None),
-        before,
-        "one node must lead"
-    );
+    assert_eq!(plan(&nodes, &before, "a", None), before, "one node must lead");
 }
 
 #[test]
@@ -98,11 +82,7 @@ fn a_node_of_the_same_data_centre_takes_the_vote_of_one_that_leaves() {
     nodes.get_mut(&1).expect("a node").duty = Duty::Leaving;
     let after = plan(&nodes, &before, "a", None);
     assert_eq!(after, place(&[2, 3, 4, 5], Some(2)));
-    let moved = Move {
-        add: vec![3],
-        remove: vec![1],
-        lead: Some((Some(1), 2)),
-    };
+    let moved = Move { add: vec![3], remove: vec![1], lead: Some((Some(1), 2)) };
     assert_eq!(before.move_to(&after), Some(moved));
     assert_eq!(after.move_to(&after), None);
 }
@@ -110,25 +90,16 @@ fn a_node_of_the_same_data_centre_takes_the_vote_of_one_that_leaves() {
 #[test]
 fn the_last_node_keeps_its_vote_though_it_is_told_to_leave() {
     let before = fresh(&serving(&["a"]));
-    let nodes = [
-        member("a", Duty::Leaving),
-        member("a", Duty::Spare),
-        member(WITNESS_DC, Duty::Serves),
-    ];
-    assert_eq!(
-        plan(&(1..).zip(nodes).collect(), &before, "a", None),
-        before
-    );
+    let nodes =
+        [member("a", Duty::Leaving), member("a", Duty::Spare), member(WITNESS_DC, Duty::Serves)];
+    assert_eq!(plan(&(1..).zip(nodes).collect(), &before, "a", None), before);
 }
 
 #[test]
 fn a_quorum_is_a_majority_of_the_voters() {
     let placement = place(&[1, 2, 3, 4], None);
     assert!(placement.has_quorum(&[1, 2, 3].into()));
-    assert!(
-        !placement.has_quorum(&[1, 2, 5].into()),
-        "half is not a majority"
-    );
+    assert!(!placement.has_quorum(&[1, 2, 5].into()), "half is not a majority");
     assert!(!Placement::default().has_quorum(&[1].into()));
 }
 
@@ -147,10 +118,7 @@ struct FormerLog {
 
 #[test]
 fn a_placement_keeps_the_stored_format_for_several_logs() {
-    let log = || FormerLog {
-        voters: vec![1, 2, 3],
-        leader: Some(2),
-    };
+    let log = || FormerLog { voters: vec![1, 2, 3], leader: Some(2) };
     let stored = |logs| {
         let meta = vec![1, 2, 3];
         codec::encode(&Former { logs, meta })

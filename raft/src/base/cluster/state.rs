@@ -108,11 +108,7 @@ pub struct MetaState {
 
 impl Default for MetaState {
     fn default() -> Self {
-        let before_the_first = ConfigVersion {
-            version: 0,
-            at: UnixMs(0),
-            document: String::new(),
-        };
+        let before_the_first = ConfigVersion { version: 0, at: UnixMs(0), document: String::new() };
         MetaState {
             versions: Arc::new(vec![before_the_first]),
             cluster: Arc::default(),
@@ -152,16 +148,8 @@ impl MetaState {
     /// Decodes the output of [`MetaState::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let ((versions, cluster), mut rest) = codec::decode_front::<DECODED_BYTES_MAX, _>(bytes)?;
-        let protocol = if rest.is_empty() {
-            0
-        } else {
-            codec::take(&mut rest)?
-        };
-        let audit = if rest.is_empty() {
-            EntryList::default()
-        } else {
-            codec::take(&mut rest)?
-        };
+        let protocol = if rest.is_empty() { 0 } else { codec::take(&mut rest)? };
+        let audit = if rest.is_empty() { EntryList::default() } else { codec::take(&mut rest)? };
         let mut lineage = LineageRecord::default();
         if !rest.is_empty() {
             (lineage.generation, lineage.verdicts) = codec::take(&mut rest)?;
@@ -172,13 +160,7 @@ impl MetaState {
         if !rest.is_empty() {
             lineage.taken_over.0 = Some(codec::take(&mut rest)?);
         }
-        let state = MetaState {
-            versions,
-            cluster,
-            protocol,
-            audit,
-            lineage,
-        };
+        let state = MetaState { versions, cluster, protocol, audit, lineage };
         match rest.len() {
             0 => Ok(state),
             bytes => Err(DecodeError::Trailing { bytes }),

@@ -53,13 +53,7 @@ impl AddressBook {
     pub fn address(&self, node: u64) -> Option<String> {
         let entries = self.lock();
         let entry = entries.get(&node)?;
-        Some(
-            entry
-                .discovered
-                .as_ref()
-                .unwrap_or(&entry.registered)
-                .clone(),
-        )
+        Some(entry.discovered.as_ref().unwrap_or(&entry.registered).clone())
     }
 
     /// Records that a connection to `node` at `address` has failed.

@@ -44,13 +44,7 @@ impl Drop for Dialler {
 impl Dialler {
     /// The dialler of the link to `node` on `class`.
     pub fn new(peers: WeakPeers, node: u64, class: TrafficClass, link: Arc<Link>) -> Self {
-        Dialler {
-            peers,
-            node,
-            class,
-            link,
-            backoff: BACKOFF_MIN,
-        }
+        Dialler { peers, node, class, link, backoff: BACKOFF_MIN }
     }
 
     /// Connects whenever there are requests, until the link is closed.

@@ -182,9 +182,7 @@ pub async fn read_frame(
     }
     let body = body.into_inner();
     if crc32c::crc32c(&body) != crc {
-        return Err(to_error(format!(
-            "a frame of {length} bytes fails its checksum"
-        )));
+        return Err(to_error(format!("a frame of {length} bytes fails its checksum")));
     }
     let mut body = body.freeze();
     while !body.is_empty() {
@@ -228,10 +226,7 @@ mod tests {
         let ends: Vec<u64> = frames.iter().map(|frame| frame.last_id).collect();
         assert_eq!(ends, [2, 4, 5]);
         assert!(outbox.is_empty());
-        let bytes: Vec<u8> = frames
-            .into_iter()
-            .flat_map(|frame| frame.bytes.to_vec())
-            .collect();
+        let bytes: Vec<u8> = frames.into_iter().flat_map(|frame| frame.bytes.to_vec()).collect();
         let messages = read_all(&bytes).await;
         let ids: Vec<u64> = messages.iter().map(|message| message.id).collect();
         assert_eq!(ids, [1, 2, 3, 4, 5]);
@@ -250,11 +245,6 @@ mod tests {
         let ends: Vec<u64> = frames.iter().map(|frame| frame.last_id).collect();
         assert_eq!(ends, [1, 2, 3]);
         let body = |frame: &Frame| frame.bytes.len() - HEAD_BYTES;
-        assert!(
-            frames
-                .iter()
-                .map(body)
-                .all(|bytes| bytes <= FRAME_BYTES_MAX)
-        );
+        assert!(frames.iter().map(body).all(|bytes| bytes <= FRAME_BYTES_MAX));
     }
 }

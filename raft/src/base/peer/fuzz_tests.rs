@@ -125,11 +125,7 @@ fn the_golden_messages_are_read_from_frames() {
     use super::{PeerIdentity, TrafficClass};
     use crate::mailbox::command_list::CommandResult;
 
-    let identity = PeerIdentity {
-        cluster_id: "cluster".to_owned(),
-        incarnation: 1,
-        node_id: 2,
-    };
+    let identity = PeerIdentity { cluster_id: "cluster".to_owned(), incarnation: 1, node_id: 2 };
     let handshake = (*b"QIANG", 19_u16, identity, Some(1_u64), TrafficClass::Log);
     let mut values = vec![codec::encode(&handshake)];
     values.extend(golden_files("raft/tests/golden", |_| true));

@@ -145,10 +145,7 @@ impl Link {
     /// Records a failed attempt to connect.
     pub fn record_failure(&self, why: Arc<str>) {
         let mut state = self.lock();
-        let since = state
-            .failure
-            .take()
-            .map_or_else(Instant::now, |(since, _)| since);
+        let since = state.failure.take().map_or_else(Instant::now, |(since, _)| since);
         let lasted = since.elapsed();
         state.failure = Some((since, ConnectFailure { why, lasted }));
     }
@@ -197,9 +194,7 @@ impl Link {
             let largest = state.large.iter().map(|(_, bytes)| *bytes).max();
             SILENCE_MAX + transfer_time(largest.unwrap_or(0))
         };
-        state
-            .last_activity
-            .is_some_and(|last_activity| last_activity.elapsed() > time_limit)
+        state.last_activity.is_some_and(|last_activity| last_activity.elapsed() > time_limit)
     }
 
     /// Fails the requests that were sent on a connection that has ended.

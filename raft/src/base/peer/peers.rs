@@ -43,9 +43,7 @@ pub struct Call(oneshot::Receiver<Result<Bytes, CallError>>);
 impl Call {
     /// Waits at most `time_limit` for the response.
     pub async fn with_timeout(self, time_limit: Duration) -> Result<Bytes, CallError> {
-        timeout(time_limit, self)
-            .await
-            .unwrap_or(Err(CallError::TimedOut))
+        timeout(time_limit, self).await.unwrap_or(Err(CallError::TimedOut))
     }
 }
 
@@ -107,10 +105,7 @@ impl Peers {
     /// Creates a separate set of links, which use this node's newest supported protocol.
     #[must_use]
     pub fn with_newest_protocol(&self) -> Self {
-        Self::new(
-            self.credentials().with_newest_protocol(),
-            self.0.dial.clone(),
-        )
+        Self::new(self.credentials().with_newest_protocol(), self.0.dial.clone())
     }
 
     /// Switches to a new incarnation. Requests that were queued in the old incarnation are dropped,
@@ -220,12 +215,7 @@ impl WeakPeers {
             let (_, protocol) = introduced.await?;
             Ok((stream, protocol))
         };
-        let late = || {
-            io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("{address} does not answer"),
-            )
-        };
+        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
         timeout(CONNECT_TIMEOUT, connected)
             .await
             .unwrap_or_else(|_| Err(late()))

@@ -43,11 +43,7 @@ impl HoldingHandler {
         while self.count() < count {
             self.came.notified().await;
         }
-        self.kept
-            .lock()
-            .expect("not poisoned")
-            .drain(..count)
-            .collect()
+        self.kept.lock().expect("not poisoned").drain(..count).collect()
     }
 }
 
@@ -134,10 +130,7 @@ async fn requests_arrive_in_order_and_responses_as_they_are_ready() {
         to.respond(&[payload[0], payload[0]]);
     }
     for (n, call) in (0..).zip(calls) {
-        assert_eq!(
-            call.with_timeout(SOON).await,
-            Ok(Bytes::copy_from_slice(&[n, n]))
-        );
+        assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::copy_from_slice(&[n, n])));
     }
 }
 
@@ -149,10 +142,7 @@ async fn a_deferred_response_is_delivered() {
     let (tell, told) = oneshot::channel::<Bytes>();
     to.respond_with(async { told.await.expect("it is told") });
     tell.send(Bytes::from_static(b"later")).expect("it listens");
-    assert_eq!(
-        call.with_timeout(SOON).await,
-        Ok(Bytes::from_static(b"later"))
-    );
+    assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"later")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,14 +161,7 @@ async fn a_request_to_an_unreachable_node_fails_at_once_as_not_sent() {
     advance(2 * BACKOFF_MIN).await;
     sleep(Duration::from_millis(1)).await;
     let call = ask(&peers, b"d");
-    dialer
-        .node
-        .take(1)
-        .await
-        .pop()
-        .expect("one")
-        .1
-        .respond(b"e");
+    dialer.node.take(1).await.pop().expect("one").1.respond(b"e");
     assert_eq!(call.await, Ok(Bytes::from_static(b"e")));
 }
 
@@ -192,18 +175,8 @@ async fn sent_requests_fail_with_their_connection_and_the_link_reconnects() {
     let call = ask(&peers, b"anew");
     // A response on a closed connection is discarded.
     answer_all(kept, b"late");
-    dialer
-        .node
-        .take(1)
-        .await
-        .pop()
-        .expect("one")
-        .1
-        .respond(b"yes");
-    assert_eq!(
-        call.with_timeout(SOON).await,
-        Ok(Bytes::from_static(b"yes"))
-    );
+    dialer.node.take(1).await.pop().expect("one").1.respond(b"yes");
+    assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"yes")));
 }
 
 #[tokio::test]
@@ -215,18 +188,12 @@ async fn queued_requests_are_not_sent_in_the_next_incarnation() {
     peers.begin_incarnation(2);
     answer_all(dialer.node.take(1).await, b"yes");
     assert!(is_not_sent(&past.with_timeout(SOON).await));
-    assert_eq!(
-        recovery.with_timeout(SOON).await,
-        Ok(Bytes::from_static(b"yes"))
-    );
+    assert_eq!(recovery.with_timeout(SOON).await, Ok(Bytes::from_static(b"yes")));
 }
 
 #[tokio::test]
 async fn a_peer_accepted_just_before_the_next_incarnation_is_not_served() {
-    let (node, credentials) = (
-        Arc::new(HoldingHandler::default()),
-        Credentials::new("c", 1, 2),
-    );
+    let (node, credentials) = (Arc::new(HoldingHandler::default()), Credentials::new("c", 1, 2));
     let ((mut here, near), (far, there)) = (duplex(1 << 20), duplex(1));
     let serving = tokio::spawn(serve(Box::new(there), credentials.clone(), node.clone()));
     let ((mut requests, mut back), (mut responses, mut on)) = (split(near), split(far));
@@ -245,11 +212,7 @@ async fn a_peer_accepted_just_before_the_next_incarnation_is_not_served() {
     frame.push(1, 7, b"q");
     here.write_all(&frame.finish()).await.expect("it is sent");
     let ended = timeout(SOON, serving).await;
-    assert_eq!(
-        node.count(),
-        0,
-        "a request of the old incarnation was handled"
-    );
+    assert_eq!(node.count(), 0, "a request of the old incarnation was handled");
     assert!(ended.is_ok(), "the connection stayed open");
 }
 
@@ -260,28 +223,15 @@ async fn a_connection_ends_with_its_incarnation_unless_it_serves_recovery() {
     for class in [TrafficClass::Forward, TrafficClass::Recovery] {
         let call = ask(class);
         answer_all(dialer.node.take(1).await, b"yes");
-        assert_eq!(
-            call.with_timeout(SOON).await,
-            Ok(Bytes::from_static(b"yes"))
-        );
+        assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"yes")));
     }
     dialer.credentials.set_incarnation(2);
-    assert_eq!(
-        ask(TrafficClass::Forward).with_timeout(SOON).await,
-        Err(CallError::Broken)
-    );
+    assert_eq!(ask(TrafficClass::Forward).with_timeout(SOON).await, Err(CallError::Broken));
     assert!(is_not_sent(&ask(TrafficClass::Forward).await));
-    assert_eq!(
-        dialer.node.count(),
-        0,
-        "a request of the old incarnation was handled"
-    );
+    assert_eq!(dialer.node.count(), 0, "a request of the old incarnation was handled");
     let call = ask(TrafficClass::Recovery);
     answer_all(dialer.node.take(1).await, b"yes");
-    assert_eq!(
-        call.with_timeout(SOON).await,
-        Ok(Bytes::from_static(b"yes"))
-    );
+    assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"yes")));
 }
 
 #[tokio::test]
@@ -337,10 +287,7 @@ async fn a_connection_that_is_silent_with_outstanding_requests_is_closed() {
     let _kept = dialer.node.take(1).await;
     assert_eq!(call.await, Err(CallError::Broken));
     let waited = since.elapsed();
-    assert!(
-        (SILENCE_MAX..2 * SILENCE_MAX).contains(&waited),
-        "{waited:?}"
-    );
+    assert!((SILENCE_MAX..2 * SILENCE_MAX).contains(&waited), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -359,10 +306,7 @@ async fn reading_pauses_at_the_in_flight_limit_and_resumes_later() {
     let rest = dialer.node.take(CROWD - 8_192 - more).await;
     answer_all(rest, b"yes");
     for call in calls {
-        assert_eq!(
-            call.with_timeout(SOON).await,
-            Ok(Bytes::from_static(b"yes"))
-        );
+        assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"yes")));
     }
 }
 
@@ -395,21 +339,15 @@ async fn keepalives_keep_a_slow_request_from_timing_out() {
     let (_, to) = dialer.node.take(1).await.pop().expect("one");
     sleep(10 * SILENCE_MAX).await;
     to.respond(b"done");
-    assert_eq!(
-        call.with_timeout(SOON).await,
-        Ok(Bytes::from_static(b"done"))
-    );
+    assert_eq!(call.with_timeout(SOON).await, Ok(Bytes::from_static(b"done")));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_is_closed() {
     let (here, there) = duplex(1 << 20);
     let credentials = Credentials::new("c", 1, 2);
-    let served = tokio::spawn(serve(
-        Box::new(there),
-        credentials,
-        Arc::new(HoldingHandler::default()),
-    ));
+    let served =
+        tokio::spawn(serve(Box::new(there), credentials, Arc::new(HoldingHandler::default())));
     let mut stream: Box<dyn Stream> = Box::new(here);
     let own = Credentials::new("c", 1, 1);
     let response = send_handshake(stream.as_mut(), &own, Some(2), TrafficClass::Log).await;
@@ -430,18 +368,10 @@ async fn both_sides_persist_a_newer_protocol_before_any_message_passes() {
         let ahead = peers.with_newest_protocol();
         let asked = ahead.call_address("node-1:7500", 10, b"", SOON);
         let answered = async { answer_all(dialer.node.take(1).await, b"") };
-        tokio::join!(asked, answered)
-            .0
-            .expect("it knows the newest");
-        assert_eq!(
-            formats(),
-            [FIRST_START_FORMAT; 2],
-            "a probe upgrades nothing"
-        );
+        tokio::join!(asked, answered).0.expect("it knows the newest");
+        assert_eq!(formats(), [FIRST_START_FORMAT; 2], "a probe upgrades nothing");
 
-        let active = [&own, &other][first]
-            .upgrade_protocol(protocol::NEWEST)
-            .await;
+        let active = [&own, &other][first].upgrade_protocol(protocol::NEWEST).await;
         active.expect("it is persisted");
         let _call = peers.call(1, TrafficClass::Log, 1, b"newer");
         dialer.node.take(1).await;
@@ -469,10 +399,7 @@ async fn no_newer_message_is_exchanged_with_an_older_binary_in_either_direction(
         }
         let refused = ask(&peers, b"newer").with_timeout(SOON).await;
         assert!(is_not_sent(&refused), "{refused:?}");
-        assert!(
-            format!("{refused:?}").contains("speaks protocol"),
-            "{refused:?}"
-        );
+        assert!(format!("{refused:?}").contains("speaks protocol"), "{refused:?}");
         assert_eq!(dialer.node.count(), 0);
     }
 }

@@ -53,9 +53,6 @@ pub(crate) async fn within<T>(
     exchange: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     timeout(time_limit, exchange).await.unwrap_or_else(|_| {
-        Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            "timed out waiting for the response",
-        ))
+        Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the response"))
     })
 }

@@ -113,10 +113,7 @@ mod tests {
     use super::*;
 
     fn resolver(lookup: Lookup) -> Resolver {
-        Resolver {
-            lookup,
-            ..Resolver::default()
-        }
+        Resolver { lookup, ..Resolver::default() }
     }
 
     fn at(port: u16) -> Vec<SocketAddr> {

@@ -139,9 +139,6 @@ mod tests {
         let long = "x".repeat(FRAME_BYTES_MAX);
         let encoded = encode_response(&Ok(long));
         assert!(fits(&encoded));
-        assert!(matches!(
-            decode_response::<String>(Ok(encoded)),
-            Err(RpcError::Refused(_))
-        ));
+        assert!(matches!(decode_response::<String>(Ok(encoded)), Err(RpcError::Refused(_))));
     }
 }

@@ -118,9 +118,7 @@ struct InboundState {
 
 impl InboundState {
     fn lock(&self) -> MutexGuard<'_, Outbox> {
-        self.responses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.responses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_idle(&self) -> bool {
@@ -139,10 +137,7 @@ impl InboundState {
 
     fn begin(self: &Arc<Self>, id: u64) -> Responder {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
-        Responder {
-            connection: self.clone(),
-            id,
-        }
+        Responder { connection: self.clone(), id }
     }
 
     /// Waits until the requests in flight and the unsent responses are below their limits.
@@ -186,17 +181,9 @@ async fn serve_connection(
     credentials: Credentials,
     handler: Arc<dyn Handler>,
 ) -> io::Result<()> {
-    let introduced = timeout(
-        HANDSHAKE_TIMEOUT,
-        receive_handshake(stream.as_mut(), &credentials),
-    )
-    .await;
-    let late = |_| {
-        io::Error::new(
-            io::ErrorKind::TimedOut,
-            "the client sent no handshake in time",
-        )
-    };
+    let introduced =
+        timeout(HANDSHAKE_TIMEOUT, receive_handshake(stream.as_mut(), &credentials)).await;
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the client sent no handshake in time");
     let Some(request) = introduced.map_err(late)?? else {
         return Ok(());
     };
@@ -237,11 +224,7 @@ async fn read_requests(
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     // A non-member may send one small request.
-    let bytes_max = if incoming.is_member {
-        FRAME_BYTES_MAX
-    } else {
-        HANDSHAKE_BYTES_MAX
-    };
+    let bytes_max = if incoming.is_member { FRAME_BYTES_MAX } else { HANDSHAKE_BYTES_MAX };
     let mut has_asked = false;
     let mut requests: Vec<PeerMessage> = Vec::new();
     let mut idle = pin!(connection.idle());

@@ -104,13 +104,8 @@ impl Tls {
         // A session without a name check must not be resumed by a connection that needs one.
         unnamed.resumption = Resumption::disabled();
         let algorithms = provider.signature_verification_algorithms;
-        let any_name = Arc::new(AnyNameVerifier {
-            roots: Some(roots),
-            algorithms,
-        });
-        unnamed
-            .dangerous()
-            .set_certificate_verifier(any_name.clone());
+        let any_name = Arc::new(AnyNameVerifier { roots: Some(roots), algorithms });
+        unnamed.dangerous().set_certificate_verifier(any_name.clone());
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| to_error(&error))?
@@ -126,10 +121,7 @@ impl Tls {
             unnamed_connector: Arc::new(unnamed).into(),
             acceptor: Arc::new(server).into(),
         };
-        Ok(Tls {
-            tcp: Tcp::default(),
-            current: Arc::new(RwLock::new(Arc::new(loaded))),
-        })
+        Ok(Tls { tcp: Tcp::default(), current: Arc::new(RwLock::new(Arc::new(loaded))) })
     }
 
     /// Uses the files of `next` for new connections, in all clones. Fails, and changes nothing, if
@@ -200,11 +192,7 @@ impl Dial for Tls {
     }
 
     fn dial_unnamed(&self, address: &str) -> BoxFuture<io::Result<Box<dyn Stream>>> {
-        self.connect(
-            &self.current().unnamed_connector,
-            address,
-            TrafficClass::Control,
-        )
+        self.connect(&self.current().unnamed_connector, address, TrafficClass::Control)
     }
 
     fn resolve(&self, address: &str) -> BoxFuture<io::Result<Vec<String>>> {
@@ -272,8 +260,5 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> TlsError {
-    TlsError::File {
-        path: path.to_owned(),
-        why: why.to_string(),
-    }
+    TlsError::File { path: path.to_owned(), why: why.to_string() }
 }

@@ -41,10 +41,8 @@ pub(super) struct ThreadDelay {
 impl ThreadDelay {
     /// A schedule for a thread of the current process. `None` outside a simulation.
     pub fn new() -> Option<Self> {
-        is_simulated().then(|| ThreadDelay {
-            period: period_after(Instant::now()),
-            process: current(),
-        })
+        is_simulated()
+            .then(|| ThreadDelay { period: period_after(Instant::now()), process: current() })
     }
 
     /// Draws the next delay, which is often zero.
@@ -85,10 +83,7 @@ pub(crate) struct InjectedDelays {
 
 impl InjectedDelays {
     pub fn new() -> Self {
-        InjectedDelays {
-            delay: ThreadDelay::new(),
-            next: Duration::ZERO,
-        }
+        InjectedDelays { delay: ThreadDelay::new(), next: Duration::ZERO }
     }
 
     /// Ends a loop iteration by yielding to other tasks, so that commands that arrive together

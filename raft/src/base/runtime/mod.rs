@@ -157,11 +157,7 @@ pub(crate) async fn yield_to_others() {
 
 /// Sleeps for `duration`. Outside a simulation, the wake-up is aligned to the next timer tick.
 pub async fn sleep_to_tick(duration: Duration) {
-    let wait = if is_simulated() {
-        duration
-    } else {
-        tick::align_to_tick(duration)
-    };
+    let wait = if is_simulated() { duration } else { tick::align_to_tick(duration) };
     tokio::time::sleep(wait).await;
 }
 
@@ -179,11 +175,7 @@ struct SimulatedClock {
 impl Clock {
     /// A simulated clock that follows tokio's time and reads `began_at` at the instant `began`.
     pub fn simulated(began: Instant, began_at: UnixMs) -> Self {
-        Clock(Some(Arc::new(SimulatedClock {
-            began,
-            began_at,
-            ahead_ms: AtomicI64::new(0),
-        })))
+        Clock(Some(Arc::new(SimulatedClock { began, began_at, ahead_ms: AtomicI64::new(0) })))
     }
 
     /// Sets the skew of a simulated clock, in milliseconds. It has no effect on a real clock.
@@ -205,9 +197,7 @@ impl Clock {
 
 /// The system's wall clock.
 fn wall_clock() -> UnixMs {
-    let elapsed = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMs(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
 }
 

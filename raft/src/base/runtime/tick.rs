@@ -38,11 +38,7 @@ mod tests {
     #[test]
     fn timers_of_all_tasks_go_off_together_and_never_early() {
         for (wait_ms, waits_ms) in [(15, 22), (22, 22), (23, 47), (70, 72)] {
-            assert_eq!(
-                until_tick(ms(1_003), ms(wait_ms)),
-                ms(waits_ms),
-                "{wait_ms}"
-            );
+            assert_eq!(until_tick(ms(1_003), ms(wait_ms)), ms(waits_ms), "{wait_ms}");
         }
     }
 

@@ -121,10 +121,7 @@ impl<T> Drop for Sender<T> {
 impl<T> Receiver<T> {
     fn of(shared: &Arc<WatchState<T>>, seen: u64) -> Self {
         shared.receivers.fetch_add(1, Ordering::Relaxed);
-        Receiver {
-            shared: shared.clone(),
-            seen,
-        }
+        Receiver { shared: shared.clone(), seen }
     }
 
     pub fn borrow(&self) -> Ref<'_, T> {

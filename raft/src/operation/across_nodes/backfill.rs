@@ -116,10 +116,7 @@ impl Backfill {
                 missing.start = found.first_index + found.values.len() as u64;
                 let log = log.clone();
                 let fill = move || log.fill(found.first_index, found.values);
-                blocking(fill)
-                    .await
-                    .map_err(error_text)?
-                    .map_err(error_text)?;
+                blocking(fill).await.map_err(error_text)?.map_err(error_text)?;
                 // Throttle: leave at least half of the disk and network time to the sale.
                 tokio::time::sleep(begun.elapsed()).await;
             }
@@ -148,10 +145,7 @@ pub(crate) async fn find_entries(
     group: GroupId,
     missing: Range<u64>,
 ) -> Option<EntryPage> {
-    let request = ShardRequest::Entries {
-        group: group.0,
-        range: missing.clone(),
-    };
+    let request = ShardRequest::Entries { group: group.0, range: missing.clone() };
     let mut first: Option<EntryPage> = None;
     for node in candidate_nodes(groups) {
         let response = call_bulk::<Option<EntryPage>>(groups, node, &request, ENTRIES_TIMEOUT);
@@ -284,9 +278,7 @@ pub(super) async fn fetch_log_ranges(
         return log_ranges(groups, group).await.ok();
     }
     let request = ShardRequest::LogRanges { group: group.0 };
-    call_bulk(groups, node, &request, LOG_RANGES_TIMEOUT)
-        .await
-        .ok()
+    call_bulk(groups, node, &request, LOG_RANGES_TIMEOUT).await.ok()
 }
 
 async fn call_bulk<T: DeserializeOwned>(
@@ -316,18 +308,13 @@ fn first_committed(
     let values = log.read(found.start, end, capacity(PAGE_BYTES));
     let values = values.map_err(error_text)?;
     let first_index = found.start;
-    Ok((!values.is_empty()).then_some(EntryPage {
-        first_index,
-        values,
-    }))
+    Ok((!values.is_empty()).then_some(EntryPage { first_index, values }))
 }
 
 /// Whether any range in `these` overlaps any range in `those`.
 fn overlap(these: &[Range<u64>], those: &[Range<u64>]) -> bool {
     let overlap = |a: &Range<u64>, b: &Range<u64>| a.start < b.end && b.start < a.end;
-    these
-        .iter()
-        .any(|this| those.iter().any(|that| overlap(this, that)))
+    these.iter().any(|this| those.iter().any(|that| overlap(this, that)))
 }
 
 fn error_text(error: impl std::fmt::Display) -> String {

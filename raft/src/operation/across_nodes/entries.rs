@@ -68,8 +68,5 @@ async fn why_missing(groups: &Groups, log: &CommittedLog, from: u64) -> MissingE
             None => unreachable = Some(node),
         }
     }
-    MissingEntry {
-        resumes_at,
-        unreachable,
-    }
+    MissingEntry { resumes_at, unreachable }
 }

@@ -63,11 +63,7 @@ impl FlowReads {
         if self.groups.history() != history {
             return Err(FlowError::Unavailable);
         }
-        Ok(FlowPage {
-            history,
-            flows: page.flows,
-            scanned_to: page.scanned_to,
-        })
+        Ok(FlowPage { history, flows: page.flows, scanned_to: page.scanned_to })
     }
 
     /// Like [`FlowReads::page`], in any history and without a scan limit.
@@ -90,10 +86,7 @@ impl FlowReads {
             return Err(FlowError::Unavailable);
         }
         let read_after = |after| {
-            let query = FlowQuery {
-                after,
-                ..query.clone()
-            };
+            let query = FlowQuery { after, ..query.clone() };
             self.stored_flows(query, scan_limit, &stop)
         };
         let mut page = match query.after {
@@ -134,11 +127,7 @@ impl FlowReads {
         let rest = FlowQuery {
             after: query.after.max(before(gap)),
             limit: query.limit - page.flows.len(),
-            wait: if page.flows.is_empty() {
-                query.wait
-            } else {
-                Duration::ZERO
-            },
+            wait: if page.flows.is_empty() { query.wait } else { Duration::ZERO },
             ..query
         };
         // Read the rest from another node. If the page were short, the client would assume that it
@@ -226,10 +215,7 @@ async fn from_oldest<T, F: Future<Output = Result<T, FlowError>>>(
         match page {
             Err(
                 FlowError::Forgotten { oldest }
-                | FlowError::NodeUnreachable {
-                    oldest: Some(oldest),
-                    ..
-                },
+                | FlowError::NodeUnreachable { oldest: Some(oldest), .. },
             ) => page = read_after(oldest).await,
             _ => break,
         }

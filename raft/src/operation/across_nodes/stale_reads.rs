@@ -55,12 +55,9 @@ impl ReplicaReads {
         let voters = self.groups.cluster().voters().to_vec();
         let peers = &self.groups.peers;
         for node in voters {
-            let request = ShardRequest::StaleRead {
-                promotion_id: promotion_id.clone(),
-            };
-            if let Ok(Some(stale)) = peers
-                .request(node, MessageKind::Shard, &request, REPORT_TIMEOUT)
-                .await
+            let request = ShardRequest::StaleRead { promotion_id: promotion_id.clone() };
+            if let Ok(Some(stale)) =
+                peers.request(node, MessageKind::Shard, &request, REPORT_TIMEOUT).await
             {
                 return Some(stale);
             }
@@ -77,8 +74,7 @@ impl ReplicaReads {
         let result = read(&self.read_view);
         // The index decreases if the group is reset during the read.
         let after = group.read_view_index.load(Ordering::Acquire);
-        self.has_usable_replica()
-            .then_some((result, before.min(after)))
+        self.has_usable_replica().then_some((result, before.min(after)))
     }
 
     /// Like [`ReplicaReads::read`], but only if the replica has caught up with a leader at some
@@ -94,15 +90,10 @@ impl ReplicaReads {
         let group = &self.groups.shards;
         let raft = group.raft().filter(|_| self.has_usable_replica())?;
         let applied_index = group.read_view_index.load(Ordering::Acquire);
-        let committed = raft.with_metrics(|metrics| {
-            metrics
-                .local_committed
-                .map_or(0, |committed| committed.index)
-        });
-        let since_contact = self
-            .groups
-            .since_leader_contact(SALES_GROUP)
-            .filter(|_| !raft.is_leader());
+        let committed = raft
+            .with_metrics(|metrics| metrics.local_committed.map_or(0, |committed| committed.index));
+        let since_contact =
+            self.groups.since_leader_contact(SALES_GROUP).filter(|_| !raft.is_leader());
         let since_contact = since_contact
             .map(|since_contact| u64::try_from(since_contact.as_millis()).unwrap_or(u64::MAX));
         let view = self.read_view.view(promotion_id);

@@ -58,11 +58,7 @@ pub struct Timelines {
 
 impl Timelines {
     pub(crate) fn new(groups: Arc<Groups>, reader: FlowReader) -> Self {
-        Timelines {
-            groups,
-            reader,
-            handler: Arc::default(),
-        }
+        Timelines { groups, reader, handler: Arc::default() }
     }
 
     /// Reads the local sales log from entry `index`. Blocks on the disk.
@@ -109,9 +105,7 @@ impl Timelines {
                 return (node, None);
             }
             let peers = &self.groups.peers;
-            let response = peers
-                .request(node, MessageKind::Shard, request, REQUEST_TIMEOUT)
-                .await;
+            let response = peers.request(node, MessageKind::Shard, request, REQUEST_TIMEOUT).await;
             (node, response.unwrap_or(None))
         };
         join_all(self.groups.other_nodes().into_iter().map(ask)).await

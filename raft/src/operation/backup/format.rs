@@ -135,9 +135,7 @@ pub enum BackupError {
 }
 
 pub(super) fn damaged(detail: impl Into<String>) -> BackupError {
-    BackupError::Damaged {
-        detail: detail.into(),
-    }
+    BackupError::Damaged { detail: detail.into() }
 }
 
 /// Writes a backup: first the header, then each group's state through `Write`, in the order of the
@@ -207,9 +205,7 @@ impl<W: Write> Writer<W> {
     fn frame(&mut self, kind: FrameKind, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(io::Error::other(format!(
-                "a frame of {length} bytes is too large"
-            )));
+            return Err(io::Error::other(format!("a frame of {length} bytes is too large")));
         }
         self.put(&[kind as u8])?;
         self.put(&length.to_le_bytes())?;
@@ -359,10 +355,9 @@ impl<R: Read> Reader<R> {
                 self.all_bytes += self.group_bytes;
                 Ok(())
             }
-            kind => Err(damaged(format!(
-                "unexpected {kind:?} frame before byte {}",
-                self.position
-            ))),
+            kind => {
+                Err(damaged(format!("unexpected {kind:?} frame before byte {}", self.position)))
+            }
         }
     }
 
@@ -431,9 +426,7 @@ impl<R: Read> Reader<R> {
                 Err(error) => return Err(error.into()),
             }
         }
-        bytes.is_empty().then_some(()).ok_or(BackupError::CutShort {
-            bytes: self.position,
-        })
+        bytes.is_empty().then_some(()).ok_or(BackupError::CutShort { bytes: self.position })
     }
 }
 

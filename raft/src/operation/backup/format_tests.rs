@@ -39,17 +39,13 @@ fn state(group: u16) -> Vec<u8> {
         2 => BLOCK_BYTES,
         group => 100 * usize::from(group),
     };
-    (0..length)
-        .map(|at| (at * 31 + usize::from(group)) as u8)
-        .collect()
+    (0..length).map(|at| (at * 31 + usize::from(group)) as u8).collect()
 }
 
 fn whole() -> Vec<u8> {
     let mut writer = Writer::begin(Vec::new(), &header()).expect("writing to memory succeeds");
     for group in groups_of(sixteen_logs()) {
-        writer
-            .write_all(&state(group.0))
-            .expect("writing to memory succeeds");
+        writer.write_all(&state(group.0)).expect("writing to memory succeeds");
         writer.end_group().expect("writing to memory succeeds");
     }
     writer.finish().expect("writing to memory succeeds")
@@ -69,10 +65,7 @@ fn a_backup_round_trips() {
         let mut found = Vec::new();
         reader.read_to_end(&mut found).expect("an intact group");
         assert!(found == state(cut.group), "group {}", cut.group);
-        assert_eq!(
-            reader.skip_group().expect("it was read"),
-            found.len() as u64
-        );
+        assert_eq!(reader.skip_group().expect("it was read"), found.len() as u64);
         read += 1;
     }
     assert_eq!(read, header().cuts.len());
@@ -92,9 +85,7 @@ fn a_skipped_group_is_still_verified() {
 #[test]
 fn a_file_truncated_anywhere_is_reported_as_truncated() {
     let bytes = whole();
-    let ends = (0..bytes.len())
-        .step_by(1000)
-        .chain(bytes.len() - 40..bytes.len());
+    let ends = (0..bytes.len()).step_by(1000).chain(bytes.len() - 40..bytes.len());
     for end in ends {
         let error = refused(&bytes[..end]);
         let BackupError::CutShort { bytes: told } = error else {
@@ -107,9 +98,8 @@ fn a_file_truncated_anywhere_is_reported_as_truncated() {
 #[test]
 fn a_byte_changed_anywhere_is_noticed() {
     let whole = whole();
-    let places = (0..600)
-        .chain((600..whole.len()).step_by(97))
-        .chain(whole.len() - 60..whole.len());
+    let places =
+        (0..600).chain((600..whole.len()).step_by(97)).chain(whole.len() - 60..whole.len());
     for at in places {
         for change in [0x01, 0x80, 0xff] {
             let mut bytes = whole.clone();
@@ -132,21 +122,10 @@ fn frames_in_another_order_are_noticed() {
         - FRAME_BYTES;
     let second = first + sized(BLOCK_BYTES);
     let after = second + sized(BLOCK_BYTES / 2);
-    let swapped = [
-        &bytes[..first],
-        &bytes[second..after],
-        &bytes[first..second],
-        &bytes[after..],
-    ];
-    assert!(matches!(
-        refused(&swapped.concat()),
-        BackupError::Damaged { .. }
-    ));
+    let swapped = [&bytes[..first], &bytes[second..after], &bytes[first..second], &bytes[after..]];
+    assert!(matches!(refused(&swapped.concat()), BackupError::Damaged { .. }));
     let lost = [&bytes[..first], &bytes[second..]];
-    assert!(matches!(
-        refused(&lost.concat()),
-        BackupError::Damaged { .. }
-    ));
+    assert!(matches!(refused(&lost.concat()), BackupError::Damaged { .. }));
 }
 
 #[test]
@@ -162,10 +141,7 @@ fn another_file_and_a_newer_version_are_told_apart_from_damage() {
     let mut newer = whole();
     newer[MAGIC.len()..MAGIC.len() + 4].copy_from_slice(&(VERSION + 1).to_le_bytes());
     let error = refused(&newer);
-    assert!(
-        matches!(error, BackupError::Newer { found } if found == VERSION + 1),
-        "{error}"
-    );
+    assert!(matches!(error, BackupError::Newer { found } if found == VERSION + 1), "{error}");
 }
 
 #[test]
@@ -179,17 +155,12 @@ fn a_header_without_some_group_is_refused() {
 
 #[test]
 fn a_backup_with_a_newer_protocol_is_refused_for_that_reason() {
-    let later = MetaState {
-        protocol: protocol::NEWEST + 1,
-        ..MetaState::default()
-    };
+    let later = MetaState { protocol: protocol::NEWEST + 1, ..MetaState::default() };
     let mut header = header();
     header.cuts.retain(|cut| GROUPS.contains(&cut.group_id()));
     let file = tempfile::NamedTempFile::new().expect("a file");
     let mut writer = Writer::begin(file.as_file(), &header).expect("its head");
-    Replica::new(16, 0)
-        .save(&mut writer, &SingleThread)
-        .expect("no sales");
+    Replica::new(16, 0).save(&mut writer, &SingleThread).expect("no sales");
     writer.end_group().expect("their end");
     writer.write_all(&later.encode()).expect("the state");
     writer.end_group().expect("its end");

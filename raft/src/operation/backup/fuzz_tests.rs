@@ -56,25 +56,12 @@ fn check_change_set(bytes: &[u8]) -> bool {
 fn is_scan_of(scanned: ScannedRecord<'_>, record: &FlowRecord) -> bool {
     let is_only = |items: &[Item], promotion_id: &str, quantity| matches!(items, [it] if it.promotion_id.as_str() == promotion_id && it.quantity == quantity);
     match (scanned, record) {
+        (ScannedRecord::Grant { promotion_id, quantity, at }, FlowRecord::Granted(grant)) => {
+            is_only(&grant.items, promotion_id, quantity) && at == record.at()
+        }
         (
-            ScannedRecord::Grant {
-                promotion_id,
-                quantity,
-                at,
-            },
-            FlowRecord::Granted(grant),
-        ) => is_only(&grant.items, promotion_id, quantity) && at == record.at(),
-        (
-            ScannedRecord::Payment {
-                promotion_id,
-                quantity,
-                at,
-            },
-            FlowRecord::Confirmed {
-                lines,
-                from: OrderState::Held,
-                ..
-            },
+            ScannedRecord::Payment { promotion_id, quantity, at },
+            FlowRecord::Confirmed { lines, from: OrderState::Held, .. },
         ) => is_only(lines, promotion_id, quantity) && at == record.at(),
         (scanned, _) => scanned == ScannedRecord::Record(record),
     }

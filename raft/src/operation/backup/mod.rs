@@ -77,20 +77,13 @@ impl Contents {
     /// The number of shard logs. An old backup has several.
     fn logs(&self) -> u16 {
         let log_layout = self.header.log_layout();
-        log_layout
-            .expect("a verified backup lists all groups")
-            .logs()
+        log_layout.expect("a verified backup lists all groups").logs()
     }
 
     /// An old backup has several shard logs, which a restore merges into one sales log. Returns the
     /// cut of the merged log: the highest index and term of all shard logs.
     fn last_cut(&self, of_shards: Cut) -> Cut {
-        let cuts = || {
-            self.header
-                .cuts
-                .iter()
-                .filter(|cut| cut.group_id() != META_GROUP)
-        };
+        let cuts = || self.header.cuts.iter().filter(|cut| cut.group_id() != META_GROUP);
         Cut {
             group: SALES_GROUP.0,
             index: cuts().map(|cut| cut.index).max().unwrap_or(of_shards.index),
@@ -132,12 +125,7 @@ pub fn write_state(
     version: &str,
     out: impl Write,
 ) -> io::Result<()> {
-    let cut = |group: GroupId| Cut {
-        group: group.0,
-        index,
-        term: 1,
-        leader: 1,
-    };
+    let cut = |group: GroupId| Cut { group: group.0, index, term: 1, leader: 1 };
     let header = Header {
         cluster_id: String::new(),
         incarnation: 1,
@@ -210,11 +198,7 @@ pub fn inspect(path: &Path) -> Result<Contents, BackupError> {
     groups.sort_by_key(|(number, _)| *number);
     let groups = groups.into_iter().map(|(_, contents)| contents).collect();
     let meta = meta.ok_or_else(|| undecodable("meta", &"it is missing"))?;
-    Ok(Contents {
-        header: reader.header().clone(),
-        groups,
-        meta,
-    })
+    Ok(Contents { header: reader.header().clone(), groups, meta })
 }
 
 /// Decodes the shards of the log that `reader` is at, one at a time. Returns each shard's number
@@ -267,7 +251,5 @@ fn read_meta_state(reader: &mut Reader<impl Read>) -> Result<MetaState, BackupEr
 }
 
 fn undecodable(group: &str, why: &dyn std::fmt::Display) -> BackupError {
-    BackupError::Damaged {
-        detail: format!("the state of group {group} cannot be read: {why}"),
-    }
+    BackupError::Damaged { detail: format!("the state of group {group} cannot be read: {why}") }
 }

@@ -77,10 +77,7 @@ impl Node {
             configs,
             entries,
         };
-        let end = LogPosition {
-            index: applied,
-            config_version: meta.config_version(),
-        };
+        let end = LogPosition { index: applied, config_version: meta.config_version() };
         // An empty segment from a node that is behind would wrongly suggest that nothing has
         // happened. The error makes the archiver try another node.
         if !is_current && segment.end() == after {
@@ -102,9 +99,7 @@ impl Node {
                 // The entry may still exist. `Forgotten` would make the archiver end its series of
                 // segments.
                 Some(node) => FlowError::NodeUnreachable { node, oldest: None },
-                None => FlowError::Forgotten {
-                    oldest: before(missing.resumes_at),
-                },
+                None => FlowError::Forgotten { oldest: before(missing.resumes_at) },
             },
         })?;
         let entries = entries.into_iter().map(|entry| {
@@ -126,19 +121,13 @@ impl Node {
         for group in GROUPS {
             // A report has one status for each shard, then one for the meta group. Every shard's
             // status describes the sales log.
-            let position = if group == META_GROUP {
-                statuses.len() - 1
-            } else {
-                0
-            };
+            let position = if group == META_GROUP { statuses.len() - 1 } else { 0 };
             let report = match statuses[position].leader {
                 Some(leader) if leader == self.node_id() => Some(self.status().report()),
                 Some(leader) => fetch_report(&self.groups().peers, leader).await,
                 None => None,
             };
-            let led = report
-                .as_ref()
-                .and_then(|report| report.groups.get(position));
+            let led = report.as_ref().and_then(|report| report.groups.get(position));
             let Some(led) = led.filter(|led| led.leads && led.has_quorum && led.deciding) else {
                 return false;
             };

@@ -112,10 +112,7 @@ pub enum RestoreError {
 impl RestoreError {
     /// Whether the options are at fault, rather than the backup or the machine.
     pub fn is_usage_error(&self) -> bool {
-        matches!(
-            self,
-            Self::Dc(_) | Self::Witness | Self::NotEmpty { .. } | Self::InUse { .. }
-        )
+        matches!(self, Self::Dc(_) | Self::Witness | Self::NotEmpty { .. } | Self::InUse { .. })
     }
 
     /// Converts a full-disk error to `NoSpace`. The store's own message advises restarting the
@@ -139,13 +136,8 @@ pub fn restore(path: &Path, options: &RestoreOptions) -> Result<Restored, Restor
     options.check()?;
     let contents = inspect(path)?;
     let cluster_id = new_cluster_id(&contents.header.cluster_id, &contents.meta, options);
-    create(&cluster_id, options, |store| {
-        fill_store(store, path, &contents, options)
-    })?;
-    Ok(Restored {
-        cluster_id,
-        contents,
-    })
+    create(&cluster_id, options, |store| fill_store(store, path, &contents, options))?;
+    Ok(Restored { cluster_id, contents })
 }
 
 /// Like [`restore`], but from state in memory instead of a file. `source_id` is the id of the
@@ -320,9 +312,7 @@ fn write_error(cut: &Cut, source: io::Error) -> RestoreError {
 
 /// The error for a file that was modified after its verification.
 fn changed() -> BackupError {
-    BackupError::Damaged {
-        detail: "it has changed since it was verified".to_owned(),
-    }
+    BackupError::Damaged { detail: "it has changed since it was verified".to_owned() }
 }
 
 /// The meta state of the restored cluster, which has one node.
@@ -336,10 +326,7 @@ fn single_node_state(
     let mut removed: BTreeSet<u64> = before.removed.clone();
     removed.extend(before.nodes.keys());
     removed.remove(&node_id);
-    let member = Member {
-        info: info.clone(),
-        duty: Duty::Serves,
-    };
+    let member = Member { info: info.clone(), duty: Duty::Serves };
     let mut cluster = Cluster {
         revision: before.revision + 1,
         history: codec::Since(None),
@@ -350,12 +337,7 @@ fn single_node_state(
         preferred_dc: info.dc.clone(),
         placement: Placement::default(),
     };
-    cluster.placement = plan(
-        &cluster.nodes,
-        &cluster.placement,
-        &cluster.preferred_dc,
-        None,
-    );
+    cluster.placement = plan(&cluster.nodes, &cluster.placement, &cluster.preferred_dc, None);
     MetaState {
         versions: state.versions.clone(),
         cluster: Arc::new(cluster),
@@ -378,14 +360,8 @@ fn replaced(state: &MetaState, source_id: &str, cut: &Cut) -> Option<Replaced> {
         return state.lineage.replaced_by_child();
     }
     // The file was written from SQL tables, by `write_state`.
-    let end = TablesEnd {
-        history: state.cluster.restored_from.0.clone()?,
-        index: cut.index,
-    };
-    Some(Replaced {
-        nonces: Vec::new(),
-        rebuilt_from: Some(end),
-    })
+    let end = TablesEnd { history: state.cluster.restored_from.0.clone()?, index: cut.index };
+    Some(Replaced { nonces: Vec::new(), rebuilt_from: Some(end) })
 }
 
 /// The initial Raft state of a restored group.
@@ -402,10 +378,7 @@ impl<'a> GroupStart<'a> {
         let leader = |term, node_id| LeaderId { term, node_id };
         GroupStart {
             cut,
-            last: LogId {
-                leader_id: leader(cut.term, cut.leader),
-                index: cut.index,
-            },
+            last: LogId { leader_id: leader(cut.term, cut.leader), index: cut.index },
             leader: leader(cut.term + 1, options.node_id),
             options,
         }
@@ -426,43 +399,29 @@ impl<'a> GroupStart<'a> {
         let stored = StoredMembership::new(Some(self.last), membership.clone());
         let meta = codec::encode(&(Some(self.last), &stored));
         let snapshots = store.snapshots(group);
-        let mut writer = snapshots
-            .create(self.cut.index, &meta)
-            .map_err(io::Error::other)?;
+        let mut writer = snapshots.create(self.cut.index, &meta).map_err(io::Error::other)?;
         write_state(&mut writer)?;
         writer.flush()?;
         writer.finish().map_err(io::Error::other)?;
 
         let log = store.log(group).map_err(io::Error::other)?;
-        log.purge(self.cut.index, encode_log_id(&self.last))
-            .map_err(io::Error::other)?;
+        log.purge(self.cut.index, encode_log_id(&self.last)).map_err(io::Error::other)?;
         let index = self.cut.index + 1;
         let entry = Entry {
-            log_id: LogId {
-                leader_id: self.leader,
-                index,
-            },
+            log_id: LogId { leader_id: self.leader, index },
             payload: EntryPayload::Membership(membership),
         };
-        let vote: Vote<LeaderId<u64, u64>> = Vote {
-            leader_id: self.leader,
-            committed: false,
-        };
+        let vote: Vote<LeaderId<u64, u64>> = Vote { leader_id: self.leader, committed: false };
         let (done, written) = mpsc::channel();
         let appended = done.clone();
-        log.save_vote(
-            codec::encode(&vote).into(),
-            Box::new(move |result| drop(done.send(result))),
-        );
+        log.save_vote(codec::encode(&vote).into(), Box::new(move |result| drop(done.send(result))));
         log.append(
             index,
             vec![encode_entry(&entry)],
             Box::new(move |result| drop(appended.send(result))),
         );
         for result in [written.recv(), written.recv()] {
-            result
-                .map_err(io::Error::other)?
-                .map_err(io::Error::other)?;
+            result.map_err(io::Error::other)?.map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -488,10 +447,7 @@ mod tests {
             data_dir: parent.path().join("new"),
             node_id: 1,
             info: NodeInfo::default(),
-            storage: Options {
-                wal_warm_bytes: 0,
-                ..Options::default()
-            },
+            storage: Options { wal_warm_bytes: 0, ..Options::default() },
             purpose: RestorePurpose::Unstated,
         };
         let reason = "IO error: No space left on device".into();
@@ -499,9 +455,7 @@ mod tests {
             group: "sales".to_owned(),
             source: io::Error::other(WriteError::Faulted { reason }),
         };
-        let message = create("93f7", &options, |_| Err(full))
-            .unwrap_err()
-            .to_string();
+        let message = create("93f7", &options, |_| Err(full)).unwrap_err().to_string();
         assert!(message.ends_with("run the restore again"), "{message}");
         assert!(!message.contains("restart") && !options.data_dir.exists());
     }

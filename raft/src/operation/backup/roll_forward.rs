@@ -218,9 +218,7 @@ impl RollForward {
                 (RestoreTarget::Cursor(last), bytes) if last < cursor => {
                     self.has_reached_target = true;
                     let part = bytes.as_ref().map(|bytes| part_until(bytes, last));
-                    let part = part
-                        .transpose()
-                        .map_err(|error| unreadable(index, &error))?;
+                    let part = part.transpose().map_err(|error| unreadable(index, &error))?;
                     let Some((part, reached)) = part.flatten() else {
                         break;
                     };

@@ -53,10 +53,7 @@ pub(super) fn read(
             }
         }
     }
-    visit(SalesItem::Head {
-        index: shards.to.unwrap_or(0),
-        promotions: promotions.offsets.len(),
-    })?;
+    visit(SalesItem::Head { index: shards.to.unwrap_or(0), promotions: promotions.offsets.len() })?;
     promotions.for_each(|view| visit(SalesItem::Promotion(view)))?;
     if !with_orders {
         return Ok(());
@@ -82,11 +79,7 @@ struct Promotions<'a> {
 
 impl<'a> Promotions<'a> {
     fn new(dir: &'a Path) -> Self {
-        Promotions {
-            views: Spill::new(dir),
-            offsets: Vec::new(),
-            pools: BTreeMap::new(),
-        }
+        Promotions { views: Spill::new(dir), offsets: Vec::new(), pools: BTreeMap::new() }
     }
 
     fn collect(&mut self, shard: &Shard) -> io::Result<()> {

@@ -144,9 +144,7 @@ impl Segment {
     /// # Errors
     /// See [`BackupError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, BackupError> {
-        let truncated = || BackupError::CutShort {
-            bytes: bytes.len() as u64,
-        };
+        let truncated = || BackupError::CutShort { bytes: bytes.len() as u64 };
         let (magic, rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
         if magic != MAGIC {
             return Err(damaged("it does not begin like a log segment"));
@@ -226,10 +224,7 @@ pub(crate) mod tests {
     use super::*;
 
     fn id(seq: u64) -> ChangeSetId {
-        ChangeSetId {
-            write_session: 7,
-            seq,
-        }
+        ChangeSetId { write_session: 7, seq }
     }
 
     /// Entries 11 to 13, of which the second has no change set.
@@ -241,10 +236,7 @@ pub(crate) mod tests {
         };
         Segment {
             history: "93f7".to_owned(),
-            after: LogPosition {
-                index: 10,
-                config_version: 1,
-            },
+            after: LogPosition { index: 10, config_version: 1 },
             protocol: 13,
             current_at: Some(UnixMs(1_800_000_000_500)),
             configs: vec![ConfigVersion {

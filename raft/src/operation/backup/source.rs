@@ -19,12 +19,7 @@ pub(super) fn open(store: &Store, cut: u64) -> io::Result<(ShardReplay, LogId)> 
     let snapshot = newest_up_to(&store.snapshots(SALES_GROUP), cut)?;
     let from = snapshot::replay_start(&log, snapshot.as_ref().map(SnapshotReader::index))?;
     let log_id = log_id_at(&log, cut, snapshot.as_ref())?;
-    let shards = ShardReplay {
-        log,
-        snapshot,
-        from,
-        to: Some(cut),
-    };
+    let shards = ShardReplay { log, snapshot, from, to: Some(cut) };
     Ok((shards, log_id))
 }
 

@@ -26,12 +26,7 @@ pub(super) struct Spill<'a> {
 
 impl<'a> Spill<'a> {
     pub(super) fn new(dir: &'a Path) -> Self {
-        Spill {
-            dir,
-            file: None,
-            file_bytes: 0,
-            buffer: Vec::new(),
-        }
+        Spill { dir, file: None, file_bytes: 0, buffer: Vec::new() }
     }
 
     /// Stores a value, and returns its offset.

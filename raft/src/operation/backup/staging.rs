@@ -46,11 +46,7 @@ impl StagingDir {
         let absent = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let mut staging = StagingDir {
             dir: dir.to_owned(),
-            made: dir
-                .ancestors()
-                .take_while(absent)
-                .map(Path::to_owned)
-                .collect(),
+            made: dir.ancestors().take_while(absent).map(Path::to_owned).collect(),
             created: Vec::new(),
             lock: None,
             finished: false,
@@ -110,11 +106,8 @@ impl StagingDir {
     fn remove(&self) -> io::Result<()> {
         // Remove the identity file first: without it no node accepts the rest.
         for path in self.created.iter().rev() {
-            let removed = if path.is_dir() {
-                fs::remove_dir_all(path)
-            } else {
-                fs::remove_file(path)
-            };
+            let removed =
+                if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
             match removed {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -166,11 +159,7 @@ pub(super) fn check_empty(dir: &Path) -> Result<(), RestoreError> {
 
 fn system(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
     let path = path.to_owned();
-    move |source| RestoreError::System {
-        doing,
-        path,
-        source,
-    }
+    move |source| RestoreError::System { doing, path, source }
 }
 
 fn sync(dir: &Path) -> io::Result<()> {

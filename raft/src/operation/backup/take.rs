@@ -69,31 +69,17 @@ pub enum TakeError {
 }
 
 fn suggest_nodes(others: &[u64]) -> String {
-    let others: Vec<String> = others
-        .iter()
-        .map(|id| node_number(*id).to_string())
-        .collect();
-    if others.is_empty() {
-        String::new()
-    } else {
-        format!(" (node {})", others.join(" or "))
-    }
+    let others: Vec<String> = others.iter().map(|id| node_number(*id).to_string()).collect();
+    if others.is_empty() { String::new() } else { format!(" (node {})", others.join(" or ")) }
 }
 
 /// A group's name as it appears in an error message.
 fn group_label(group: GroupId) -> String {
-    if group == META_GROUP {
-        "the meta group".to_owned()
-    } else {
-        "the shards".to_owned()
-    }
+    if group == META_GROUP { "the meta group".to_owned() } else { "the shards".to_owned() }
 }
 
 fn unreadable(group: GroupId, source: impl Into<io::Error>) -> TakeError {
-    TakeError::Read {
-        group: group_label(group),
-        source: source.into(),
-    }
+    TakeError::Read { group: group_label(group), source: source.into() }
 }
 
 /// A backup that is ready to be written. Its input files are open, and each group's cut (the last
@@ -210,11 +196,8 @@ impl Node {
     fn committed_in(&self, group: GroupId) -> Result<u64, TakeError> {
         let raft = self.groups().raft(group);
         let raft = raft.ok_or_else(|| TakeError::Behind(group_label(group)))?;
-        Ok(raft.with_metrics(|metrics| {
-            metrics
-                .local_committed
-                .map_or(0, |committed| committed.index)
-        }))
+        Ok(raft
+            .with_metrics(|metrics| metrics.local_committed.map_or(0, |committed| committed.index)))
     }
 
     /// Fetches each group's commit index from the group's leader. Then waits until this node has

@@ -28,21 +28,15 @@ fn pool_id() -> PromotionId {
 
 async fn accept(node: &Node, commands: Vec<Command>) {
     let deadline = Instant::now() + Duration::from_mins(1);
-    for result in node
-        .execute(crate::ListKind::Transaction, commands, deadline)
-        .await
-    {
+    for result in node.execute(crate::ListKind::Transaction, commands, deadline).await {
         result.unwrap();
     }
 }
 
 async fn create(node: &Node, promotion_id: PromotionId, terms: Terms) {
     let shard = shard_of(&promotion_id);
-    let command = Command::CreatePromotion {
-        promotion_id,
-        quantity: 1_000_000_000,
-        terms: Box::new(terms),
-    };
+    let command =
+        Command::CreatePromotion { promotion_id, quantity: 1_000_000_000, terms: Box::new(terms) };
     let deadline = Instant::now() + Duration::from_mins(1);
     let results = node.execute(crate::ListKind::Shard(shard), [command], deadline);
     crate::only_result(results.await).unwrap();
@@ -79,11 +73,8 @@ async fn sell(node: &Node, number: u64) {
         options: Since(None),
         flags: Since(None),
     });
-    let confirm = Command::Confirm {
-        order_id: order_id.clone(),
-        promotion_hint: None,
-        payment: Since(None),
-    };
+    let confirm =
+        Command::Confirm { order_id: order_id.clone(), promotion_hint: None, payment: Since(None) };
     let refund = Command::Cancel {
         order_id,
         reason: ReturnReason::User,

@@ -91,12 +91,7 @@ pub async fn run_acknowledgement_recorder(groups: Arc<Groups>) {
         // A live voter gets one interval to acknowledge an entry.
         let lags = |id: &u64| {
             let is_alive = groups.liveness.is_alive(*id);
-            current.0[id]
-                < if is_alive {
-                    committed_before
-                } else {
-                    committed
-                }
+            current.0[id] < if is_alive { committed_before } else { committed }
         };
         let lagging: BTreeSet<u64> = current.0.keys().copied().filter(lags).collect();
         committed_before = committed;

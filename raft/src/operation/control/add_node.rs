@@ -30,18 +30,13 @@ impl Admin {
         learner: bool,
     ) -> Result<u64, MetaResponse> {
         let refused = |why: String| Err(MetaResponse::Refused(why));
-        let info = NodeInfo {
-            peer_address: address.to_owned(),
-            dc: dc.to_owned(),
-            ..NodeInfo::default()
-        };
+        let info =
+            NodeInfo { peer_address: address.to_owned(), dc: dc.to_owned(), ..NodeInfo::default() };
         // Validate the request before contacting the new node.
         let (known, alive) = (self.groups.cluster(), self.status.alive().await);
         let there = known.find(number).ok().filter(|id| alive.contains(id));
         let change = ClusterChange::Add {
-            node_id: there
-                .or_else(|| new_node_id(number, random_u64()))
-                .unwrap_or(number),
+            node_id: there.or_else(|| new_node_id(number, random_u64())).unwrap_or(number),
             info,
             learner,
         };
@@ -52,9 +47,8 @@ impl Admin {
             return refused(refusal.to_string());
         }
         let peers = &self.groups.peers;
-        let response = peers
-            .call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT)
-            .await;
+        let response =
+            peers.call_address(address, MessageKind::Introduce as u8, &[], NEW_NODE_TIMEOUT).await;
         let (who, introduction) = match response {
             Ok(answer) => answer,
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -79,9 +73,7 @@ impl Admin {
         let introduction: Introduction = match rpc::decode_response(Ok(introduction)) {
             Ok(introduction) => introduction,
             Err(error) => {
-                return refused(format!(
-                    "the service at {address} is not a qiang node: {error}"
-                ));
+                return refused(format!("the service at {address} is not a qiang node: {error}"));
             }
         };
         let node_id = introduction.node_id;
@@ -116,15 +108,8 @@ impl Admin {
                 "node {number} holds data from an earlier membership: delete its data directory, then start it with --join"
             ));
         }
-        let info = NodeInfo {
-            peer_address: address.to_owned(),
-            ..introduction.info
-        };
-        let change = ClusterChange::Add {
-            node_id,
-            info,
-            learner,
-        };
+        let info = NodeInfo { peer_address: address.to_owned(), ..introduction.info };
+        let change = ClusterChange::Add { node_id, info, learner };
         self.meta.change_cluster_in(who.incarnation, change).await
     }
 

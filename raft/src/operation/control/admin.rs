@@ -64,15 +64,8 @@ impl Admin {
         expected: u64,
         document: String,
     ) -> Result<ConfigVersion, ConfigRefusal> {
-        let next = ConfigVersion {
-            version: 0,
-            at: self.clock.now(),
-            document,
-        };
-        let request = MetaRequest::PutConfig {
-            expected,
-            next: next.clone(),
-        };
+        let next = ConfigVersion { version: 0, at: self.clock.now(), document };
+        let request = MetaRequest::PutConfig { expected, next: next.clone() };
         match self.meta.call(request).await {
             MetaResponse::Done(version) => Ok(ConfigVersion { version, ..next }),
             MetaResponse::Conflict(current) => Err(ConfigRefusal::Conflict { current }),

@@ -75,19 +75,15 @@ impl Admitter {
         let from = transport.address.clone();
         let hello = DiscoveryRequest::Hello { from };
         let why = match transport.call(address, &hello, CALL_TIMEOUT).await {
-            Ok(Greeting {
-                standing:
-                    Standing::Waiting {
-                        candidate: found, ..
-                    },
-                ..
-            }) if found == *candidate => return Ok(()),
+            Ok(Greeting { standing: Standing::Waiting { candidate: found, .. }, .. })
+                if found == *candidate =>
+            {
+                return Ok(());
+            }
             Ok(_) => "another node responds there".to_owned(),
             Err(why) => why,
         };
-        Err(format!(
-            "cannot reach the node at its advertised address {address}: {why}"
-        ))
+        Err(format!("cannot reach the node at its advertised address {address}: {why}"))
     }
 
     async fn add_candidate(

@@ -83,11 +83,7 @@ impl AuditReader<'_> {
         } else {
             fetch_report(&self.groups.peers, leader).await?.groups
         };
-        let status = if group == META_GROUP {
-            statuses.last()?
-        } else {
-            statuses.first()?
-        };
+        let status = if group == META_GROUP { statuses.last()? } else { statuses.first()? };
         (status.leads && status.has_quorum).then_some(status.last_index)
     }
 

@@ -46,12 +46,7 @@ pub struct DivergenceMonitor {
 
 impl DivergenceMonitor {
     pub(super) fn new(groups: Arc<Groups>, history: HistoryKeeper) -> Self {
-        DivergenceMonitor {
-            groups,
-            history,
-            old_copies: BTreeSet::new(),
-            logged: BTreeSet::new(),
-        }
+        DivergenceMonitor { groups, history, old_copies: BTreeSet::new(), logged: BTreeSet::new() }
     }
 
     /// Runs until the task is dropped.

@@ -52,10 +52,7 @@ async fn bootstrap_alone(groups: &Arc<Groups>, meta: &MetaLeader, upgrade: &Upgr
     // A new cluster has no older nodes, so it has started with the newest protocol.
     upgrade.record_active_protocol().await;
     let info = groups.info.clone();
-    if let Err(answer) = meta
-        .change_cluster(ClusterChange::Found { node_id: own, info })
-        .await
-    {
+    if let Err(answer) = meta.change_cluster(ClusterChange::Found { node_id: own, info }).await {
         tracing::debug!(?answer, "the cluster's first revision is not written yet");
     }
 }

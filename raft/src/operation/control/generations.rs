@@ -57,10 +57,7 @@ pub struct Generations {
 impl Generations {
     /// Runs until the task is dropped.
     pub async fn run(self) {
-        let mut surveyor = Surveyor {
-            generations: &self,
-            informed: BTreeMap::new(),
-        };
+        let mut surveyor = Surveyor { generations: &self, informed: BTreeMap::new() };
         tokio::join!(self.keep_observing(), self.record(), surveyor.run());
     }
 
@@ -81,11 +78,8 @@ impl Generations {
                 _ => {}
             }
             was_superseded = refusal.is_some();
-            let interval = if lineage.is_waiting() {
-                OBSERVE_INTERVAL_WAITING
-            } else {
-                OBSERVE_INTERVAL
-            };
+            let interval =
+                if lineage.is_waiting() { OBSERVE_INTERVAL_WAITING } else { OBSERVE_INTERVAL };
             tokio::select! {
                 biased;
                 _ = meta.changed() => {}
@@ -193,8 +187,7 @@ impl Generations {
         if let Some(index) = self.lineage.read(|state| state.uncounted_index(card))
             && let Some(changes) = self.client_changes_at(index).await
         {
-            self.lineage
-                .update(|state| state.knowledge.set_changes_at(index, changes));
+            self.lineage.update(|state| state.knowledge.set_changes_at(index, changes));
         }
         self.observe();
         card.clone()
@@ -209,10 +202,7 @@ impl Generations {
         }
         let latest = shards.client_changes.load(Ordering::Acquire);
         let log = CommittedLog::new(shards.clone(), groups.store.log(SALES_GROUP).ok()?);
-        match blocking(move || log.change_set_before(index.saturating_add(1)))
-            .await
-            .ok()?
-        {
+        match blocking(move || log.change_set_before(index.saturating_add(1))).await.ok()? {
             Ok(id) => Some(id.map_or(latest, ChangeSetId::client_changes)),
             Err(error) => {
                 tracing::warn!(%error, "cannot read the log to compare this cluster with a rebuilt one; it will be retried");
@@ -304,12 +294,7 @@ impl Surveyor<'_> {
     }
 
     async fn known_addresses(&self) -> BTreeSet<String> {
-        let Generations {
-            groups,
-            lineage,
-            discovery,
-            ..
-        } = self.generations;
+        let Generations { groups, lineage, discovery, .. } = self.generations;
         let book = groups.peers.addresses();
         let members = groups.other_nodes().into_iter();
         let mut all: BTreeSet<String> = members.filter_map(|id| book.address(id)).collect();

@@ -56,9 +56,7 @@ impl Heartbeats {
             for other in others.filter(|other| *other > groups.node_id) {
                 let requested_at = Instant::now();
                 let kind = MessageKind::NodeHeartbeat as u8;
-                let call = groups
-                    .peers
-                    .call(other, TrafficClass::Control, kind, &heartbeat);
+                let call = groups.peers.call(other, TrafficClass::Control, kind, &heartbeat);
                 let heartbeats = self.clone();
                 let timeout = 2 * interval;
                 spawn(async move {

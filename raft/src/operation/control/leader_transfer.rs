@@ -101,22 +101,15 @@ impl LeaderTransfer {
     /// pending entries are committed and replicated to the target, and then triggers the transfer.
     /// Commands are queued during the pause, and are then routed to the new leader.
     async fn transfer_leadership(&self, group: GroupId, to: u64) -> Result<(), String> {
-        let raft = self
-            .groups
-            .raft(group)
-            .ok_or("the group does not run here")?;
+        let raft = self.groups.raft(group).ok_or("the group does not run here")?;
         if !raft.is_leader() {
             return Err("this node is not the leader".to_owned());
         }
         if to == self.groups.node_id {
             return Ok(());
         }
-        let votes = raft.with_metrics(|metrics| {
-            metrics
-                .membership_config
-                .voter_ids()
-                .any(|voter| voter == to)
-        });
+        let votes = raft
+            .with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == to));
         if !votes {
             return Err(format!("node {} is not a voter", node_number(to)));
         }
@@ -172,10 +165,7 @@ impl LeaderTransfer {
         }
         // If the target starts no election, this node starts one after an election timeout.
         if vote().leader_id.node_id == self.groups.node_id {
-            return Err(format!(
-                "node {} did not become leader in time",
-                node_number(to)
-            ));
+            return Err(format!("node {} did not become leader in time", node_number(to)));
         }
         let to = node_number(to);
         tracing::info!(group = name(group), to, "transferred leadership");

@@ -18,10 +18,7 @@ const SNAPSHOT_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Responds to [`ShardRequest::LastCommitted`].
 pub(crate) fn last_committed(groups: &Groups, group: GroupId, index_max: u64) -> LastCommitted {
-    LastCommitted {
-        log_id: groups.last_committed(group, index_max),
-        history: groups.history(),
-    }
+    LastCommitted { log_id: groups.last_committed(group, index_max), history: groups.history() }
 }
 
 /// Asks `node` for its last committed entry up to `index_max`. Returns the response if that
@@ -40,16 +37,12 @@ pub(super) async fn find_contradiction(
     let Some(own) = groups.last_committed(group, u64::MAX) else {
         return Ok(None);
     };
-    let request = ShardRequest::LastCommitted {
-        group: group.0,
-        index_max: index_max.min(own.index),
-    };
+    let request =
+        ShardRequest::LastCommitted { group: group.0, index_max: index_max.min(own.index) };
     let peers = &groups.peers;
     let response = peers.request(node, MessageKind::Shard, &request, timeout);
     let theirs: LastCommitted = response.await?;
-    let differs = theirs
-        .log_id
-        .is_some_and(|log_id| groups.contradicts(group, &log_id));
+    let differs = theirs.log_id.is_some_and(|log_id| groups.contradicts(group, &log_id));
     Ok(differs.then_some(theirs))
 }
 
@@ -66,9 +59,7 @@ pub(crate) async fn check_snapshot_sender(
         Ok(Some(_)) => Err(groups.reject_snapshot_sender(group, sender)),
         Ok(None) => Ok(()),
         Err(error) if may_skip_comparison(group, &error) => Ok(()),
-        Err(error) => Err(format!(
-            "cannot compare the logs before the snapshot: {error}"
-        )),
+        Err(error) => Err(format!("cannot compare the logs before the snapshot: {error}")),
     }
 }
 

@@ -92,10 +92,8 @@ fn next_step(
     let learners: BTreeSet<u64> = learners.map(|(id, _)| *id).collect();
     raft.with_metrics(|metrics| {
         let config = &metrics.membership_config;
-        let present: BTreeMap<u64, NodeInfo> = config
-            .nodes()
-            .map(|(id, info)| (*id, info.clone()))
-            .collect();
+        let present: BTreeMap<u64, NodeInfo> =
+            config.nodes().map(|(id, info)| (*id, info.clone())).collect();
         let known = |id: &u64| Some((*id, cluster.nodes.get(id)?.info.clone()));
         let missing: BTreeMap<u64, NodeInfo> = wanted
             .union(&learners)
@@ -132,11 +130,7 @@ pub(super) async fn take_step(
     raft: &GroupRaft,
     step: MembershipStep,
 ) -> Result<(), String> {
-    tracing::debug!(
-        group = name(group),
-        ?step,
-        "changing the group's membership"
-    );
+    tracing::debug!(group = name(group), ?step, "changing the group's membership");
     let change = match step {
         MembershipStep::AddLearners(nodes) => {
             for (node_id, info) in nodes {

@@ -54,8 +54,7 @@ pub(super) fn with_working_disks(
 impl MetaLeader {
     /// Changes the desired state and returns the new revision.
     pub(super) async fn change_cluster(&self, change: ClusterChange) -> Result<u64, MetaResponse> {
-        self.change_cluster_in(self.groups.incarnation(), change)
-            .await
+        self.change_cluster_in(self.groups.incarnation(), change).await
     }
 
     /// Like [`MetaLeader::change_cluster`], but only while the cluster is in `incarnation`.
@@ -84,24 +83,20 @@ impl MetaLeader {
             if self.groups.incarnation() != incarnation {
                 return MetaResponse::NotLeader { leader: None };
             }
-            let known = || {
-                self.groups
-                    .raft(META_GROUP)?
-                    .with_metrics(|metrics| metrics.current_leader)
-            };
+            let known =
+                || self.groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
             let peers = &self.groups.peers;
             let answer = match hint.take().or_else(known) {
                 Some(leader) if leader == self.groups.node_id => self.handle(request.clone()).await,
-                Some(leader) => match peers
-                    .request(leader, MessageKind::Meta, &request, META_TIMEOUT)
-                    .await
-                {
-                    Ok(answer) => answer,
-                    Err(rpc::RpcError::Call(crate::peer::CallError::NotSent(_))) => {
-                        MetaResponse::NotLeader { leader: None }
+                Some(leader) => {
+                    match peers.request(leader, MessageKind::Meta, &request, META_TIMEOUT).await {
+                        Ok(answer) => answer,
+                        Err(rpc::RpcError::Call(crate::peer::CallError::NotSent(_))) => {
+                            MetaResponse::NotLeader { leader: None }
+                        }
+                        Err(_) => MetaResponse::Unknown,
                     }
-                    Err(_) => MetaResponse::Unknown,
-                },
+                }
                 None => MetaResponse::NotLeader { leader: None },
             };
             let MetaResponse::NotLeader { leader } = answer else {
@@ -132,10 +127,7 @@ impl MetaLeader {
 
     /// Announces this node's addresses to the cluster, through any node that it can reach.
     pub(crate) async fn announce_address(&self, info: NodeInfo) -> MetaResponse {
-        let change = ClusterChange::Readdress {
-            node_id: self.groups.node_id,
-            info,
-        };
+        let change = ClusterChange::Readdress { node_id: self.groups.node_id, info };
         let request = MetaRequest::Change(change);
         let is_final = |response: &MetaResponse| {
             matches!(response, MetaResponse::Done(_) | MetaResponse::Refused(_))

@@ -24,11 +24,7 @@ pub(super) fn meta_redirect(groups: &Groups) -> Option<MetaResponse> {
         return Some(MetaResponse::NotLeader { leader: None });
     };
     let leads = raft.is_leader() && raft.with_metrics(|metrics| Leadership(metrics).is_caught_up());
-    let leader = || {
-        groups
-            .raft(META_GROUP)?
-            .with_metrics(|metrics| metrics.current_leader)
-    };
+    let leader = || groups.raft(META_GROUP)?.with_metrics(|metrics| metrics.current_leader);
     (!leads).then(|| MetaResponse::NotLeader {
         leader: leader().filter(|leader| *leader != groups.node_id),
     })
@@ -46,9 +42,7 @@ pub(super) async fn propose_meta(groups: &Groups, command: &MetaCommand) -> Meta
             EntryOutcome::Conflict(current) => MetaResponse::Conflict(current),
         },
         Ok(Err(error)) => match error.forward_to_leader() {
-            Some(forward) => MetaResponse::NotLeader {
-                leader: forward.leader_id,
-            },
+            Some(forward) => MetaResponse::NotLeader { leader: forward.leader_id },
             None => MetaResponse::Unknown,
         },
     }

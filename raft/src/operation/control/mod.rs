@@ -89,15 +89,8 @@ pub struct ControlContext {
 
 impl ControlPlane {
     pub fn new(context: ControlContext, options: &NodeOptions) -> (Self, ControlTasks) {
-        let ControlContext {
-            groups,
-            clock,
-            uptime,
-            lineage,
-            confirmation,
-            status,
-            discovery,
-        } = context;
+        let ControlContext { groups, clock, uptime, lineage, confirmation, status, discovery } =
+            context;
         let upgrade = Arc::new(Upgrade {
             groups: groups.clone(),
             status: status.clone(),
@@ -121,15 +114,9 @@ impl ControlPlane {
             meta: meta.clone(),
         };
         let changes = GroupChanges::default();
-        let transfer = LeaderTransfer {
-            groups: groups.clone(),
-            changes: changes.clone(),
-        };
-        let history = HistoryKeeper {
-            groups: groups.clone(),
-            lineage: lineage.clone(),
-            meta: meta.clone(),
-        };
+        let transfer = LeaderTransfer { groups: groups.clone(), changes: changes.clone() };
+        let history =
+            HistoryKeeper { groups: groups.clone(), lineage: lineage.clone(), meta: meta.clone() };
         let tasks = ControlTasks {
             reconciler: Reconciler {
                 groups: groups.clone(),
@@ -171,12 +158,7 @@ impl ControlPlane {
                 status: status.clone(),
                 generations: generations.clone(),
             },
-            heartbeats: Heartbeats {
-                groups,
-                clock,
-                uptime,
-                status,
-            },
+            heartbeats: Heartbeats { groups, clock, uptime, status },
             confirmation,
             discovery,
             generations,

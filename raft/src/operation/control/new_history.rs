@@ -56,9 +56,7 @@ impl HistoryKeeper {
                 && other.side.history == history
         });
         if let Some(twin) = twin {
-            return self
-                .start_history(history, committed, twin.side.node_id)
-                .await;
+            return self.start_history(history, committed, twin.side.node_id).await;
         }
         for node in groups.liveness.alive() {
             if groups.is_follower_current(SALES_GROUP, node) {

@@ -48,9 +48,7 @@ fn remaining_wait(reports: impl Iterator<Item = LivenessReport> + Clone) -> Opti
     let observed_for = reports.clone().map(|watch| watch.observed_for).max()?;
     let last_seen = reports.filter_map(|watch| watch.last_seen).min();
     let silent = last_seen.map_or(observed_for, |last_seen| last_seen.min(observed_for));
-    GONE_AFTER
-        .checked_sub(silent)
-        .filter(|left| !left.is_zero())
+    GONE_AFTER.checked_sub(silent).filter(|left| !left.is_zero())
 }
 
 #[cfg(test)]
@@ -72,11 +70,7 @@ mod tests {
             Some(7),
             "one node has seen it recently"
         );
-        assert_eq!(
-            left(&[(4, None), (2, None)]),
-            Some(6),
-            "all observers have restarted"
-        );
+        assert_eq!(left(&[(4, None), (2, None)]), Some(6), "all observers have restarted");
         assert_eq!(left(&[(900, Some(10)), (2, None)]), None);
         assert_eq!(left(&[(900, None)]), None);
     }

@@ -30,10 +30,7 @@ async fn assert_needs_14(uses_it: impl AsyncFn(&Node) -> bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_reports_a_full_memory_only_after_the_switch() {
     assert_needs_14(async |node| {
-        node.record_memory(MemoryReading {
-            used_bytes: 2 << 30,
-            budget_bytes: 1 << 30,
-        });
+        node.record_memory(MemoryReading { used_bytes: 2 << 30, budget_bytes: 1 << 30 });
         heartbeat_of(node).is_memory_full.0.is_some()
     })
     .await;
@@ -68,11 +65,8 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
     let node = start_node(&dir, 15).await;
     let (name, at) = ("peer".to_owned(), node.now());
     let expiry = crate::CertificateExpiry { name, at };
-    node.status()
-        .report_certificates(move || vec![expiry.clone()]);
-    node.status()
-        .sinks()
-        .record("kafka".to_owned(), None, None, at);
+    node.status().report_certificates(move || vec![expiry.clone()]);
+    node.status().sinks().record("kafka".to_owned(), None, None, at);
     let reports = [14, 15].map(|protocol| node.status().report_in(protocol));
     let is_named = reports.map(|report| (report.certificate.0.is_some(), report.sinks.0.is_some()));
     node.stop().await;
@@ -83,23 +77,12 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
 async fn a_report_names_archivers_memory_and_lags_only_from_protocol_16() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_node(&dir, 16).await;
-    node.status()
-        .archivers()
-        .record("a".to_owned(), None, None, node.now());
-    node.status()
-        .sinks()
-        .record("s".to_owned(), None, Some(1), node.now());
-    node.record_memory(crate::MemoryReading {
-        used_bytes: 1,
-        budget_bytes: 1 << 40,
-    });
+    node.status().archivers().record("a".to_owned(), None, None, node.now());
+    node.status().sinks().record("s".to_owned(), None, Some(1), node.now());
+    node.record_memory(crate::MemoryReading { used_bytes: 1, budget_bytes: 1 << 40 });
     let reports = [15, 16].map(|protocol| node.status().report_in(protocol));
     let is_named = reports.map(|report| {
-        [
-            report.archivers.0.is_some(),
-            report.memory.0.is_some(),
-            report.sink_lags_ms.0.is_some(),
-        ]
+        [report.archivers.0.is_some(), report.memory.0.is_some(), report.sink_lags_ms.0.is_some()]
     });
     node.stop().await;
     assert_eq!(is_named, [[false; 3], [true; 3]]);

@@ -40,9 +40,7 @@ pub(crate) fn pause_heartbeats_without_quorum(groups: &Groups, times: &mut Quoru
             set_heartbeats(&raft, true);
             continue;
         }
-        let since = times
-            .entry(group)
-            .or_insert_with(|| Instant::now() + VOTE_STORED_WITHIN);
+        let since = times.entry(group).or_insert_with(|| Instant::now() + VOTE_STORED_WITHIN);
         *since = match acked_at {
             Some(at) if at.elapsed() < groups.timing.lease() => at,
             // A slow follower's first response is to a request of seconds ago.

@@ -89,8 +89,7 @@ impl ReconcilerState {
             _ => LEADERSHIP_MIN / 2,
         };
         let at = now;
-        self.tried
-            .insert(group, TransferAttempt { wanted, at, pause });
+        self.tried.insert(group, TransferAttempt { wanted, at, pause });
         true
     }
 
@@ -131,10 +130,7 @@ impl Reconciler {
             if let Some(fault) = self.groups.store.fault() {
                 // This node cannot commit, but its heartbeats would keep it the leader. Stop the
                 // groups so that the others elect a new one.
-                tracing::error!(
-                    fault,
-                    "the store has failed; stopping every group on this node"
-                );
+                tracing::error!(fault, "the store has failed; stopping every group on this node");
                 self.groups.stop_all().await;
                 return;
             }
@@ -165,9 +161,7 @@ impl Reconciler {
         }
         let members = cluster.nodes.keys().copied().collect();
         let removed = cluster.removed.iter().copied().collect();
-        groups
-            .liveness
-            .retain(|node| !cluster.removed.contains(&node));
+        groups.liveness.retain(|node| !cluster.removed.contains(&node));
         self.clock.retain(|node| cluster.nodes.contains_key(&node));
         groups.peers.credentials().set_nodes(members, removed);
     }
@@ -182,10 +176,7 @@ impl Reconciler {
                     .on_not_leader(group, raft.with_metrics(|metrics| metrics.current_leader));
                 continue;
             }
-            let since = *reconciler
-                .leads_since
-                .entry(group)
-                .or_insert_with(Instant::now);
+            let since = *reconciler.leads_since.entry(group).or_insert_with(Instant::now);
             let planned = self.planned_leaders(cluster, group, &raft);
             // If this node must stop leading or must leave the group, it transfers leadership
             // first. If it left the group while leading, a successor could be elected before this
@@ -219,19 +210,12 @@ impl Reconciler {
                 self.transfer.transfer_as_planned(group, planned);
             }
         }
-        if reconciler
-            .swept_at
-            .is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL)
-        {
+        if reconciler.swept_at.is_none_or(|at| at.elapsed() >= 4 * ROUND_INTERVAL) {
             reconciler.swept_at = Some(Instant::now());
             let is_stalled = |id: &u64| self.groups.health_of(*id).disk.is_stalled;
             let stalled = cluster.nodes.keys().copied().filter(is_stalled);
             reconciler.observe_stalled(stalled, Instant::now());
-            if self
-                .groups
-                .raft(META_GROUP)
-                .is_some_and(|raft| raft.is_leader())
-            {
+            if self.groups.raft(META_GROUP).is_some_and(|raft| raft.is_leader()) {
                 self.retire_nodes(cluster).await;
                 self.replace_lost_voters(cluster, reconciler).await;
                 if reconciler.upgrade_check_at <= Some(Instant::now()) {
@@ -245,10 +229,7 @@ impl Reconciler {
 
     /// On the meta leader: completes the removal of nodes that have left their groups.
     async fn retire_nodes(&self, cluster: &Cluster) {
-        let leaving = cluster
-            .nodes
-            .iter()
-            .filter(|(_, member)| member.duty == Duty::Leaving);
+        let leaving = cluster.nodes.iter().filter(|(_, member)| member.duty == Duty::Leaving);
         for (leaving, _) in leaving {
             let mut gone = true;
             for group in GROUPS {
@@ -298,14 +279,9 @@ impl Reconciler {
         let alive = with_working_disks(&self.groups, liveness.alive());
         let lost_for = |id: &u64| {
             let stalled_for = reconciler.stalled_since.get(id).map(Instant::elapsed);
-            liveness
-                .silent_for(*id)
-                .max(stalled_for.unwrap_or_default())
+            liveness.silent_for(*id).max(stalled_for.unwrap_or_default())
         };
-        let voters = cluster
-            .voters()
-            .iter()
-            .filter(|id| **id != self.groups.node_id);
+        let voters = cluster.voters().iter().filter(|id| **id != self.groups.node_id);
         for lost in voters.filter(|id| lost_for(id) >= REPLACED_AFTER) {
             let change = ClusterChange::Replace { node_id: *lost };
             // Usually there is no spare node to take over the vote.
@@ -332,20 +308,13 @@ impl Reconciler {
         let leaves = !cluster.voters().contains(&own);
         let goes = leaves || !leads(own);
         let is_stalled = self.groups.health_of(own).disk.is_stalled;
-        let stays = if is_stalled {
-            !self.can_elect_successor(raft)
-        } else {
-            is_planned(own)
-        };
+        let stays = if is_stalled { !self.can_elect_successor(raft) } else { is_planned(own) };
         if stays && !goes {
             return Vec::new();
         }
         let votes = |id: u64| {
             raft.with_metrics(|metrics| {
-                metrics
-                    .membership_config
-                    .voter_ids()
-                    .any(|voter| voter == id)
+                metrics.membership_config.voter_ids().any(|voter| voter == id)
             })
         };
         let can = |id: &u64| {
@@ -371,15 +340,7 @@ impl Reconciler {
         let candidates = cluster.voters().iter().copied();
         let mut found: Vec<u64> = candidates.filter(takes).filter(can).collect();
         let is_away = |id: u64| dc(id) != Some(&cluster.preferred_dc);
-        found.sort_by_key(|id| {
-            (
-                is_slow(*id),
-                !is_planned(*id),
-                !leads(*id),
-                is_away(*id),
-                *id,
-            )
-        });
+        found.sort_by_key(|id| (is_slow(*id), !is_planned(*id), !leads(*id), is_away(*id), *id));
         found
     }
 
@@ -389,10 +350,7 @@ impl Reconciler {
         let groups = &self.groups;
         let (has_quorum, (voters, _)) = raft.with_metrics(|metrics| {
             let timeout = groups.timing.quorum_timeout();
-            (
-                Leadership(metrics).has_recent_quorum(timeout),
-                members(metrics),
-            )
+            (Leadership(metrics).has_recent_quorum(timeout), members(metrics))
         });
         let can_vote = |id: &&u64| {
             let health = groups.health_of(**id);
@@ -424,20 +382,11 @@ mod tests {
         let begun = Instant::now();
         let mut tries = |wanted, seconds: std::ops::Range<u64>| {
             let at = seconds.map(|second| begun + Duration::from_secs(second));
-            at.filter(|at| reconciler.may_try(META_GROUP, wanted, *at))
-                .count()
+            at.filter(|at| reconciler.may_try(META_GROUP, wanted, *at)).count()
         };
-        assert_eq!(
-            tries((1, 7), 0..1000),
-            15,
-            "every second, then every other one, and so on"
-        );
+        assert_eq!(tries((1, 7), 0..1000), 15, "every second, then every other one, and so on");
         assert_eq!(tries((2, 8), 1000..1001), 1, "the operator wants another");
-        assert_eq!(
-            tries((1, 9), 1001..1002),
-            1,
-            "or the same one in a new revision"
-        );
+        assert_eq!(tries((1, 9), 1001..1002), 1, "or the same one in a new revision");
     }
 
     #[test]

@@ -140,10 +140,7 @@ impl Upgrade {
             && !report.draining
             && self.status.readiness_statuses().iter().all(serves);
         let ready_since = || self.ready_since.get_or_init(Instant::now);
-        UpgradeReadiness {
-            holds: self.holds,
-            ready_for: is_ready.then(|| ready_since().elapsed()),
-        }
+        UpgradeReadiness { holds: self.holds, ready_for: is_ready.then(|| ready_since().elapsed()) }
     }
 
     /// Starts the delay when this node has become ready during an upgrade.

@@ -44,11 +44,7 @@ impl Acceptor {
     /// Loads the state, or starts with a new token.
     pub fn load(file: FoundingFile) -> Result<Self, OpenError> {
         let mut state = read(&file)?.unwrap_or_default();
-        Ok(Acceptor {
-            token: *state.token.get_or_insert_with(random_u64),
-            state,
-            file: Some(file),
-        })
+        Ok(Acceptor { token: *state.token.get_or_insert_with(random_u64), state, file: Some(file) })
     }
 
     pub fn token(&self) -> u64 {
@@ -66,28 +62,19 @@ impl Acceptor {
         ballot: Ballot,
     ) -> Result<Option<(Ballot, Founding)>, String> {
         self.check(to, ballot > self.state.promised)?;
-        self.save(AcceptorState {
-            promised: ballot,
-            ..self.state.clone()
-        })?;
+        self.save(AcceptorState { promised: ballot, ..self.state.clone() })?;
         Ok(self.state.accepted.clone())
     }
 
     /// Accepts a proposal, if its ballot is the latest that was promised.
     pub fn accept(&mut self, to: u64, ballot: Ballot, founding: Founding) -> Result<(), String> {
         self.check(to, ballot == self.state.promised)?;
-        self.save(AcceptorState {
-            accepted: Some((ballot, founding)),
-            ..self.state.clone()
-        })
+        self.save(AcceptorState { accepted: Some((ballot, founding)), ..self.state.clone() })
     }
 
     /// Records the chosen founding, from which the node's groups start.
     pub fn record_chosen(&mut self, founding: Founding) -> Result<(), String> {
-        self.save(AcceptorState {
-            chosen: Some(founding),
-            ..self.state.clone()
-        })
+        self.save(AcceptorState { chosen: Some(founding), ..self.state.clone() })
     }
 
     /// Unlocks the directory, and rejects all further requests.
@@ -133,10 +120,7 @@ pub fn take_founding(store: &Store) -> Result<Option<Founding>, OpenError> {
 
 fn read(file: &FoundingFile) -> Result<Option<AcceptorState>, OpenError> {
     let state = file.read()?.map(|bytes| codec::decode(&bytes)).transpose();
-    state.map_err(|error| OpenError::Corrupt {
-        file: file.path(),
-        detail: error.to_string(),
-    })
+    state.map_err(|error| OpenError::Corrupt { file: file.path(), detail: error.to_string() })
 }
 
 #[cfg(test)]

@@ -27,12 +27,9 @@ pub async fn request_admission(
     // Only the addresses in `--peers` determine which cluster to join. Other addresses may be
     // outdated. They may also lead to an unrelated cluster that once had a member at this node's
     // address.
-    let greeted = survey
-        .listed_contacts()
-        .filter(|(_, contact)| contact.greeting.is_ok());
-    let clusters: BTreeSet<&str> = greeted
-        .filter_map(|(_, contact)| contact.cluster_id())
-        .collect();
+    let greeted = survey.listed_contacts().filter(|(_, contact)| contact.greeting.is_ok());
+    let clusters: BTreeSet<&str> =
+        greeted.filter_map(|(_, contact)| contact.cluster_id()).collect();
     let failures = survey.describe_failures();
     let Some(cluster_id) = clusters.first() else {
         return Err(format!(

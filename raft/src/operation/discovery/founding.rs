@@ -41,11 +41,7 @@ impl Founding {
         }
         let mut candidates = candidates.to_vec();
         candidates.sort_by_key(|NodeCandidate { info, .. }| {
-            (
-                info.dc == WITNESS_DC,
-                info.dc.clone(),
-                info.peer_address.clone(),
-            )
+            (info.dc == WITNESS_DC, info.dc.clone(), info.peer_address.clone())
         });
         let mut nodes = BTreeMap::new();
         for candidate in &candidates {
@@ -82,10 +78,7 @@ impl Founding {
     /// The identity for the data directory with this token. `None` if its node is not a voter.
     pub fn identity_of(&self, token: u64) -> Option<Identity> {
         let node_id = self.voters.keys().find(|id| has_token(**id, token))?;
-        Some(Identity {
-            joined: true,
-            ..Identity::new(&self.cluster_id, *node_id, 1)
-        })
+        Some(Identity { joined: true, ..Identity::new(&self.cluster_id, *node_id, 1) })
     }
 }
 
@@ -108,23 +101,14 @@ pub struct Electorate<'a> {
 impl<'a> Electorate<'a> {
     /// The empty nodes found by `survey`, plus this node. `own` is this node's state.
     pub fn new(survey: &'a Survey, own: &Standing) -> Self {
-        let mut electorate = Electorate {
-            survey,
-            candidates: BTreeMap::new(),
-            expect: 0,
-            round: 0,
-        };
+        let mut electorate =
+            Electorate { survey, candidates: BTreeMap::new(), expect: 0, round: 0 };
         let others = survey.greetings().map(|greeting| &greeting.standing);
         for standing in others.chain([own]) {
-            if let Standing::Waiting {
-                candidate,
-                promised,
-            } = standing
+            if let Standing::Waiting { candidate, promised } = standing
                 && candidate.expect > 0
             {
-                electorate
-                    .candidates
-                    .insert(candidate.token, candidate.clone());
+                electorate.candidates.insert(candidate.token, candidate.clone());
                 electorate.expect = electorate.expect.max(candidate.expect);
                 electorate.round = electorate.round.max(promised.round);
             }
@@ -159,10 +143,7 @@ impl<'a> Electorate<'a> {
 
     /// Runs one round of Paxos, and returns the chosen founding.
     pub async fn propose(&self, node: &WaitingNode) -> Result<Founding, String> {
-        let ballot = Ballot {
-            round: self.round.saturating_add(1),
-            proposer: node.token(),
-        };
+        let ballot = Ballot { round: self.round.saturating_add(1), proposer: node.token() };
         let all: Vec<NodeCandidate> = self.candidates.values().cloned().collect();
         let prepare = |to| DiscoveryRequest::Prepare { to, ballot };
         let promises: BTreeMap<u64, Option<(Ballot, Founding)>> =
@@ -179,11 +160,7 @@ impl<'a> Electorate<'a> {
             Some((_, founding)) => founding,
             None => Founding::of(&promised)?,
         };
-        let accept = |to| DiscoveryRequest::Accept {
-            to,
-            ballot,
-            founding: founding.clone(),
-        };
+        let accept = |to| DiscoveryRequest::Accept { to, ballot, founding: founding.clone() };
         self.call_quorum::<()>(node, &promised, accept).await?;
         Ok(founding)
     }
@@ -240,13 +217,7 @@ pub(super) mod tests {
         let founding = found(&[witness, ("b", Some(2)), b, a, a, a, witness]).unwrap();
         let voters = founding.voters.values();
         let voters: Vec<String> = voters.map(|it| format!("{} {}", it.name, it.dc)).collect();
-        let expected = [
-            "node-1 a",
-            "node-2 b",
-            "node-3 a",
-            "node-5 b",
-            "node-6 witness",
-        ];
+        let expected = ["node-1 a", "node-2 b", "node-3 a", "node-5 b", "node-6 witness"];
         assert_eq!(voters, expected);
         assert_eq!(node_number(founding.identity_of(2).unwrap().node_id), 2);
         assert_eq!(founding.identity_of(6), None, "the third node of a");

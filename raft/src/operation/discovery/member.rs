@@ -74,19 +74,13 @@ impl MemberDiscovery {
     /// This node's response to a greeting.
     pub fn greeting(&self) -> Greeting {
         let book = self.groups.peers.addresses();
-        let members = self
-            .groups
-            .other_nodes()
-            .into_iter()
-            .filter_map(|id| book.address(id));
+        let members = self.groups.other_nodes().into_iter().filter_map(|id| book.address(id));
         // After a recovery, do not report the founding. A founder that has never started would
         // otherwise start as an original voter. It must join as a new node instead.
         let is_recovered = self.groups.store.identity().incarnation > FIRST_INCARNATION;
         Greeting {
             address: self.transport.address.clone(),
-            standing: Standing::Member {
-                leads: self.groups.is_confirmed_meta_leader(),
-            },
+            standing: Standing::Member { leads: self.groups.is_confirmed_meta_leader() },
             chosen: self.founding.clone().filter(|_| !is_recovered),
             addresses: members.chain(self.transport.callers()).collect(),
         }
@@ -109,9 +103,7 @@ impl MemberDiscovery {
                 else {
                     continue;
                 };
-                let address = contact
-                    .greeting
-                    .map_or(address, |greeting| greeting.address);
+                let address = contact.greeting.map_or(address, |greeting| greeting.address);
                 let id = identity.node_id;
                 if id != self.groups.node_id && book.record_discovered(id, &address) {
                     tracing::info!(

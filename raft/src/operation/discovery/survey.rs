@@ -64,12 +64,8 @@ impl Survey {
                 vec![entry.clone()]
             }));
         }
-        survey
-            .contact(transport, survey.listed.concat(), greets)
-            .await;
-        let known = survey
-            .greetings()
-            .flat_map(|greeting| greeting.addresses.clone());
+        survey.contact(transport, survey.listed.concat(), greets).await;
+        let known = survey.greetings().flat_map(|greeting| greeting.addresses.clone());
         let known = known.chain(transport.callers()).collect();
         survey.contact(transport, known, greets).await;
         survey
@@ -87,23 +83,20 @@ impl Survey {
             !is_advertised && !self.contacts.contains_key(address)
         };
         let new: BTreeSet<String> = addresses.into_iter().filter(is_new).collect();
-        let contacts = new
-            .into_iter()
-            .take(ADDRESSES_MAX)
-            .map(|address| async move {
-                let contact = match transport.connect(&address).await {
-                    Ok(probe) => Contact {
-                        identity: Some(probe.identity.clone()),
-                        greeting: if greets {
-                            transport.greet(probe).await
-                        } else {
-                            Err("it was not greeted".to_owned())
-                        },
+        let contacts = new.into_iter().take(ADDRESSES_MAX).map(|address| async move {
+            let contact = match transport.connect(&address).await {
+                Ok(probe) => Contact {
+                    identity: Some(probe.identity.clone()),
+                    greeting: if greets {
+                        transport.greet(probe).await
+                    } else {
+                        Err("it was not greeted".to_owned())
                     },
-                    Err(error) => unreachable(&error),
-                };
-                (address, contact)
-            });
+                },
+                Err(error) => unreachable(&error),
+            };
+            (address, contact)
+        });
         self.contacts.extend(join_all(contacts).await);
     }
 
@@ -117,9 +110,7 @@ impl Survey {
     /// The contacts at the addresses in the list of peers.
     pub fn listed_contacts(&self) -> impl Iterator<Item = (&String, &Contact)> {
         let is_listed = |address: &String| self.listed.iter().flatten().any(|it| it == address);
-        self.contacts
-            .iter()
-            .filter(move |(address, _)| is_listed(address))
+        self.contacts.iter().filter(move |(address, _)| is_listed(address))
     }
 
     /// Whether the empty nodes with these tokens have more than half of the listed addresses. If a
@@ -149,10 +140,7 @@ impl Survey {
 }
 
 fn unreachable(error: &std::io::Error) -> Contact {
-    Contact {
-        identity: None,
-        greeting: Err(error.to_string()),
-    }
+    Contact { identity: None, greeting: Err(error.to_string()) }
 }
 
 #[cfg(test)]
@@ -164,10 +152,7 @@ mod tests {
     /// Whether the nodes at `present` cover a list with these entries.
     fn covers(listed: &[&[&str]], present: &[&str]) -> bool {
         let owned = |entry: &&[&str]| entry.iter().map(|it| (*it).to_owned()).collect();
-        let mut survey = Survey {
-            listed: listed.iter().map(owned).collect(),
-            ..Survey::default()
-        };
+        let mut survey = Survey { listed: listed.iter().map(owned).collect(), ..Survey::default() };
         for (token, address) in (1..).zip(present) {
             let greeting = Ok(Greeting {
                 address: (*address).to_owned(),

@@ -92,8 +92,7 @@ impl DiscoveryTransport {
     /// Asks a node to describe itself.
     pub async fn greet(&self, probe: ProbeConnection) -> Result<Greeting, String> {
         let from = self.address.clone();
-        self.send(probe, &DiscoveryRequest::Hello { from }, CALL_TIMEOUT)
-            .await
+        self.send(probe, &DiscoveryRequest::Hello { from }, CALL_TIMEOUT).await
     }
 
     /// Sends `card` to whichever node has this address. Returns that node's identity, and its
@@ -123,12 +122,7 @@ impl DiscoveryTransport {
         let Standing::Member { leads } = greeting.standing else {
             return None;
         };
-        Some(OlderNode {
-            identity,
-            address: greeting.address,
-            leads,
-            peers: greeting.addresses,
-        })
+        Some(OlderNode { identity, address: greeting.address, leads, peers: greeting.addresses })
     }
 
     /// Sends a request to a node's advertised address. With TLS, the node's certificate must be
@@ -218,9 +212,7 @@ impl DiscoveryTransport {
     /// The addresses of the nodes that have recently sent a greeting.
     pub fn callers(&self) -> Vec<String> {
         let callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = callers
-            .iter()
-            .filter(|(_, at)| at.elapsed() < CALLER_KEPT_FOR);
+        let recent = callers.iter().filter(|(_, at)| at.elapsed() < CALLER_KEPT_FOR);
         recent.map(|(address, _)| address.clone()).collect()
     }
 }

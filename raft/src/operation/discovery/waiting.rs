@@ -65,10 +65,7 @@ struct Knowledge {
 impl Knowledge {
     /// The cluster that rules out a founding, if any.
     fn seen_cluster(&self) -> Option<String> {
-        let seen = self
-            .cluster_id
-            .as_ref()
-            .or(self.visible_cluster_id.as_ref());
+        let seen = self.cluster_id.as_ref().or(self.visible_cluster_id.as_ref());
         seen.cloned()
     }
 }
@@ -142,10 +139,7 @@ impl WaitingNode {
     /// Serves the peers that connect to `listener`, until the future is dropped.
     pub async fn serve_peers(&self, listener: TcpListener) {
         let node = self.clone();
-        accept_peers(listener, self.0.tls.clone(), move |stream| {
-            node.serve_peer(stream)
-        })
-        .await;
+        accept_peers(listener, self.0.tls.clone(), move |stream| node.serve_peer(stream)).await;
     }
 
     /// Serves one peer connection until it ends.
@@ -170,8 +164,7 @@ impl WaitingNode {
         if let Some(founding) = chosen
             && let Some(identity) = founding.identity_of(self.token())
         {
-            self.with_acceptor(|acceptor| acceptor.record_chosen(founding))
-                .await?;
+            self.with_acceptor(|acceptor| acceptor.record_chosen(founding)).await?;
             return Ok(identity);
         }
         let seen = self.knowledge().seen_cluster().unwrap_or_default();
@@ -187,9 +180,7 @@ impl WaitingNode {
             let chosen = greeting.chosen.as_ref();
             let cluster_id = chosen.map(|chosen| chosen.cluster_id.as_str());
             if let Some(cluster_id) = contact.cluster_id().or(cluster_id) {
-                knowledge
-                    .cluster_id
-                    .get_or_insert_with(|| cluster_id.to_owned());
+                knowledge.cluster_id.get_or_insert_with(|| cluster_id.to_owned());
             }
             // Keep the founding only if this node is one of its voters. A node repeats a kept
             // founding in its greetings. If non-voters did that, the founding could still spread
@@ -200,9 +191,7 @@ impl WaitingNode {
         }
         // A listed node with data prevents a founding even if it sent no valid greeting. It may run
         // an older version, or have another secret.
-        let visible = survey
-            .listed_contacts()
-            .find_map(|(_, contact)| contact.cluster_id());
+        let visible = survey.listed_contacts().find_map(|(_, contact)| contact.cluster_id());
         knowledge.visible_cluster_id = visible.map(str::to_owned);
     }
 
@@ -254,29 +243,18 @@ impl WaitingNode {
             DiscoveryRequest::Prepare { to, ballot } => {
                 response_body(&self.with_acceptor(move |it| it.prepare(to, ballot)).await)
             }
-            DiscoveryRequest::Accept {
-                to,
-                ballot,
-                founding,
-            } => response_body(
-                &self
-                    .with_acceptor(move |it| it.accept(to, ballot, founding))
-                    .await,
-            ),
+            DiscoveryRequest::Accept { to, ballot, founding } => {
+                response_body(&self.with_acceptor(move |it| it.accept(to, ballot, founding)).await)
+            }
         }
     }
 
     async fn greeting(&self) -> Result<Greeting, String> {
-        let promised = self
-            .with_acceptor(|acceptor| Ok(acceptor.state().promised))
-            .await?;
+        let promised = self.with_acceptor(|acceptor| Ok(acceptor.state().promised)).await?;
         let candidate = self.0.candidate.clone();
         Ok(Greeting {
             address: self.0.transport.address.clone(),
-            standing: Standing::Waiting {
-                candidate,
-                promised,
-            },
+            standing: Standing::Waiting { candidate, promised },
             chosen: self.knowledge().chosen.clone(),
             addresses: self.0.transport.callers(),
         })
@@ -287,22 +265,12 @@ impl WaitingNode {
         work: impl FnOnce(&mut Acceptor) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         let state = self.0.clone();
-        let work = move || {
-            work(
-                &mut state
-                    .acceptor
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner),
-            )
-        };
+        let work = move || work(&mut state.acceptor.lock().unwrap_or_else(PoisonError::into_inner));
         blocking(work).await.map_err(|error| error.to_string())?
     }
 
     fn knowledge(&self) -> MutexGuard<'_, Knowledge> {
-        self.0
-            .knowledge
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.knowledge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set_status(&self, status: String) {

@@ -124,11 +124,7 @@ impl LateCommits {
             } else {
                 *self.late_for.get_or_insert_default() >= LATE_FOR_MAX
             };
-            self.decides_for = if decides {
-                COMMIT_COUNTS_FOR
-            } else {
-                Duration::ZERO
-            };
+            self.decides_for = if decides { COMMIT_COUNTS_FOR } else { Duration::ZERO };
         }
         (!self.decides_for.is_zero()).then_some(self.late_for.is_some())
     }
@@ -208,8 +204,7 @@ impl CommitWatch {
         }
         let is_covered = |dc: &str| config.nodes().any(|(id, info)| info.dc == dc && stores(id));
         let mut dcs = config.nodes().map(|(_, info)| info.dc.as_str());
-        dcs.any(|dc| mode.requires(dc) && !is_covered(dc))
-            .then_some(CommitBlock::OtherDc)
+        dcs.any(|dc| mode.requires(dc) && !is_covered(dc)).then_some(CommitBlock::OtherDc)
     }
 }
 

@@ -73,9 +73,7 @@ impl RunningProbe {
     fn observe(&mut self, now: Instant) {
         self.waited += now.duration_since(self.observed_at).min(ROUND_MAX);
         self.observed_at = now;
-        self.longest_sync = self
-            .longest_sync
-            .max(self.waited.saturating_sub(self.queued));
+        self.longest_sync = self.longest_sync.max(self.waited.saturating_sub(self.queued));
     }
 }
 
@@ -182,11 +180,7 @@ impl DiskProbe {
         }
         // The end of a hang must show at once. A disk that stays slow gets no extra work.
         let may_have_recovered = self.last_took >= BLOCKED_AFTER && !was_blocked;
-        self.next_at = if may_have_recovered {
-            now
-        } else {
-            now + PROBE_INTERVAL
-        };
+        self.next_at = if may_have_recovered { now } else { now + PROBE_INTERVAL };
     }
 }
 
@@ -206,11 +200,7 @@ mod tests {
     impl Bench {
         fn new() -> Self {
             let now = Instant::now();
-            Bench {
-                state: DiskProbe::new(Timing::default(), now),
-                now,
-                submitted_at: None,
-            }
+            Bench { state: DiskProbe::new(Timing::default(), now), now, submitted_at: None }
         }
 
         /// Runs for `seconds`, in which a sync takes `sync_ms`. Returns whether the disk is then

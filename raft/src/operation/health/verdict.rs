@@ -211,11 +211,7 @@ impl Observations<'_> {
         let clauses = [
             clause(|it| it.health.disk.is_hanging, "syncs hang on ", ""),
             clause(is_slow, "syncs are slow on ", ""),
-            clause(
-                |it| it.health.has_stopped_shards,
-                "the shards of ",
-                " have stopped",
-            ),
+            clause(|it| it.health.has_stopped_shards, "the shards of ", " have stopped"),
             clause(|it| !it.is_reached, "", " cannot be reached"),
         ];
         clauses.into_iter().flatten().collect()

@@ -4,12 +4,8 @@ use qiang_engine::routing::SHARDS;
 
 use super::*;
 
-const STALLED: DiskHealth = DiskHealth {
-    is_slow: true,
-    is_blocked: true,
-    is_hanging: true,
-    is_stalled: true,
-};
+const STALLED: DiskHealth =
+    DiskHealth { is_slow: true, is_blocked: true, is_hanging: true, is_stalled: true };
 
 /// The groups of node 1, which leads them.
 fn groups() -> Vec<GroupStatus> {
@@ -38,20 +34,13 @@ fn without_quorum() -> Vec<GroupStatus> {
 /// The facts of node 1, if the disks of `stalled` are stalled and the nodes `down` are down.
 fn facts<'a>(groups: &'a [GroupStatus], stalled: &[u64], down: &[u64]) -> Observations<'a> {
     let disk = |id| {
-        if stalled.contains(&id) {
-            STALLED
-        } else {
-            DiskHealth::default()
-        }
+        if stalled.contains(&id) { STALLED } else { DiskHealth::default() }
     };
     let member = |id| Member {
         id,
         takes_traffic: true,
         is_reached: !down.contains(&id),
-        health: PeerHealth {
-            disk: disk(id),
-            ..PeerHealth::default()
-        },
+        health: PeerHealth { disk: disk(id), ..PeerHealth::default() },
     };
     Observations {
         node_id: 1,
@@ -90,25 +79,10 @@ fn a_node_outside_its_cluster_says_why() {
     let mut groups = groups();
     let well = || facts(&groups, &[], &[]);
     let (fault, fenced) = (Some("no space".to_owned()), Some("lost".to_owned()));
-    check(
-        Observations { fault, ..well() },
-        Cause::StorageFault,
-        "no space",
-    );
-    check(
-        Observations { fenced, ..well() },
-        Cause::OutOfCluster,
-        "out of the cluster",
-    );
+    check(Observations { fault, ..well() }, Cause::StorageFault, "no space");
+    check(Observations { fenced, ..well() }, Cause::OutOfCluster, "out of the cluster");
     let is_removed = true;
-    check(
-        Observations {
-            is_removed,
-            ..well()
-        },
-        Cause::OutOfCluster,
-        "was removed",
-    );
+    check(Observations { is_removed, ..well() }, Cause::OutOfCluster, "was removed");
     groups[usize::from(SHARDS)].hosted = false;
     check(facts(&groups, &[], &[]), Cause::OutOfCluster, "add-node 1");
 }
@@ -132,19 +106,13 @@ fn shards_are_summarised_and_listed() {
         shard.stopped = Some("digest differs".to_owned());
     }
     let not_ready = facts(&groups, &[], &[]).verdict().not_ready.unwrap();
-    assert_eq!(
-        not_ready.detail,
-        "1 of 2 groups do not serve; sales: stopped: digest differs"
-    );
+    assert_eq!(not_ready.detail, "1 of 2 groups do not serve; sales: stopped: digest differs");
     let last = ("15".to_owned(), "stopped: digest differs".to_owned());
     assert_eq!(not_ready.groups.last(), Some(&last));
 
     let verdict = facts(&without_quorum(), &[], &[3, 4]).verdict();
     let not_ready = verdict.not_ready.unwrap();
-    assert_eq!(
-        not_ready.detail,
-        "2 of 2 groups do not serve; sales: no quorum; meta: no quorum"
-    );
+    assert_eq!(not_ready.detail, "2 of 2 groups do not serve; sales: no quorum; meta: no quorum");
     assert_eq!(not_ready.groups.len(), 17);
     assert_eq!(
         verdict.not_selling.unwrap().detail,
@@ -184,10 +152,7 @@ fn a_slow_disk_is_not_said_to_hang() {
     let groups = groups();
     let mut facts = facts(&groups, &[3, 4], &[]);
     facts.members[2].health.disk.is_hanging = false;
-    assert_eq!(
-        facts.faults(),
-        ["syncs hang on node 4", "syncs are slow on node 3"]
-    );
+    assert_eq!(facts.faults(), ["syncs hang on node 4", "syncs are slow on node 3"]);
 }
 
 #[test]

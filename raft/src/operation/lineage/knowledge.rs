@@ -184,11 +184,8 @@ impl Knowledge {
         let judged = judged.filter_map(|it| it.opponent_of(own.id()));
         let others = self.rivals.iter().map(|rival| &rival.side).chain(judged);
         let losers = others.filter(|other| self.overrules(other) && is_open(other));
-        let verdict = |loser: &Side| Verdict {
-            round: 1,
-            winner: own.clone(),
-            loser: loser.clone(),
-        };
+        let verdict =
+            |loser: &Side| Verdict { round: 1, winner: own.clone(), loser: loser.clone() };
         losers.map(verdict).collect()
     }
 
@@ -229,9 +226,7 @@ impl Knowledge {
             (next.round, next.winner.id()) > (known.round, known.winner.id())
         };
         let concerning = verdicts.iter().filter(|it| it.opponent_of(&own).is_some());
-        concerning
-            .filter(|verdict| self.record.put((*verdict).clone(), replaces))
-            .collect()
+        concerning.filter(|verdict| self.record.put((*verdict).clone(), replaces)).collect()
     }
 
     /// Records the card of another generation's node. Returns whether the generation was unknown.
@@ -274,8 +269,7 @@ impl Knowledge {
         if card.leads {
             contact.leader_seen_at = now;
         }
-        self.rivals
-            .insert(known.unwrap_or(self.rivals.len()), rival);
+        self.rivals.insert(known.unwrap_or(self.rivals.len()), rival);
         if self.rivals.len() > RIVALS_MAX {
             self.rivals.remove(0);
         }
@@ -312,11 +306,7 @@ impl Knowledge {
         if let Some(verdict) = self.verdict_with(rival.side.id()) {
             return standing_after(verdict, rival.side.id());
         }
-        if rival
-            .superseded_by
-            .iter()
-            .any(|by| *by != own.generation.id)
-        {
+        if rival.superseded_by.iter().any(|by| *by != own.generation.id) {
             return Standing::Lost;
         }
         // Before its upgrade is complete, a cluster has no times that the rule could compare. A
@@ -381,11 +371,7 @@ impl Knowledge {
             Some(rival) => (&rival.side, own_side),
             None => (own_side, &with(Standing::Undecided)?.side),
         };
-        Some(Verdict {
-            round: 0,
-            winner: winner.clone(),
-            loser: loser.clone(),
-        })
+        Some(Verdict { round: 0, winner: winner.clone(), loser: loser.clone() })
     }
 
     /// The peer addresses at which nodes of other generations have been seen.
@@ -401,11 +387,7 @@ impl Knowledge {
 }
 
 fn standing_after(verdict: &Verdict, other: &GenerationId) -> Standing {
-    if verdict.winner.id() == other {
-        Standing::Won
-    } else {
-        Standing::Lost
-    }
+    if verdict.winner.id() == other { Standing::Won } else { Standing::Lost }
 }
 
 #[cfg(test)]

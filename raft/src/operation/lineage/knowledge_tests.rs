@@ -44,9 +44,7 @@ impl Observer {
 
     /// The name of the winner of the verdict that is due.
     fn due_winner(&self) -> Option<String> {
-        let due = self
-            .knowledge
-            .due_verdict(contender(&self.own), &self.own.side);
+        let due = self.knowledge.due_verdict(contender(&self.own), &self.own.side);
         due.map(|verdict| verdict.winner.generation.id.cluster_id)
     }
 }
@@ -91,11 +89,7 @@ fn only_the_newer_generation_decides_and_the_older_one_waits_for_it() {
 #[test]
 fn an_old_node_without_a_quorum_causes_no_verdict_and_no_pause() {
     let mut newer = Observer::of(unused());
-    newer.knowledge.meet(&Card {
-        has_quorum: false,
-        leads: false,
-        ..old()
-    });
+    newer.knowledge.meet(&Card { has_quorum: false, leads: false, ..old() });
     assert_eq!(newer.standings(), [Standing::Undecided]);
     assert_eq!(newer.due_winner(), None);
 }
@@ -137,11 +131,7 @@ fn a_cluster_that_an_older_protocol_has_restored_gives_way_without_a_verdict() {
 #[tokio::test(start_paused = true)]
 async fn a_restore_pauses_without_a_verdict_while_an_older_binary_has_a_quorum() {
     let older = |leads| OlderNode {
-        identity: PeerIdentity {
-            cluster_id: "first".to_owned(),
-            incarnation: 1,
-            node_id: 1,
-        },
+        identity: PeerIdentity { cluster_id: "first".to_owned(), incarnation: 1, node_id: 1 },
         address: "first:7500".to_owned(),
         leads,
         peers: Vec::new(),
@@ -166,10 +156,7 @@ fn a_superseded_generation_defeats_no_other() {
     let third = child("third", 500);
     let mut unused = Observer::of(unused());
     let superseded_by = vec![third.id.clone()];
-    unused.knowledge.meet(&Card {
-        superseded_by,
-        ..old()
-    });
+    unused.knowledge.meet(&Card { superseded_by, ..old() });
     assert_eq!(unused.standings(), [Standing::Lost]);
     assert_eq!(unused.due_winner(), None);
 
@@ -269,10 +256,7 @@ fn a_take_over_beats_a_replaced_generation_until_that_takes_over_too() {
         (vec![verdict(2, &old, &new)], Standing::Won),
     ] {
         let mut replacement = taken_over();
-        replacement.receive(&Card {
-            verdicts,
-            ..running()
-        });
+        replacement.receive(&Card { verdicts, ..running() });
         assert_eq!(replacement.standings(), [expected]);
         assert_eq!(replacement.due_winner(), None);
         let has_won = expected == Standing::Lost;

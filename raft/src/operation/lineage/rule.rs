@@ -191,33 +191,23 @@ mod tests {
     const ALWAYS: &[(u64, u64)] = &[(0, 400)];
 
     fn stake(replaced: &[u64], changes: u64) -> Stake {
-        let mut stake = Stake {
-            changes,
-            ..Stake::default()
-        };
+        let mut stake = Stake { changes, ..Stake::default() };
         stake.replaced.nonces = replaced.to_vec();
         stake
     }
 
     /// Whether `new` wins as a replacement of the first generation, with a count of 20.
     fn replacement_wins(new: &Generation, old: Facts<'_>, old_stake: Option<&Stake>) -> bool {
-        wins_with(
-            (new, &[(150, 400)]),
-            old,
-            [Some(&stake(&[0], 20)), old_stake],
-        )
+        wins_with((new, &[(150, 400)]), old, [Some(&stake(&[0], 20)), old_stake])
     }
 
     #[test]
     fn a_replacement_loses_only_to_an_ancestor_that_was_running_and_has_more_changes() {
         let new = child("new", 150).begun(UnixMs(200));
         let was_down: &[_] = &[(0, 100), (300, 400)];
-        for (periods, changes, expected) in [
-            (ALWAYS, 3, true),
-            (ALWAYS, 20, true),
-            (ALWAYS, 21, false),
-            (was_down, 5_000, true),
-        ] {
+        for (periods, changes, expected) in
+            [(ALWAYS, 3, true), (ALWAYS, 20, true), (ALWAYS, 21, false), (was_down, 5_000, true)]
+        {
             let wins = replacement_wins(&new, (&first(), periods), Some(&stake(&[], changes)));
             assert_eq!(wins, expected, "{periods:?}, {changes} changes");
         }
@@ -238,11 +228,7 @@ mod tests {
         assert!(!replacement_wins(&new, (&first(), ALWAYS), None));
         let mut sibling = child("sibling", 140).begun(UnixMs(190));
         sibling.id.nonce = 7;
-        assert!(!replacement_wins(
-            &new,
-            (&sibling, ALWAYS),
-            Some(&stake(&[0], 1))
-        ));
+        assert!(!replacement_wins(&new, (&sibling, ALWAYS), Some(&stake(&[0], 1))));
     }
 
     #[test]
@@ -255,10 +241,7 @@ mod tests {
             let mut old = stake(&[], changes);
             old.changes_at.insert(9, 1_000);
             let stakes = [Some(&rebuilt), Some(&old)];
-            assert_eq!(
-                wins_with((&new, ALWAYS), (&first(), ALWAYS), stakes),
-                expected
-            );
+            assert_eq!(wins_with((&new, ALWAYS), (&first(), ALWAYS), stakes), expected);
         }
     }
 }

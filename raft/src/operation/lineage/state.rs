@@ -61,10 +61,7 @@ impl LineageState {
         on_disk: Observation,
         is_founder: bool,
     ) -> Self {
-        if let Some(implicit) = on_disk
-            .generation(is_founder)
-            .filter(Generation::is_implicit)
-        {
+        if let Some(implicit) = on_disk.generation(is_founder).filter(Generation::is_implicit) {
             knowledge.adopt(&implicit);
         }
         LineageState {
@@ -140,8 +137,7 @@ impl LineageState {
 
     fn has_quorum(&self) -> bool {
         let timeout = self.timing.quorum_timeout();
-        self.last_quorum
-            .is_some_and(|(at, _)| at.elapsed() < timeout)
+        self.last_quorum.is_some_and(|(at, _)| at.elapsed() < timeout)
     }
 
     fn ask_again(&mut self) {
@@ -324,10 +320,7 @@ impl LineageState {
         if !self.has_asked() || is_unused_restore && self.started_at.elapsed() < LISTENS_FOR {
             return Permission::Wait;
         }
-        Permission::Sell {
-            until: quorum_at + self.outage_min(),
-            has_begun: own.has_begun,
-        }
+        Permission::Sell { until: quorum_at + self.outage_min(), has_begun: own.has_begun }
     }
 
     /// What this node must commit next, if it leads the meta group.
@@ -362,10 +355,7 @@ impl LineageState {
         let identity = &self.seen.identity;
         let implicit = Generation::implicit(&identity.cluster_id, identity.incarnation);
         let parent = self.seen.meta.lineage.generation.as_ref();
-        let id = GenerationId {
-            nonce: (random_u64() >> 32).max(1),
-            ..implicit.id.clone()
-        };
+        let id = GenerationId { nonce: (random_u64() >> 32).max(1), ..implicit.id.clone() };
         parent.unwrap_or(&implicit).child(id, self.seen.now)
     }
 

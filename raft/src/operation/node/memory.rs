@@ -33,7 +33,6 @@ impl Node {
         }
         let own = (self.node_id(), self.groups().is_memory_full());
         let all = reports.into_iter().chain([own]);
-        all.map(|(id, is_full)| (node_number(id), is_full))
-            .collect()
+        all.map(|(id, is_full)| (node_number(id), is_full)).collect()
     }
 }

@@ -123,19 +123,12 @@ impl Node {
 
     /// Reads the audit trails. `None` if this node has no running replica.
     pub async fn audit_trails(&self) -> Option<AuditTrails> {
-        let reader = AuditReader {
-            groups: self.groups(),
-            status: self.status(),
-        };
+        let reader = AuditReader { groups: self.groups(), status: self.status() };
         reader.read().await
     }
 
     pub(crate) fn add_task(&self, task: Task<()>) {
-        let mut tasks = self
-            .inner
-            .tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.push(task);
     }
 

@@ -105,9 +105,7 @@ impl EntryReader {
     ) -> Self {
         EntryReader {
             next: log.first_index().unwrap_or(0),
-            end: last
-                .filter(|_| log.first_index().is_some())
-                .map_or(0, |last| last + 1),
+            end: last.filter(|_| log.first_index().is_some()).map_or(0, |last| last + 1),
             log,
             shards,
             read: Vec::new().into_iter(),
@@ -175,9 +173,7 @@ impl EntryReader {
 
     /// Whether any entry was missing so far.
     pub fn has_missing(&self) -> bool {
-        self.missing
-            .as_ref()
-            .is_some_and(|missing| !missing.is_empty())
+        self.missing.as_ref().is_some_and(|missing| !missing.is_empty())
     }
 
     /// All missing ranges. Call it after reading to the end.
@@ -213,12 +209,7 @@ impl EntryReader {
         why: MissingReason,
     ) -> Result<(), OfflineError> {
         let shards = self.shards.clone();
-        let missing = Missing {
-            shards,
-            first: *entries.start(),
-            last: Some(*entries.end()),
-            why,
-        };
+        let missing = Missing { shards, first: *entries.start(), last: Some(*entries.end()), why };
         let Some(known) = &mut self.missing else {
             return Err(OfflineError::Missing(missing));
         };

@@ -99,13 +99,7 @@ pub fn open(dir: &Path) -> Result<Offline, OfflineError> {
     let store = Store::open_offline(dir)?;
     let log_layout = log_layout_in(&store)?;
     let cluster = cluster_in(&store).map_err(OfflineError::Cluster)?;
-    Ok(Offline {
-        store,
-        log_layout,
-        cluster: Some(cluster),
-        is_damaged: false,
-        is_end_lost: false,
-    })
+    Ok(Offline { store, log_layout, cluster: Some(cluster), is_damaged: false, is_end_lost: false })
 }
 
 /// Opens a possibly damaged directory to salvage its intact data. Also returns the damage found so
@@ -119,13 +113,8 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
     });
     let is_end_lost = damage.as_ref().is_some_and(|damage| damage.is_end_lost);
     let damage = damage.map(|damage| damage.finding);
-    let offline = Offline {
-        store,
-        log_layout,
-        cluster: cluster.ok(),
-        is_damaged: true,
-        is_end_lost,
-    };
+    let offline =
+        Offline { store, log_layout, cluster: cluster.ok(), is_damaged: true, is_end_lost };
     Ok((offline, damage.into_iter().chain(unknown).collect()))
 }
 
@@ -133,9 +122,7 @@ pub fn open_damaged(dir: &Path) -> Result<(Offline, Vec<String>), OfflineError> 
 fn log_layout_in(store: &Store) -> Result<LogLayout, OfflineError> {
     let identity = store.identity();
     if identity.old_logs.is_some_and(|old| !old.is_joined) {
-        return Err(OfflineError::Joining {
-            dir: store.dir().to_owned(),
-        });
+        return Err(OfflineError::Joining { dir: store.dir().to_owned() });
     }
     let log_layout = log_layout_of(usize::from(identity.logs));
     log_layout.map_err(|error| replay_error(SALES_GROUP.0, error))
@@ -202,10 +189,7 @@ impl Offline {
             }
         }
         missing.extend(entries.missing());
-        Ok(Read {
-            begins_late: next_entry(after) < first_index,
-            missing,
-        })
+        Ok(Read { begins_late: next_entry(after) < first_index, missing })
     }
 
     /// The accounts to redact in the flows of this directory. An erasure comes later in the log
@@ -443,14 +427,8 @@ mod tests {
     /// the entries before `forgotten_below` were deleted.
     fn whole_shards(forgotten_below: u64) -> usize {
         let (dir, store) = empty_store();
-        let end = OldLog {
-            last_index: 2,
-            skipped_entries: Vec::new(),
-        };
-        let old_logs = OldLogs {
-            logs: vec![end; 2],
-            is_joined: true,
-        };
+        let end = OldLog { last_index: 2, skipped_entries: Vec::new() };
+        let old_logs = OldLogs { logs: vec![end; 2], is_joined: true };
         store.set_old_logs(old_logs).unwrap();
         for (group, last) in [(SALES_GROUP, 7), (GroupId(1), 2)] {
             let log = store.log(group).unwrap();

@@ -122,9 +122,7 @@ impl Offline {
         log: u16,
         shard_indexes: &Range<usize>,
     ) -> Result<Option<(ShardId, LegacyShardLog)>, OfflineError> {
-        let shard = self
-            .log_layout
-            .shard_at(log, ShardIndex::from_index(shard_indexes.start));
+        let shard = self.log_layout.shard_at(log, ShardIndex::from_index(shard_indexes.start));
         Ok(self.legacy_log(shard)?.map(|old| (shard, old)))
     }
 
@@ -165,8 +163,7 @@ impl Offline {
             _ => {
                 let old = self.legacy_log_of(log, &shard_indexes)?.map(|(_, old)| old);
                 let shard = |shard_index| {
-                    self.log_layout
-                        .shard_at(log, ShardIndex::from_index(shard_index))
+                    self.log_layout.shard_at(log, ShardIndex::from_index(shard_index))
                 };
                 return Err(OfflineError::Forgotten {
                     shards: shard_indexes.clone().map(shard).collect(),
@@ -185,9 +182,7 @@ impl Offline {
                 continue;
             }
             if let Some(comparison) = &mut comparison {
-                comparison
-                    .compare_at(replay.last_index, &mut replay.replica)
-                    .map_err(to_error)?;
+                comparison.compare_at(replay.last_index, &mut replay.replica).map_err(to_error)?;
             }
             let change_set = change_set_in(index, &value).and_then(|bytes| {
                 let decode = |bytes: bytes::Bytes| replay.replica.decode(&bytes);
@@ -215,27 +210,18 @@ impl Offline {
             }
         }
         if let Some(comparison) = &mut comparison {
-            comparison
-                .compare_at(replay.last_index, &mut replay.replica)
-                .map_err(to_error)?;
+            comparison.compare_at(replay.last_index, &mut replay.replica).map_err(to_error)?;
         }
         let is_compared = comparison.as_ref().is_none_or(Comparison::is_done);
         let mut counted = comparison.map(|one| one.differing).unwrap_or_default();
         let rebuilt = |(shard_index, state): (usize, Shard)| Rebuilt {
-            id: self
-                .log_layout
-                .shard_at(log, ShardIndex::from_index(shard_index)),
+            id: self.log_layout.shard_at(log, ShardIndex::from_index(shard_index)),
             state,
-            counted: counted
-                .remove(&shard_index)
-                .and_then(|one| one.into_shards().next()),
+            counted: counted.remove(&shard_index).and_then(|one| one.into_shards().next()),
         };
         Ok(Replayed {
             skipped_entries: std::mem::take(&mut replay.replica.skipped_entries),
-            shards: shard_indexes
-                .zip(replay.replica.into_shards())
-                .map(rebuilt)
-                .collect(),
+            shards: shard_indexes.zip(replay.replica.into_shards()).map(rebuilt).collect(),
             is_whole: is_whole && from != ReplaySource::Snapshot,
             first_index: replay.first_index,
             last_index: replay.last_index,
@@ -269,9 +255,7 @@ fn replay_legacy(
         let change_set = change_set.map_err(|error| to_error(io::Error::other(error)))?;
         let is_effective = replay.entry(index, change_set.as_ref()).map_err(to_error)?;
         if let Some(change_set) = change_set.filter(|_| is_effective) {
-            change_set
-                .records()
-                .for_each(|(_, record)| each(shard, record));
+            change_set.records().for_each(|(_, record)| each(shard, record));
         }
     }
     // The current log continues from the end of this one, so nothing may be missing.
@@ -281,10 +265,7 @@ fn replay_legacy(
     for (into, shard) in next.shards_mut().zip(replay.replica.into_shards()) {
         *into = shard;
     }
-    Ok(Replay {
-        entries: replay.entries,
-        ..Replay::new(next, old.next_index)
-    })
+    Ok(Replay { entries: replay.entries, ..Replay::new(next, old.next_index) })
 }
 
 /// A state and the progress of its replay.
@@ -297,12 +278,7 @@ struct Replay {
 
 impl Replay {
     fn new(replica: Replica, first_index: u64) -> Self {
-        Replay {
-            replica,
-            first_index,
-            last_index: first_index.saturating_sub(1),
-            entries: 0,
-        }
+        Replay { replica, first_index, last_index: first_index.saturating_sub(1), entries: 0 }
     }
 
     /// Applies the next entry, unless the state already includes it. Returns whether its change set
@@ -372,9 +348,7 @@ impl Comparison {
         for replica in self.differing.values_mut() {
             let applied = replica.apply_change_set(index, change_set);
             applied.map_err(|error| {
-                io::Error::other(format!(
-                    "log entry {index}, after the newest snapshot: {error}"
-                ))
+                io::Error::other(format!("log entry {index}, after the newest snapshot: {error}"))
             })?;
         }
         Ok(())

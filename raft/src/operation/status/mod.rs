@@ -112,9 +112,7 @@ impl Reporter {
         let why = credentials.fenced()?;
         let is_superseded = matches!(credentials.exclusion(), Some(Exclusion::SupersededBy(_)));
         if is_superseded && !self.lineage.read(LineageState::reversals).is_empty() {
-            return Some(format!(
-                "{why}. To sell here instead, run `qiang raft take-over`"
-            ));
+            return Some(format!("{why}. To sell here instead, run `qiang raft take-over`"));
         }
         Some(why)
     }

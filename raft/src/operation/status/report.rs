@@ -49,10 +49,8 @@ impl Reporter {
         let groups = &self.groups;
         let shards = || (0..SHARDS).map(ShardId);
         let lacking_entries = self.lacking_entries();
-        let statuses = groups.shards.statuses(lease).map(|status| GroupStatus {
-            lacking_entries,
-            ..status
-        });
+        let statuses =
+            groups.shards.statuses(lease).map(|status| GroupStatus { lacking_entries, ..status });
         let mut statuses: Vec<GroupStatus> = statuses.collect();
         let mut meta = GroupStatus::default();
         if let Some(raft) = groups.raft(META_GROUP) {
@@ -65,9 +63,8 @@ impl Reporter {
         let ids = shards().map(|_| SALES_GROUP);
         for (status, group) in statuses.iter_mut().zip(ids.chain([META_GROUP])) {
             // A follower's metrics keep naming a leader that is gone, so check for recent contact.
-            let follows = groups
-                .since_leader_contact(group)
-                .is_some_and(|elapsed| elapsed < timeout);
+            let follows =
+                groups.since_leader_contact(group).is_some_and(|elapsed| elapsed < timeout);
             status.has_quorum &= status.leads || follows;
             let diverged = groups.divergence(group).stopped_reason();
             status.stopped = diverged.or(status.stopped.take());
@@ -182,10 +179,7 @@ impl Reporter {
 
     /// This node's description, for nodes that do not know it yet.
     pub(crate) fn introduction(&self) -> Introduction {
-        let held = self
-            .groups
-            .stored_groups()
-            .map_or(true, |held| !held.is_empty());
+        let held = self.groups.stored_groups().map_or(true, |held| !held.is_empty());
         let identity = self.groups.store.identity();
         Introduction {
             node_id: self.groups.node_id,

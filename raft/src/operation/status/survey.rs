@@ -25,15 +25,10 @@ impl Reporter {
     /// Every node of the cluster with its status report, or `None` if it does not respond.
     pub async fn survey(&self) -> BTreeMap<u64, (NodeInfo, Option<NodeReport>)> {
         let cluster = self.groups.cluster();
-        let mut known: BTreeMap<u64, NodeInfo> = cluster
-            .nodes
-            .iter()
-            .map(|(id, member)| (*id, member.info.clone()))
-            .collect();
+        let mut known: BTreeMap<u64, NodeInfo> =
+            cluster.nodes.iter().map(|(id, member)| (*id, member.info.clone())).collect();
         // Always include this node, even if it is not a member.
-        known
-            .entry(self.groups.node_id)
-            .or_insert_with(|| self.groups.info.clone());
+        known.entry(self.groups.node_id).or_insert_with(|| self.groups.info.clone());
         let response = known.into_iter().map(|(id, info)| async move {
             let report = if id == self.groups.node_id {
                 Some(self.report())
@@ -67,11 +62,7 @@ pub(crate) fn local_members(groups: &Groups, group: GroupId) -> Result<Members, 
     let lease = groups.timing.lease();
     Ok(raft.with_metrics(|metrics| {
         let (voters, learners) = members(metrics);
-        Members {
-            leads: Leadership(metrics).has_recent_quorum(lease),
-            voters,
-            learners,
-        }
+        Members { leads: Leadership(metrics).has_recent_quorum(lease), voters, learners }
     }))
 }
 

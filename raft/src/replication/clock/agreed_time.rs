@@ -128,13 +128,7 @@ impl AgreedTime {
         // It takes two other clocks to overrule the local clock. So keep the stale readings unless
         // two are fresh. Otherwise, while another node is down, this node would trust its own clock
         // again even though that clock is known to be wrong.
-        if clocks
-            .others
-            .values()
-            .filter(|reading| reading.is_fresh())
-            .count()
-            >= 2
-        {
+        if clocks.others.values().filter(|reading| reading.is_fresh()).count() >= 2 {
             clocks.others.retain(|_, reading| reading.is_fresh());
         }
         let wall = self.wall_origin();
@@ -155,11 +149,7 @@ impl AgreedTime {
     pub fn uncertainty_ms(&self) -> u64 {
         let clocks = self.lock();
         let ([earlier, _], median) = (clocks.median_pair(), clocks.median());
-        if agree(median, earlier) {
-            0
-        } else {
-            median.abs_diff(earlier)
-        }
+        if agree(median, earlier) { 0 } else { median.abs_diff(earlier) }
     }
 
     /// Whether a reading of the clock of `node` is available.
@@ -175,14 +165,10 @@ impl AgreedTime {
 
     fn offsets_of(&self, clocks: &Clocks, wall: i64) -> BTreeMap<u64, i64> {
         let agreed = self.0.agreed.load(Ordering::Relaxed);
-        let others = clocks
-            .others
-            .iter()
-            .filter(|(_, reading)| reading.is_fresh());
+        let others = clocks.others.iter().filter(|(_, reading)| reading.is_fresh());
         let others = others.map(|(node, reading)| (*node, reading.origin));
         let all = others.chain([(self.0.node_id, wall)]);
-        all.map(|(node, origin)| (node, origin.saturating_sub(agreed)))
-            .collect()
+        all.map(|(node, origin)| (node, origin.saturating_sub(agreed))).collect()
     }
 
     fn wall_origin(&self) -> i64 {

@@ -74,19 +74,13 @@ async fn a_clock_jump_is_accepted_only_after_it_has_persisted() {
                 "the jump is ignored even before the next comparison"
             );
             fixture.advance(9).await;
-            assert_eq!(
-                (fixture.ahead_ms(), fixture.time.offsets_ms()[&1]),
-                (0, jump)
-            );
+            assert_eq!((fixture.ahead_ms(), fixture.time.offsets_ms()[&1]), (0, jump));
             fixture.wall.set_ahead_ms(0);
             fixture.advance(1).await;
         }
         fixture.wall.set_ahead_ms(jump);
         fixture.advance(11).await;
-        assert_eq!(
-            (fixture.ahead_ms(), fixture.time.offsets_ms()[&1]),
-            (jump, 0)
-        );
+        assert_eq!((fixture.ahead_ms(), fixture.time.offsets_ms()[&1]), (jump, 0));
     }
 }
 
@@ -102,12 +96,8 @@ async fn a_second_jump_restarts_the_waiting_period() {
 
 #[tokio::test(start_paused = true)]
 async fn the_time_is_uncertain_if_half_of_the_clocks_are_behind() {
-    let cases: [(&[i64], u64); 4] = [
-        (&[-9_000], 9_000),
-        (&[9_000], 0),
-        (&[-400], 0),
-        (&[-9_000, 0], 0),
-    ];
+    let cases: [(&[i64], u64); 4] =
+        [(&[-9_000], 9_000), (&[9_000], 0), (&[-400], 0), (&[-9_000, 0], 0)];
     for (others, uncertainty_ms) in cases {
         let fixture = Fixture::new(0);
         fixture.record_clocks(others);
@@ -132,9 +122,7 @@ async fn a_slow_response_does_not_count_as_clock_skew() {
     tokio::time::advance(Duration::from_secs(4)).await;
     fixture.time.record(2, reported, requested_at);
     fixture.time.record(3, fixture.right.now(), requested_at);
-    fixture
-        .time
-        .record(4, fixture.right.now().plus_ms(700), requested_at);
+    fixture.time.record(4, fixture.right.now().plus_ms(700), requested_at);
     let offsets = BTreeMap::from([(1, 0), (2, 0), (3, 0), (4, 700)]);
     assert_eq!(fixture.time.offsets_ms(), offsets);
 }

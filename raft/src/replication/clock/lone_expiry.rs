@@ -37,10 +37,8 @@ impl BuyerContact {
     #[inline]
     pub fn observe(&self, commands: &[Command]) {
         let is_contact = |it: &Command| {
-            matches!(
-                it.inner(),
-                Command::Grab(_) | Command::Confirm { .. } | Command::Settle(_)
-            ) && !it.is_cancel()
+            matches!(it.inner(), Command::Grab(_) | Command::Confirm { .. } | Command::Settle(_))
+                && !it.is_cancel()
         };
         if !self.0.load(Ordering::Relaxed) && commands.iter().any(is_contact) {
             self.record();
@@ -80,10 +78,7 @@ impl LoneExpiry {
         buyers: &BuyerContact,
         has_order_due_by: impl FnOnce(UnixMs) -> bool,
     ) -> u64 {
-        let Isolation {
-            is_alone,
-            rejoined_at,
-        } = isolation;
+        let Isolation { is_alone, rejoined_at } = isolation;
         let awaits_payments = |at: UnixMs| now < at.plus_ms(hold_ms) && has_order_due_by(at);
         if hold_ms == 0 || !(is_alone || rejoined_at.is_some_and(awaits_payments)) {
             return 0;
@@ -143,10 +138,7 @@ mod tests {
             Leader {
                 expiry: LoneExpiry::default(),
                 buyers: BuyerContact(AtomicBool::new(true)),
-                isolation: Isolation {
-                    is_alone: true,
-                    rejoined_at: None,
-                },
+                isolation: Isolation { is_alone: true, rejoined_at: None },
                 hold_ms: HOLD_MS,
             }
         }
@@ -155,8 +147,7 @@ mod tests {
         fn expires_at(&mut self, ms: u64, commands: &[Command]) -> bool {
             let (now, is_due) = (DEADLINE.plus_ms(ms), |at| at >= DEADLINE);
             let delay_ms =
-                self.expiry
-                    .delay_ms(now, self.hold_ms, self.isolation, &self.buyers, is_due);
+                self.expiry.delay_ms(now, self.hold_ms, self.isolation, &self.buyers, is_due);
             self.buyers.observe(commands);
             delay_ms <= ms
         }
@@ -182,10 +173,7 @@ mod tests {
 
     #[test]
     fn a_grab_that_empties_its_order_is_no_contact() {
-        let item = Item {
-            promotion_id: PromotionId::new("A").unwrap(),
-            quantity: 1,
-        };
+        let item = Item { promotion_id: PromotionId::new("A").unwrap(), quantity: 1 };
         for (items, is_contact) in [(Items::new(), false), (Items::from_iter([item]), true)] {
             let grab = [Command::Grab(Grab {
                 order_id: OrderId::new("other").unwrap(),
@@ -205,10 +193,8 @@ mod tests {
 
     #[test]
     fn with_only_reads_an_order_expires_a_day_late() {
-        let read = [Command::GetOrder {
-            order_id: OrderId::new("other").unwrap(),
-            promotion_hint: None,
-        }];
+        let read =
+            [Command::GetOrder { order_id: OrderId::new("other").unwrap(), promotion_hint: None }];
         let mut leader = Leader::alone();
         assert!(!leader.expires_at(1, &read));
         assert!(!leader.expires_at(DELAY_MS_MAX - 1, &read));
@@ -220,10 +206,7 @@ mod tests {
         for is_alone in [false, true] {
             let mut leader = Leader::alone();
             let rejoined_at = Some(DEADLINE.plus_ms(HOLD_MS));
-            leader.isolation = Isolation {
-                is_alone,
-                rejoined_at,
-            };
+            leader.isolation = Isolation { is_alone, rejoined_at };
             assert!(!leader.expires_at(2 * HOLD_MS - 1, &[]));
             assert!(leader.expires_at(2 * HOLD_MS, &[]));
         }
@@ -232,10 +215,7 @@ mod tests {
     #[test]
     fn a_rejoin_without_overdue_orders_delays_nothing() {
         let mut leader = Leader::alone();
-        leader.isolation = Isolation {
-            is_alone: false,
-            rejoined_at: Some(UnixMs(DEADLINE.0 - 1)),
-        };
+        leader.isolation = Isolation { is_alone: false, rejoined_at: Some(UnixMs(DEADLINE.0 - 1)) };
         assert!(leader.expires_at(0, &[]));
     }
 

@@ -49,10 +49,7 @@ pub struct SteadyTime {
 impl SteadyTime {
     /// Steady time that continues from `now`.
     pub fn from(now: UnixMs) -> Self {
-        SteadyTime {
-            began: Instant::now(),
-            began_at: Arc::new(AtomicU64::new(now.0)),
-        }
+        SteadyTime { began: Instant::now(), began_at: Arc::new(AtomicU64::new(now.0)) }
     }
 
     /// The timestamp of something that is now `age_ms` old. `wall` is the wall clock's reading.
@@ -72,8 +69,7 @@ impl SteadyTime {
 
     fn set(&self, now: UnixMs) {
         let passed = ms(self.began.elapsed());
-        self.began_at
-            .store(now.0.saturating_sub(passed), Ordering::Relaxed);
+        self.began_at.store(now.0.saturating_sub(passed), Ordering::Relaxed);
     }
 }
 
@@ -157,9 +153,7 @@ fn stored_steady_time(dir: &Path) -> Option<UnixMs> {
 pub fn latest_run(dir: &Path, now: UnixMs) -> Option<UnixMs> {
     let stored = stored_steady_time(dir)?;
     let modified = fs::metadata(dir.join(FILE)).and_then(|file| file.modified());
-    let modified = modified
-        .ok()
-        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let modified = modified.ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     let written_at = stored.max(UnixMs(modified.map_or(0, ms)));
     Some(written_at.plus_ms(ms(SAVE_EVERY)).min(now))
 }
@@ -187,9 +181,7 @@ mod tests {
         for _ in 0..hours {
             tokio::time::advance(Duration::from_hours(1)).await;
             let right = BEGAN + ms(updater.time.began.elapsed());
-            updater
-                .update(UnixMs(right.saturating_add_signed(ahead)))
-                .await;
+            updater.update(UnixMs(right.saturating_add_signed(ahead))).await;
         }
         updater.time.now().0 - BEGAN
     }
@@ -231,10 +223,7 @@ mod tests {
         let mut updater = SteadyTimeUpdater::new(dir.path(), UnixMs(BEGAN));
         let year = i64::try_from(365 * DAY).unwrap();
         assert_eq!(runs(&mut updater, 12, -year).await, DAY / 2);
-        assert_eq!(
-            updater.time.before(UnixMs(BEGAN - DAY), DAY),
-            UnixMs(BEGAN - 2 * DAY)
-        );
+        assert_eq!(updater.time.before(UnixMs(BEGAN - DAY), DAY), UnixMs(BEGAN - 2 * DAY));
         assert_eq!(runs(&mut updater, 12, 0).await, DAY);
         for _ in 0..26 {
             tokio::time::advance(Duration::from_hours(1)).await;

@@ -124,10 +124,7 @@ impl Uptime {
     /// Records that another node serves as the leader, but sends no record of its own.
     pub fn record_following(&self, now: UnixMs) {
         let mut state = self.lock();
-        state.record = Some(UptimeRecord {
-            served_at: now,
-            held_until: state.held_until(),
-        });
+        state.record = Some(UptimeRecord { served_at: now, held_until: state.held_until() });
     }
 
     /// The hold that is in effect. If there are two, the one that ends later.
@@ -136,10 +133,7 @@ impl Uptime {
         let automatic = self.lock().held_until().min(latest);
         let manual = policy.held_until.filter(|until| *until >= automatic);
         let until = manual.unwrap_or(automatic);
-        (until > now).then_some(ExpiryHold {
-            until,
-            is_manual: manual.is_some(),
-        })
+        (until > now).then_some(ExpiryHold { until, is_manual: manual.is_some() })
     }
 
     /// Keeps the file in `dir` up to date until the task is dropped.
@@ -182,10 +176,7 @@ impl UptimeState {
             held_until = held_until.max(now.plus_ms(hold_ms));
         }
         self.served_here_at = Some(quorum_at);
-        self.record = Some(UptimeRecord {
-            served_at,
-            held_until,
-        });
+        self.record = Some(UptimeRecord { served_at, held_until });
     }
 
     /// The length of the outage that ends now: 0 if there was none, and `None` if it is unknown.
@@ -209,10 +200,7 @@ impl UptimeState {
 impl UptimeRecord {
     /// The record of a node that has just founded a cluster alone.
     pub fn first(now: UnixMs) -> Self {
-        UptimeRecord {
-            served_at: now,
-            held_until: UnixMs(0),
-        }
+        UptimeRecord { served_at: now, held_until: UnixMs(0) }
     }
 
     /// Reads the file in `dir`. `None` if it is missing or damaged. Blocks on the disk.
@@ -231,19 +219,14 @@ impl UptimeRecord {
     }
 
     fn text(self) -> String {
-        let words = format!(
-            "{FORMAT} {:020} {:020}",
-            self.served_at.0, self.held_until.0
-        );
+        let words = format!("{FORMAT} {:020} {:020}", self.served_at.0, self.held_until.0);
         format!("{words} {:08x}\n", crc32c::crc32c(words.as_bytes()))
     }
 
     fn parse(text: &str) -> Option<Self> {
         let mut times = text.split(' ').skip(1).map(|word| word.parse().ok());
-        let record = UptimeRecord {
-            served_at: UnixMs(times.next()??),
-            held_until: UnixMs(times.next()??),
-        };
+        let record =
+            UptimeRecord { served_at: UnixMs(times.next()??), held_until: UnixMs(times.next()??) };
         // Encoding it again verifies the format and the checksum.
         (record.text() == text).then_some(record)
     }

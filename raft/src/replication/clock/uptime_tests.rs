@@ -8,20 +8,14 @@ const BEGAN: u64 = 1_781_740_800_000;
 const LIMIT_MS: u64 = 120_000;
 const DAY_MS: u64 = 86_400_000;
 
-const POLICY: ExpiryPolicy = ExpiryPolicy {
-    held_until: None,
-    outage_hold_ms_max: LIMIT_MS,
-};
+const POLICY: ExpiryPolicy = ExpiryPolicy { held_until: None, outage_hold_ms_max: LIMIT_MS };
 
 fn at(ms: u64) -> UnixMs {
     UnixMs(BEGAN + ms)
 }
 
 fn served(ms: u64) -> UptimeRecord {
-    UptimeRecord {
-        served_at: at(ms),
-        held_until: UnixMs(0),
-    }
+    UptimeRecord { served_at: at(ms), held_until: UnixMs(0) }
 }
 
 fn started(ms: u64, record: Option<UptimeRecord>) -> Uptime {
@@ -58,12 +52,7 @@ async fn a_new_leader_holds_expiry_for_the_length_of_the_outage_up_to_the_limit(
 async fn the_wait_for_a_slow_commit_is_no_outage_but_a_longer_gap_is() {
     let uptime = started(0, Some(served(0)));
     let commit_time = Duration::from_secs(5);
-    let may_expire_at = |ms| {
-        uptime.record_serving(Serving {
-            commit_time,
-            ..serving(ms)
-        })
-    };
+    let may_expire_at = |ms| uptime.record_serving(Serving { commit_time, ..serving(ms) });
     for ms in [0, 3_000, 6_000] {
         assert!(may_expire_at(ms));
         advance(Duration::from_secs(3)).await;
@@ -87,21 +76,14 @@ async fn an_outage_of_unknown_length_gets_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_start_without_unpaid_orders_holds_nothing() {
     let uptime = started(0, None);
-    uptime.record_serving(Serving {
-        has_unpaid_orders: false,
-        policy: None,
-        ..serving(0)
-    });
+    uptime.record_serving(Serving { has_unpaid_orders: false, policy: None, ..serving(0) });
     assert_eq!(held_ms(&uptime, 100), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn nothing_expires_and_the_outage_lasts_until_the_configuration_is_known() {
     let uptime = started(0, Some(served(0)));
-    assert!(!uptime.record_serving(Serving {
-        policy: None,
-        ..serving(5_000)
-    }));
+    assert!(!uptime.record_serving(Serving { policy: None, ..serving(5_000) }));
     assert_eq!(held_ms(&uptime, 5_100), 5_100);
 }
 
@@ -146,16 +128,8 @@ async fn a_node_that_was_down_alone_learns_that_there_was_no_outage() {
 async fn a_lower_limit_shortens_a_running_hold() {
     let uptime = started(0, None);
     held_ms(&uptime, 0);
-    let policy = Some(ExpiryPolicy {
-        outage_hold_ms_max: 500,
-        ..POLICY
-    });
-    let may_expire = |ms| {
-        uptime.record_serving(Serving {
-            policy,
-            ..serving(ms)
-        })
-    };
+    let policy = Some(ExpiryPolicy { outage_hold_ms_max: 500, ..POLICY });
+    let may_expire = |ms| uptime.record_serving(Serving { policy, ..serving(ms) });
     assert_eq!([100, 599, 600].map(may_expire), [false, false, true]);
 }
 
@@ -164,10 +138,7 @@ async fn of_two_holds_the_later_one_counts() {
     let uptime = started(0, None);
     held_ms(&uptime, 0);
     let hold = |manual_ms| {
-        let policy = ExpiryPolicy {
-            held_until: Some(at(manual_ms)),
-            ..POLICY
-        };
+        let policy = ExpiryPolicy { held_until: Some(at(manual_ms)), ..POLICY };
         let hold = uptime.hold(policy, at(0)).unwrap();
         (hold.until, hold.is_manual)
     };
@@ -178,10 +149,7 @@ async fn of_two_holds_the_later_one_counts() {
 #[test]
 fn the_file_keeps_its_format_and_a_damaged_one_is_replaced() {
     let golden = include_str!("uptime_v1.golden");
-    let record = UptimeRecord {
-        served_at: at(0),
-        held_until: at(LIMIT_MS),
-    };
+    let record = UptimeRecord { served_at: at(0), held_until: at(LIMIT_MS) };
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(UptimeRecord::load(dir.path()), None);
     for damaged in [golden.replace("78", "79"), golden.repeat(2), "1 7".into()] {

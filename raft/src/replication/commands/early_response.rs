@@ -177,10 +177,7 @@ impl EarlyResponder {
             return None;
         }
         let not_found = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-        let answer = view.map(|view| Answer::Promotion {
-            view: Box::new(view),
-            created: false,
-        });
+        let answer = view.map(|view| Answer::Promotion { view: Box::new(view), created: false });
         Some(answer.ok_or_else(|| Refusal::Rejected(not_found())))
     }
 
@@ -201,30 +198,27 @@ impl EarlyResponder {
         let item = grab.items.first()?;
         let context = self.decision_context(group);
         let (mut rejection, has_pools) =
-            self.read_view
-                .with_promotion(&item.promotion_id, |published| {
-                    let refused = early_refusal::refuse(
-                        published,
-                        grab,
-                        (&group.known_keys, shard_index),
-                        &context,
-                    )?;
-                    if overtaken > refused.overtakes_max
-                        || !may_overtake(&grab.order_id, unsubmitted)
-                    {
-                        return None;
-                    }
-                    // The order matters: `term` was read first, then the view, and the lease is
-                    // checked last. A valid lease for `term` then proves that no other node was
-                    // leader in between.
-                    if !group.is_confirmed_leader(term, self.lease.get()) {
-                        return None;
-                    }
-                    if refused.counts_as_attempt {
-                        on_attempt(published, context.now);
-                    }
-                    Some((refused.rejection, !published.terms().pools.is_empty()))
-                })??;
+            self.read_view.with_promotion(&item.promotion_id, |published| {
+                let refused = early_refusal::refuse(
+                    published,
+                    grab,
+                    (&group.known_keys, shard_index),
+                    &context,
+                )?;
+                if overtaken > refused.overtakes_max || !may_overtake(&grab.order_id, unsubmitted) {
+                    return None;
+                }
+                // The order matters: `term` was read first, then the view, and the lease is
+                // checked last. A valid lease for `term` then proves that no other node was
+                // leader in between.
+                if !group.is_confirmed_leader(term, self.lease.get()) {
+                    return None;
+                }
+                if refused.counts_as_attempt {
+                    on_attempt(published, context.now);
+                }
+                Some((refused.rejection, !published.terms().pools.is_empty()))
+            })??;
         if has_pools
             && matches!(rejection.code, Code::RateLimited { .. })
             && let Some(view) = self.read_view.view(&item.promotion_id)

@@ -44,8 +44,7 @@ impl Router {
         if let (None, AttemptResult::Completed(outcomes)) = (kind.shard_index(), &mut result)
             && self.groups.shards.protocol_version() < protocol::READS_ON_ANY_SHARD
         {
-            self.repeat_missed_reads(target, commands, outcomes, deadline)
-                .await;
+            self.repeat_missed_reads(target, commands, outcomes, deadline).await;
         }
         result
     }
@@ -83,12 +82,10 @@ impl Router {
         commands: &[Command],
         deadline: Instant,
     ) -> AttemptResult {
-        let chunks = commands
-            .chunks(CONTIGUOUS_COMMANDS_MAX)
-            .map(|chunk| async move {
-                let result = self.forward_chunk(target, kind, chunk, deadline).await;
-                (chunk.len(), result)
-            });
+        let chunks = commands.chunks(CONTIGUOUS_COMMANDS_MAX).map(|chunk| async move {
+            let result = self.forward_chunk(target, kind, chunk, deadline).await;
+            (chunk.len(), result)
+        });
         AttemptResult::merge(join_all(chunks).await)
     }
 

@@ -83,10 +83,7 @@ mod tests {
     fn a_batch_is_forwarded_as_a_transaction_until_the_switch_to_protocol_16() {
         let received = |kind: ListKind, active| ListKind::decode(kind.encode(active));
         for kind in [ListKind::Shard(ShardId(15)), ListKind::Transaction] {
-            assert_eq!(
-                [15, 16].map(|active| received(kind, active)),
-                [Some(kind); 2]
-            );
+            assert_eq!([15, 16].map(|active| received(kind, active)), [Some(kind); 2]);
         }
         assert_eq!(received(ListKind::Batch, 15), Some(ListKind::Transaction));
         assert_eq!(received(ListKind::Batch, 16), Some(ListKind::Batch));

@@ -23,24 +23,19 @@ pub fn propose(
 ) {
     let mailbox = group.mailbox.clone();
     let callback =
-        ProposalCallback::new(
-            move |result: Option<ClientWriteResult<TypeConfig>>| match result {
-                // Committed. The sequencer learns that from the entry itself, in log order.
-                Some(Ok(_)) => {}
-                Some(Err(ClientWriteError::ForwardToLeader(_))) => {
-                    mailbox.push_log(LogEvent::Refused { change_set_id });
-                }
-                Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { change_set_id }),
-            },
-        );
+        ProposalCallback::new(move |result: Option<ClientWriteResult<TypeConfig>>| match result {
+            // Committed. The sequencer learns that from the entry itself, in log order.
+            Some(Ok(_)) => {}
+            Some(Err(ClientWriteError::ForwardToLeader(_))) => {
+                mailbox.push_log(LogEvent::Refused { change_set_id });
+            }
+            Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { change_set_id }),
+        });
     let refused = || group.mailbox.push_log(LogEvent::Refused { change_set_id });
     let (Some(raft), Some(leadership)) = (group.raft(), leadership) else {
         return refused();
     };
-    let write = raft
-        .write(Payload(bytes))
-        .with_leader(leadership.leader_id)
-        .responder(callback);
+    let write = raft.write(Payload(bytes)).with_leader(leadership.leader_id).responder(callback);
     // Submitting does not wait unless Raft's queue is full. A write that was not submitted was
     // never appended.
     match write.into_future().now_or_never() {

@@ -58,10 +58,7 @@ struct Changes {
 }
 
 fn indexed(published: &PublishedPromotion) -> Indexed<'_> {
-    Indexed {
-        terms: published.terms(),
-        is_closed: published.closed().is_some(),
-    }
+    Indexed { terms: published.terms(), is_closed: published.closed().is_some() }
 }
 
 fn bucket_of(promotion_id: &PromotionId) -> u64 {

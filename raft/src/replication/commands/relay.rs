@@ -68,10 +68,7 @@ async fn probe(groups: &Groups) -> Option<u64> {
     let cluster = groups.meta_state.borrow().cluster.clone();
     let others = cluster.nodes.keys().copied();
     let others = others.filter(|id| *id != groups.node_id);
-    let nothing: Forwarded<&[Command]> = Forwarded {
-        shard: RELAY_FLAG,
-        commands: &[],
-    };
+    let nothing: Forwarded<&[Command]> = Forwarded { shard: RELAY_FLAG, commands: &[] };
     let nothing = codec::encode(&nothing);
     let probes = others.map(|id| {
         let kind = MessageKind::Forward as u8;

@@ -32,15 +32,10 @@ impl AttemptResult {
     /// Merges the results of several chunks, each given with its number of commands.
     pub fn merge(mut chunks: Vec<(usize, AttemptResult)>) -> AttemptResult {
         let is_undone = |result: &AttemptResult| {
-            matches!(
-                result,
-                AttemptResult::NotLeader { .. } | AttemptResult::NotSent
-            )
+            matches!(result, AttemptResult::NotLeader { .. } | AttemptResult::NotSent)
         };
         if chunks.iter().all(|(_, result)| is_undone(result)) {
-            return chunks
-                .pop()
-                .map_or(AttemptResult::NotSent, |(_, result)| result);
+            return chunks.pop().map_or(AttemptResult::NotSent, |(_, result)| result);
         }
         let outcomes = chunks.into_iter().flat_map(|(count, result)| match result {
             AttemptResult::Completed(outcomes) => outcomes,
@@ -69,12 +64,7 @@ fn is_final(command: &Command, outcome: &CommandResult) -> bool {
 
 /// Whether `command` is a cancel that may have produced this state of `order`.
 fn may_have_cancelled(command: &Command, order: &Order) -> bool {
-    let Command::Cancel {
-        order_id,
-        promotion_ids,
-        ..
-    } = command
-    else {
+    let Command::Cancel { order_id, promotion_ids, .. } = command else {
         return false;
     };
     let has_units = |id: &PromotionId| {
@@ -105,18 +95,13 @@ impl<'a> RetryState<'a> {
 
     /// Like [`RetryState::new`], for the commands of a transaction.
     pub fn of_transaction(commands: &'a [Command]) -> Self {
-        RetryState {
-            is_transaction: true,
-            ..Self::new(commands)
-        }
+        RetryState { is_transaction: true, ..Self::new(commands) }
     }
 
     /// Positions of commands without an outcome, ascending.
     pub fn unresolved(&self) -> PerCommand<usize> {
         let positions = 0..self.commands.len();
-        positions
-            .filter(|position| self.outcomes[*position].is_none())
-            .collect()
+        positions.filter(|position| self.outcomes[*position].is_none()).collect()
     }
 
     /// Records the result of an attempt for the commands at the positions `unresolved`. Returns the
@@ -160,11 +145,8 @@ impl<'a> RetryState<'a> {
         if is_final(&self.commands[position], &outcome) {
             // This attempt failed, but an earlier one may still take effect.
             let in_doubt = outcome.is_err() && self.may_have_happened(position);
-            self.outcomes[position] = Some(if in_doubt {
-                Err(Refusal::OutcomeUnknown)
-            } else {
-                outcome
-            });
+            self.outcomes[position] =
+                Some(if in_doubt { Err(Refusal::OutcomeUnknown) } else { outcome });
         } else if outcome == Err(Refusal::OutcomeUnknown) {
             self.unknown[position] = true;
         }
@@ -228,15 +210,11 @@ mod tests {
 
     /// An idempotent write.
     fn delete() -> Command {
-        Command::DeletePromotion {
-            promotion_id: promotion(),
-        }
+        Command::DeletePromotion { promotion_id: promotion() }
     }
 
     fn read() -> Command {
-        Command::GetPromotion {
-            promotion_id: promotion(),
-        }
+        Command::GetPromotion { promotion_id: promotion() }
     }
 
     fn not_found() -> Refusal {
@@ -252,10 +230,7 @@ mod tests {
         let commands = [command];
         let mut retry = RetryState::new(&commands);
         for outcome in attempts {
-            retry.record_attempt(
-                retry.unresolved(),
-                AttemptResult::Completed(smallvec![outcome]),
-            );
+            retry.record_attempt(retry.unresolved(), AttemptResult::Completed(smallvec![outcome]));
         }
         only_result(retry.finish())
     }
@@ -263,10 +238,8 @@ mod tests {
     #[test]
     fn a_refused_retry_leaves_an_unknown_outcome_unknown() {
         for refusal in [not_found(), Refusal::Overloaded, Refusal::Unavailable] {
-            let outcome = final_result(
-                delete(),
-                [Err(Refusal::OutcomeUnknown), Err(refusal.clone())],
-            );
+            let outcome =
+                final_result(delete(), [Err(Refusal::OutcomeUnknown), Err(refusal.clone())]);
             assert_eq!(outcome, Err(Refusal::OutcomeUnknown), "{refusal:?}");
             let outcome = final_result(delete(), [Err(Refusal::Unavailable), Err(refusal.clone())]);
             assert_eq!(outcome, Err(refusal), "nothing had been done before");
@@ -284,10 +257,7 @@ mod tests {
 
     #[test]
     fn a_command_that_is_not_idempotent_is_not_retried() {
-        let stop = Command::StopPromotion {
-            promotion_id: promotion(),
-            stopped: true,
-        };
+        let stop = Command::StopPromotion { promotion_id: promotion(), stopped: true };
         let attempts = [Err(Refusal::OutcomeUnknown), Ok(Answer::Done)];
         assert_eq!(final_result(stop, attempts), Err(Refusal::OutcomeUnknown));
     }
@@ -296,25 +266,16 @@ mod tests {
     fn merged_chunks_count_as_not_executed_only_if_none_was() {
         let elsewhere = || AttemptResult::NotLeader { leader: Some(2) };
         let undone = AttemptResult::merge(vec![(2, AttemptResult::NotSent), (1, elsewhere())]);
-        assert!(matches!(
-            undone,
-            AttemptResult::NotLeader { leader: Some(2) }
-        ));
+        assert!(matches!(undone, AttemptResult::NotLeader { leader: Some(2) }));
         let done = AttemptResult::Completed(smallvec![Ok(Answer::Done)]);
-        let mixed = AttemptResult::merge(vec![
-            (1, done),
-            (2, AttemptResult::Unknown),
-            (1, elsewhere()),
-        ]);
+        let mixed =
+            AttemptResult::merge(vec![(1, done), (2, AttemptResult::Unknown), (1, elsewhere())]);
         let AttemptResult::Completed(outcomes) = mixed else {
             panic!("some were answered");
         };
         let unknown = Err(Refusal::OutcomeUnknown);
         let undone = Err(Refusal::Unavailable);
-        assert_eq!(
-            outcomes[..],
-            [Ok(Answer::Done), unknown.clone(), unknown, undone]
-        );
+        assert_eq!(outcomes[..], [Ok(Answer::Done), unknown.clone(), unknown, undone]);
     }
 
     #[test]
@@ -354,10 +315,7 @@ mod tests {
     fn a_retried_read_in_a_transaction_never_shows_a_later_cancel() {
         let order_id = OrderId::new("o-1").expect("an id");
         let (at, reason) = (UnixMs(1), ReturnReason::User);
-        let read = Command::GetOrder {
-            order_id: order_id.clone(),
-            promotion_hint: None,
-        };
+        let read = Command::GetOrder { order_id: order_id.clone(), promotion_hint: None };
         let cancel = Command::Cancel {
             order_id: order_id.clone(),
             reason,

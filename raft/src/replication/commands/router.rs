@@ -51,9 +51,7 @@ fn merge(early: EarlyResults, decided: PerCommand<CommandResult>) -> PerCommand<
     }
     let mut results = PerCommand::with_capacity(early.len() + decided.len());
     let mut decided = decided.into_iter();
-    let first = early
-        .into_iter()
-        .filter_map(|early| early.or_else(|| decided.next()));
+    let first = early.into_iter().filter_map(|early| early.or_else(|| decided.next()));
     results.extend(first);
     results.extend(decided);
     results
@@ -70,11 +68,7 @@ pub struct Router {
 impl Router {
     pub fn new(groups: Arc<Groups>, early: EarlyResponder) -> Self {
         let relay = Relay::default();
-        Router {
-            groups,
-            early,
-            relay,
-        }
+        Router { groups, early, relay }
     }
 
     /// Whether this node leads in `term`, and holds the lease.
@@ -133,10 +127,7 @@ impl Router {
             node_runtime.enter(|| spawn(request_task));
         };
         let mailbox = &self.groups.shards.mailbox;
-        mailbox.put(
-            None,
-            &CommandList::with_callback(commands.into(), on_first_attempt),
-        );
+        mailbox.put(None, &CommandList::with_callback(commands.into(), on_first_attempt));
         mailbox.wake();
     }
 
@@ -174,11 +165,7 @@ impl Router {
         let mut backoff = BACKOFF_MIN;
         let mut attempt = 0;
         loop {
-            let unreached = if matches!(result, AttemptResult::NotSent) {
-                target
-            } else {
-                None
-            };
+            let unreached = if matches!(result, AttemptResult::NotSent) { target } else { None };
             let hint = retry.record_attempt(unresolved, result);
             if !matches!(kind, ListKind::Shard(_)) {
                 retry.fail_overtaken();
@@ -279,10 +266,7 @@ impl Router {
     /// Handles commands from a node that believes this node is the leader, or that requests a
     /// relay.
     pub fn handle_forwarded(&self, forwarded: Forwarded<PerCommand<Command>>, to: Responder) {
-        let Forwarded {
-            shard,
-            mut commands,
-        } = forwarded;
+        let Forwarded { shard, mut commands } = forwarded;
         let should_relay = shard & RELAY_FLAG != 0;
         let answer = |to: Responder, answer| {
             to.respond(&rpc::encode_response::<ForwardResponse>(&Ok(answer)));
@@ -382,9 +366,8 @@ impl Router {
         let state = self.groups.meta_state.borrow();
         let placement = &state.cluster.placement;
         let first = placement.leader.into_iter();
-        let others = first
-            .chain(placement.voters.iter().copied())
-            .filter(|id| *id != self.groups.node_id);
+        let others =
+            first.chain(placement.voters.iter().copied()).filter(|id| *id != self.groups.node_id);
         let others: Vec<u64> = others.collect();
         others.get(attempt % others.len().max(1)).copied()
     }

@@ -24,16 +24,9 @@ pub enum SkuSelection {
     /// Of those that have not ended at `now`: the last `limit` that have started, and the first
     /// `limit` that start later, but by `starts_by`. A sold-out sale may never end, so the oldest
     /// ones must not crowd out the others.
-    Current {
-        now: UnixMs,
-        starts_by: UnixMs,
-        limit: usize,
-    },
+    Current { now: UnixMs, starts_by: UnixMs, limit: usize },
     /// Those in any state whose id follows `after`. They are sorted by id.
-    All {
-        after: Option<PromotionId>,
-        limit: usize,
-    },
+    All { after: Option<PromotionId>, limit: usize },
 }
 
 /// A promotion as the index needs it.
@@ -106,19 +99,13 @@ impl Listings {
 
     fn select(&self, selection: &SkuSelection, mut found: impl FnMut(&PromotionId)) {
         match selection {
-            SkuSelection::Current {
-                now,
-                starts_by,
-                limit,
-            } => {
+            SkuSelection::Current { now, starts_by, limit } => {
                 let split = self.open.partition_point(|one| one.starts_at <= Some(*now));
                 let (started, later) = self.open.split_at(split);
                 // The record that closes a promotion is written shortly after its end time.
                 let is_current = |one: &&Arc<Listing>| one.ends_at.is_none_or(|end| *now < end);
                 let running = started.iter().rev().filter(is_current).take(*limit);
-                let later = later
-                    .iter()
-                    .take_while(|one| one.starts_at <= Some(*starts_by));
+                let later = later.iter().take_while(|one| one.starts_at <= Some(*starts_by));
                 let coming = later.filter(is_current).take(*limit);
                 running.chain(coming).for_each(|one| found(&one.id));
             }

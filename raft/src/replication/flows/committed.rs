@@ -36,13 +36,7 @@ pub(crate) struct CommittedEntry {
 impl CommittedLog {
     pub fn new(group: Arc<ShardGroup>, log: GroupLog) -> Self {
         let applied = *group.applied.borrow();
-        CommittedLog {
-            group,
-            applied,
-            log,
-            end: applied + 1,
-            legacy_skipped: None,
-        }
+        CommittedLog { group, applied, log, end: applied + 1, legacy_skipped: None }
     }
 
     /// One of the logs that preceded this one, in a cluster that once had several.

@@ -99,9 +99,7 @@ pub async fn run_compactor(
             if before.is_none_or(|before| before.at.elapsed() >= RETRY_AFTER) {
                 let replays = before.map_or(0, |before| before.replays);
                 let mut made = snapshot_if_due(&groups, group, &raft, snapshot_entries).await;
-                if let Some(old) = old
-                    .get(&group)
-                    .filter(|_| group == SALES_GROUP && made.is_ok())
+                if let Some(old) = old.get(&group).filter(|_| group == SALES_GROUP && made.is_ok())
                 {
                     made = release_old_entries(&groups, &raft, old.end()).await;
                 }
@@ -128,11 +126,7 @@ pub async fn run_compactor(
             let now = clock.now();
             let retention_ms = policy.get().flow_retention_ms;
             let before = time_updater.time().before(now, retention_ms);
-            let age = Cutoff {
-                retention_ms,
-                before,
-                now,
-            };
+            let age = Cutoff { retention_ms, before, now };
             let known = old.remove(&group).unwrap_or_default();
             let known = delete_expired_flows(&groups, group, known, age).await;
             old.insert(group, known);
@@ -350,13 +344,7 @@ async fn write_snapshot(
     let reserve = groups.store.reserve().clone();
     let build = move |executor| {
         let _claim = reserve.claim(bytes + SNAPSHOT_MARGIN_BYTES);
-        let builder = SnapshotBuilder {
-            log,
-            snapshots,
-            executor,
-            last_log_id,
-            is_written: false,
-        };
+        let builder = SnapshotBuilder { log, snapshots, executor, last_log_id, is_written: false };
         builder.build()
     };
     let _copy = match groups.shard_group(group) {
@@ -389,9 +377,7 @@ pub async fn make_snapshot(
             return Err(fail(fault));
         }
         if Instant::now() >= until {
-            return Err(fail(format!(
-                "Raft did not adopt the snapshot within {SNAPSHOT_WAIT:?}"
-            )));
+            return Err(fail(format!("Raft did not adopt the snapshot within {SNAPSHOT_WAIT:?}")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         // Raft ignores the trigger while it is still adopting the previous snapshot.
@@ -477,10 +463,7 @@ mod tests {
         let mib = 1 << 20;
         let due = |bytes, entries| SnapshotThreshold { bytes, entries };
         assert_eq!(SnapshotThreshold::after(0, 1_000), due(256 * mib, 1_000));
-        assert_eq!(
-            SnapshotThreshold::after(300 * mib, 1_000),
-            due(300 * mib, 300 * mib / 512)
-        );
+        assert_eq!(SnapshotThreshold::after(300 * mib, 1_000), due(300 * mib, 300 * mib / 512));
         assert_eq!(
             SnapshotThreshold::after(mib, 1_000_000),
             due(256 * mib, 1_000_000),

@@ -66,17 +66,14 @@ pub fn flows_of(
     };
     let records: Vec<_> = with_bookings(records).flat_map(flows).collect();
     let last = records.len().saturating_sub(1) as u64;
-    records
-        .into_iter()
-        .zip(0..)
-        .map(move |((record, booking), position)| {
-            let position = if position == last { LAST } else { position };
-            Flow {
-                cursor: index << POSITION_BITS | position,
-                shard,
-                index,
-                record,
-                booking: Since(booking),
-            }
-        })
+    records.into_iter().zip(0..).map(move |((record, booking), position)| {
+        let position = if position == last { LAST } else { position };
+        Flow {
+            cursor: index << POSITION_BITS | position,
+            shard,
+            index,
+            record,
+            booking: Since(booking),
+        }
+    })
 }

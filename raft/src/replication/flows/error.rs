@@ -52,20 +52,8 @@ impl FlowError {
                 let oldest = one.min(other);
                 Self::Forgotten { oldest }
             }
-            (
-                Self::Forgotten { oldest },
-                Self::NodeUnreachable {
-                    node,
-                    oldest: known,
-                },
-            )
-            | (
-                Self::NodeUnreachable {
-                    node,
-                    oldest: known,
-                },
-                Self::Forgotten { oldest },
-            ) => {
+            (Self::Forgotten { oldest }, Self::NodeUnreachable { node, oldest: known })
+            | (Self::NodeUnreachable { node, oldest: known }, Self::Forgotten { oldest }) => {
                 let oldest = known.map_or(oldest, |known| known.min(oldest));
                 let oldest = Some(oldest);
                 Self::NodeUnreachable { node, oldest }

@@ -88,9 +88,6 @@ fn decided_at(index: u64, value: &Bytes) -> io::Result<Option<UnixMs>> {
     let change_set = ChangeSet::decode(&bytes);
     let change_set =
         change_set.map_err(|error| io::Error::other(format!("log entry {index}: {error}")))?;
-    let mut records = change_set
-        .sections
-        .iter()
-        .flat_map(|section| &section.records);
+    let mut records = change_set.sections.iter().flat_map(|section| &section.records);
     Ok(records.next().map(FlowRecord::at))
 }

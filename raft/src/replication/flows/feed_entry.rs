@@ -36,10 +36,7 @@ impl FeedEntry {
 
     /// The encoded size in bytes.
     pub fn bytes(&self) -> usize {
-        self.change_sets
-            .iter()
-            .map(|(_, change_set)| change_set.len())
-            .sum()
+        self.change_sets.iter().map(|(_, change_set)| change_set.len()).sum()
     }
 
     /// The entry's change events, each with its cursor. The last one has the cursor

@@ -91,11 +91,7 @@ pub struct Page {
 impl Page {
     /// The page that another node has returned.
     pub(crate) fn remote(flows: Vec<Flow>, scanned_to: Option<u64>) -> Self {
-        Page {
-            flows,
-            scanned_to,
-            ..Page::default()
-        }
+        Page { flows, scanned_to, ..Page::default() }
     }
 }
 
@@ -187,9 +183,7 @@ impl FlowReader {
         let first = runs.find(|run| run.start >= begins_at);
         let first = first.map_or(applied + 1, |run| run.start);
         if next < first && !self.group.deleted().had_no_flows(self.shard, next, first) {
-            return Err(FlowError::Forgotten {
-                oldest: before(first),
-            });
+            return Err(FlowError::Forgotten { oldest: before(first) });
         }
         Ok(next.max(first))
     }
@@ -207,9 +201,7 @@ impl FlowReader {
     fn runs(&self) -> Vec<Range<u64>> {
         let runs = self.log.runs();
         let Some(old) = &self.old else { return runs };
-        let later = runs
-            .into_iter()
-            .map(|run| run.start.max(old.next_index)..run.end);
+        let later = runs.into_iter().map(|run| run.start.max(old.next_index)..run.end);
         let earlier = old.log.runs().into_iter();
         let earlier = earlier.map(|run| run.start..run.end.min(old.last_index + 1));
         let all = earlier.chain(later);

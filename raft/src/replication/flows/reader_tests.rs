@@ -27,12 +27,7 @@ impl LogWithReader {
         let log = store.log(GroupId(0)).expect("a new log");
         let group = crate::testing::shard_group();
         LogWithReader {
-            reader: FlowReader {
-                group: Arc::new(group),
-                shard: ShardId(0),
-                log,
-                old: None,
-            },
+            reader: FlowReader { group: Arc::new(group), shard: ShardId(0), log, old: None },
             store,
             _dir: dir,
         }
@@ -51,19 +46,12 @@ impl LogWithReader {
             at,
         };
         let records = vec![(ShardIndex(0), record); records];
-        let change_set_id = ChangeSetId {
-            write_session: 1,
-            seq: index,
-        };
+        let change_set_id = ChangeSetId { write_session: 1, seq: index };
         let change_set = ChangeSet::of(change_set_id, ChangeSetId::default(), &records).encode();
         let entry = Entry::new_normal(log_id(index), Payload(change_set));
         let written = Box::new(|written: Result<(), _>| written.expect("the write succeeds"));
-        self.reader
-            .log
-            .append(index, vec![encode_entry(&entry)], written);
-        self.reader
-            .log
-            .save_committed(index, encode_log_id(&log_id(index)));
+        self.reader.log.append(index, vec![encode_entry(&entry)], written);
+        self.reader.log.save_committed(index, encode_log_id(&log_id(index)));
         self.applied(index);
     }
 
@@ -101,10 +89,7 @@ fn a_read_resumes_within_an_entry_and_after_it() {
     assert_eq!(test_log.read(before(1), 10), (all.clone(), None));
     assert_eq!(test_log.read(before(1), 1), (all[..1].to_vec(), None));
     assert_eq!(test_log.read(cursor(1, 0), 10), (all[1..].to_vec(), None));
-    assert_eq!(
-        test_log.read(cursor(1, LAST), 10),
-        (all[2..].to_vec(), None)
-    );
+    assert_eq!(test_log.read(cursor(1, LAST), 10), (all[2..].to_vec(), None));
     assert_eq!(test_log.read(cursor(2, LAST), 10), (vec![], None));
     let just_below = cursor(1, LAST - 1);
     assert_eq!(test_log.read(just_below, 10), (all[1..].to_vec(), None));

@@ -71,16 +71,11 @@ impl FlowRetention {
             history: groups.store.identity().history().to_owned(),
         };
         if inputs != self.inputs {
-            groups
-                .shards
-                .deleted()
-                .reset_unless_history(&inputs.history);
+            groups.shards.deleted().reset_unless_history(&inputs.history);
             (self.inputs, self.old, self.end) = (inputs, ExpiryScan::default(), 0);
         }
         let may_go = deletable_end(groups, &log)?;
-        let applied = groups
-            .shard_group(id)
-            .map(|shards| *shards.applied.borrow());
+        let applied = groups.shard_group(id).map(|shards| *shards.applied.borrow());
         let to = applied.map_or(may_go, |applied| may_go.max(applied + 1));
         for _ in 0..SCANS_PER_ROUND {
             let Some(end) = self.old.scan(&log, age.before, age.now, to) else {

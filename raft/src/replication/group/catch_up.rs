@@ -115,8 +115,7 @@ impl Groups {
             let is_recent = follows || Leadership(metrics).has_recent_quorum(contact_timeout);
             let committed = metrics.cluster_committed.map(|it| it.index);
             let applied = applied.or(metrics.last_applied.map(|it| it.index));
-            lags.own
-                .observe(now, committed.filter(|_| is_recent), applied);
+            lags.own.observe(now, committed.filter(|_| is_recent), applied);
             lags.observe_followers(now, metrics);
         });
         Some(inspect(lags, now))

@@ -55,10 +55,7 @@ impl DeletedFlows {
     /// Clears the summary unless it belongs to `history`.
     pub fn reset_unless_history(&mut self, history: &str) {
         if self.history != history {
-            *self = DeletedFlows {
-                history: history.to_owned(),
-                ..Self::default()
-            };
+            *self = DeletedFlows { history: history.to_owned(), ..Self::default() };
         }
     }
 
@@ -87,9 +84,7 @@ impl DeletedFlows {
                 let Ok(change_set) = change_set_in(self.end, &value) else {
                     return self.skip_unread(end);
                 };
-                let change_set = change_set
-                    .filter(|_| !is_skipped(self.end))
-                    .unwrap_or_default();
+                let change_set = change_set.filter(|_| !is_skipped(self.end)).unwrap_or_default();
                 for shard_index in ChangeSet::shard_indexes_in(&change_set) {
                     if let Some(last) = self.last.get_mut(shard_index.index()) {
                         *last = self.end;

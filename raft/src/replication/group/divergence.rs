@@ -54,10 +54,7 @@ impl Groups {
     ) -> Result<(), String> {
         let log = self.log_store(group)?;
         if self.is_sole_voter(group) {
-            let (last, vote) = (
-                log.last().map_err(error_text)?,
-                log.vote().map_err(error_text)?,
-            );
+            let (last, vote) = (log.last().map_err(error_text)?, log.vote().map_err(error_text)?);
             // A candidate's longer log does not always prove that this node has lost data. This
             // node may have sent entries and crashed before it synced them. The longer log is proof
             // only if this node has been elected again since that crash.
@@ -156,11 +153,8 @@ impl Groups {
     /// The id of the last committed entry up to `index_max`, if the local log has it.
     pub fn last_committed(&self, group: GroupId, index_max: u64) -> Option<LogId> {
         let (log, committed) = self.committed_log(group)?;
-        let last = if committed.index <= index_max {
-            committed
-        } else {
-            log.id_at(index_max).ok()??
-        };
+        let last =
+            if committed.index <= index_max { committed } else { log.id_at(index_max).ok()?? };
         // Before the legacy logs were merged, the same index named a different entry in each log.
         let merged_at = self.store.log(group).ok()?.joined_up_to();
         (Some(last.index) > merged_at).then_some(last)
@@ -191,8 +185,7 @@ impl Groups {
         let alone = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.membership_config.voter_ids().eq([self.node_id])
         };
-        self.raft(group)
-            .is_some_and(|raft| raft.with_metrics(alone))
+        self.raft(group).is_some_and(|raft| raft.with_metrics(alone))
     }
 
     /// Stops the store. A sole voter must have every entry. If it lacks some, it has lost data and

@@ -135,10 +135,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_is_rejected_only_while_its_contradictions_continue() {
         let state = DivergenceState::default();
-        let leader = LeaderId {
-            term: 3,
-            node_id: 2,
-        };
+        let leader = LeaderId { term: 3, node_id: 2 };
         for _ in 0..2 {
             state.record(leader, true);
             assert_eq!(state.rejected_leader(), None, "one message may be a race");

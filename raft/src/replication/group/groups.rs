@@ -134,10 +134,7 @@ impl Groups {
             leader_contacts: Mutex::default(),
             meta: RwLock::default(),
             node_runtime: NodeRuntime::current(),
-            open: tokio::sync::Mutex::new(Lifecycle {
-                is_open: true,
-                ends: BTreeMap::new(),
-            }),
+            open: tokio::sync::Mutex::new(Lifecycle { is_open: true, ends: BTreeMap::new() }),
             recovery_fence: tokio::sync::RwLock::default(),
         }
     }
@@ -166,20 +163,14 @@ impl Groups {
     }
 
     fn leader_contacts(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
-        self.leader_contacts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.leader_contacts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A group's Raft instance, if it runs here.
     pub fn raft(&self, group: GroupId) -> Option<GroupRaft> {
         match group {
             SALES_GROUP => self.shards.raft(),
-            META_GROUP => self
-                .meta
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
+            META_GROUP => self.meta.read().unwrap_or_else(PoisonError::into_inner).clone(),
             _ => None,
         }
     }
@@ -193,16 +184,10 @@ impl Groups {
 
     /// The groups that have data on this node.
     pub fn stored_groups(&self) -> Result<BTreeSet<GroupId>, StartError> {
-        let groups = self
-            .store
-            .groups()
-            .map_err(|error| group_error("of this node", &error))?;
+        let groups = self.store.groups().map_err(|error| group_error("of this node", &error))?;
         // Skip the legacy logs, from versions that spread the shards over several logs. They are
         // not Raft groups, and are kept only for flow readers.
-        Ok(groups
-            .into_iter()
-            .filter(|id| GROUPS.contains(id))
-            .collect())
+        Ok(groups.into_iter().filter(|id| GROUPS.contains(id)).collect())
     }
 
     /// Fails if the data directory has lost its groups. The node that bootstrapped the cluster must
@@ -249,9 +234,7 @@ impl Groups {
             blocking(move || store.set_has_history().map_err(io::Error::other)).await?
         };
         let doing = "record that the node has groups";
-        remember
-            .await
-            .map_err(|source| StartError::System { doing, source })
+        remember.await.map_err(|source| StartError::System { doing, source })
     }
 
     /// Returns a group's Raft instance, and starts it if necessary. Called for a leader's message.
@@ -271,14 +254,9 @@ impl Groups {
         if !open.is_open || !GROUPS.contains(&group) {
             return Err(group_error(&name(group), &"it does not run on this node"));
         }
-        self.clear_orphans(group)
-            .await
-            .map_err(|error| group_error(&name(group), &error))?;
+        self.clear_orphans(group).await.map_err(|error| group_error(&name(group), &error))?;
         let (alive_guard, end) = AliveGuard::new();
-        let raft = self
-            .node_runtime
-            .enter_async(self.start_instance(group, alive_guard))
-            .await?;
+        let raft = self.node_runtime.enter_async(self.start_instance(group, alive_guard)).await?;
         open.ends.insert(group, end);
         if self.info.dc == WITNESS_DC {
             raft.runtime_config().elect(false);
@@ -301,16 +279,9 @@ impl Groups {
             return Ok(());
         }
         let to_error = |error: &dyn std::fmt::Display| group_error(&name(group), &error);
-        if raft
-            .is_initialized()
-            .await
-            .map_err(|error| to_error(&error))?
-        {
+        if raft.is_initialized().await.map_err(|error| to_error(&error))? {
             if self.is_sole_voter(group) {
-                raft.trigger()
-                    .elect(false)
-                    .await
-                    .map_err(|error| to_error(&error))?;
+                raft.trigger().elect(false).await.map_err(|error| to_error(&error))?;
             }
         } else if bootstrap {
             let members = BTreeMap::from([(self.node_id, self.info.clone())]);
@@ -455,10 +426,7 @@ impl Groups {
 }
 
 pub fn group_error(group: &str, why: &dyn std::fmt::Display) -> StartError {
-    StartError::Group {
-        group: group.to_owned(),
-        why: why.to_string(),
-    }
+    StartError::Group { group: group.to_owned(), why: why.to_string() }
 }
 
 #[cfg(test)]

@@ -69,10 +69,7 @@ async fn a_stopped_group_delivers_all_events_before_the_reset() {
             None => sleep(Duration::from_millis(1)).await,
         }
     }
-    assert!(
-        events >= ENTRIES,
-        "{events} events were delivered for {ENTRIES} entries"
-    );
+    assert!(events >= ENTRIES, "{events} events were delivered for {ENTRIES} entries");
     stopping.await.expect("it does not panic");
     sleep(A_WHILE).await;
     assert!(
@@ -160,15 +157,9 @@ async fn a_sole_voter_stops_for_unknown_commits_but_not_for_a_deposed_leader() {
             _ => sleep(Duration::from_millis(1)).await,
         }
     };
-    let deposed = LeaderId {
-        term: 0,
-        node_id: 9,
-    };
+    let deposed = LeaderId { term: 0, node_id: 9 };
     let says = |leader_commit| AppendEntriesRequest {
-        vote: Vote {
-            leader_id: deposed,
-            committed: true,
-        },
+        vote: Vote { leader_id: deposed, committed: true },
         // No other node ever had this entry.
         prev_log_id: Some(LogId::new(deposed, committed.index)),
         entries: Vec::new(),
@@ -190,15 +181,9 @@ async fn a_sole_voter_refuses_votes_and_stops_if_another_node_leads() {
     let (_dir, groups) = groups();
     let log = LogStore::new(lead(&groups).await);
     let own = log.last().expect("it is read").expect("it has begun");
-    let leader_id = LeaderId {
-        term: own.leader_id.term + 1,
-        node_id: 9,
-    };
+    let leader_id = LeaderId { term: own.leader_id.term + 1, node_id: 9 };
     let vote = VoteRequest {
-        vote: Vote {
-            leader_id,
-            committed: false,
-        },
+        vote: Vote { leader_id, committed: false },
         last_log_id: Some(own),
         leadership_transfer_from: None,
     };
@@ -206,10 +191,7 @@ async fn a_sole_voter_refuses_votes_and_stops_if_another_node_leads() {
     assert_eq!(groups.store.fault(), None);
     // A new leader does not know the commit index yet.
     let append = AppendEntriesRequest {
-        vote: Vote {
-            leader_id,
-            committed: true,
-        },
+        vote: Vote { leader_id, committed: true },
         prev_log_id: Some(own),
         entries: Vec::new(),
         leader_commit: None,
@@ -228,15 +210,9 @@ async fn a_sole_voter_stops_for_a_candidate_with_a_longer_log() {
             _ => sleep(Duration::from_millis(1)).await,
         }
     };
-    let leader_id = LeaderId {
-        term: own.leader_id.term + 1,
-        node_id: 9,
-    };
+    let leader_id = LeaderId { term: own.leader_id.term + 1, node_id: 9 };
     let vote = VoteRequest {
-        vote: Vote {
-            leader_id,
-            committed: false,
-        },
+        vote: Vote { leader_id, committed: false },
         last_log_id: Some(LogId::new(own.leader_id, own.index + 1)),
         leadership_transfer_from: None,
     };
@@ -253,10 +229,7 @@ async fn a_leader_is_accepted_if_the_local_entry_that_it_probes_is_damaged() {
     let last = log_id(3);
     assert!(LogStore::new(log).id_at(last.index).is_err());
     let append = AppendEntriesRequest {
-        vote: Vote {
-            leader_id: last.leader_id,
-            committed: true,
-        },
+        vote: Vote { leader_id: last.leader_id, committed: true },
         prev_log_id: Some(last),
         entries: Vec::new(),
         leader_commit: None,

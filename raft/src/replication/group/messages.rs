@@ -46,9 +46,8 @@ impl Append {
         };
         let mut out = codec::encode(&GroupMessage { group, what });
         let entries: Vec<_> = request.entries.iter().map(entry_parts).collect();
-        let sizes = entries
-            .iter()
-            .map(|(header, payload)| LENGTH_BYTES_MAX + header.len() + payload.len());
+        let sizes =
+            entries.iter().map(|(header, payload)| LENGTH_BYTES_MAX + header.len() + payload.len());
         out.reserve(sizes.sum());
         for (header, payload) in entries {
             codec::put(&(header.len() + payload.len()), &mut out);
@@ -75,9 +74,7 @@ impl Append {
             vote: what.vote,
             prev_log_id: what.prev_log_id,
             leader_commit: what.leader_commit,
-            entries: (what.first_index..end)
-                .map(take_entry)
-                .collect::<io::Result<_>>()?,
+            entries: (what.first_index..end).map(take_entry).collect::<io::Result<_>>()?,
         };
         match rest.len() {
             0 => Ok((group, request)),

@@ -43,14 +43,12 @@ fn responses<T, const N: usize>(values: [T; N]) -> [Result<T, String>; N] {
 }
 
 fn append_message() -> Bytes {
-    let payloads = [
-        EntryPayload::Blank,
-        EntryPayload::Normal(Payload(Bytes::from_static(b"change set"))),
-    ];
-    let entries = payloads.into_iter().zip(9..).map(|(payload, index)| Entry {
-        log_id: log_id(index),
-        payload,
-    });
+    let payloads =
+        [EntryPayload::Blank, EntryPayload::Normal(Payload(Bytes::from_static(b"change set")))];
+    let entries = payloads
+        .into_iter()
+        .zip(9..)
+        .map(|(payload, index)| Entry { log_id: log_id(index), payload });
     let append = AppendEntriesRequest {
         vote: leader(),
         prev_log_id: Some(log_id(8)),
@@ -123,10 +121,7 @@ fn leadership_transfers_keep_their_encoding() {
     golden_value("transfer_request", &request(transfer));
     let outcomes: [TransferLeaderResponse<TypeConfig>; 3] = [
         Ok(()),
-        Err(TransferLeaderError::VoteChanged {
-            expected: leader(),
-            actual: candidate(),
-        }),
+        Err(TransferLeaderError::VoteChanged { expected: leader(), actual: candidate() }),
         Err(TransferLeaderError::LogNotFlushed {
             expected: Some(log_id(9)),
             actual: Some(log_id(8)),
@@ -137,11 +132,7 @@ fn leadership_transfers_keep_their_encoding() {
 
 #[test]
 fn snapshot_transfers_keep_their_encoding() {
-    let chunk = SnapshotChunk {
-        index: 9,
-        offset: 70_000,
-        bytes: Bytes::from_static(b"chunk"),
-    };
+    let chunk = SnapshotChunk { index: 9, offset: 70_000, bytes: Bytes::from_static(b"chunk") };
     golden_value("snapshot_chunk", &request(chunk));
     let nodes = BTreeMap::from([2, 3].map(|id| (id, NodeInfo::default())));
     let membership = Membership::new(vec![BTreeSet::from([2])], nodes).unwrap();

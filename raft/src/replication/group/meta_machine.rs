@@ -20,10 +20,7 @@ pub struct MetaMachine {
 
 impl MetaMachine {
     pub fn new(published: watch::Sender<MetaState>) -> Self {
-        MetaMachine {
-            state: MetaState::default(),
-            published,
-        }
+        MetaMachine { state: MetaState::default(), published }
     }
 
     /// Applies a committed entry.

@@ -87,9 +87,7 @@ impl GroupRaft {
 
     /// When a candidate with a shorter log last asked for this node's pre-vote.
     pub fn shorter_log_met_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.shorter_log_met_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shorter_log_met_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Calls `inspect` with the current metrics. The call holds their lock, so keep it short.
@@ -99,13 +97,7 @@ impl GroupRaft {
 
     /// The fatal error that stopped the instance, if any.
     pub fn fault(&self) -> Option<String> {
-        self.with_metrics(|metrics| {
-            metrics
-                .running_state
-                .as_ref()
-                .err()
-                .map(ToString::to_string)
-        })
+        self.with_metrics(|metrics| metrics.running_state.as_ref().err().map(ToString::to_string))
     }
 }
 

@@ -190,9 +190,7 @@ impl ShardGroup {
         &self,
         inspect: impl FnOnce(&RaftMetrics<TypeConfig>) -> T,
     ) -> Option<T> {
-        self.read_raft()
-            .as_ref()
-            .map(|raft| raft.with_metrics(inspect))
+        self.read_raft().as_ref().map(|raft| raft.with_metrics(inspect))
     }
 
     /// The leader, as far as this node's replica knows.
@@ -229,8 +227,7 @@ impl ShardGroup {
     /// Raises the cluster's protocol version to `protocol_version`. From now on, the shards may
     /// write the log record types that this version introduced.
     pub fn upgrade_protocol(&self, protocol_version: u16) {
-        self.protocol_version
-            .fetch_max(protocol_version, Ordering::Relaxed);
+        self.protocol_version.fetch_max(protocol_version, Ordering::Relaxed);
     }
 
     /// Revokes this node's lease for `term`. Call it when a leadership transfer starts, because the
@@ -294,8 +291,7 @@ impl ShardGroup {
         let index = sequencer.applied_index();
         let skipped_entries = &sequencer.replica().skipped_entries;
         let publish_applied = || {
-            self.applied
-                .send_if_modified(|published| std::mem::replace(published, index) != index)
+            self.applied.send_if_modified(|published| std::mem::replace(published, index) != index)
         };
         // Readers rely on `skipped_entries` being complete up to the applied index. So when the
         // group is reset, lower the applied index before clearing `skipped_entries`.
@@ -308,10 +304,7 @@ impl ShardGroup {
             .is_ok_and(|published| published.len() != skipped_entries.len())
         {
             skipped_entries.clone_into(
-                &mut self
-                    .skipped_entries
-                    .write()
-                    .unwrap_or_else(PoisonError::into_inner),
+                &mut self.skipped_entries.write().unwrap_or_else(PoisonError::into_inner),
             );
         }
         self.publish_erased_pins(sequencer.replica().shard(ERASED_PINS_SHARD).erased_pins());
@@ -386,8 +379,7 @@ impl ShardGroup {
     /// Publishes the term in which this node accepts writes, or `None` if it accepts none. The read
     /// view must already have all earlier commits.
     pub fn publish_leader_term(&self, term: Option<u64>) {
-        self.leader_term
-            .store(term.unwrap_or_default(), Ordering::Release);
+        self.leader_term.store(term.unwrap_or_default(), Ordering::Release);
     }
 
     /// Whether the entry at `index` holds a change set that every replica skips.
@@ -412,13 +404,10 @@ impl ShardGroup {
 
     /// The work of each shard's actor since the process started, in the order of the shards.
     pub fn loads(&self) -> impl Iterator<Item = ShardLoad> {
-        (0..)
-            .map(ShardIndex)
-            .zip(&self.shards)
-            .map(|(shard, published)| ShardLoad {
-                decisions: published.decisions.load(Ordering::Relaxed),
-                busy: self.threads.busy.of(shard),
-            })
+        (0..).map(ShardIndex).zip(&self.shards).map(|(shard, published)| ShardLoad {
+            decisions: published.decisions.load(Ordering::Relaxed),
+            busy: self.threads.busy.of(shard),
+        })
     }
 
     /// The status of each shard, in order, from one reading of the Raft metrics.

@@ -64,12 +64,7 @@ struct HeldEntry {
 
 impl SiteGate {
     pub fn new(mailbox: Mailbox, revealed_index: Arc<AtomicU64>) -> Self {
-        SiteGate {
-            mailbox,
-            revealed_index,
-            state: Mutex::default(),
-            wakeup: Notify::new(),
-        }
+        SiteGate { mailbox, revealed_index, state: Mutex::default(), wakeup: Notify::new() }
     }
 
     /// Takes a committed entry. `is_own` says whether this Raft instance proposed it.
@@ -86,12 +81,7 @@ impl SiteGate {
         if !must_wait && state.held.is_empty() {
             return self.pass(&mut state, log_id, event);
         }
-        state.held.push_back(HeldEntry {
-            log_id,
-            event,
-            is_own,
-            since: Instant::now(),
-        });
+        state.held.push_back(HeldEntry { log_id, event, is_own, since: Instant::now() });
         self.wake();
     }
 
@@ -132,8 +122,7 @@ impl SiteGate {
             SiteMode::Quorum => commit,
             _ => commit.min(state.passed),
         }?;
-        self.revealed_index
-            .fetch_max(commit.index, Ordering::AcqRel);
+        self.revealed_index.fetch_max(commit.index, Ordering::AcqRel);
         Some(commit)
     }
 
@@ -162,11 +151,7 @@ impl SiteGate {
             |id| (*metrics.heartbeat.as_ref()?.get(id)?).map(|at| at.into_inner().elapsed());
         members()
             .filter(|(_, info)| info.dc != own.dc)
-            .map(|(id, _)| {
-                silence(id)
-                    .unwrap_or(Duration::MAX)
-                    .min(led_since.elapsed())
-            })
+            .map(|(id, _)| silence(id).unwrap_or(Duration::MAX).min(led_since.elapsed()))
             .min()
     }
 
@@ -239,8 +224,7 @@ impl SiteGate {
 
     fn pass(&self, state: &mut GateState, log_id: LogId, event: LogEvent) {
         state.passed = Some(log_id);
-        self.revealed_index
-            .fetch_max(log_id.index, Ordering::AcqRel);
+        self.revealed_index.fetch_max(log_id.index, Ordering::AcqRel);
         self.mailbox.push_log(event);
     }
 

@@ -22,10 +22,7 @@ fn entry(term: u64, index: u64) -> LogId {
 fn leading(in_b: [Option<LogId>; 2]) -> Metrics {
     let member = |(id, dc): (u64, &str)| {
         let dc = dc.to_owned();
-        let info = NodeInfo {
-            dc,
-            ..NodeInfo::default()
-        };
+        let info = NodeInfo { dc, ..NodeInfo::default() };
         (id, info)
     };
     let nodes = BTreeMap::from([(1, "a"), (2, "a"), (3, "b"), (4, "b")].map(member));
@@ -41,11 +38,7 @@ fn leading(in_b: [Option<LogId>; 2]) -> Metrics {
 }
 
 fn switch(index: u64, mode: SiteMode) -> LogEvent {
-    let switch = Box::new(SiteSwitch {
-        mode,
-        at: UnixMs(0),
-        by: None,
-    });
+    let switch = Box::new(SiteSwitch { mode, at: UnixMs(0), by: None });
     LogEvent::Switch { index, switch }
 }
 
@@ -97,10 +90,7 @@ fn a_node_counts_only_once_it_has_an_entry_of_this_leader() {
 #[test]
 fn the_switch_to_one_site_releases_the_entries_before_it() {
     let gate = holding();
-    let alone = SiteMode::Alone(LoneSite {
-        dc: "a".to_owned(),
-        since: UnixMs(0),
-    });
+    let alone = SiteMode::Alone(LoneSite { dc: "a".to_owned(), since: UnixMs(0) });
     gate.deliver(entry(TERM, 4), switch(4, alone), true);
     gate.release(&leading([None, None]));
     assert_eq!(passed(&gate), [Some(2), Some(3), Some(4)]);

@@ -69,10 +69,7 @@ impl ToSequencer {
         let is_own = leader_id.node_id == self.node_id && leader_id.term > self.inherited_term;
         let event = match payload {
             EntryPayload::Normal(Payload(bytes)) => self.normal_event(index, bytes)?,
-            EntryPayload::Blank => LogEvent::Blank {
-                index,
-                leader: is_own.then_some(log_id),
-            },
+            EntryPayload::Blank => LogEvent::Blank { index, leader: is_own.then_some(log_id) },
             EntryPayload::Membership(_) => LogEvent::Other { index },
         };
         self.sites.deliver(log_id, event, is_own);
@@ -126,11 +123,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let builder = self.get_snapshot_builder().await;
-        Some(if force {
-            builder
-        } else {
-            builder.already_written()
-        })
+        Some(if force { builder } else { builder.already_written() })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -164,9 +157,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 };
                 let import = move || snapshot::import(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(import).await??);
-                sequencer
-                    .sites
-                    .deliver_snapshot(meta.last_log_id, index, replica);
+                sequencer.sites.deliver_snapshot(meta.last_log_id, index, replica);
             }
             Machine::Meta(meta) => {
                 let import = move || snapshot::import(&log, &snapshots, &file, MetaState::read);

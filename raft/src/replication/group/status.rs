@@ -87,18 +87,12 @@ pub fn raft_status(metrics: &RaftMetrics<TypeConfig>, lease: Duration) -> GroupS
         leader: metrics.current_leader,
         term: metrics.current_term,
         last_index: metrics.last_log_index.unwrap_or(0),
-        committed_index: metrics
-            .local_committed
-            .map_or(0, |committed| committed.index),
+        committed_index: metrics.local_committed.map_or(0, |committed| committed.index),
         applied_index: metrics.last_applied.map_or(0, |applied| applied.index),
         has_quorum: metrics.running_state.is_ok()
             && metrics.current_leader.is_some()
             && (!leads || Leadership(metrics).has_recent_quorum(lease)),
-        stopped: metrics
-            .running_state
-            .as_ref()
-            .err()
-            .map(ToString::to_string),
+        stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
         ..GroupStatus::default()
     }
 }

@@ -48,12 +48,7 @@ impl RaftStateMachine<TypeConfig> for Logged {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let next = self.log.last_index().map_or(0, |last| last + 1);
-            let blank = |index| {
-                Entry::new_blank(LogId {
-                    index,
-                    ..entry.log_id()
-                })
-            };
+            let blank = |index| Entry::new_blank(LogId { index, ..entry.log_id() });
             let gap = (next..entry.index()).map(|index| encode_entry(&blank(index)));
             let values: Vec<Bytes> = gap.chain([encode_entry(&entry)]).collect();
             self.log.append(

@@ -60,10 +60,7 @@ pub struct Lease {
 
 impl Lease {
     pub fn of(timing: Timing) -> Self {
-        Lease {
-            timing,
-            ms: Arc::new(AtomicU64::new(timing.election_ms_min)),
-        }
+        Lease { timing, ms: Arc::new(AtomicU64::new(timing.election_ms_min)) }
     }
 
     /// The node's own timing settings.
@@ -167,10 +164,7 @@ impl Liveness {
     /// The nodes that are alive, ascending.
     pub fn alive(&self) -> Vec<u64> {
         let last_seen: Vec<u64> = self.lock().keys().copied().collect();
-        last_seen
-            .into_iter()
-            .filter(|node| self.is_alive(*node))
-            .collect()
+        last_seen.into_iter().filter(|node| self.is_alive(*node)).collect()
     }
 
     /// For each other node with a recent heartbeat, whether it reported a full memory.
@@ -185,12 +179,8 @@ impl Liveness {
 
     fn recent_reports(&self, read: impl Fn(&NodeHeartbeat) -> bool) -> BTreeMap<u64, bool> {
         let all = self.lock();
-        let recent = all
-            .iter()
-            .filter(|(_, (_, at))| at.elapsed() < REPORT_VALID_FOR);
-        recent
-            .map(|(node, (last, _))| (*node, read(last)))
-            .collect()
+        let recent = all.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_VALID_FOR);
+        recent.map(|(node, (last, _))| (*node, read(last))).collect()
     }
 
     /// The other nodes that have recently reported a full memory, ascending.
@@ -218,9 +208,7 @@ impl Liveness {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (NodeHeartbeat, Instant)>> {
-        self.last_seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.last_seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -230,9 +218,7 @@ mod tests {
 
     #[test]
     fn the_lease_is_the_shortest_that_any_node_currently_reports() {
-        let timing = Timing {
-            election_ms_min: 400,
-        };
+        let timing = Timing { election_ms_min: 400 };
         let lease = Lease::of(timing);
         let liveness = Liveness::new(lease.clone());
         let hear = |lease_ms| {

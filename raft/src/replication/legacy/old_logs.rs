@@ -63,10 +63,7 @@ pub fn join(store: &Store) -> io::Result<()> {
         }
         None if identity.logs == 1 => Ok(()),
         None => {
-            tracing::info!(
-                logs = identity.logs,
-                "merging the logs of the shards into one"
-            );
+            tracing::info!(logs = identity.logs, "merging the logs of the shards into one");
             let replayed = replay_if_alone(store, &identity)?;
             let old = ends_of(&replayed);
             let named = store.set_old_logs(old.clone());
@@ -82,10 +79,7 @@ fn ends_of(replayed: &[ReplayedLog]) -> OldLogs {
         last_index: log.last.map_or(0, |last| last.index),
         skipped_entries: log.replica.skipped_entries.clone(),
     };
-    OldLogs {
-        logs: replayed.iter().map(end).collect(),
-        is_joined: false,
-    }
+    OldLogs { logs: replayed.iter().map(end).collect(), is_joined: false }
 }
 
 /// Makes the first log the log of all shards. `replayed` is `None` if the merged snapshot already
@@ -98,10 +92,7 @@ fn continue_first_log(
     let log = store.log(SALES_GROUP).map_err(io::Error::other)?;
     let end = LogStore::new(log.clone()).last()?;
     let end = end.ok_or_else(|| io::Error::other(NOT_BEGUN))?;
-    let last = LogId {
-        index: old.last_index(),
-        ..end
-    };
+    let last = LogId { index: old.last_index(), ..end };
     if let Some(replayed) = replayed {
         write_snapshot(store, replayed, last)?;
         // Verify the new snapshot, because the older snapshots are deleted next.
@@ -117,10 +108,7 @@ fn continue_first_log(
     // This call waits until all earlier writes are durable.
     log.durable_gaps().map_err(io::Error::other)?;
     // Older snapshots contain only some of the shards.
-    store
-        .snapshots(SALES_GROUP)
-        .keep_newest(1)
-        .map_err(io::Error::other)?;
+    store.snapshots(SALES_GROUP).keep_newest(1).map_err(io::Error::other)?;
     for (number, end) in (0..).zip(&old.logs).skip(1) {
         let group = GroupId(number);
         store.snapshots(group).clear().map_err(io::Error::other)?;
@@ -131,10 +119,7 @@ fn continue_first_log(
         purged.map_err(io::Error::other)?;
         log.durable_gaps().map_err(io::Error::other)?;
     }
-    let joined = OldLogs {
-        is_joined: true,
-        ..old
-    };
+    let joined = OldLogs { is_joined: true, ..old };
     store.set_old_logs(joined).map_err(io::Error::other)
 }
 
@@ -150,12 +135,7 @@ fn has_all_shards(store: &Store) -> io::Result<bool> {
 
 fn write_snapshot(store: &Store, replayed: Vec<ReplayedLog>, last: LogId) -> io::Result<()> {
     let meta = codec::encode(&(Some(last), &replayed[0].membership));
-    let mut all = joined(
-        replayed
-            .into_iter()
-            .map(|replayed| replayed.replica)
-            .collect(),
-    )?;
+    let mut all = joined(replayed.into_iter().map(|replayed| replayed.replica).collect())?;
     let writer = store.snapshots(SALES_GROUP).create(last.index, &meta);
     let mut writer = writer.map_err(io::Error::other)?;
     all.save(&mut writer, &SingleThread)?;
@@ -171,9 +151,7 @@ pub fn joined(logs: Vec<Replica>) -> io::Result<Replica> {
         shards.extend(log_layout.shards_of(log).zip(replica.into_shards()));
     }
     shards.sort_by_key(|(number, _)| *number);
-    Ok(Replica::from_shards(
-        shards.into_iter().map(|(_, shard)| shard),
-    ))
+    Ok(Replica::from_shards(shards.into_iter().map(|(_, shard)| shard)))
 }
 
 /// A log that was replayed to its end.
@@ -225,11 +203,7 @@ fn replay(store: &Store, logs: u16, group: GroupId) -> io::Result<ReplayedLog> {
     if let Some(last) = last {
         snapshot::replay(&mut state, &log, from, last.index, &SingleThread)?;
     }
-    Ok(ReplayedLog {
-        replica: state.replica,
-        membership: state.membership,
-        last,
-    })
+    Ok(ReplayedLog { replica: state.replica, membership: state.membership, last })
 }
 
 /// How the shards were distributed over this number of logs.
@@ -306,10 +280,7 @@ pub fn expect_old_flows(store: &Store) -> Result<(), ReadError> {
 /// legacy log and the start of the merged log are left out, because no node has entries there.
 pub fn gaps_of(store: &Store, log: &GroupLog) -> Vec<Range<u64>> {
     let gaps = log.gaps();
-    let old = store
-        .identity()
-        .old_logs
-        .filter(|_| log.group() == SALES_GROUP);
+    let old = store.identity().old_logs.filter(|_| log.group() == SALES_GROUP);
     let Some(old) = old else { return gaps };
     let hole = old.logs[0].last_index + 1..old.last_index() + 1;
     let split = |gap: Range<u64>| {
@@ -330,10 +301,7 @@ mod tests {
     use super::*;
 
     fn options() -> Options {
-        Options {
-            wal_warm_bytes: 0,
-            ..Options::default()
-        }
+        Options { wal_warm_bytes: 0, ..Options::default() }
     }
 
     /// Copies the files of a data directory in which the shards have four logs.
@@ -371,10 +339,7 @@ mod tests {
             store.set_old_logs(old.clone()).unwrap();
         }
         if cut == CrashPoint::SnapshotWritten {
-            let last = LogId {
-                index: old.last_index(),
-                ..replayed[0].last.unwrap()
-            };
+            let last = LogId { index: old.last_index(), ..replayed[0].last.unwrap() };
             write_snapshot(&store, replayed, last).unwrap();
         } else if cut == CrashPoint::BeforeMarkedJoined {
             continue_first_log(&store, Some(replayed), old.clone()).unwrap();
@@ -397,11 +362,9 @@ mod tests {
     fn an_interrupted_merge_of_logs_gives_the_same_result() {
         let all = joined_after(CrashPoint::AtOnce);
         assert_eq!(all.len(), usize::from(SHARDS));
-        for cut in [
-            CrashPoint::EndsNamed,
-            CrashPoint::SnapshotWritten,
-            CrashPoint::BeforeMarkedJoined,
-        ] {
+        for cut in
+            [CrashPoint::EndsNamed, CrashPoint::SnapshotWritten, CrashPoint::BeforeMarkedJoined]
+        {
             assert!(joined_after(cut) == all, "{cut:?}");
         }
     }
@@ -409,10 +372,7 @@ mod tests {
     #[test]
     fn a_directory_with_empty_logs_is_not_mistaken_for_a_single_node_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity {
-            joined: true,
-            ..Identity::new("sale", 5, 4)
-        };
+        let identity = Identity { joined: true, ..Identity::new("sale", 5, 4) };
         drop(Store::open(dir.path(), &identity, &options()).unwrap());
         let refused = check(dir.path()).unwrap_err().to_string();
         assert!(refused.contains("an empty data directory"), "{refused}");

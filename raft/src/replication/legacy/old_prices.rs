@@ -52,10 +52,7 @@ fn restore_in(store: &Store, group: GroupId) -> io::Result<()> {
     }
     let expected = digests(&saved);
     drop(saved);
-    tracing::info!(
-        index,
-        "replaying the log to restore the prices of older orders"
-    );
+    tracing::info!(index, "replaying the log to restore the prices of older orders");
     let mut state = ReplayState::new(expected.len());
     snapshot::replay(&mut state, &log, from, index, &SingleThread)?;
     if digests(&state.replica) != expected {

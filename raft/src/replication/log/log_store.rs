@@ -44,18 +44,13 @@ impl LogStore {
     /// Makes each vote that Raft stores start or end this hold.
     pub fn with_election_hold(self, hold: ElectionHold) -> Self {
         let election_hold = Some(hold);
-        LogStore {
-            election_hold,
-            ..self
-        }
+        LogStore { election_hold, ..self }
     }
 
     /// The last entry that Raft has purged.
     pub fn floor(&self) -> io::Result<Option<LogId>> {
         let floor = self.log.floor();
-        floor
-            .map(|(_, marker)| decode("the purge marker", &marker))
-            .transpose()
+        floor.map(|(_, marker)| decode("the purge marker", &marker)).transpose()
     }
 
     /// The id of the last entry, or of the last purged entry if the log is empty.
@@ -79,17 +74,13 @@ impl LogStore {
     /// The last log id that this node had when it left the group.
     pub fn tombstone(&self) -> io::Result<Option<LogId>> {
         let tombstone = self.log.tombstone();
-        tombstone
-            .map(|marker| decode("the tombstone", &marker))
-            .transpose()
+        tombstone.map(|marker| decode("the tombstone", &marker)).transpose()
     }
 
     /// The last entry that this node knows to be committed.
     pub fn committed(&self) -> io::Result<Option<LogId>> {
         let committed = self.log.committed();
-        committed
-            .map(|(_, marker)| decode("the committed marker", &marker))
-            .transpose()
+        committed.map(|(_, marker)| decode("the committed marker", &marker)).transpose()
     }
 
     /// Whether this node has ever stored anything for the group.
@@ -101,26 +92,17 @@ impl LogStore {
     /// The vote as last saved.
     pub fn vote(&self) -> io::Result<Option<VoteOf<TypeConfig>>> {
         let vote = self.log.vote();
-        vote.map(|vote| decode("the stored vote", &vote))
-            .transpose()
+        vote.map(|vote| decode("the stored vote", &vote)).transpose()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let values = self
-            .log
-            .read(from, to, bytes_max)
-            .map_err(io::Error::other)?;
-        values
-            .iter()
-            .zip(from..)
-            .map(|(value, index)| decode_entry(index, value))
-            .collect()
+        let values = self.log.read(from, to, bytes_max).map_err(io::Error::other)?;
+        values.iter().zip(from..).map(|(value, index)| decode_entry(index, value)).collect()
     }
 
     /// Waits until all earlier writes to the store, of any group, are durable.
     pub async fn wait_until_durable(&self) -> io::Result<()> {
-        self.write_durably(|done| self.log.append(0, Vec::new(), done))
-            .await
+        self.write_durably(|done| self.log.append(0, Vec::new(), done)).await
     }
 
     /// Waits until the store can accept a write without blocking.
@@ -174,9 +156,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Entries that Raft has purged stay on disk for readers of the change feed. Raft must not
         // see them.
         let above_floor = self.log.floor().map_or(0, |(floor, _)| floor + 1);
-        let mut next = from
-            .max(above_floor)
-            .max(self.log.first_index().unwrap_or(0));
+        let mut next = from.max(above_floor).max(self.log.first_index().unwrap_or(0));
         let mut entries = Vec::new();
         while next < to {
             let read = self.read(next, to, READ_BYTES_MAX)?;
@@ -214,10 +194,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         self.wait_until_durable().await?;
         let (purged, last) = (self.floor()?, self.last()?);
-        Ok(LogState {
-            last_purged_log_id: purged,
-            last_log_id: last,
-        })
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
@@ -235,8 +212,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
-            self.log
-                .save_committed(committed.index, encode_log_id(&committed));
+            self.log.save_committed(committed.index, encode_log_id(&committed));
         }
         Ok(())
     }
@@ -272,16 +248,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         self.wait_for_capacity().await;
-        self.log
-            .truncate_after(last.map(|last| last.index))
-            .map_err(io::Error::other)
+        self.log.truncate_after(last.map(|last| last.index)).map_err(io::Error::other)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.wait_for_capacity().await;
-        self.log
-            .purge(log_id.index, encode_log_id(&log_id))
-            .map_err(io::Error::other)
+        self.log.purge(log_id.index, encode_log_id(&log_id)).map_err(io::Error::other)
     }
 }
 
@@ -338,11 +310,7 @@ mod tests {
     #[test]
     fn a_hanging_disk_blocks_only_raft() {
         let dir = tempfile::tempdir().expect("a directory");
-        let options = Options {
-            queue_operations_max: 2,
-            wal_warm_bytes: 0,
-            ..Options::default()
-        };
+        let options = Options { queue_operations_max: 2, wal_warm_bytes: 0, ..Options::default() };
         let identity = Identity::new("tested", 1, 16);
         let store = Store::open(dir.path(), &identity, &options).expect("a new store");
         let log = store.log(GroupId(0)).expect("a log");
@@ -365,8 +333,7 @@ mod tests {
                 });
                 let writes: Vec<_> = writes.collect();
                 yield_now().await;
-                told.send("other tasks still run")
-                    .expect("the test is receiving");
+                told.send("other tasks still run").expect("the test is receiving");
                 for write in writes {
                     write.await.expect("no panic").expect("it is durable");
                 }

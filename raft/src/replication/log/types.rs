@@ -99,10 +99,7 @@ const HEADER_BYTES: usize = 18;
 const ENTRY_VERSION: u8 = 1;
 
 fn malformed(what: impl fmt::Display) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!("a stored log entry {what}"),
-    )
+    io::Error::new(io::ErrorKind::InvalidData, format!("a stored log entry {what}"))
 }
 
 /// Encodes an entry for storage.
@@ -140,10 +137,7 @@ pub fn decode_log_id(index: u64, bytes: &[u8]) -> io::Result<LogId> {
         )));
     }
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-    let leader_id = LeaderId {
-        term: number(1),
-        node_id: number(9),
-    };
+    let leader_id = LeaderId { term: number(1), node_id: number(9) };
     Ok(LogId { leader_id, index })
 }
 
@@ -180,7 +174,5 @@ fn payload_in(index: u64, bytes: &Bytes) -> io::Result<Option<Bytes>> {
 pub fn membership_in(index: u64, bytes: &Bytes) -> io::Result<Option<StoredMembership>> {
     let entry = decode_entry(index, bytes)?;
     let log_id = entry.log_id;
-    Ok(entry
-        .get_membership()
-        .map(|membership| StoredMembership::new(Some(log_id), membership)))
+    Ok(entry.get_membership().map(|membership| StoredMembership::new(Some(log_id), membership)))
 }

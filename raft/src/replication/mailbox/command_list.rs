@@ -81,10 +81,7 @@ impl CommandList {
     fn with(commands: PerCommand<Command>, on_complete: Option<OnComplete>) -> Arc<Self> {
         let outcomes = smallvec![Err(Refusal::OutcomeUnknown); commands.len()];
         Arc::new(CommandList {
-            results: Mutex::new(Results {
-                outcomes,
-                on_complete,
-            }),
+            results: Mutex::new(Results { outcomes, on_complete }),
             remaining: AtomicUsize::new(commands.len()),
             waiter: AtomicWaker::new(),
             commands,
@@ -124,10 +121,7 @@ impl CommandList {
         // The list of results is empty if the caller has timed out. The caller then learns the
         // outcome when it retries.
         if let Some(slots) = self.lock().outcomes.get_mut(positions.clone()) {
-            slots
-                .iter_mut()
-                .zip(outcomes)
-                .for_each(|(slot, outcome)| *slot = outcome);
+            slots.iter_mut().zip(outcomes).for_each(|(slot, outcome)| *slot = outcome);
         }
         if self.remaining.fetch_sub(positions.len(), Ordering::AcqRel) > positions.len() {
             return;
@@ -158,10 +152,7 @@ pub fn chunks_of(
     may_share: impl Fn(&Command, &Command) -> bool,
 ) -> impl Iterator<Item = (CommandChunk, ReplySender)> {
     CommandChunk::split_by(list.clone(), shard, may_share).map(|chunk| {
-        let reply = ReplySender {
-            list: list.clone(),
-            positions: chunk.positions(),
-        };
+        let reply = ReplySender { list: list.clone(), positions: chunk.positions() };
         (chunk, reply)
     })
 }

@@ -22,9 +22,7 @@ fn gets(count: usize) -> Vec<Command> {
 const FULL: usize = qiang_engine::limits::CHUNK_COMMANDS_MAX;
 
 fn replies(list: &Arc<CommandList>) -> Vec<ReplySender> {
-    chunks_of(list, None, |_, _| true)
-        .map(|(_, reply)| reply)
-        .collect()
+    chunks_of(list, None, |_, _| true).map(|(_, reply)| reply).collect()
 }
 
 #[tokio::test]
@@ -33,15 +31,9 @@ async fn chunks_keep_the_order_of_the_commands_and_get_their_replies_in_any_orde
     let (chunks, mut replies): (Vec<_>, Vec<_>) =
         chunks_of(&list, Some(ShardIndex(3)), |_, _| true).unzip();
     let commands: Vec<&[Command]> = chunks.iter().map(CommandChunk::commands).collect();
-    assert_eq!(
-        commands,
-        gets(2 * FULL + 2).chunks(FULL).collect::<Vec<_>>()
-    );
+    assert_eq!(commands, gets(2 * FULL + 2).chunks(FULL).collect::<Vec<_>>());
     let last = [Err(Refusal::Unavailable), OVERLOADED];
-    replies
-        .pop()
-        .expect("three")
-        .send(last.iter().cloned().collect());
+    replies.pop().expect("three").send(last.iter().cloned().collect());
     // The second chunk is dropped without a reply.
     replies.truncate(1);
     replies.pop().expect("one").refuse(&Refusal::Overloaded);
@@ -67,10 +59,7 @@ async fn a_caller_that_times_out_gets_the_results_so_far() {
     let late = replies.pop().expect("two");
     replies.pop().expect("one").refuse(&Refusal::Overloaded);
     let outcomes = list.results(Instant::now()).await;
-    assert_eq!(
-        outcomes.as_slice(),
-        [&[OVERLOADED; FULL][..], &[UNKNOWN]].concat()
-    );
+    assert_eq!(outcomes.as_slice(), [&[OVERLOADED; FULL][..], &[UNKNOWN]].concat());
     late.refuse(&Refusal::Overloaded);
 }
 

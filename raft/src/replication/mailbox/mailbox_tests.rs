@@ -19,9 +19,7 @@ use crate::runtime::spawn;
 const SOON: Duration = Duration::from_secs(5);
 
 fn get(id: &str) -> Command {
-    Command::GetPromotion {
-        promotion_id: PromotionId::new(id).expect("an id"),
-    }
+    Command::GetPromotion { promotion_id: PromotionId::new(id).expect("an id") }
 }
 
 async fn execute(mailbox: Mailbox, id: &'static str) -> PerCommand<CommandResult> {
@@ -82,16 +80,11 @@ fn a_thread_does_not_wait_for_the_wake_up_of_another() {
     let mailbox = Mailbox::new();
     let runtime = |work: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         std::thread::spawn(|| {
-            let built = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
+            let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
             built.expect("a runtime").block_on(work);
         })
     };
-    let (held, is_over) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let (held, is_over) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     // This thread stalls right after it has queued its command.
     let (slow, at_it, end) = (mailbox.clone(), held.clone(), is_over.clone());
     let slow = runtime(Box::pin(async move {
@@ -112,10 +105,7 @@ fn a_thread_does_not_wait_for_the_wake_up_of_another() {
     let quick = runtime(Box::pin(async move {
         let asking = spawn(execute(quick.clone(), "B"));
         let wakeup = tokio::time::timeout(SOON, quick.wakeup()).await;
-        assert!(
-            wakeup.is_ok(),
-            "waited for the wake-up of the stalled thread"
-        );
+        assert!(wakeup.is_ok(), "waited for the wake-up of the stalled thread");
         assert_eq!(refuse_all(&quick), 2);
         asking.await.expect("a task");
     }));
@@ -139,10 +129,7 @@ async fn submitting_with_a_callback_wakes_the_sequencer() {
     mailbox.wakeup().await;
     assert_eq!(refuse_all(&mailbox), 2);
     let refused = Err(Refusal::Unavailable);
-    assert_eq!(
-        told.await.expect("answers").as_slice(),
-        [refused.clone(), refused]
-    );
+    assert_eq!(told.await.expect("answers").as_slice(), [refused.clone(), refused]);
 }
 
 #[tokio::test]
@@ -151,18 +138,12 @@ async fn commands_beyond_the_limit_are_refused_at_once_and_the_rest_is_queued() 
     let crowd = CommandList::new(vec![get("A"); MAILBOX_COMMANDS_MAX + CHUNK_COMMANDS_MAX]);
     mailbox.put(ShardIndex(0), &crowd);
     assert_eq!(mailbox.depth(), MAILBOX_COMMANDS_MAX);
-    assert_eq!(
-        execute(mailbox.clone(), "B").await[0],
-        Err(Refusal::Overloaded)
-    );
+    assert_eq!(execute(mailbox.clone(), "B").await[0], Err(Refusal::Overloaded));
     assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX);
     assert_eq!(mailbox.depth(), 0);
     let outcomes = crowd.results(Instant::now() + SOON).await;
     let overloaded = |outcome: &&CommandResult| **outcome == Err(Refusal::Overloaded);
-    assert_eq!(
-        outcomes.iter().filter(overloaded).count(),
-        CHUNK_COMMANDS_MAX
-    );
+    assert_eq!(outcomes.iter().filter(overloaded).count(), CHUNK_COMMANDS_MAX);
     assert!(
         outcomes[..MAILBOX_COMMANDS_MAX]
             .iter()
@@ -183,10 +164,8 @@ async fn a_full_mailbox_still_accepts_urgent_commands_and_order_lookups() {
         promotion_id: PromotionId::new("A").expect("an id"),
         stopped: true,
     };
-    let order = Command::GetOrder {
-        order_id: OrderId::new("o-1").expect("an id"),
-        promotion_hint: None,
-    };
+    let order =
+        Command::GetOrder { order_id: OrderId::new("o-1").expect("an id"), promotion_hint: None };
     let (read, order, stop) = (submit(get("A"), 1), submit(order, 1), submit(stop, 1));
     assert_eq!(refuse_all(&mailbox), MAILBOX_COMMANDS_MAX + 2);
     let deadline = Instant::now() + SOON;
@@ -228,9 +207,7 @@ fn no_command_gets_between_the_chunks_of_a_list() {
         }
     });
     let taken = std::iter::from_fn(|| mailbox.take_commands());
-    let taken: Vec<Command> = taken
-        .map(|(chunk, _)| chunk.commands()[0].clone())
-        .collect();
+    let taken: Vec<Command> = taken.map(|(chunk, _)| chunk.commands()[0].clone()).collect();
     assert_eq!(taken.len(), 4 * 50 * CHUNKS);
     for list in taken.chunks(CHUNKS) {
         assert!(list.iter().all(|command| *command == list[0]), "{list:?}");
@@ -256,10 +233,7 @@ fn overtaken(commands: &[Command]) -> Option<u64> {
     let (mailbox, order_id) = (Mailbox::new(), OrderId::new("o-1").expect("an id"));
     mailbox.put(None, &CommandList::new(commands.to_vec()));
     let queued = mailbox.overtaken_by(&order_id);
-    assert_eq!(
-        undecided::may_overtake(&order_id, commands),
-        queued.is_some()
-    );
+    assert_eq!(undecided::may_overtake(&order_id, commands), queued.is_some());
     refuse_all(&mailbox);
     assert_eq!(mailbox.overtaken_by(&order_id), queued);
     mailbox.put(None, &CommandList::new([grab("later")]));
@@ -280,15 +254,9 @@ fn a_refusal_does_not_overtake_an_earlier_attempt_of_its_grab() {
 
 #[test]
 fn a_refusal_does_not_overtake_a_grab_that_may_join_a_waiting_list() {
-    let Command::Grab(mut joins) = grab("o-2") else {
-        unreachable!("a grab")
-    };
+    let Command::Grab(mut joins) = grab("o-2") else { unreachable!("a grab") };
     let (wait, keys) = (true, Vec::new());
-    joins.options = Since(Some(Box::new(GrabOptions {
-        wait,
-        keys,
-        replace: Since(None),
-    })));
+    joins.options = Since(Some(Box::new(GrabOptions { wait, keys, replace: Since(None) })));
     assert_eq!(overtaken(&[Command::Grab(joins)]), None);
 }
 

@@ -198,10 +198,7 @@ impl Mailbox {
     fn begin_wake_up(&self) -> Option<WakeUp> {
         let thread = THREAD.with(|bit| *bit);
         let in_flight = self.0.wake_ups.fetch_or(thread, Ordering::AcqRel);
-        (in_flight & thread == 0).then(|| WakeUp {
-            mailbox: self.clone(),
-            thread,
-        })
+        (in_flight & thread == 0).then(|| WakeUp { mailbox: self.clone(), thread })
     }
 
     /// Wakes the sequencer now.

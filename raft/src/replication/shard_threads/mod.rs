@@ -37,11 +37,7 @@ impl ShardThreads {
         let busy = Arc::<BusyTimes>::default();
         if is_simulated() {
             let seeded = Arc::new(SeededOrder::new(random_u64()));
-            return Ok(ShardThreads {
-                live: seeded.clone(),
-                snapshots: seeded,
-                busy,
-            });
+            return Ok(ShardThreads { live: seeded.clone(), snapshots: seeded, busy });
         }
         let pool = WorkerPool::start(threads)?;
         Ok(ShardThreads {

@@ -48,12 +48,7 @@ fn threads(count: usize) -> Arc<dyn Executor> {
 
 fn sequencer(executor: Arc<dyn Executor>) -> Sequencer<usize> {
     let shards = usize::from(SHARDS);
-    Sequencer::new(
-        Replica::new(shards, 1),
-        0,
-        KnownKeys::new(shards, 1),
-        executor,
-    )
+    Sequencer::new(Replica::new(shards, 1), 0, KnownKeys::new(shards, 1), executor)
 }
 
 /// Commands of one caller, and the shard that they are sent to.
@@ -86,10 +81,7 @@ impl Leader {
     }
 
     fn serial() -> Self {
-        Leader {
-            is_serial: true,
-            ..Leader::new(Arc::new(SingleThread))
-        }
+        Leader { is_serial: true, ..Leader::new(Arc::new(SingleThread)) }
     }
 
     fn start_write_session(&mut self) {
@@ -144,10 +136,9 @@ impl Leader {
         self.sequencer.take_actions(&mut actions);
         for action in actions {
             match action {
-                SequencerAction::Propose {
-                    change_set_id,
-                    bytes,
-                } => self.proposed.push((change_set_id, bytes)),
+                SequencerAction::Propose { change_set_id, bytes } => {
+                    self.proposed.push((change_set_id, bytes))
+                }
                 SequencerAction::Publish(changes) => {
                     for change in changes {
                         change.publish(|_, _| {});
@@ -169,21 +160,14 @@ impl Leader {
             assert_eq!(pair.0, pair.1, "{what}: reply to command {number}");
         }
         assert!(self.log == reference.log, "{what}: the logs differ");
-        assert_same_state(
-            self.sequencer.replica(),
-            reference.sequencer.replica(),
-            what,
-        );
+        assert_same_state(self.sequencer.replica(), reference.sequencer.replica(), what);
     }
 }
 
 fn assert_same_state(replica: &Replica, reference: &Replica, what: &str) {
     let digests = |replica: &Replica| replica.shards().map(Shard::digest).collect::<Vec<_>>();
     assert_eq!(digests(replica), digests(reference), "{what}");
-    assert!(
-        replica.shards().eq(reference.shards()),
-        "{what}: the states differ"
-    );
+    assert!(replica.shards().eq(reference.shards()), "{what}: the states differ");
     assert_eq!(replica.last_change_set, reference.last_change_set, "{what}");
 }
 
@@ -214,10 +198,7 @@ fn to_promotion(
     promotion_id: PromotionId,
     command: impl FnOnce(PromotionId) -> Command,
 ) -> CallerCommands {
-    (
-        Some(shard_of(&promotion_id).shard_index()),
-        vec![command(promotion_id)],
-    )
+    (Some(shard_of(&promotion_id).shard_index()), vec![command(promotion_id)])
 }
 
 fn create_promotions(quantity: u64, terms: &Terms) -> Vec<CallerCommands> {
@@ -226,9 +207,7 @@ fn create_promotions(quantity: u64, terms: &Terms) -> Vec<CallerCommands> {
         quantity,
         terms: Box::new(terms.clone()),
     };
-    (0..PROMOTIONS)
-        .map(|number| to_promotion(promotion_id(number), create))
-        .collect()
+    (0..PROMOTIONS).map(|number| to_promotion(promotion_id(number), create)).collect()
 }
 
 /// A command about one of a few hundred orders, so that ids recur within one call of `decide` and
@@ -237,26 +216,13 @@ fn order_command(random: &mut SmallRng, newest_order: usize) -> Command {
     let order = newest_order - random.random_range(0..300);
     // Usually the promotion that this order is grabbed with, and sometimes another.
     let first = order + usize::from(random.random_ratio(1, 6)) * random.random_range(1..9);
-    let items = if order.is_multiple_of(4) {
-        2 + order % 5
-    } else {
-        1
-    };
+    let items = if order.is_multiple_of(4) { 2 + order % 5 } else { 1 };
     let (order_id, reason) = (order_id(order), ReturnReason::User);
-    let promotion_hint = random
-        .random_bool(0.5)
-        .then(|| promotion_id(first + items - 1));
+    let promotion_hint = random.random_bool(0.5).then(|| promotion_id(first + items - 1));
     match random.random_range(0..12) {
         0..6 => grab(order, first, items),
-        6 | 7 => Command::Confirm {
-            order_id,
-            promotion_hint,
-            payment: Since(None),
-        },
-        8 => Command::GetOrder {
-            order_id,
-            promotion_hint,
-        },
+        6 | 7 => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
+        8 => Command::GetOrder { order_id, promotion_hint },
         9 | 10 => Command::Cancel {
             order_id,
             reason,
@@ -296,29 +262,15 @@ fn random_call(random: &mut SmallRng, newest_order: usize) -> CallerCommands {
                 ..PromotionChange::default()
             }),
         }),
-        2 => to_promotion(promotion, |promotion_id| Command::GetPromotion {
-            promotion_id,
-        }),
+        2 => to_promotion(promotion, |promotion_id| Command::GetPromotion { promotion_id }),
         3 => {
-            let search = OrderSearch {
-                filter: OrderFilter::default(),
-                after: None,
-                from: None,
-                wanted: 5,
-            };
-            (
-                Some(ShardIndex(0)),
-                vec![Command::FindOrders(Box::new(search))],
-            )
+            let search =
+                OrderSearch { filter: OrderFilter::default(), after: None, from: None, wanted: 5 };
+            (Some(ShardIndex(0)), vec![Command::FindOrders(Box::new(search))])
         }
         _ => {
             let count = random.random_range(1..40);
-            (
-                None,
-                (0..count)
-                    .map(|_| order_command(random, newest_order))
-                    .collect(),
-            )
+            (None, (0..count).map(|_| order_command(random, newest_order)).collect())
         }
     }
 }
@@ -328,11 +280,7 @@ fn play_sale(mut leader: Leader, seed: u64) -> Leader {
     let mut random = SmallRng::seed_from_u64(seed);
     let terms = Terms {
         payment_timeout_ms: 700,
-        limits: Limits {
-            per_pin: Some(2),
-            per_ip: Some(3),
-            ..Limits::default()
-        },
+        limits: Limits { per_pin: Some(2), per_ip: Some(3), ..Limits::default() },
         ..Terms::default()
     };
     leader.batch(&create_promotions(40, &terms));
@@ -372,10 +320,7 @@ fn threads_and_seeded_orders_give_the_bytes_replies_and_digests_of_a_serial_run(
     for seed in 0..8 {
         let reference = play_sale(Leader::serial(), seed);
         let granted = |result: &&Option<_>| matches!(result, Some(Ok(Answer::Granted(_))));
-        assert!(
-            reference.results.iter().filter(granted).count() > 300,
-            "seed {seed}"
-        );
+        assert!(reference.results.iter().filter(granted).count() > 300, "seed {seed}");
         let executors = [
             ("one thread", threads(1)),
             ("four threads", threads(4)),
@@ -419,10 +364,8 @@ fn an_order_id_that_threads_granted_in_parallel_is_never_granted_again() {
         for shift in [0, 7] {
             for batch in 0..BATCHES {
                 let orders = (first + batch * GRABS..).take(GRABS);
-                leader.batch(&[(
-                    None,
-                    orders.map(|order| grab(order, order + shift, 1)).collect(),
-                )]);
+                leader
+                    .batch(&[(None, orders.map(|order| grab(order, order + shift, 1)).collect())]);
                 leader.commit_all();
             }
         }
@@ -431,11 +374,7 @@ fn an_order_id_that_threads_granted_in_parallel_is_never_granted_again() {
     for round in 0..24 {
         let first = round * BATCHES * GRABS;
         let leader = play(Leader::new(threads(4)), first);
-        assert_eq!(
-            leader.sequencer.replica().order_count(),
-            BATCHES * GRABS,
-            "round {round}"
-        );
+        assert_eq!(leader.sequencer.replica().order_count(), BATCHES * GRABS, "round {round}");
         if round == 0 {
             leader.assert_same_as(&play(Leader::serial(), first), "four threads");
         }
@@ -446,11 +385,7 @@ fn an_order_id_that_threads_granted_in_parallel_is_never_granted_again() {
 fn only_the_shards_that_work_have_decisions_and_busy_time() {
     let node = ShardThreads::start(2).unwrap();
     let mut leader = Leader::new(node.live.clone());
-    let busy = || {
-        (0..16)
-            .map(|shard| node.busy.of(ShardIndex(shard)))
-            .collect::<Vec<Duration>>()
-    };
+    let busy = || (0..16).map(|shard| node.busy.of(ShardIndex(shard))).collect::<Vec<Duration>>();
     let before = busy();
     leader.batch(&create_promotions(5, &Terms::default())[..1]);
     leader.batch(&[(None, (0..9).map(|order| grab(order, 0, 1)).collect())]);

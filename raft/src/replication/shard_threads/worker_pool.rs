@@ -70,20 +70,12 @@ impl WorkerPool {
             let worker = thread::Builder::new().name(format!("qiang-shards-{number}"));
             worker.spawn(move || run_worker(&receiver, preferred))?;
         }
-        Ok(WorkerPool {
-            invitations,
-            threads,
-            busy: Arc::default(),
-        })
+        Ok(WorkerPool { invitations, threads, busy: Arc::default() })
     }
 
     /// Another handle to the same workers. The time of its jobs is added to `busy`.
     pub fn counting_into(&self, busy: Arc<BusyTimes>) -> Self {
-        WorkerPool {
-            invitations: self.invitations.clone(),
-            threads: self.threads,
-            busy,
-        }
+        WorkerPool { invitations: self.invitations.clone(), threads: self.threads, busy }
     }
 }
 
@@ -94,11 +86,8 @@ impl Executor for WorkerPool {
 
     fn run(&self, job: Arc<dyn Job>, extra_threads: usize) {
         for _ in 0..extra_threads.min(self.threads - 1) {
-            let invitation = Invitation {
-                job: job.clone(),
-                busy: self.busy.clone(),
-                owner: thread::current(),
-            };
+            let invitation =
+                Invitation { job: job.clone(), busy: self.busy.clone(), owner: thread::current() };
             // A full channel means that the workers are busy with another job.
             if self.invitations.try_send(invitation).is_err() {
                 break;
@@ -113,11 +102,7 @@ impl Executor for WorkerPool {
 
 fn run_worker(invitations: &Receiver<Invitation>, preferred: ShardIndex) {
     for Invitation { job, busy, owner } in invitations {
-        if catch_unwind(AssertUnwindSafe(|| {
-            step_until_idle(&*job, preferred, &busy)
-        }))
-        .is_err()
-        {
+        if catch_unwind(AssertUnwindSafe(|| step_until_idle(&*job, preferred, &busy))).is_err() {
             // The panic has lost an actor and its shard, so the job can never finish. A restart
             // recovers the shards from the log.
             std::process::abort();

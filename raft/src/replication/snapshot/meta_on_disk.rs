@@ -94,10 +94,7 @@ mod tests {
 
     /// A command that writes a desired state with this revision.
     fn put(revision: u64) -> MetaCommand {
-        let next = Cluster {
-            revision,
-            ..Cluster::default()
-        };
+        let next = Cluster { revision, ..Cluster::default() };
         MetaCommand::PutCluster { next }
     }
 
@@ -115,24 +112,13 @@ mod tests {
         let snapshots = store.snapshots(META_GROUP);
         let revision = || MetaState::on_disk(&log, &snapshots).map(|state| state.cluster.revision);
         assert_eq!(revision().expect("nothing is there"), 0);
-        let blank = encode_entry(&Entry {
-            log_id: log_id(0),
-            payload: EntryPayload::Blank,
-        });
+        let blank = encode_entry(&Entry { log_id: log_id(0), payload: EntryPayload::Blank });
         // The third command loses the compare-and-set, because its revision is already taken.
-        let entries = vec![
-            blank,
-            entry(1, &put(1)),
-            entry(2, &put(2)),
-            entry(3, &put(2)),
-        ];
+        let entries = vec![blank, entry(1, &put(1)), entry(2, &put(2)), entry(3, &put(2))];
         log.append(0, entries, Box::new(|_| {}));
         assert_eq!(revision().expect("a log"), 2);
         let state = MetaState {
-            cluster: Arc::new(Cluster {
-                revision: 7,
-                ..Cluster::default()
-            }),
+            cluster: Arc::new(Cluster { revision: 7, ..Cluster::default() }),
             ..MetaState::default()
         };
         let meta = codec::encode(&(Some(log_id(3)), StoredMembership::default()));

@@ -64,8 +64,7 @@ pub fn import<T>(
     file: &SnapshotFile,
     read: impl FnOnce(SnapshotReader) -> io::Result<T>,
 ) -> io::Result<T> {
-    log.prepare_for_snapshot(file.index)
-        .map_err(io::Error::other)?;
+    log.prepare_for_snapshot(file.index).map_err(io::Error::other)?;
     let here = snapshots.list().map_err(io::Error::other)?;
     if here.iter().all(|known| known.path != file.path) {
         snapshots.import(&file.path).map_err(io::Error::other)?;
@@ -144,9 +143,7 @@ pub fn replay(
         if log.is_closed() {
             return Err(io::Error::other("the node is stopping"));
         }
-        let values = log
-            .read(next, to + 1, read_bytes)
-            .map_err(io::Error::other)?;
+        let values = log.read(next, to + 1, read_bytes).map_err(io::Error::other)?;
         if values.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
@@ -181,10 +178,7 @@ pub fn read_meta(reader: &SnapshotReader) -> io::Result<SnapshotMetaOf<TypeConfi
     };
     let (last_log_id, last_membership): (Option<LogId>, StoredMembership) =
         codec::decode(reader.meta()).map_err(to_error)?;
-    Ok(SnapshotMeta {
-        last_log_id,
-        last_membership,
-    })
+    Ok(SnapshotMeta { last_log_id, last_membership })
 }
 
 /// Loads the state in a snapshot.
@@ -230,10 +224,7 @@ pub struct SnapshotBuilder {
 impl SnapshotBuilder {
     /// A builder that writes nothing and only hands Raft the compactor's snapshot.
     pub fn already_written(self) -> Self {
-        SnapshotBuilder {
-            is_written: true,
-            ..self
-        }
+        SnapshotBuilder { is_written: true, ..self }
     }
 
     /// The newest intact snapshot. If there is none and Raft has purged log entries, a snapshot is
@@ -397,10 +388,7 @@ pub fn current(
     let meta = read_meta(&reader)?;
     Ok(Some(Snapshot {
         meta,
-        snapshot: SnapshotFile {
-            index: reader.index(),
-            path: reader.path().to_owned(),
-        },
+        snapshot: SnapshotFile { index: reader.index(), path: reader.path().to_owned() },
     }))
 }
 

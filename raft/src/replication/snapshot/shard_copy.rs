@@ -36,12 +36,7 @@ impl ShardReplay {
         &mut self,
         executor: &dyn Executor,
     ) -> io::Result<impl Iterator<Item = io::Result<ReplayState>>> {
-        let ShardReplay {
-            log,
-            snapshot,
-            from,
-            to,
-        } = self;
+        let ShardReplay { log, snapshot, from, to } = self;
         let mut base = match snapshot {
             Some(reader) => BaseState::read(reader)?,
             None => BaseState::empty(),
@@ -99,11 +94,7 @@ impl<'a> BaseState<'a> {
     fn read(reader: &'a mut SnapshotReader) -> io::Result<Self> {
         reader.rewind()?;
         let head = Head::read(reader).map_err(|error| in_file(reader, &error))?;
-        Ok(BaseState {
-            head,
-            membership: read_meta(reader)?.last_membership,
-            reader: Some(reader),
-        })
+        Ok(BaseState { head, membership: read_meta(reader)?.last_membership, reader: Some(reader) })
     }
 
     /// Loads the shards in this range, which must come next in the file.
@@ -119,9 +110,6 @@ impl<'a> BaseState<'a> {
             }
             None => Replica::new(self.head.shards, random_u64()).shard_range(shard_indexes),
         };
-        Ok(ReplayState {
-            replica,
-            membership: self.membership.clone(),
-        })
+        Ok(ReplayState { replica, membership: self.membership.clone() })
     }
 }

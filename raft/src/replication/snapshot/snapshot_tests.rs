@@ -45,13 +45,11 @@ impl LogWithSnapshots {
 
     fn append(&self, range: Range<u64>) {
         let written = Box::new(|written: Result<(), _>| written.expect("it is taken"));
-        self.log
-            .append(range.start, range.map(entry).collect(), written);
+        self.log.append(range.start, range.map(entry).collect(), written);
     }
 
     fn committed(&self, index: u64) {
-        self.log
-            .save_committed(index, encode_log_id(&log_id(index)));
+        self.log.save_committed(index, encode_log_id(&log_id(index)));
     }
 
     fn builder(&self, index: u64) -> SnapshotBuilder {
@@ -78,10 +76,7 @@ impl LogWithSnapshots {
 }
 
 fn change_set_id(index: u64) -> ChangeSetId {
-    ChangeSetId {
-        write_session: 1,
-        seq: index,
-    }
+    ChangeSetId { write_session: 1, seq: index }
 }
 
 /// An entry that creates the promotion `P<index>`.
@@ -99,12 +94,8 @@ fn entry(index: u64) -> Bytes {
         revenue: Revenue::default(),
         called_off_at: None,
     };
-    let record = FlowRecord::PromotionCreated {
-        promotion: Box::new(promotion),
-    };
-    let before = index
-        .checked_sub(1)
-        .map_or(ChangeSetId::default(), change_set_id);
+    let record = FlowRecord::PromotionCreated { promotion: Box::new(promotion) };
+    let before = index.checked_sub(1).map_or(ChangeSetId::default(), change_set_id);
     let change_set =
         ChangeSet::of(change_set_id(index), before, &[(ShardIndex(0), record)]).encode();
     encode_entry(&Entry::new_normal(log_id(index), Payload(change_set)))
@@ -169,10 +160,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
     theirs.build(9).expect("all is there");
     let sent = theirs.snapshots.open(9).expect("a snapshot");
     let meta = read_meta(&sent).expect("a header");
-    let file = SnapshotFile {
-        index: 9,
-        path: sent.path().to_owned(),
-    };
+    let file = SnapshotFile { index: 9, path: sent.path().to_owned() };
     // The last of these entries comes from a deposed leader and was never committed.
     let mine = LogWithSnapshots::new();
     mine.append(0..5);
@@ -204,10 +192,7 @@ async fn installing_a_snapshot_first_removes_conflicting_entries() {
     let (installed, ()) = tokio::join!(machine.install_snapshot(&meta, file), sequencer);
     installed.expect("it is taken in");
     let log_event = mailbox.take_log();
-    assert!(matches!(
-        log_event,
-        Some(LogEvent::Snapshot { index: 9, .. })
-    ));
+    assert!(matches!(log_event, Some(LogEvent::Snapshot { index: 9, .. })));
     let left: Vec<u64> = mine.log.runs().into_iter().flatten().collect();
     assert_eq!(left, [0, 1, 2, 3]);
     let floor = mine.log.floor().map(|(floor, _)| floor);

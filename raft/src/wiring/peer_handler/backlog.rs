@@ -129,11 +129,7 @@ impl Arrival<'_> {
         }
         size.requests += 1;
         size.bytes += self.bytes;
-        Some(Place {
-            backlog: self.backlog.clone(),
-            queue: self.queue,
-            bytes: self.bytes,
-        })
+        Some(Place { backlog: self.backlog.clone(), queue: self.queue, bytes: self.bytes })
     }
 }
 

@@ -47,11 +47,7 @@ pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendRespons
 /// But an older leader notices an outage only by the loss of its quorum.
 fn sync_timeout(groups: &Groups) -> Duration {
     let lease = groups.timing.lease();
-    if groups.protocol_version() >= protocol::NODE_HEALTH {
-        lease.max(GRAB_TIMEOUT)
-    } else {
-        lease
-    }
+    if groups.protocol_version() >= protocol::NODE_HEALTH { lease.max(GRAB_TIMEOUT) } else { lease }
 }
 
 pub(super) async fn vote(
@@ -60,21 +56,16 @@ pub(super) async fn vote(
     pre: bool,
 ) -> Result<openraft::raft::VoteResponse<TypeConfig>, String> {
     let GroupMessage { group, what } = decode::<GroupMessage<RequestVote>>(payload)?;
-    let raft = node
-        .groups()
-        .raft(GroupId(group))
-        .ok_or("the group does not run here")?;
+    let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
     let what = what.into_request(raft.with_metrics(|metrics| metrics.vote));
     let candidate_index = what.last_log_id.map(|id| id.index);
     if pre && candidate_index < raft.with_metrics(|metrics| metrics.last_log_index) {
         *raft.shorter_log_met_at() = Some(Instant::now());
     }
-    let had_longer_log = node
-        .groups()
-        .had_longer_log(GroupId(group), what.last_log_id);
+    let had_longer_log = node.groups().had_longer_log(GroupId(group), what.last_log_id);
     if had_longer_log.map_err(error_text)? {
         return Err(
-            "the candidate's log is older than this node's was when it left the group".to_owned(),
+            "the candidate's log is older than this node's was when it left the group".to_owned()
         );
     }
     node.groups().check_vote(GroupId(group), &what)?;
@@ -93,9 +84,6 @@ pub(super) async fn transfer_leader(
 ) -> Result<openraft::raft::TransferLeaderResponse<TypeConfig>, String> {
     let GroupMessage { group, what } =
         decode::<GroupMessage<TransferLeaderRequest<TypeConfig>>>(payload)?;
-    let raft = node
-        .groups()
-        .raft(GroupId(group))
-        .ok_or("the group does not run here")?;
+    let raft = node.groups().raft(GroupId(group)).ok_or("the group does not run here")?;
     raft.handle_transfer_leader(what).await.map_err(error_text)
 }

@@ -85,9 +85,9 @@ impl Handler for PeerHandler {
         let from = from.from;
         match kind {
             MessageKind::Forward => forwarded(&node, from, &payload, to),
-            MessageKind::Report => to.respond(&reply(&Ok(node
-                .status()
-                .report_in(node.protocol_version())))),
+            MessageKind::Report => {
+                to.respond(&reply(&Ok(node.status().report_in(node.protocol_version()))))
+            }
             MessageKind::Introduce => {
                 to.respond(&reply::<Introduction>(&Ok(node.status().introduction())));
             }
@@ -104,10 +104,7 @@ impl Handler for PeerHandler {
                 arrival.respond_with(to, async move { reply(&append(&node, &payload).await) });
             }
             MessageKind::Vote => {
-                arrival.respond_with(
-                    to,
-                    async move { reply(&vote(&node, &payload, false).await) },
-                );
+                arrival.respond_with(to, async move { reply(&vote(&node, &payload, false).await) });
             }
             MessageKind::PreVote => {
                 arrival.respond_with(to, async move { reply(&vote(&node, &payload, true).await) });
@@ -228,23 +225,15 @@ async fn shard(node: &Node, payload: &[u8]) -> Bytes {
     match request {
         ShardRequest::Members { group } => reply(&local_members(node.groups(), GroupId(group))),
         ShardRequest::RedisAddress => reply(&Ok(node.redis_addresses().own())),
-        ShardRequest::LastCommitted { group, index_max } => reply(&Ok(last_committed(
-            node.groups(),
-            GroupId(group),
-            index_max,
-        ))),
+        ShardRequest::LastCommitted { group, index_max } => {
+            reply(&Ok(last_committed(node.groups(), GroupId(group), index_max)))
+        }
         ShardRequest::Flows { query } => {
-            let page = node
-                .flows()
-                .local_flows(query, ScanLimit::Continue, is_draining)
-                .await;
+            let page = node.flows().local_flows(query, ScanLimit::Continue, is_draining).await;
             reply(&Ok(page.map(|page| page.flows)))
         }
         ShardRequest::PartialFlows { query } => {
-            let page = node
-                .flows()
-                .local_flows(query, ScanLimit::Stop, is_draining)
-                .await;
+            let page = node.flows().local_flows(query, ScanLimit::Stop, is_draining).await;
             reply(&Ok(page.map(|page| (page.flows, page.scanned_to))))
         }
         ShardRequest::LogRanges { group } => {
@@ -287,11 +276,9 @@ async fn recover(node: &Node, payload: &[u8]) -> Bytes {
     let survivor = &node.inner.control.survivor;
     match request {
         RecoverRequest::State => reply(&survivor.state().await),
-        RecoverRequest::Fence {
-            incarnation,
-            attempt,
-            history,
-        } => reply(&survivor.fence(incarnation, attempt, history).await),
+        RecoverRequest::Fence { incarnation, attempt, history } => {
+            reply(&survivor.fence(incarnation, attempt, history).await)
+        }
         RecoverRequest::Resume { attempt, groups } => {
             reply(&survivor.resume(attempt, groups).await)
         }

@@ -91,10 +91,7 @@ pub(super) async fn receive_chunk(
         }
         Ok(())
     };
-    blocking(take)
-        .await
-        .and_then(|taken| taken)
-        .map_err(error_text)
+    blocking(take).await.and_then(|taken| taken).map_err(error_text)
 }
 
 fn write_chunk(
@@ -110,21 +107,14 @@ fn write_chunk(
         File::create(&path)?;
         lock().insert(
             key,
-            Arc::new(IncomingSnapshot {
-                path,
-                index: chunk.index,
-                written: Mutex::new(0),
-            }),
+            Arc::new(IncomingSnapshot { path, index: chunk.index, written: Mutex::new(0) }),
         );
     }
     let transfer = lock().get(&key).cloned();
     let transfer = transfer
         .filter(|transfer| transfer.index == chunk.index)
         .ok_or_else(|| io::Error::other("no such snapshot is being received"))?;
-    let mut written = transfer
-        .written
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut written = transfer.written.lock().unwrap_or_else(PoisonError::into_inner);
     if *written != chunk.offset {
         return Err(io::Error::other(format!(
             "byte {} was expected, not {}",
@@ -133,13 +123,10 @@ fn write_chunk(
     }
     // Sync each chunk. One large sync at the end would stall the log's syncs on the same disk.
     // Close the file again, because the last close of a deleted file does the work of deleting it.
-    let appended = File::options()
-        .append(true)
-        .open(&transfer.path)
-        .and_then(|mut file| {
-            file.write_all(&chunk.bytes)?;
-            file.sync_data()
-        });
+    let appended = File::options().append(true).open(&transfer.path).and_then(|mut file| {
+        file.write_all(&chunk.bytes)?;
+        file.sync_data()
+    });
     if let Err(error) = appended {
         // The disk may be full. Delete the partial file to free its space.
         lock().remove(&key);
@@ -162,19 +149,13 @@ pub(super) async fn install(
         transfers.remove(&(from, group))
     };
     let complete = |transfer: &Arc<IncomingSnapshot>| {
-        let written = transfer
-            .written
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let written = transfer.written.lock().unwrap_or_else(PoisonError::into_inner);
         transfer.index == what.index && *written == what.bytes
     };
     let received = received.filter(complete);
     let is_sales = GroupId(group) == SALES_GROUP;
-    let mut latest = if is_sales {
-        installations.sales.lock().await
-    } else {
-        installations.meta.lock().await
-    };
+    let mut latest =
+        if is_sales { installations.sales.lock().await } else { installations.meta.lock().await };
     let request = (what.vote, what.meta.last_log_id);
     let Some(received) = received else {
         let earlier = latest.as_ref().filter(|it| it.request == request);
@@ -199,33 +180,16 @@ async fn load(
     received: &IncomingSnapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, String> {
     let last = what.meta.last_log_id;
-    let raft = node
-        .groups()
-        .get_or_start(GroupId(group))
-        .await
-        .map_err(error_text)?;
-    node.groups()
-        .check_snapshot(GroupId(group), &what.vote, last)?;
+    let raft = node.groups().get_or_start(GroupId(group)).await.map_err(error_text)?;
+    node.groups().check_snapshot(GroupId(group), &what.vote, last)?;
     // Verify the file first, because Raft would stop the group on a damaged snapshot.
-    let (snapshots, path) = (
-        node.store().snapshots(GroupId(group)),
-        received.path.clone(),
-    );
+    let (snapshots, path) = (node.store().snapshots(GroupId(group)), received.path.clone());
     let verified = blocking(move || snapshots.verify(&path).map(drop)).await;
     verified.map_err(error_text)?.map_err(error_text)?;
-    let snapshot = SnapshotFile {
-        index: what.index,
-        path: received.path.clone(),
-    };
-    let snapshot = Snapshot {
-        meta: what.meta,
-        snapshot,
-    };
+    let snapshot = SnapshotFile { index: what.index, path: received.path.clone() };
+    let snapshot = Snapshot { meta: what.meta, snapshot };
     let leader = what.vote;
-    let installed = raft
-        .install_full_snapshot(what.vote, snapshot)
-        .await
-        .map_err(error_text)?;
+    let installed = raft.install_full_snapshot(what.vote, snapshot).await.map_err(error_text)?;
     if installed.vote == leader {
         node.groups().record_leader_contact(GroupId(group));
         // Unfinished transfers from earlier leaders will never complete.

@@ -19,15 +19,9 @@ use crate::log::types::{Entry, LogId, encode_entry};
 pub(super) async fn write_first_entries(store: &Store, founding: &Founding) -> io::Result<()> {
     let voters = founding.voters.keys().copied().collect();
     let membership = Membership::new(vec![voters], founding.voters.clone());
-    let leader_id = LeaderId {
-        term: 0,
-        node_id: 0,
-    };
+    let leader_id = LeaderId { term: 0, node_id: 0 };
     let entry = Entry {
-        log_id: LogId {
-            leader_id,
-            index: 0,
-        },
+        log_id: LogId { leader_id, index: 0 },
         payload: EntryPayload::Membership(membership.map_err(io::Error::other)?),
     };
     for group in GROUPS {

@@ -44,10 +44,7 @@ impl Node {
             (None, StartMode::Join(addresses)) => {
                 let request = codec::encode(&options.info.peer_address);
                 let joiner = Joiner::new(options, environment);
-                match joiner
-                    .call_any(addresses, MessageKind::Number, &request)
-                    .await
-                {
+                match joiner.call_any(addresses, MessageKind::Number, &request).await {
                     // An older binary closes the connection on a request that it does not know.
                     Err(StartError::Join { address, source })
                         if source.kind() == ErrorKind::UnexpectedEof =>
@@ -78,10 +75,7 @@ pub(super) async fn join(
     let response = joiner.call_any(addresses, MessageKind::Introduce, &[]);
     let (address, who, introduction): (_, _, Introduction) = response.await?;
     if node_number(introduction.node_id) == options.node_id {
-        return Err(StartError::SameNode {
-            address,
-            node_id: options.node_id,
-        });
+        return Err(StartError::SameNode { address, node_id: options.node_id });
     }
     tracing::info!(
         cluster = who.cluster_id,
@@ -110,10 +104,7 @@ struct Joiner<'a> {
 
 impl<'a> Joiner<'a> {
     fn new(options: &NodeOptions, environment: &'a Environment) -> Self {
-        Joiner {
-            credentials: Credentials::of_non_member(options.protocols.clone()),
-            environment,
-        }
+        Joiner { credentials: Credentials::of_non_member(options.protocols.clone()), environment }
     }
 
     /// Sends a request to all `addresses`. Returns the first response, with its sender's address

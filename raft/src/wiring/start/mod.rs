@@ -190,14 +190,8 @@ impl Node {
         };
         let (control, control_tasks) = ControlPlane::new(context, &options);
         let inner = NodeState {
-            flows: FlowReads {
-                groups: groups.clone(),
-                readers: flows,
-            },
-            feed: ChangeFeed {
-                groups: groups.clone(),
-                reader: any_reader.clone(),
-            },
+            flows: FlowReads { groups: groups.clone(), readers: flows },
+            feed: ChangeFeed { groups: groups.clone(), reader: any_reader.clone() },
             replica: ReplicaReads {
                 groups: groups.clone(),
                 read_view: read_view.clone(),
@@ -227,9 +221,7 @@ impl Node {
             sequencer: Mutex::new(Some(sequencer)),
             tasks: Mutex::new(tasks),
         };
-        let node = Node {
-            inner: Arc::new(inner),
-        };
+        let node = Node { inner: Arc::new(inner) };
         if !is_restored && has_founded_alone && has_one_node(&known.cluster) {
             node.add_task(spawn(run_second_cluster_detector(node.clone(), is_new)));
         }
@@ -240,9 +232,7 @@ impl Node {
     /// Spawns the periodic tasks of every node.
     fn spawn_tasks(&self, tasks: ControlTasks) {
         let control = &self.inner.control;
-        tasks
-            .reconciler
-            .apply_meta_state(&self.meta_state().borrow());
+        tasks.reconciler.apply_meta_state(&self.meta_state().borrow());
         self.add_task(spawn(tasks.reconciler.run()));
         self.add_task(spawn(control.heartbeats.clone().run()));
         let uptime = self.inner.uptime.clone();
@@ -273,18 +263,12 @@ impl Node {
     /// Stops the groups and the sequencer, then closes the store. All waiting callers get a
     /// response.
     pub async fn stop(&self) {
-        for task in std::mem::take(
-            &mut *self
-                .inner
-                .tasks
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        ) {
+        for task in
+            std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner))
+        {
             task.abort();
         }
-        self.inner
-            .stopped
-            .send_if_modified(|stopped| !std::mem::replace(stopped, true));
+        self.inner.stopped.send_if_modified(|stopped| !std::mem::replace(stopped, true));
         self.inner.groups.stop_all().await;
         self.inner.groups.peers.close();
         self.inner.control.lineage.save(true).await;
@@ -350,17 +334,9 @@ async fn start_groups(
 
 fn reader(groups: &Groups, shard: ShardId) -> Result<FlowReader, StartError> {
     let to_error = |error: &dyn std::fmt::Display| group_error(&name(SALES_GROUP), &error);
-    let log = groups
-        .store
-        .log(SALES_GROUP)
-        .map_err(|error| to_error(&error))?;
+    let log = groups.store.log(SALES_GROUP).map_err(|error| to_error(&error))?;
     let old = LegacyShardLog::of(&groups.store, shard).map_err(|error| to_error(&error))?;
-    Ok(FlowReader {
-        group: groups.shards.clone(),
-        shard,
-        log,
-        old,
-    })
+    Ok(FlowReader { group: groups.shards.clone(), shard, log, old })
 }
 
 fn raft_config(options: &NodeOptions) -> Config {

@@ -122,15 +122,7 @@ impl Node {
 fn second_cluster(dir: &Path, line: &str) -> StartError {
     let (dir, marker) = (dir.to_owned(), dir.join(MARKER_FILE));
     match line.strip_prefix(RESTORED) {
-        Some(evidence) => StartError::SourceCluster {
-            evidence: evidence.to_owned(),
-            dir,
-            marker,
-        },
-        None => StartError::SecondCluster {
-            evidence: line.to_owned(),
-            dir,
-            marker,
-        },
+        Some(evidence) => StartError::SourceCluster { evidence: evidence.to_owned(), dir, marker },
+        None => StartError::SecondCluster { evidence: line.to_owned(), dir, marker },
     }
 }

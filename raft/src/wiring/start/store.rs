@@ -30,19 +30,14 @@ pub(super) async fn open_store(
     if known.as_ref().is_some_and(|known| known.logs > 1) {
         let dir = options.data_dir.clone();
         let checked = blocking(move || old_logs::check(&dir)).await;
-        checked.map_err(|source| StartError::System {
-            doing: "read the data directory",
-            source,
-        })??;
+        checked
+            .map_err(|source| StartError::System { doing: "read the data directory", source })??;
     }
     let identity = match (known, &options.start_mode) {
         (Some(known), _) if node_number(known.node_id) == options.node_id => known,
         // The configured number differs from the stored one. Opening the store then fails, unless
         // the operator has configured the node's full id instead of its number.
-        (Some(known), _) => Identity {
-            node_id: options.node_id,
-            ..known
-        },
+        (Some(known), _) => Identity { node_id: options.node_id, ..known },
         (None, StartMode::Bootstrap) => {
             let cluster_id = format!("{:016x}", random_u64());
             Identity::new(cluster_id, options.node_id, 1)
@@ -50,9 +45,7 @@ pub(super) async fn open_store(
         (None, StartMode::Join(addresses)) => join(options, environment, addresses).await?,
         (None, StartMode::Discovered(identity)) => identity.clone(),
         (None, StartMode::Existing) => {
-            return Err(StartError::NotBootstrapped {
-                dir: options.data_dir.clone(),
-            });
+            return Err(StartError::NotBootstrapped { dir: options.data_dir.clone() });
         }
     };
     let (dir, storage) = (options.data_dir.clone(), options.storage.clone());
@@ -62,10 +55,7 @@ pub(super) async fn open_store(
         Store::open(&dir, &identity, &storage).inspect(clear)
     };
     let opened = blocking(open).await;
-    let panicked = |source| StartError::System {
-        doing: "open the store",
-        source,
-    };
+    let panicked = |source| StartError::System { doing: "open the store", source };
     let store = opened.map_err(panicked)??;
     check_id(&store)?;
     Ok(store)
@@ -81,10 +71,7 @@ fn check_id(store: &Store) -> Result<(), StartError> {
         return Ok(());
     }
     let held = store.groups();
-    if held
-        .map_err(|error| group_error("of this node", &error))?
-        .is_empty()
-    {
+    if held.map_err(|error| group_error("of this node", &error))?.is_empty() {
         let dir = store.dir().to_owned();
         return Err(StartError::OldAndEmpty { dir, node_id });
     }
@@ -146,14 +133,9 @@ mod tests {
     fn an_empty_joined_directory_without_a_generated_id_is_rejected() {
         let check = |node_id, joined| {
             let dir = tempfile::tempdir().expect("a directory");
-            let identity = Identity {
-                joined,
-                ..Identity::new("tested", node_id, 1)
-            };
-            let options = qiang_storage::Options {
-                wal_warm_bytes: 0,
-                ..qiang_storage::Options::default()
-            };
+            let identity = Identity { joined, ..Identity::new("tested", node_id, 1) };
+            let options =
+                qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() };
             let store = Store::open(dir.path(), &identity, &options).expect("a store");
             check_id(&store)
         };

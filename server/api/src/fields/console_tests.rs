@@ -36,9 +36,7 @@ fn texts(language: usize) -> Value {
 }
 
 fn script() -> String {
-    let entries = Field::ALL
-        .iter()
-        .map(|field| format!("  {},\n", entry(*field)));
+    let entries = Field::ALL.iter().map(|field| format!("  {},\n", entry(*field)));
     let entries = entries.collect::<Vec<_>>().concat();
     let texts = json!({"en": texts(0), "zh": texts(1)});
     format!(

@@ -190,11 +190,7 @@ impl Spec {
     }
 
     const fn flag(mut self, long: Text, value_name: Text, help: Text) -> Self {
-        self.flag = Some(Flag {
-            long,
-            value_name,
-            help,
-        });
+        self.flag = Some(Flag { long, value_name, help });
         self
     }
 

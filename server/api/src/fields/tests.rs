@@ -90,10 +90,7 @@ fn a_promotion_takes_and_shows_exactly_the_values_that_the_table_allows() {
         } else if form == Form::YesOrNo {
             // The default is not shown.
             let both = json!([true, false].map(|value| shown(value.into()).unwrap()));
-            assert!(
-                [json!([true, null]), json!([null, false])].contains(&both),
-                "{field:?}"
-            );
+            assert!([json!([true, null]), json!([null, false])].contains(&both), "{field:?}");
         }
     }
 }

@@ -113,8 +113,7 @@ impl AvailabilityView {
         // The pools were read after the promotion, and may have changed in between. Compute
         // `pool_remaining` from them, so that it agrees with the availability.
         let remaining = |pool: &Option<PromotionView>| {
-            pool.as_ref()
-                .map_or(0, |it| it.promotion.counters.remaining)
+            pool.as_ref().map_or(0, |it| it.promotion.counters.remaining)
         };
         view.pool_remaining.0 = pools.iter().map(remaining).min();
         let availability = Availability::of(&view, pools, channel, now);
@@ -124,9 +123,7 @@ impl AvailabilityView {
         let available = capped(view.available());
         // A grab must be within the limits of the promotion and of each of its pools.
         let sources = || pools.iter().flatten().chain([&view]);
-        let per_pin = sources()
-            .filter_map(|it| it.promotion.terms.limits.per_pin)
-            .min();
+        let per_pin = sources().filter_map(|it| it.promotion.terms.limits.per_pin).min();
         let is_on_channel = channel.is_none_or(|channel| {
             sources().all(|it| it.promotion.terms.channels.contains(channel))
         });
@@ -156,10 +153,7 @@ impl AvailabilityView {
     /// Turns the last view of a promotion that no longer exists into that of a deleted one.
     pub fn mark_deleted(&mut self) {
         self.state = PromotionState::Deleted;
-        self.availability = Availability {
-            rejection: Some(Code::Deleted),
-            is_list_open: false,
-        };
+        self.availability = Availability { rejection: Some(Code::Deleted), is_list_open: false };
     }
 
     pub fn promotion_id(&self) -> &PromotionId {

@@ -160,23 +160,15 @@ pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mu
             items: EventItemsJson(order),
             missing: &order.missing,
             amounts: AmountJson::list(&order.amounts),
-            extras: order
-                .extras
-                .as_deref()
-                .map(|extras| extras_json(extras, order)),
+            extras: order.extras.as_deref().map(|extras| extras_json(extras, order)),
         },
         ChangeEvent::BuyerErased(erased) => ChangeBodyJson::Erased(&erased.ids),
         ChangeEvent::PromotionCreated(promotion) => ChangeBodyJson::Created(created(promotion)),
         ChangeEvent::PromotionChanged(changed) => ChangeBodyJson::Changed(changed_json(changed)),
         ChangeEvent::PromotionCalledOff(call_off) => ChangeBodyJson::CalledOff(call_off.into()),
-        ChangeEvent::PromotionClosed {
-            promotion_id,
-            reason,
-            ..
-        } => ChangeBodyJson::Closed {
-            promotion_id,
-            reason: *reason,
-        },
+        ChangeEvent::PromotionClosed { promotion_id, reason, .. } => {
+            ChangeBodyJson::Closed { promotion_id, reason: *reason }
+        }
     };
     let change = ChangeEventJson {
         cursor: Cursor(cursor),
@@ -191,50 +183,34 @@ pub fn write_change(cursor: u64, event: &ChangeEvent, by: Option<&str>, out: &mu
 
 fn facts_of(kind: &OrderEventKind) -> OrderFactsJson<'_> {
     match kind {
-        OrderEventKind::Granted {
-            ip,
-            channel,
-            pay_by,
-            is_again,
-        } => OrderFactsJson::Granted {
+        OrderEventKind::Granted { ip, channel, pay_by, is_again } => OrderFactsJson::Granted {
             ip: *ip,
             channel: channel.as_ref().map(Channel::as_str),
             pay_by: Time(*pay_by),
             again: *is_again,
         },
-        OrderEventKind::Waiting {
-            ip,
-            channel,
-            ticket,
-        } => OrderFactsJson::Waiting {
+        OrderEventKind::Waiting { ip, channel, ticket } => OrderFactsJson::Waiting {
             ip: known_ip(*ip),
             channel: channel.as_str(),
             ticket: ticket_json(*ticket),
         },
         OrderEventKind::Confirmed => OrderFactsJson::Confirmed {},
-        OrderEventKind::Returned {
-            release,
-            paid,
-            before_grab,
-        } => OrderFactsJson::Returned {
+        OrderEventKind::Returned { release, paid, before_grab } => OrderFactsJson::Returned {
             reason: release.reason,
             paid: *paid,
             restocked: release.restocked,
             before_grab: *before_grab,
         },
-        OrderEventKind::Changed {
-            release,
-            paid,
-            pay_by,
-            previous_pin,
-        } => OrderFactsJson::Changed {
-            previous_pin: previous_pin.as_ref(),
-            pay_by: pay_by.map(Time),
-            reason: release.map(|release| release.reason),
-            paid: *paid,
-            restocked: release.map(|release| release.restocked),
-            position: None,
-        },
+        OrderEventKind::Changed { release, paid, pay_by, previous_pin } => {
+            OrderFactsJson::Changed {
+                previous_pin: previous_pin.as_ref(),
+                pay_by: pay_by.map(Time),
+                reason: release.map(|release| release.reason),
+                paid: *paid,
+                restocked: release.map(|release| release.restocked),
+                position: None,
+            }
+        }
         OrderEventKind::WaitingChanged { is_moved } => OrderFactsJson::Changed {
             previous_pin: None,
             pay_by: None,
@@ -268,10 +244,7 @@ fn moved_units(item: &EventItem, order: &OrderEvent) -> (Option<u32>, Option<u32
             | OrderEventKind::Changed { .. }
             | OrderEventKind::WaitingChanged { .. }
     );
-    (
-        may_release.then_some(item.released),
-        (item.taken > 0).then_some(item.taken),
-    )
+    (may_release.then_some(item.released), (item.taken > 0).then_some(item.taken))
 }
 
 fn item_json<'a>(item: &'a EventItem, order: &'a OrderEvent) -> EventItemJson<'a> {

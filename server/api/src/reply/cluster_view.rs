@@ -296,9 +296,7 @@ impl ClusterView {
     }
 
     fn has_one_log(&self) -> bool {
-        self.shards
-            .windows(2)
-            .all(|pair| pair[0].has_same_membership(&pair[1]))
+        self.shards.windows(2).all(|pair| pair[0].has_same_membership(&pair[1]))
     }
 
     /// The display name of one of the [groups](Self::groups).
@@ -317,10 +315,8 @@ impl ClusterView {
 
     /// The pairs of nodes that both run, although the second does not respond to the first.
     pub fn broken_links(&self) -> impl Iterator<Item = (u64, u64)> {
-        let runs = |id: &u64| {
-            self.node(*id)
-                .is_some_and(|it| it.version.is_some() && !it.is_absent())
-        };
+        let runs =
+            |id: &u64| self.node(*id).is_some_and(|it| it.version.is_some() && !it.is_absent());
         let links = self.nodes.iter().flat_map(|node| {
             let silent = node.silent_nodes.iter();
             silent.map(|other| (node.id, *other))
@@ -332,9 +328,7 @@ impl ClusterView {
     pub fn absence_of_leader(&self, id: u64) -> Option<String> {
         let (node, state) = self.node(id).map(|node| (node, &node.state))?;
         if node.is_absent() {
-            return Some(format!(
-                "node {id} is {state}, and leads only once it is back"
-            ));
+            return Some(format!("node {id} is {state}, and leads only once it is back"));
         }
         if node.disk_stalled? {
             return Some(format!(
@@ -386,10 +380,7 @@ impl NodeView {
 
     /// Whether the node is unable to take part in any group.
     pub fn is_absent(&self) -> bool {
-        matches!(
-            self.state.as_str(),
-            "unreachable" | "faulted" | "fenced" | "diverged" | "removed"
-        )
+        matches!(self.state.as_str(), "unreachable" | "faulted" | "fenced" | "diverged" | "removed")
     }
 }
 
@@ -428,8 +419,6 @@ impl GroupView {
     /// Whether the group has a leader. If the desired state names a leader, it must be that node.
     pub fn is_led_as_planned(&self) -> bool {
         self.leader.is_some()
-            && self
-                .planned_leader
-                .is_none_or(|planned| self.leader == Some(planned))
+            && self.planned_leader.is_none_or(|planned| self.leader == Some(planned))
     }
 }

@@ -51,12 +51,10 @@ impl<'a> ExchangedJson<'a> {
     pub(super) fn new(replaced: &'a OrderReplaced) -> Self {
         let order = &replaced.after;
         let moved = |units: fn(u32, u32) -> u32| {
-            let items = replaced
-                .units()
-                .map(|(promotion_id, before, after)| FlowItemJson {
-                    promotion_id: promotion_id.as_str().into(),
-                    quantity: units(before, after),
-                });
+            let items = replaced.units().map(|(promotion_id, before, after)| FlowItemJson {
+                promotion_id: promotion_id.as_str().into(),
+                quantity: units(before, after),
+            });
             items.filter(|item| item.quantity > 0).collect()
         };
         let all_lines = order.lines();
@@ -88,11 +86,7 @@ impl<'a> ExchangedJson<'a> {
                 _ => None,
             },
             lines: all_lines.iter().filter(is_here).map(json).collect(),
-            order_lines: all_lines
-                .iter()
-                .filter(|_| lists_others)
-                .map(json)
-                .collect(),
+            order_lines: all_lines.iter().filter(|_| lists_others).map(json).collect(),
             key_hashes: replaced.new_keys().map(KeyHashJson::from).collect(),
             checkout: order.extras().checkout,
         }

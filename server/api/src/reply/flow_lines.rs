@@ -50,43 +50,21 @@ struct FlowLine<'a> {
 enum FlowBody<'a> {
     Created(CreatedJson<'a>),
     Changed(ChangedJson<'a>),
-    Closed {
-        promotion_id: &'a PromotionId,
-        reason: CloseReason,
-    },
+    Closed { promotion_id: &'a PromotionId, reason: CloseReason },
     CalledOff(CalledOffJson<'a>),
     Grant(GrantJson<'a>),
     Sealed(SealedJson<'a>),
-    Confirmed {
-        order_id: &'a OrderId,
-        from: &'static str,
-        items: &'a [Item],
-    },
+    Confirmed { order_id: &'a OrderId, from: &'static str, items: &'a [Item] },
     Returned(ReturnedJson<'a>),
     Undone(UndoneJson<'a>),
-    Told {
-        order_id: &'a OrderId,
-        before: &'static str,
-        after: &'static str,
-    },
-    Forgotten {
-        order_ids: Vec<&'a OrderId>,
-        try_ids: Vec<Hex>,
-    },
-    Promotion {
-        promotion_id: &'a PromotionId,
-    },
-    Order {
-        order_id: &'a OrderId,
-    },
-    Checkpoint {
-        digest: Hex,
-    },
+    Told { order_id: &'a OrderId, before: &'static str, after: &'static str },
+    Forgotten { order_ids: Vec<&'a OrderId>, try_ids: Vec<Hex> },
+    Promotion { promotion_id: &'a PromotionId },
+    Order { order_id: &'a OrderId },
+    Checkpoint { digest: Hex },
     OrderChanged(OrderChangedJson<'a>),
     OrdersErased(ErasedOrderIds),
-    PinErased {
-        pin_hash: String,
-    },
+    PinErased { pin_hash: String },
     Exchanged(ExchangedJson<'a>),
 }
 
@@ -144,9 +122,7 @@ impl<'a> From<&'a CallOff> for CalledOffJson<'a> {
         CalledOffJson {
             promotion_id: &call_off.promotion_id,
             reason: call_off.ends.then_some(CloseReason::Ended),
-            call_off: CallOffJson {
-                refund: call_off.refund,
-            },
+            call_off: CallOffJson { refund: call_off.refund },
             after_end: call_off.after_end.is_some(),
         }
     }
@@ -221,91 +197,55 @@ fn body_of(record: &FlowRecord) -> FlowBody<'_> {
         FlowRecord::PromotionChanged(changed) | FlowRecord::PromotionReopened { changed, .. } => {
             FlowBody::Changed(changed_json(changed))
         }
-        FlowRecord::PromotionClosed {
-            promotion_id,
-            reason,
-            ..
-        } => FlowBody::Closed {
-            promotion_id,
-            reason: *reason,
-        },
+        FlowRecord::PromotionClosed { promotion_id, reason, .. } => {
+            FlowBody::Closed { promotion_id, reason: *reason }
+        }
         FlowRecord::PromotionCalledOff(call_off) => FlowBody::CalledOff(call_off.into()),
-        FlowRecord::Sealed {
-            order_id,
-            lines,
-            pay_by,
-            items,
-            ..
-        } => FlowBody::Sealed(SealedJson {
+        FlowRecord::Sealed { order_id, lines, pay_by, items, .. } => FlowBody::Sealed(SealedJson {
             order_id,
             items: lines,
             pay_by: Time(*pay_by),
             order_items: items,
         }),
-        FlowRecord::Confirmed {
-            order_id,
-            lines,
-            from,
-            ..
-        } => FlowBody::Confirmed {
-            order_id,
-            from: OrderState::as_str(*from),
-            items: lines,
-        },
-        FlowRecord::Returned {
-            order_id,
-            lines,
-            reason,
-            missing,
-            from,
-            ..
-        } => FlowBody::Returned(ReturnedJson {
-            order_id,
-            reason: reason.as_str(),
-            from: returned_from(from),
-            items: lines,
-            missing,
-            promotion_id: match from {
-                ReturnedFrom::Unknown { promotion_id } => Some(promotion_id),
-                _ => None,
-            },
-        }),
+        FlowRecord::Confirmed { order_id, lines, from, .. } => {
+            FlowBody::Confirmed { order_id, from: OrderState::as_str(*from), items: lines }
+        }
+        FlowRecord::Returned { order_id, lines, reason, missing, from, .. } => {
+            FlowBody::Returned(ReturnedJson {
+                order_id,
+                reason: reason.as_str(),
+                from: returned_from(from),
+                items: lines,
+                missing,
+                promotion_id: match from {
+                    ReturnedFrom::Unknown { promotion_id } => Some(promotion_id),
+                    _ => None,
+                },
+            })
+        }
         FlowRecord::OrdersErased(erased) => FlowBody::OrdersErased(ErasedOrderIds::of([&**erased])),
-        FlowRecord::PinErased(erased) => FlowBody::PinErased {
-            pin_hash: erased.hash.to_string(),
-        },
+        FlowRecord::PinErased(erased) => FlowBody::PinErased { pin_hash: erased.hash.to_string() },
         FlowRecord::Undone { try_id, order, .. } => {
             FlowBody::Undone(undone(*try_id, order.as_deref()))
         }
-        FlowRecord::Told {
-            order_id,
-            before,
-            after,
-            ..
-        } => FlowBody::Told {
-            order_id,
-            before: told_name(*before),
-            after: told_name(*after),
-        },
+        FlowRecord::Told { order_id, before, after, .. } => {
+            FlowBody::Told { order_id, before: told_name(*before), after: told_name(*after) }
+        }
         FlowRecord::Forgotten { orders, tries, .. } => FlowBody::Forgotten {
             order_ids: orders.iter().map(|order| &order.order_id).collect(),
             try_ids: tries.iter().map(|(try_id, _)| Hex(try_id.0)).collect(),
         },
-        FlowRecord::PromotionForgotten { promotion, .. } => FlowBody::Promotion {
-            promotion_id: &promotion.id,
-        },
-        FlowRecord::PromotionPlanned(changed) => FlowBody::Promotion {
-            promotion_id: &changed.promotion_id,
-        },
-        FlowRecord::RevenueCounted(counted) => FlowBody::Promotion {
-            promotion_id: &counted.promotion_id,
-        },
-        FlowRecord::Booked(booking) => FlowBody::Order {
-            order_id: &booking.order_id,
-        },
-        FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint {
-            digest: Hex(*digest),
-        },
+        FlowRecord::PromotionForgotten { promotion, .. } => {
+            FlowBody::Promotion { promotion_id: &promotion.id }
+        }
+        FlowRecord::PromotionPlanned(changed) => {
+            FlowBody::Promotion { promotion_id: &changed.promotion_id }
+        }
+        FlowRecord::RevenueCounted(counted) => {
+            FlowBody::Promotion { promotion_id: &counted.promotion_id }
+        }
+        FlowRecord::Booked(booking) => FlowBody::Order { order_id: &booking.order_id },
+        FlowRecord::Checkpoint { digest, .. } => FlowBody::Checkpoint { digest: Hex(*digest) },
         FlowRecord::OrderChanged(changed) => FlowBody::OrderChanged(OrderChangedJson {
             order_id: &changed.order_id,
             from: OrderState::as_str(changed.state),

@@ -14,13 +14,7 @@ use std::sync::Arc;
 const AT: UnixMs = UnixMs(1000);
 
 fn line(record: FlowRecord) -> Value {
-    let flow = Flow {
-        cursor: 3 << 16,
-        shard: ShardId(5),
-        index: 3,
-        record,
-        booking: Since(None),
-    };
+    let flow = Flow { cursor: 3 << 16, shard: ShardId(5), index: 3, record, booking: Since(None) };
     let mut out = Vec::new();
     write_flow(&flow, &mut out);
     let text = String::from_utf8(out).unwrap();
@@ -46,18 +40,11 @@ fn id<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 }
 
 fn item(quantity: u32) -> Item {
-    Item {
-        promotion_id: id("A"),
-        quantity,
-    }
+    Item { promotion_id: id("A"), quantity }
 }
 
 fn granted_item(quantity: u32, remaining: u64) -> GrantedItem {
-    GrantedItem {
-        promotion_id: id("A"),
-        quantity,
-        remaining,
-    }
+    GrantedItem { promotion_id: id("A"), quantity, remaining }
 }
 
 fn part(role: CartRole) -> SubOrderLink {
@@ -107,15 +94,8 @@ fn order() -> SubOrder {
 
 #[test]
 fn a_creation_shows_quantity_and_terms() {
-    let limits = Limits {
-        per_pin: Some(2),
-        ..Limits::default()
-    };
-    let terms = Arc::new(Terms {
-        limits,
-        title: "t".to_owned(),
-        ..Terms::default()
-    });
+    let limits = Limits { per_pin: Some(2), ..Limits::default() };
+    let terms = Arc::new(Terms { limits, title: "t".to_owned(), ..Terms::default() });
     let promotion = Promotion {
         id: id("A"),
         terms: terms.clone(),
@@ -128,18 +108,13 @@ fn a_creation_shows_quantity_and_terms() {
         revenue: Revenue::default(),
         called_off_at: None,
     };
-    let line = body(FlowRecord::PromotionCreated {
-        promotion: Box::new(promotion),
-    });
+    let line = body(FlowRecord::PromotionCreated { promotion: Box::new(promotion) });
     assert_eq!(line["type"], "promotion_created");
     assert_eq!(
         (&line["promotion_id"], &line["quantity"], &line["title"]),
         (&json!("A"), &json!(7), &json!("t"))
     );
-    assert_eq!(
-        line["limits"],
-        json!({"per_order": null, "per_pin": 2, "per_ip": null})
-    );
+    assert_eq!(line["limits"], json!({"per_order": null, "per_pin": 2, "per_ip": null}));
 }
 
 #[test]
@@ -171,18 +146,13 @@ fn grants_show_the_buyer_the_items_and_the_part_in_a_cart() {
         "items": [{"promotion_id": "A", "quantity": 2}], "pay_within_ms": 60000,
     });
     assert_eq!(body(granted(None)), plain);
-    let guest = body(granted(Some(part(CartRole::Other {
-        first_promotion: id("B"),
-    }))));
+    let guest = body(granted(Some(part(CartRole::Other { first_promotion: id("B") }))));
     let expected = json!({"try_id": "00000000000000ab", "tentative_until": "1970-01-01T00:00:02.000Z",
                           "role": "guest", "home_promotion_id": "B"});
     assert_eq!(guest["cart"], expected);
     let items = [granted_item(2, 0)].into_iter().collect();
     let home = body(granted(Some(part(CartRole::First { items }))));
-    assert_eq!(
-        home["cart"]["order_items"],
-        json!([{"promotion_id": "A", "quantity": 2}])
-    );
+    assert_eq!(home["cart"]["order_items"], json!([{"promotion_id": "A", "quantity": 2}]));
 }
 
 #[test]
@@ -239,28 +209,18 @@ fn every_other_flow_type_shows_its_changes() {
                 lines: std::iter::empty::<Item>().collect(),
                 reason: ReturnReason::User,
                 missing: Vec::new(),
-                from: ReturnedFrom::Unknown {
-                    promotion_id: id("A"),
-                },
+                from: ReturnedFrom::Unknown { promotion_id: id("A") },
                 at: AT,
             },
             json!({"type": "returned", "order_id": "o-1", "reason": "user", "from": "unknown", "items": [],
                    "promotion_id": "A"}),
         ),
         (
-            FlowRecord::Undone {
-                try_id: TryId(1),
-                order: Some(Box::new(order())),
-                at: AT,
-            },
+            FlowRecord::Undone { try_id: TryId(1), order: Some(Box::new(order())), at: AT },
             json!({"type": "undone", "try_id": "0000000000000001", "order_id": "o-1", "items": items}),
         ),
         (
-            FlowRecord::Undone {
-                try_id: TryId(u64::MAX),
-                order: None,
-                at: AT,
-            },
+            FlowRecord::Undone { try_id: TryId(u64::MAX), order: None, at: AT },
             json!({"type": "undone", "try_id": "ffffffffffffffff"}),
         ),
         (
@@ -273,11 +233,7 @@ fn every_other_flow_type_shows_its_changes() {
             json!({"type": "told", "order_id": "o-1", "before": "nothing", "after": "sealed"}),
         ),
         (
-            FlowRecord::Forgotten {
-                orders: vec![order()],
-                tries: vec![(TryId(1), AT)],
-                at: AT,
-            },
+            FlowRecord::Forgotten { orders: vec![order()], tries: vec![(TryId(1), AT)], at: AT },
             json!({"type": "forgotten", "order_ids": ["o-1"], "try_ids": ["0000000000000001"]}),
         ),
         (
@@ -294,10 +250,7 @@ fn every_other_flow_type_shows_its_changes() {
                    "pay_by": "1970-01-01T00:00:02.000Z", "pin": "bob"}),
         ),
         (
-            FlowRecord::Checkpoint {
-                digest: 0xff,
-                at: AT,
-            },
+            FlowRecord::Checkpoint { digest: 0xff, at: AT },
             json!({"type": "checkpoint", "digest": "00000000000000ff"}),
         ),
     ];
@@ -309,8 +262,5 @@ fn every_other_flow_type_shows_its_changes() {
 #[test]
 fn cursors_sort_correctly_as_strings() {
     let texts = [0, 1, 9, 10, u64::MAX].map(|cursor| Cursor(cursor).to_string());
-    assert!(
-        texts.is_sorted() && texts.iter().all(|text| text.len() == 20),
-        "{texts:?}"
-    );
+    assert!(texts.is_sorted() && texts.iter().all(|text| text.len() == 20), "{texts:?}");
 }

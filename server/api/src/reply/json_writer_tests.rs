@@ -10,10 +10,7 @@ use super::*;
 
 /// Any string, and plain strings with at most one special character at any position.
 fn text() -> impl Strategy<Value = String> {
-    prop_oneof![
-        any::<String>(),
-        "[a-z,抢]{0,20}[\\x00-\\x23\\\\\\x7f]?[a-z,]{0,20}"
-    ]
+    prop_oneof![any::<String>(), "[a-z,抢]{0,20}[\\x00-\\x23\\\\\\x7f]?[a-z,]{0,20}"]
 }
 
 fn value() -> impl Strategy<Value = Value> {

@@ -36,10 +36,7 @@ pub struct AmountJson<'a> {
     pub moved_cents: i64,
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_zero(cents: &i64) -> bool {
     *cents == 0
 }

@@ -274,11 +274,7 @@ mod tests {
     }
 
     fn item(id: &str, quantity: u32, remaining: u64) -> GrantedItem {
-        GrantedItem {
-            promotion_id: PromotionId::new(id).unwrap(),
-            quantity,
-            remaining,
-        }
+        GrantedItem { promotion_id: PromotionId::new(id).unwrap(), quantity, remaining }
     }
 
     fn order(state: OrderState) -> Order {
@@ -323,10 +319,7 @@ mod tests {
             (&json!("1970-01-01T00:00:02.000Z"), &Value::Null)
         );
         let reason = ReturnReason::Expired;
-        let returned = to_json(&order(OrderState::Returned {
-            at: UnixMs(2000),
-            reason,
-        }));
+        let returned = to_json(&order(OrderState::Returned { at: UnixMs(2000), reason }));
         assert_eq!(
             (&returned["state"], &returned["reason"]),
             (&json!("returned"), &json!("expired"))
@@ -336,20 +329,14 @@ mod tests {
     #[test]
     fn a_tombstone_shows_no_buyer_and_no_units() {
         let reason = ReturnReason::User;
-        let mut tombstone = order(OrderState::Returned {
-            at: UnixMs(2000),
-            reason,
-        });
+        let mut tombstone = order(OrderState::Returned { at: UnixMs(2000), reason });
         tombstone.buyer = None;
         tombstone.items[0].quantity = 0;
         let to_json = to_json(&tombstone);
         for field in ["pin", "ip", "channel", "granted_at", "pay_by"] {
             assert_eq!(to_json[field], Value::Null, "{field}");
         }
-        assert_eq!(
-            (&to_json["items"], &to_json["state"]),
-            (&json!([]), &json!("returned"))
-        );
+        assert_eq!((&to_json["items"], &to_json["state"]), (&json!([]), &json!("returned")));
     }
 
     #[test]
@@ -362,20 +349,11 @@ mod tests {
             prices: Prices::new(),
             current: qiang_engine::codec::Since(None),
         };
-        let price = Price {
-            original_cents: 499_900,
-            promotion_cents: 449_900,
-            currency: "CNY".to_owned(),
-        };
-        let priced = Granted {
-            prices: [UnitPrice::of(&price)].into(),
-            ..granted.clone()
-        };
+        let price =
+            Price { original_cents: 499_900, promotion_cents: 449_900, currency: "CNY".to_owned() };
+        let priced = Granted { prices: [UnitPrice::of(&price)].into(), ..granted.clone() };
         let read: Value = serde_json::from_slice(&granted_body(&priced)).unwrap();
-        let read = (
-            &read["items"][0]["price_cents"],
-            &read["items"][0]["currency"],
-        );
+        let read = (&read["items"][0]["price_cents"], &read["items"][0]["currency"]);
         assert_eq!(read, (&json!(449_900), &json!("CNY")));
         let odd = r#"C:\红 "XL""#;
         let quoted = Granted {
@@ -392,11 +370,7 @@ mod tests {
         );
         assert_eq!(String::from_utf8(granted_body(&granted)).unwrap(), text);
         let items = vec![item("A", 1 << 31, u64::MAX), item("B", 10, 0)];
-        let replayed = Granted {
-            replayed: true,
-            items: items.into(),
-            ..granted
-        };
+        let replayed = Granted { replayed: true, items: items.into(), ..granted };
         let read: Value = serde_json::from_slice(&granted_body(&replayed)).unwrap();
         assert_eq!(read["replayed"], true);
         assert_eq!(

@@ -174,9 +174,7 @@ impl<'a> From<&'a Limits> for LimitsJson<'a> {
             per_ip: limits.per_ip,
             unpaid_per_pin: limits.unpaid_per_pin,
             ipv6_prefix: limits.ipv6_prefix,
-            per_key: per_key
-                .map(|key| (key.name.as_str().into(), key.units))
-                .collect(),
+            per_key: per_key.map(|key| (key.name.as_str().into(), key.units)).collect(),
             period_ms: limits.period_ms,
             unpaid_counts_cancels: limits.unpaid_counts_cancels,
             count_waiting: limits.ignores_waiting.then_some(false),
@@ -348,14 +346,8 @@ mod tests {
             sku_ids: vec!["100012043978".to_owned()],
             starts_at: Some(UnixMs(2000)),
             ends_at: Some(UnixMs(9000)),
-            limits: Limits {
-                per_order: Some(2),
-                ..Limits::default()
-            },
-            rate: Some(Rate {
-                window_ms: 60_000,
-                attempts: 5,
-            }),
+            limits: Limits { per_order: Some(2), ..Limits::default() },
+            rate: Some(Rate { window_ms: 60_000, attempts: 5 }),
             payment_timeout_ms: 30_000,
             channels: [Channel::Web, Channel::App].into_iter().collect(),
             price: Some(Price {
@@ -382,11 +374,8 @@ mod tests {
 
     #[test]
     fn the_price_follows_the_state() {
-        let price = Some(Price {
-            original_cents: 2,
-            promotion_cents: 1,
-            currency: "CNY".to_owned(),
-        });
+        let price =
+            Some(Price { original_cents: 2, promotion_cents: 1, currency: "CNY".to_owned() });
         let terms = Terms {
             starts_at: Some(UnixMs(2000)),
             ends_at: Some(UnixMs(9000)),
@@ -400,11 +389,8 @@ mod tests {
             (40, 9000, "ended", "original", 2),
         ] {
             let to_json = to_json(&view(terms.clone(), remaining), now);
-            let seen = (
-                &to_json["state"],
-                &to_json["price_state"],
-                &to_json["current_price_cents"],
-            );
+            let seen =
+                (&to_json["state"], &to_json["price_state"], &to_json["current_price_cents"]);
             assert_eq!(seen, (&json!(state), &json!(price_state), &json!(cents)));
         }
     }
@@ -412,13 +398,7 @@ mod tests {
     #[test]
     fn absent_values_are_null() {
         let to_json = to_json(&view(Terms::default(), 40), 0);
-        for field in [
-            "starts_at",
-            "ends_at",
-            "rate",
-            "price",
-            "current_price_cents",
-        ] {
+        for field in ["starts_at", "ends_at", "rate", "price", "current_price_cents"] {
             assert_eq!(to_json.get(field), Some(&Value::Null), "{field}");
         }
     }

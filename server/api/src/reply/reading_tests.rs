@@ -62,10 +62,7 @@ fn unknown_fields_and_values_are_accepted() {
         view["state"] = json!("frozen");
         view["colour"] = json!("red");
     }
-    assert_eq!(
-        PromotionJson::deserialize(&promotion).unwrap().state,
-        "frozen"
-    );
+    assert_eq!(PromotionJson::deserialize(&promotion).unwrap().state, "frozen");
     assert_eq!(OrderJson::deserialize(&order).unwrap().state, "frozen");
     let added = json!({"quantity": 1, "at": AT, "colour": "red"});
     assert_eq!(json!(AdditionJson::deserialize(&added).unwrap()), added);
@@ -90,9 +87,6 @@ fn every_time_that_a_node_writes_is_read_back() {
 #[test]
 fn a_cursor_knows_the_bounds_of_its_log_entry() {
     let cursor = Cursor::deserialize(json!("00000000000000196609")).unwrap();
-    assert_eq!(
-        (cursor.index(), Cursor::start_of_entry(3)),
-        (3, Cursor(196_608))
-    );
+    assert_eq!((cursor.index(), Cursor::start_of_entry(3)), (3, Cursor(196_608)));
     assert_eq!(cursor.end_of_previous_entry(), Cursor(196_607));
 }

@@ -28,21 +28,10 @@ impl From<Refusal> for Problem {
 
 impl From<Rejection> for Problem {
     fn from(rejection: Rejection) -> Self {
-        let Rejection {
-            code,
-            promotion_id,
-            basis,
-        } = rejection;
+        let Rejection { code, promotion_id, basis } = rejection;
         if let Basis::WithOrder(basis, order) = basis {
             let basis = *basis;
-            return of_stated_order(
-                Rejection {
-                    code,
-                    promotion_id,
-                    basis,
-                },
-                order,
-            );
+            return of_stated_order(Rejection { code, promotion_id, basis }, order);
         }
         let name = promotion_id.as_ref().map_or("", PromotionId::as_str);
         let problem = match &basis {
@@ -87,9 +76,7 @@ fn of_stated_order(rejection: Rejection, order: Box<Order>) -> Problem {
         }
         _ => return Problem::from(rejection).with_order(order),
     };
-    Problem::from(rejection)
-        .with_detail(detail)
-        .with_order(order)
+    Problem::from(rejection).with_detail(detail).with_order(order)
 }
 
 /// Prefixes the message `what` with the promotion id, unless that id is empty.
@@ -133,12 +120,7 @@ fn of_key(code: Code, promotion: &str, key: &str) -> Problem {
         return Problem::invalid(&format!("keys.{key}"), &what);
     }
     let what = format!("the limit of units per {key} would be exceeded");
-    Problem::new(
-        409,
-        "key_limit",
-        "Key limit exceeded",
-        detail_about(promotion, &what),
-    )
+    Problem::new(409, "key_limit", "Key limit exceeded", detail_about(promotion, &what))
 }
 
 fn of_code(code: Code, promotion: &str) -> Problem {
@@ -150,12 +132,9 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             "Promotion not found",
             about("it does not exist"),
         ),
-        Code::NotStarted => Problem::new(
-            409,
-            "not_started",
-            "Sale not started",
-            about("it has not started"),
-        ),
+        Code::NotStarted => {
+            Problem::new(409, "not_started", "Sale not started", about("it has not started"))
+        }
         Code::Ended => Problem::new(409, "ended", "Sale ended", about("it has ended")),
         Code::Stopped => Problem::new(409, "stopped", "Sale stopped", about("it is stopped")),
         Code::Deleted => Problem::new(409, "deleted", "Promotion deleted", about("it was deleted")),
@@ -226,9 +205,8 @@ fn of_code(code: Code, promotion: &str) -> Problem {
             Problem::new(409, "promotion_exists", "Promotion already exists", detail)
         }
         Code::InsufficientRemaining { remaining } => {
-            let detail = about(&format!(
-                "cannot remove more units than the {remaining} that remain"
-            ));
+            let detail =
+                about(&format!("cannot remove more units than the {remaining} that remain"));
             Problem::new(409, "insufficient_remaining", "Insufficient stock", detail)
         }
         Code::QuantityTooLarge => {
@@ -271,9 +249,8 @@ fn of_code(code: Code, promotion: &str) -> Problem {
         }
         Code::MoreThanOrdered { ordered } => {
             let units = if ordered == 1 { "unit" } else { "units" };
-            let what = about(&format!(
-                "the order has {ordered} {units} of it and cannot keep more"
-            ));
+            let what =
+                about(&format!("the order has {ordered} {units} of it and cannot keep more"));
             Problem::invalid("items", &what)
         }
         Code::PayByOutOfBounds => {

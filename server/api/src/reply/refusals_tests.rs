@@ -37,19 +37,11 @@ fn every_code_has_its_documented_status() {
         (Code::OrderNotFound, 404, "order_not_found"),
         (Code::OrderConfirmed, 409, "order_confirmed"),
         (Code::PromotionExists, 409, "promotion_exists"),
-        (
-            Code::InsufficientRemaining { remaining: 3 },
-            409,
-            "insufficient_remaining",
-        ),
+        (Code::InsufficientRemaining { remaining: 3 }, 409, "insufficient_remaining"),
         (Code::QuantityTooLarge, 400, "invalid_request"),
         (Code::EndBeforeStart, 400, "invalid_request"),
         (Code::AlreadyStarted, 409, "already_started"),
-        (
-            Code::VersionConflict { version: 7 },
-            409,
-            "version_conflict",
-        ),
+        (Code::VersionConflict { version: 7 }, 409, "version_conflict"),
         (Code::ShardFull, 429, "overloaded"),
         (Code::MemoryFull, 429, "memory_full"),
         (Code::DiskFull, 429, "disk_full"),
@@ -76,34 +68,21 @@ fn every_code_has_its_documented_status() {
         assert_eq!(document["promotion_id"], "A", "{document}");
         assert_eq!(document["type"], format!("urn:problem-type:qiang:{name}"));
         for field in ["title", "detail"] {
-            assert!(
-                document[field]
-                    .as_str()
-                    .is_some_and(|text| !text.is_empty()),
-                "{document}"
-            );
+            assert!(document[field].as_str().is_some_and(|text| !text.is_empty()), "{document}");
         }
         let reply = problem.into_reply();
         assert_eq!(reply.status, status);
-        assert_eq!(
-            reply.retry_after_s.is_some(),
-            status == 429 || status == 503,
-            "{name}"
-        );
+        assert_eq!(reply.retry_after_s.is_some(), status == 429 || status == 503, "{name}");
     }
 }
 
 #[test]
 fn availability_errors_have_their_own_codes() {
-    let seen = [
-        Refusal::Overloaded,
-        Refusal::Unavailable,
-        Refusal::OutcomeUnknown,
-    ]
-    .map(|refusal| {
-        let reply = Problem::from(refusal).into_reply();
-        (reply.status, reply.code, reply.retry_after_s)
-    });
+    let seen =
+        [Refusal::Overloaded, Refusal::Unavailable, Refusal::OutcomeUnknown].map(|refusal| {
+            let reply = Problem::from(refusal).into_reply();
+            (reply.status, reply.code, reply.retry_after_s)
+        });
     let expected = [
         (429, "overloaded", Some(1)),
         (503, "unavailable", Some(1)),
@@ -125,13 +104,7 @@ fn remaining_stock_is_a_field_and_part_of_the_detail() {
 #[test]
 fn a_mismatch_shows_the_existing_order() {
     let order_id = OrderId::new("o-1").unwrap();
-    let order = Order::new(
-        order_id,
-        OrderState::Held,
-        UnixMs(0),
-        [].into_iter().collect(),
-        None,
-    );
+    let order = Order::new(order_id, OrderState::Held, UnixMs(0), [].into_iter().collect(), None);
     let rejection = Rejection {
         basis: Basis::Order(Box::new(order)),
         ..Rejection::new(Code::OrderMismatch, None)

@@ -106,10 +106,7 @@ impl Reply {
     }
 
     pub fn streamed(status: u16, media: Media, body: mpsc::Receiver<Block>) -> Self {
-        Reply {
-            streamed: Some(body),
-            ..Self::new(status, media, Bytes::new())
-        }
+        Reply { streamed: Some(body), ..Self::new(status, media, Bytes::new()) }
     }
 
     /// A response with `value` as its JSON body.

@@ -107,9 +107,7 @@ pub fn promotion_views<'a>(shards: &'a [&'a Shard]) -> impl Iterator<Item = Prom
     };
     let views = shards.iter().flat_map(|shard| {
         let context = DecisionContext::at(UnixMs(0));
-        shard
-            .promotions()
-            .filter_map(move |promotion| shard.view(&promotion.id, &context))
+        shard.promotions().filter_map(move |promotion| shard.view(&promotion.id, &context))
     });
     views.map(move |view| PromotionView {
         attempts: 0,
@@ -155,10 +153,7 @@ fn order_json(order: &Order) -> SnapshotOrderJson<'_> {
     let pin = buyer.map(|buyer| &buyer.pin);
     let (extras, was_granted) = (order.extras(), order.was_granted());
     let has_lines = !extras.pools.is_empty() || !extras.abandoned.is_empty() || extras.is_offer();
-    let (items, lines) = (
-        order.items.iter(),
-        order.lines().iter().filter(|_| has_lines),
-    );
+    let (items, lines) = (order.items.iter(), order.lines().iter().filter(|_| has_lines));
     let pool_item = |(pool, units)| PoolItemJson::new(pool, Some(units), &extras.pools);
     SnapshotOrderJson {
         order_id: order.order_id.as_str().into(),

@@ -41,9 +41,9 @@ impl Body for ReplyBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         match self.get_mut() {
-            ReplyBody::Buffered(whole) => Pin::new(whole)
-                .poll_frame(context)
-                .map_err(|never| match never {}),
+            ReplyBody::Buffered(whole) => {
+                Pin::new(whole).poll_frame(context).map_err(|never| match never {})
+            }
             ReplyBody::Streamed(blocks) => blocks.poll_recv(context).map(|block| match block {
                 Some(Ok(block)) if block.is_empty() => None,
                 Some(block) => Some(block.map(Frame::data)),
@@ -76,11 +76,7 @@ pub fn stream(
     let span = tracing::Span::current();
     tokio::task::spawn_blocking(move || {
         let _in_span = span.enter();
-        let mut writer = BlockWriter {
-            blocks,
-            runtime,
-            block: Vec::with_capacity(BLOCK_BYTES),
-        };
+        let mut writer = BlockWriter { blocks, runtime, block: Vec::with_capacity(BLOCK_BYTES) };
         let written = write(&mut writer)
             .and_then(|()| io::Write::flush(&mut writer))
             .and_then(|()| writer.send(Ok(Bytes::new())));
@@ -139,10 +135,7 @@ impl BlockWriter {
     fn send(&self, block: Block) -> io::Result<()> {
         let sent = self.blocks.send_timeout(block, STALL_TIMEOUT);
         self.runtime.block_on(sent).map_err(|_| {
-            io::Error::new(
-                io::ErrorKind::BrokenPipe,
-                "the client disconnected or stopped reading",
-            )
+            io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected or stopped reading")
         })
     }
 }
@@ -224,9 +217,7 @@ mod tests {
             Err(written)
         });
         drop(body);
-        let kind = tokio::task::spawn_blocking(move || ended.recv())
-            .await
-            .unwrap();
+        let kind = tokio::task::spawn_blocking(move || ended.recv()).await.unwrap();
         assert_eq!(kind, Ok(io::ErrorKind::BrokenPipe));
     }
 }

@@ -105,16 +105,13 @@ pub fn parse_time(text: &str) -> Result<UnixMs, String> {
     let bytes = text.as_bytes();
     let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
     let in_form = bytes.len() >= 20
-        && marks
-            .iter()
-            .all(|(at, mark)| bytes[*at].eq_ignore_ascii_case(mark))
+        && marks.iter().all(|(at, mark)| bytes[*at].eq_ignore_ascii_case(mark))
         && is_fraction_and_offset(&bytes[19..]);
     if !in_form {
         return Err(format!("{text:?} is not a time: {EXAMPLE}"));
     }
-    let at: jiff::Timestamp = text
-        .parse()
-        .map_err(|error| format!("{text:?} is not a time ({error}): {EXAMPLE}"))?;
+    let at: jiff::Timestamp =
+        text.parse().map_err(|error| format!("{text:?} is not a time ({error}): {EXAMPLE}"))?;
     let range = "times are from 1970-01-01T00:00:00Z to 2500-01-01T00:00:00Z";
     let ms = u64::try_from(at.as_millisecond())
         .map_err(|_| format!("{text:?} is out of range: {range}"))?;
@@ -150,11 +147,7 @@ fn civil_from_days(days: u32) -> (u32, u32, u32) {
     let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
     let month_and_day = 2141 * day_of_year + 197_913;
     let (month, day) = (month_and_day >> 16, (month_and_day & 0xffff) / 2141 + 1);
-    if month > 12 {
-        (year + 1, month - 12, day)
-    } else {
-        (year, month, day)
-    }
+    if month > 12 { (year + 1, month - 12, day) } else { (year, month, day) }
 }
 
 #[cfg(test)]

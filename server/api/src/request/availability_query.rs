@@ -102,8 +102,7 @@ impl<'a> AvailabilityQuery<'a> {
 
     fn add(&mut self, parameter: &str, declared: &dyn DeclaredChannels) -> Result<(), Problem> {
         let mut query = Query::parse(Some(parameter))?;
-        self.promotion_ids
-            .extend(query.take_id::<PromotionId>("promotion_id")?);
+        self.promotion_ids.extend(query.take_id::<PromotionId>("promotion_id")?);
         if let Some(sku_id) = query.take("sku_id") {
             check_id(&sku_id).map_err(|error| Problem::invalid("sku_id", &error.to_string()))?;
             self.sku_ids.push(Cow::Owned(sku_id));
@@ -143,11 +142,7 @@ fn split_literal_sku(query: &str) -> Option<(&str, &str)> {
     let text = query.strip_prefix("sku_id=")?;
     let length = text.bytes().position(|byte| !LITERAL[usize::from(byte)]);
     let (sku_id, after) = text.split_at(length.unwrap_or(text.len()));
-    let after = if after.is_empty() {
-        after
-    } else {
-        after.strip_prefix('&')?
-    };
+    let after = if after.is_empty() { after } else { after.strip_prefix('&')? };
     let is_valid = (1..=ID_BYTES_MAX).contains(&sku_id.len());
     is_valid.then_some((sku_id, after))
 }

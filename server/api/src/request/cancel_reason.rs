@@ -10,11 +10,8 @@ pub struct CancelReason(pub ReturnReason);
 impl CancelReason {
     /// Looks up a reason by name.
     pub fn of(name: &str) -> Option<Self> {
-        const KNOWN: [ReturnReason; 3] = [
-            ReturnReason::User,
-            ReturnReason::Stock,
-            ReturnReason::Downstream,
-        ];
+        const KNOWN: [ReturnReason; 3] =
+            [ReturnReason::User, ReturnReason::Stock, ReturnReason::Downstream];
         let known = KNOWN.into_iter().find(|known| known.as_str() == name);
         known.map(CancelReason)
     }

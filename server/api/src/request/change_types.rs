@@ -18,9 +18,7 @@ pub fn change_types_named(name: &str) -> Result<Vec<&'static str>, String> {
     let types: Vec<&str> = all.into_iter().filter(is_named).collect();
     if types.is_empty() {
         let all = all.join(", ");
-        return Err(format!(
-            "{name:?} is not a type of change: use {all}, order.* or promotion.*"
-        ));
+        return Err(format!("{name:?} is not a type of change: use {all}, order.* or promotion.*"));
     }
     Ok(types)
 }

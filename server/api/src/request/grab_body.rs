@@ -69,10 +69,9 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
     // The channel may have been declared when the grab was first sent.
     let flags = match check_channel("channel", &body.channel.0, declared) {
         Ok(()) => None,
-        Err(_) if declared.recognises_retries() => Some(GrabFlags {
-            has_unknown_channel: true,
-            ..GrabFlags::default()
-        }),
+        Err(_) if declared.recognises_retries() => {
+            Some(GrabFlags { has_unknown_channel: true, ..GrabFlags::default() })
+        }
         Err(problem) => return Err(problem),
     };
     check_in_path("order_id", body.order_id.as_str())?;
@@ -80,9 +79,7 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
     if given.items.len() > 1 {
         given = given.summed()?;
     }
-    let revision = body
-        .revision
-        .and_then(|revision| NonZeroU64::new(revision.0));
+    let revision = body.revision.and_then(|revision| NonZeroU64::new(revision.0));
     match (body.replace, revision) {
         (false, None) if given.totals.is_empty() => given.check_not_empty()?,
         (false, _) => {
@@ -105,11 +102,7 @@ fn grab_of(body: GrabBody, declared: &dyn DeclaredChannels) -> Result<Grab, Prob
     let options = (body.wait || body.replace || !body.keys.is_empty()).then(|| {
         let (wait, keys) = (body.wait, body.keys.into_keys());
         let replace = Since(revision.map(|revision| Replace { revision, totals }));
-        Box::new(GrabOptions {
-            wait,
-            keys,
-            replace,
-        })
+        Box::new(GrabOptions { wait, keys, replace })
     });
     Ok(Grab {
         order_id: body.order_id,

@@ -65,10 +65,7 @@ fn ids_are_kept_as_given() {
 #[test]
 fn a_number_in_a_string_field_gets_a_quoting_hint() {
     let problem_for = |value| read(&with("/order_id", value)).unwrap_err();
-    assert_eq!(
-        problem_for(json!(1001)).detail(),
-        "order_id: write \"1001\""
-    );
+    assert_eq!(problem_for(json!(1001)).detail(), "order_id: write \"1001\"");
     assert_eq!(problem_for(json!(-5)).detail(), "order_id: write \"-5\"");
     // A payment number with more digits than a float can hold.
     let long = problem_for(json!(4_200_001_234_202_606_181_234_567_890.0));
@@ -76,11 +73,7 @@ fn a_number_in_a_string_field_gets_a_quoting_hint() {
         long.detail(),
         "order_id: is a number, expected a string: write it in quotation marks"
     );
-    assert!(
-        problem_for(json!(1.5))
-            .detail()
-            .contains("expected a string")
-    );
+    assert!(problem_for(json!(1.5)).detail().contains("expected a string"));
 }
 
 #[test]
@@ -88,10 +81,7 @@ fn an_integer_may_have_a_decimal_point() {
     for (text, quantity) in [("5.0", 5), ("1e3", 1000)] {
         let body = grab().to_string();
         let body = body.replace("\"quantity\":1", &format!("\"quantity\":{text}"));
-        assert_eq!(
-            parse_grab(body.as_bytes()).unwrap().items[0].quantity,
-            quantity
-        );
+        assert_eq!(parse_grab(body.as_bytes()).unwrap().items[0].quantity, quantity);
     }
 }
 
@@ -102,10 +92,7 @@ fn every_field_of_a_grab_is_parsed() {
     assert_eq!(read.pin.as_str(), "bob");
     assert_eq!(read.ip.to_string(), "203.0.113.9");
     assert_eq!(read.channel, Channel::App);
-    assert_eq!(
-        (read.items[0].promotion_id.as_str(), read.items[0].quantity),
-        ("A", 1)
-    );
+    assert_eq!((read.items[0].promotion_id.as_str(), read.items[0].quantity), ("A", 1));
 }
 
 #[test]
@@ -138,10 +125,7 @@ fn each_invalid_field_is_named() {
         ("channel", with("/channel", json!({"app": null}))),
         ("items", with("/items", json!([]))),
         ("items", with("/items", json!("A"))),
-        (
-            "items",
-            with("/items", json!({"promotion_id": "A", "quantity": 1})),
-        ),
+        ("items", with("/items", json!({"promotion_id": "A", "quantity": 1}))),
         ("items[0]", with("/items", json!([["A", 1]]))),
         (quantity, with("/items/0/quantity", json!(0))),
         (quantity, with("/items/0/quantity", json!(-1))),
@@ -149,10 +133,7 @@ fn each_invalid_field_is_named() {
         (quantity, with("/items/0/quantity", json!("1"))),
         (quantity, with("/items/0/quantity", json!(over))),
         (quantity, with("/items/0/quantity", json!(u64::MAX))),
-        (
-            "items[0].promotion_id",
-            with("/items/0/promotion_id", json!(" A")),
-        ),
+        ("items[0].promotion_id", with("/items/0/promotion_id", json!(" A"))),
         ("colour", with("/colour", json!("red"))),
         ("items[0].size", with("/items/0/size", json!(1))),
     ];
@@ -160,11 +141,7 @@ fn each_invalid_field_is_named() {
         let problem = read(&body).unwrap_err();
         assert_eq!(problem.field(), field, "{body}: {}", problem.detail());
         assert_eq!(problem.status(), 400);
-        assert!(
-            problem.detail().contains(field),
-            "{body}: {}",
-            problem.detail()
-        );
+        assert!(problem.detail().contains(field), "{body}: {}", problem.detail());
     }
 }
 
@@ -179,15 +156,9 @@ fn a_grab_written_as_an_array_is_rejected() {
 #[test]
 fn a_duplicate_field_is_named() {
     let twice = r#"{"order_id":"o-1","order_id":"o-2","pin":"bob"}"#;
-    assert_eq!(
-        parse_grab(twice.as_bytes()).unwrap_err().field(),
-        "order_id"
-    );
+    assert_eq!(parse_grab(twice.as_bytes()).unwrap_err().field(), "order_id");
     let inside = r#"{"order_id":"o-1","items":[{"promotion_id":"A","quantity":1,"quantity":2}]}"#;
-    assert_eq!(
-        parse_grab(inside.as_bytes()).unwrap_err().field(),
-        "items[0].quantity"
-    );
+    assert_eq!(parse_grab(inside.as_bytes()).unwrap_err().field(), "items[0].quantity");
 }
 
 #[test]
@@ -200,10 +171,7 @@ fn maximum_values_are_accepted() {
     body["items"][0]["promotion_id"] = json!(id);
     assert_eq!(read(&body).unwrap().items[0].quantity, 1 << 31);
     let items = |count: usize| {
-        with(
-            "/items",
-            json!(vec![json!({"promotion_id": "A", "quantity": 1}); count]),
-        )
+        with("/items", json!(vec![json!({"promotion_id": "A", "quantity": 1}); count]))
     };
     assert_eq!(read(&items(32)).unwrap().items[0].quantity, 32);
     assert_eq!(read(&items(33)).unwrap_err().field(), "items");
@@ -214,10 +182,8 @@ fn items_of_one_promotion_are_summed_at_its_first_position() {
     let item = |id: &str, quantity: u64| json!({"promotion_id": id, "quantity": quantity});
     let body = with("/items", json!([item("A", 1), item("B", 5), item("A", 2)]));
     let items = read(&body).unwrap().items;
-    let summed: Vec<_> = items
-        .iter()
-        .map(|item| (item.promotion_id.as_str(), item.quantity))
-        .collect();
+    let summed: Vec<_> =
+        items.iter().map(|item| (item.promotion_id.as_str(), item.quantity)).collect();
     assert_eq!(summed, [("A", 3), ("B", 5)]);
     let most = 1_u64 << 31;
     let problem = read(&with("/items", json!([item("A", most), item("A", 1)]))).unwrap_err();
@@ -366,11 +332,7 @@ fn both_parsers_agree_on_every_octet_of_an_ipv4_address() {
     for octet in numbers.chain(["", "-1", "1 ", "1.1", "a"].map(str::to_owned)) {
         for ip in [format!("{octet}.20.3.255"), format!("0.100.9.{octet}")] {
             let text = with("/ip", json!(ip)).to_string();
-            assert_eq!(
-                plain::read_grab(text.as_bytes()),
-                read_as_json(&text),
-                "{ip}"
-            );
+            assert_eq!(plain::read_grab(text.as_bytes()), read_as_json(&text), "{ip}");
         }
     }
 }
@@ -427,11 +389,7 @@ fn the_totals_of_one_promotion_are_summed() {
 fn the_invalid_field_of_a_cart_is_named() {
     for (field, right, wrong) in [
         ("replace", "true", "false"),
-        (
-            "replace",
-            r#""replace":true,"revision":9007199254740991,"#,
-            "",
-        ),
+        ("replace", r#""replace":true,"revision":9007199254740991,"#, ""),
         ("revision", r#""revision":9007199254740991,"#, ""),
         ("revision", "9007199254740991", "0"),
         ("revision", "0991", "0992"),
@@ -443,10 +401,6 @@ fn the_invalid_field_of_a_cart_is_named() {
         ("items[1].total_cents", ":10", ":-10"),
     ] {
         let text = CART.replacen(right, wrong, 1);
-        assert_eq!(
-            parse_grab(text.as_bytes()).unwrap_err().field(),
-            field,
-            "{text}"
-        );
+        assert_eq!(parse_grab(text.as_bytes()).unwrap_err().field(), field, "{text}");
     }
 }

@@ -54,9 +54,7 @@ impl<'de> Deserialize<'de> for CurrencyCode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         Self::of(&text).ok_or_else(|| {
-            D::Error::custom(format_args!(
-                "{text:?} is not three capital letters such as CNY"
-            ))
+            D::Error::custom(format_args!("{text:?} is not three capital letters such as CNY"))
         })
     }
 }
@@ -92,10 +90,7 @@ impl ItemsBody {
     pub(super) fn summed(&self) -> Result<Self, Problem> {
         let given = (self.items.iter()).map(|item| (item.promotion_id.clone(), item.quantity));
         let items = sum_items(given).map_err(|id| {
-            invalid_sum(
-                &id,
-                &format!("have a quantity of more than {QUANTITY_MAX} together"),
-            )
+            invalid_sum(&id, &format!("have a quantity of more than {QUANTITY_MAX} together"))
         })?;
         let stated = items.iter().take(self.totals.len());
         let totals = stated.map(|item| self.total_of(&item.promotion_id));
@@ -112,10 +107,7 @@ impl ItemsBody {
             _ => sum?.plus(total?).map(Some),
         });
         sum.ok_or_else(|| {
-            invalid_sum(
-                id,
-                "must all have a total in one currency, or all have none",
-            )
+            invalid_sum(id, "must all have a total in one currency, or all have none")
         })
     }
 }
@@ -143,14 +135,10 @@ impl<'de> Visitor<'de> for ItemsVisitor {
         let mut body = ItemsBody::default();
         while let Some(Object(item)) = list.next_element::<Object<ItemBody>>()? {
             if body.items.len() == ITEMS_MAX {
-                return Err(A::Error::custom(format_args!(
-                    "has more than {ITEMS_MAX} items"
-                )));
+                return Err(A::Error::custom(format_args!("has more than {ITEMS_MAX} items")));
             }
-            body.items.push(Item {
-                promotion_id: item.promotion_id,
-                quantity: item.quantity.u32(),
-            });
+            body.items
+                .push(Item { promotion_id: item.promotion_id, quantity: item.quantity.u32() });
             body.state_total(item.total_cents.map(|cents| cents.0), item.currency)
                 .ok_or_else(|| A::Error::custom("total_cents and currency need each other"))?;
         }

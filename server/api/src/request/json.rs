@@ -48,9 +48,7 @@ fn explain<'de, T: Deserialize<'de>>(bytes: &'de [u8], error: serde_json::Error)
 /// Extracts the field path and a description of the error from serde's message.
 fn split_error(path: &str, message: &str) -> (String, String) {
     // Drop the line and column, because the path is more useful.
-    let message = message
-        .rsplit_once(" at line ")
-        .map_or(message, |(message, _)| message);
+    let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
     let quoted = |start: &str| message.strip_prefix(start)?.strip_suffix('`');
     let field_path = |name: &str| match path {
         "" => name.to_owned(),
@@ -62,9 +60,8 @@ fn split_error(path: &str, message: &str) -> (String, String) {
     if let Some(name) = quoted("duplicate field `") {
         return (field_path(name), "is given twice".to_owned());
     }
-    if let Some((name, known)) = message
-        .strip_prefix("unknown field `")
-        .and_then(|rest| rest.split_once("`, "))
+    if let Some((name, known)) =
+        message.strip_prefix("unknown field `").and_then(|rest| rest.split_once("`, "))
     {
         // The path may already end with the unknown field's name. Do not append the name twice.
         let before = path.strip_suffix(name);
@@ -140,10 +137,7 @@ pub fn with_plain_integers(json: &[u8]) -> Vec<u8> {
 fn float_to_integer(number: f64) -> Option<i64> {
     const EXACT: f64 = 9_007_199_254_740_991.0;
     let is_integer = number.fract() == 0.0 && number.abs() <= EXACT;
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "the value is an integer in range"
-    )]
+    #[expect(clippy::cast_possible_truncation, reason = "the value is an integer in range")]
     is_integer.then_some(number as i64)
 }
 
@@ -256,9 +250,7 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Deserialize<'
                     }
                 }
                 match list.next_element::<serde::de::IgnoredAny>()? {
-                    Some(_) => Err(A::Error::custom(format_args!(
-                        "has more than {MAX} elements"
-                    ))),
+                    Some(_) => Err(A::Error::custom(format_args!("has more than {MAX} elements"))),
                     None => Ok(List(elements)),
                 }
             }
@@ -383,10 +375,7 @@ mod tests {
             (r#"{"list":[{"number":1.5}]}"#, "list[0].number"),
             (r#"{"list":[{"number":"1"}]}"#, "list[0].number"),
             (r#"{"list":[{"number":null}]}"#, "list[0].number"),
-            (
-                r#"{"list":[{"number":99999999999999999999}]}"#,
-                "list[0].number",
-            ),
+            (r#"{"list":[{"number":99999999999999999999}]}"#, "list[0].number"),
             (r#"{"list":[{"number":1},{}]}"#, "list[1].number"),
             (r#"{"list":[{"number":1,"number":1}]}"#, "list[0].number"),
             (r#"{"list":[{"number":1,"odd":1}]}"#, "list[0].odd"),
@@ -395,27 +384,18 @@ mod tests {
             (r#"{"list":[[1]]}"#, "list[0]"),
             (r#"{"list":[]}"#, "list"),
             (r#"{"list":{}}"#, "list"),
-            (
-                r#"{"list":[{"number":1},{"number":1},{"number":1}]}"#,
-                "list",
-            ),
+            (r#"{"list":[{"number":1},{"number":1},{"number":1}]}"#, "list"),
             (r#"{"list":[{"number":1}],"list":[]}"#, "list"),
             (r#"{"list":[{"number":1}],"time":"soon"}"#, "time"),
             (r#"{"list":[{"number":1}],"time":5}"#, "time"),
             (r#"{"list":[{"number":1}],"signed":-10}"#, "signed"),
-            (
-                r#"{"list":[{"number":1}],"signed":18446744073709551615}"#,
-                "signed",
-            ),
+            (r#"{"list":[{"number":1}],"signed":18446744073709551615}"#, "signed"),
             ("{}", "list"),
         ];
         for (body, field) in cases {
             let (named, detail) = refused(body);
             assert_eq!(named, field, "{body}: {detail}");
-            assert!(
-                detail.starts_with(&format!("{field}: ")),
-                "{body}: {detail}"
-            );
+            assert!(detail.starts_with(&format!("{field}: ")), "{body}: {detail}");
             assert!(!detail.contains(" at line "), "{body}: {detail}");
         }
     }
@@ -423,23 +403,9 @@ mod tests {
     #[test]
     fn a_non_object_body_is_rejected_without_a_field() {
         let deep = "[".repeat(100_000);
-        for body in [
-            "",
-            "{",
-            "null",
-            "[]",
-            "5",
-            "\"list\"",
-            "{} {}",
-            "{'list':1}",
-            &deep,
-        ] {
+        for body in ["", "{", "null", "[]", "5", "\"list\"", "{} {}", "{'list':1}", &deep] {
             let (field, detail) = refused(body);
-            assert_eq!(
-                field,
-                if body == "{} {}" { "list" } else { "" },
-                "{body:.20}: {detail}"
-            );
+            assert_eq!(field, if body == "{} {}" { "list" } else { "" }, "{body:.20}: {detail}");
         }
         let whole = r#"{"list":[{"number":1}]}"#;
         assert_eq!(refused(&format!("{whole} {{}}")).0, "");
@@ -451,10 +417,7 @@ mod tests {
         let read = |body: &str| parse::<Object<Outer>>(body.as_bytes()).unwrap().0;
         let absent = read(r#"{"list":[{"number":5}]}"#);
         assert_eq!((absent.time, absent.signed), (None, None));
-        assert_eq!(
-            (absent.list.0[0].0.number, &absent.list.0[0].0.text),
-            (BoundedUint(5), &None)
-        );
+        assert_eq!((absent.list.0[0].0.number, &absent.list.0[0].0.text), (BoundedUint(5), &None));
         let null = read(r#"{"list":[{"number":5}],"time":null}"#);
         assert_eq!(null.time, Some(Nullable(None)));
         let given = read(

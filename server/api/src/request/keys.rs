@@ -39,10 +39,7 @@ impl<T, const MAX: usize> ByKeyName<T, MAX> {
                 NAME_BYTES_MAX - 1
             ));
         }
-        match self
-            .0
-            .binary_search_by(|(other, _)| other.as_str().cmp(name))
-        {
+        match self.0.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
             Ok(_) => return Err(format!("the key {name} is given twice")),
             Err(_) if self.0.len() == MAX => return Err(too_many()),
             Err(at) => self.0.insert(at, (name.to_owned(), value)),

@@ -34,10 +34,7 @@ impl Offer {
     pub fn repeats(&self, earlier: &Offer) -> bool {
         // The draw's seed differs in every request, so it is not compared.
         let without_seed = |offer: &Offer| {
-            let terms = Terms {
-                draw: None,
-                ..(*offer.terms).clone()
-            };
+            let terms = Terms { draw: None, ..(*offer.terms).clone() };
             (offer.quantity, offer.terms.draw.map(|draw| draw.at), terms)
         };
         without_seed(self) == without_seed(earlier)

@@ -78,11 +78,7 @@ impl ConfirmBody {
             let ItemsBody { items, totals } = given.summed()?;
             payment.0 = Some(Box::new(Payment { items, totals }));
         }
-        Ok(Command::Confirm {
-            order_id,
-            promotion_hint,
-            payment,
-        })
+        Ok(Command::Confirm { order_id, promotion_hint, payment })
     }
 }
 

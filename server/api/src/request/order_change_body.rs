@@ -80,18 +80,11 @@ pub fn parse_order_change(
             "is missing: keys and keep_price apply only to units that are taken",
         ));
     }
-    if body
-        .position
-        .as_ref()
-        .is_some_and(|position| position.0 != 1)
-    {
+    if body.position.as_ref().is_some_and(|position| position.0 != 1) {
         let what = "must be 1: a waiting order can only be moved to the front";
         return Err(Problem::invalid("position", what));
     }
-    let options = ChangeOptions {
-        keep_price: body.keep_price,
-        to_front: body.position.is_some(),
-    };
+    let options = ChangeOptions { keep_price: body.keep_price, to_front: body.position.is_some() };
     let items = distinct_items("items", items_in(body.items), &[])?;
     let take = distinct_items("take", items_in(body.take), &items)?;
     let keys = body.keys.into_keys();

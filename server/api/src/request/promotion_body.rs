@@ -170,9 +170,7 @@ impl From<Object<LimitsBody>> for Limits {
             per_pin: body.per_pin.map(BoundedUint::u32),
             per_ip: body.per_ip.map(BoundedUint::u32),
             unpaid_per_pin: body.unpaid_per_pin.map(BoundedUint::u32),
-            ipv6_prefix: body
-                .ipv6_prefix
-                .map(|bits| u8::try_from(bits.0).expect("at most 128")),
+            ipv6_prefix: body.ipv6_prefix.map(|bits| u8::try_from(bits.0).expect("at most 128")),
             per_key: body.per_key.unwrap_or_default().0,
             period_ms: body.period_ms.map(|ms| ms.0),
             unpaid_counts_cancels: body.unpaid_counts_cancels.unwrap_or_default(),
@@ -188,15 +186,8 @@ fn rates_of(body: Option<Object<RateBody>>) -> Result<(Option<Rate>, Option<Call
     };
     let window_ms = body.window_ms.0;
     let [per_pin, per_ip] = [body.per_pin, body.per_ip].map(|limit| limit.map(BoundedUint::u32));
-    let shared = body.attempts.map(|BoundedUint(attempts)| Rate {
-        window_ms,
-        attempts,
-    });
-    let for_caller = per_pin.or(per_ip).map(|_| CallerRate {
-        window_ms,
-        per_pin,
-        per_ip,
-    });
+    let shared = body.attempts.map(|BoundedUint(attempts)| Rate { window_ms, attempts });
+    let for_caller = per_pin.or(per_ip).map(|_| CallerRate { window_ms, per_pin, per_ip });
     if shared.is_none() && for_caller.is_none() {
         let what = "is missing: a rate needs attempts, per_pin or per_ip";
         return Err(Problem::invalid("rate.attempts", what));
@@ -258,9 +249,7 @@ fn parse_offer(
         ends_at: body.ends_at.map(|time| time.0),
         limits: body.limits.map(Limits::from).unwrap_or_default(),
         rate,
-        payment_timeout_ms: body
-            .payment_timeout_ms
-            .map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0),
+        payment_timeout_ms: body.payment_timeout_ms.map_or(PAYMENT_TIMEOUT_MS_DEFAULT, |ms| ms.0),
         channels: channels(body.channels)?,
         price: body.price.map(Price::from),
         waiting_list: body.waiting_list.map(WaitingList::from),
@@ -272,17 +261,10 @@ fn parse_offer(
     check_order(terms.starts_at, terms.ends_at)?;
     check_draw(&terms)?;
     if terms.pools.contains(&body.promotion_id) {
-        return Err(Problem::invalid(
-            "pools",
-            "a promotion cannot be its own pool",
-        ));
+        return Err(Problem::invalid("pools", "a promotion cannot be its own pool"));
     }
     check_in_path("promotion_id", body.promotion_id.as_str())?;
-    Ok(Offer {
-        promotion_id: body.promotion_id,
-        quantity: body.quantity.0,
-        terms: Box::new(terms),
-    })
+    Ok(Offer { promotion_id: body.promotion_id, quantity: body.quantity.0, terms: Box::new(terms) })
 }
 
 /// Like [`parse_create`], but for stored terms. It accepts undeclared channels, and returns an
@@ -318,16 +300,13 @@ pub fn parse_change(
         limits: body.limits.map(Limits::from),
         rate,
         payment_timeout_ms: body.payment_timeout_ms.map(|ms| ms.0),
-        channels: body
-            .channels
-            .map(|list| list.checked(declared))
-            .transpose()?,
+        channels: body.channels.map(|list| list.checked(declared)).transpose()?,
         price: body.price.map(|price| price.0.map(Price::from)),
         extras: Since((extras != ExtraTermsChange::default()).then_some(extras)),
-        revision: Since(body.sku_ids.map(|list| Revision {
-            sku_ids: Some(sku_ids(list.0)),
-            ..Revision::default()
-        })),
+        revision: Since(
+            body.sku_ids
+                .map(|list| Revision { sku_ids: Some(sku_ids(list.0)), ..Revision::default() }),
+        ),
     })
 }
 

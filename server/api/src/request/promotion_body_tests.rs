@@ -53,10 +53,7 @@ fn the_documented_example_is_parsed() {
             unpaid_per_pin: None,
             ..Limits::default()
         },
-        rate: Some(Rate {
-            window_ms: 60_000,
-            attempts: 60_000,
-        }),
+        rate: Some(Rate { window_ms: 60_000, attempts: 60_000 }),
         payment_timeout_ms: 1_200_000,
         channels: [Channel::App, Channel::Wechat].into_iter().collect(),
         price: Some(Price {
@@ -104,10 +101,7 @@ fn each_invalid_field_of_a_promotion_is_named() {
         ("sku_ids[0]", with("sku_ids", json!([1]))),
         ("starts_at", with("starts_at", json!("tomorrow"))),
         ("starts_at", with("starts_at", json!(0))),
-        (
-            "starts_at",
-            with("starts_at", json!("2026-02-30T00:00:00Z")),
-        ),
+        ("starts_at", with("starts_at", json!("2026-02-30T00:00:00Z"))),
         ("ends_at", with("ends_at", json!("2026-06-18 00:00"))),
         ("ends_at", with("ends_at", json!("99999-01-01T00:00:00Z"))),
         ("limits", with("limits", json!(3))),
@@ -115,58 +109,28 @@ fn each_invalid_field_of_a_promotion_is_named() {
         ("limits", with("limits", json!(null))),
         ("limits.per_pin", with("limits", json!({"per_pin": -1}))),
         ("limits.per_pin", with("limits", json!({"per_pin": 0}))),
-        (
-            "limits.per_order",
-            with("limits", json!({"per_order": "two"})),
-        ),
-        (
-            "limits.per_country",
-            with("limits", json!({"per_country": 1})),
-        ),
-        (
-            "rate.window_ms",
-            with("rate", json!({"window_ms": 0, "attempts": 1})),
-        ),
-        (
-            "rate.window_ms",
-            with("rate", json!({"window_ms": 86_400_001, "attempts": 1})),
-        ),
+        ("limits.per_order", with("limits", json!({"per_order": "two"}))),
+        ("limits.per_country", with("limits", json!({"per_country": 1}))),
+        ("rate.window_ms", with("rate", json!({"window_ms": 0, "attempts": 1}))),
+        ("rate.window_ms", with("rate", json!({"window_ms": 86_400_001, "attempts": 1}))),
         ("rate.attempts", with("rate", json!({"window_ms": 1000}))),
-        (
-            "rate.attempts",
-            with("rate", json!({"window_ms": 1000, "attempts": -1})),
-        ),
+        ("rate.attempts", with("rate", json!({"window_ms": 1000, "attempts": -1}))),
         ("payment_timeout_ms", with("payment_timeout_ms", json!(0))),
         ("payment_timeout_ms", with("payment_timeout_ms", json!(-5))),
-        (
-            "payment_timeout_ms",
-            with("payment_timeout_ms", json!(2_592_000_001_u64)),
-        ),
+        ("payment_timeout_ms", with("payment_timeout_ms", json!(2_592_000_001_u64))),
         ("channels[1]", with("channels", json!(["app", "fax"]))),
         ("channels", with("channels", json!([]))),
         ("channels", with("channels", json!(["app", "app"]))),
-        (
-            "channels",
-            with("channels", json!(["app", "web", "qq", "wechat", "app"])),
-        ),
+        ("channels", with("channels", json!(["app", "web", "qq", "wechat", "app"]))),
         ("channels", with("channels", json!("app"))),
+        ("price.promotion_cents", with("price", json!({"original_cents": 1, "currency": "CNY"}))),
         (
             "price.promotion_cents",
-            with("price", json!({"original_cents": 1, "currency": "CNY"})),
-        ),
-        (
-            "price.promotion_cents",
-            with(
-                "price",
-                json!({"original_cents": 1, "promotion_cents": -1, "currency": "CNY"}),
-            ),
+            with("price", json!({"original_cents": 1, "promotion_cents": -1, "currency": "CNY"})),
         ),
         (
             "price.currency",
-            with(
-                "price",
-                json!({"original_cents": 1, "promotion_cents": 1, "currency": "cny"}),
-            ),
+            with("price", json!({"original_cents": 1, "promotion_cents": 1, "currency": "cny"})),
         ),
         ("colour", with("colour", json!("red"))),
         ("remaining", with("remaining", json!(5))),
@@ -196,10 +160,7 @@ fn maximum_values_are_accepted() {
     body["rate"] = json!({"window_ms": 86_400_000, "attempts": 0});
     body["channels"] = json!(["web", "qq", "wechat", "app"]);
     let (quantity, terms) = create(&body).unwrap();
-    assert_eq!(
-        (quantity, terms.sku_ids.len(), terms.channels),
-        (1 << 31, 1024, Channels::ALL)
-    );
+    assert_eq!((quantity, terms.sku_ids.len(), terms.channels), (1 << 31, 1024, Channels::ALL));
 }
 
 #[test]
@@ -215,24 +176,9 @@ fn a_change_distinguishes_absent_from_null() {
                                "rate": {"window_ms": 1, "attempts": 0}}),
     );
     let given = given.unwrap();
-    assert_eq!(
-        (given.add_quantity, given.title.as_deref()),
-        (Some(-5), Some("t"))
-    );
-    assert_eq!(
-        given.limits,
-        Some(Limits {
-            per_pin: Some(1),
-            ..Limits::default()
-        })
-    );
-    assert_eq!(
-        given.rate,
-        Some(Some(Rate {
-            window_ms: 1,
-            attempts: 0
-        }))
-    );
+    assert_eq!((given.add_quantity, given.title.as_deref()), (Some(-5), Some("t")));
+    assert_eq!(given.limits, Some(Limits { per_pin: Some(1), ..Limits::default() }));
+    assert_eq!(given.rate, Some(Some(Rate { window_ms: 1, attempts: 0 })));
 }
 
 #[test]
@@ -246,10 +192,7 @@ fn a_change_replaces_the_skus_once_the_cluster_has_revisions() {
             promotion_id: PromotionId::new("A").unwrap(),
             change: Box::new(change),
         };
-        assert_eq!(
-            command.min_protocol_version(),
-            qiang_engine::protocol::REVISIONS
-        );
+        assert_eq!(command.min_protocol_version(), qiang_engine::protocol::REVISIONS);
     }
 }
 
@@ -259,10 +202,7 @@ fn each_invalid_field_of_a_change_is_named() {
         ("add_quantity", json!({"add_quantity": "1"})),
         ("add_quantity", json!({"add_quantity": 1.5})),
         ("add_quantity", json!({"add_quantity": null})),
-        (
-            "add_quantity",
-            json!({"add_quantity": i64::from(i32::MAX) * 4}),
-        ),
+        ("add_quantity", json!({"add_quantity": i64::from(i32::MAX) * 4})),
         ("add_quantity", json!({"add_quantity": i64::MIN})),
         ("quantity", json!({"quantity": 5})),
         ("promotion_id", json!({"promotion_id": "B"})),
@@ -274,10 +214,7 @@ fn each_invalid_field_of_a_change_is_named() {
         ("ends_at", json!({"ends_at": "soon"})),
         ("limits", json!({"limits": null})),
         ("limits.per_pin", json!({"limits": {"per_pin": "one"}})),
-        (
-            "rate.window_ms",
-            json!({"rate": {"window_ms": -1, "attempts": 1}}),
-        ),
+        ("rate.window_ms", json!({"rate": {"window_ms": -1, "attempts": 1}})),
         ("payment_timeout_ms", json!({"payment_timeout_ms": -1})),
         ("channels[0]", json!({"channels": ["fax"]})),
         ("price", json!({"price": 5})),

@@ -75,10 +75,7 @@ impl<'a> Query<'a> {
                 return Err(Problem::invalid(name, "is not valid percent-encoded UTF-8"));
             };
             let Some(value) = decoded(value) else {
-                return Err(Problem::invalid(
-                    &name,
-                    "is not valid percent-encoded UTF-8",
-                ));
+                return Err(Problem::invalid(&name, "is not valid percent-encoded UTF-8"));
             };
             if left.len() == PARAMETERS_MAX || repeated.len() == REPEATED_MAX {
                 return Err(Problem::invalid(&name, "the query has too many parameters"));
@@ -173,11 +170,8 @@ impl<'a> Query<'a> {
     pub fn take_period(&mut self) -> Result<(Option<UnixMs>, Option<UnixMs>), Problem> {
         let mut take = |name: &str| {
             // An unescaped + in a UTC offset is decoded as a space.
-            let time = self
-                .take(name)
-                .map(|text| parse_time(&text.replace(' ', "+")));
-            time.transpose()
-                .map_err(|what| Problem::invalid(name, &what))
+            let time = self.take(name).map(|text| parse_time(&text.replace(' ', "+")));
+            time.transpose().map_err(|what| Problem::invalid(name, &what))
         };
         let (from, to) = (take("from")?, take("to")?);
         if to.is_some() && to <= from {
@@ -219,10 +213,7 @@ impl<'a> Query<'a> {
 /// 400, naming the parameter.
 pub fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Result<u64, Problem> {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text
-        .parse()
-        .ok()
-        .filter(|number| digits && (least..=most).contains(number));
+    let number = text.parse().ok().filter(|number| digits && (least..=most).contains(number));
     number.ok_or_else(|| {
         let what = format!("{text:?} is not a whole number from {least} to {most}");
         Problem::invalid(name, &what)
@@ -236,13 +227,10 @@ pub fn parse_number(name: &str, text: &str, least: u64, most: u64) -> Result<u64
 pub fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T, Problem> {
     let wrong = |what: &str| Problem::invalid(name, what);
     if !segment.contains('%') {
-        return segment
-            .parse()
-            .map_err(|error: IdError| wrong(&error.to_string()));
+        return segment.parse().map_err(|error: IdError| wrong(&error.to_string()));
     }
     let text = decode(segment).ok_or_else(|| wrong("is not valid percent-encoded UTF-8"))?;
-    text.parse()
-        .map_err(|error: IdError| wrong(&error.to_string()))
+    text.parse().map_err(|error: IdError| wrong(&error.to_string()))
 }
 
 /// Checks that a new id can be used in a URL path. HTTP clients remove `.` and `..` segments.
@@ -251,10 +239,9 @@ pub fn path_id<T: FromStr<Err = IdError>>(name: &str, segment: &str) -> Result<T
 /// 400, with `name` as the field.
 pub fn check_in_path(name: &str, id: &str) -> Result<(), Problem> {
     match id {
-        "." | ".." => Err(Problem::invalid(
-            name,
-            "must not be . or .., which have a meaning in paths",
-        )),
+        "." | ".." => {
+            Err(Problem::invalid(name, "must not be . or .., which have a meaning in paths"))
+        }
         _ => Ok(()),
     }
 }
@@ -264,10 +251,7 @@ fn decode(text: &str) -> Option<String> {
     // `percent_decode_str` leaves an invalid escape unchanged, so the escapes are checked here.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
-    text.split('%')
-        .skip(1)
-        .all(is_escape)
-        .then(|| decoded.into_owned())
+    text.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
 }
 
 #[cfg(test)]
@@ -293,29 +277,15 @@ mod tests {
 
     #[test]
     fn invalid_parameters_are_named() {
-        let number = |query: &str| {
-            Query::parse(Some(query))
-                .unwrap()
-                .take_number("n", 1, 9, 5)
-                .unwrap_err()
-        };
-        for query in [
-            "n=0",
-            "n=10",
-            "n=-1",
-            "n=+1",
-            "n=",
-            "n=many",
-            "n=1.0",
-            "n=99999999999999999999",
-        ] {
+        let number =
+            |query: &str| Query::parse(Some(query)).unwrap().take_number("n", 1, 9, 5).unwrap_err();
+        for query in
+            ["n=0", "n=10", "n=-1", "n=+1", "n=", "n=many", "n=1.0", "n=99999999999999999999"]
+        {
             assert_eq!(number(query).field(), "n", "{query}");
         }
         let id = |query: &str| {
-            Query::parse(Some(query))
-                .unwrap()
-                .take_id::<PromotionId>("p")
-                .unwrap_err()
+            Query::parse(Some(query)).unwrap().take_id::<PromotionId>("p").unwrap_err()
         };
         for query in ["f=", "f=1", "f=yes", "f=True"] {
             let flag = Query::parse(Some(query)).unwrap().take_flag("f");
@@ -324,44 +294,26 @@ mod tests {
         for query in ["p=", "p=%20b", "p=+b", "p=a%0Ab", "p=a%00b"] {
             assert_eq!(id(query).field(), "p", "{query}");
         }
-        for (query, field) in [
-            ("a=1&a=2", "a"),
-            ("a=%ff", "a"),
-            ("a=%4", "a"),
-            ("a=%zz", "a"),
-        ] {
-            assert_eq!(
-                Query::parse(Some(query)).unwrap_err().field(),
-                field,
-                "{query}"
-            );
+        for (query, field) in [("a=1&a=2", "a"), ("a=%ff", "a"), ("a=%4", "a"), ("a=%zz", "a")] {
+            assert_eq!(Query::parse(Some(query)).unwrap_err().field(), field, "{query}");
         }
         let many: Vec<String> = (0..=PARAMETERS_MAX).map(|at| format!("p{at}=1")).collect();
         let many = Query::parse(Some(&many.join("&"))).unwrap_err();
         assert_eq!((many.status(), many.field()), (400, "p16"));
-        let left = Query::parse(Some("colour=red"))
-            .unwrap()
-            .finish()
-            .unwrap_err();
+        let left = Query::parse(Some("colour=red")).unwrap().finish().unwrap_err();
         assert_eq!((left.status(), left.field()), (400, "colour"));
     }
 
     #[test]
     fn ids_in_paths_are_decoded() {
         let id = |segment: &str| path_id::<PromotionId>("promotion_id", segment);
-        for (segment, decoded) in [
-            ("a%3Ab", "a:b"),
-            ("%23a%2Fb%20c", "#a/b c"),
-            ("%E8%AE%A2+1", "订+1"),
-        ] {
+        for (segment, decoded) in
+            [("a%3Ab", "a:b"), ("%23a%2Fb%20c", "#a/b c"), ("%E8%AE%A2+1", "订+1")]
+        {
             assert_eq!(id(segment).unwrap().as_str(), decoded);
         }
         for segment in ["a%20", "a%0Ab", "%ff", "a%", &"x".repeat(129)] {
-            assert_eq!(
-                id(segment).unwrap_err().field(),
-                "promotion_id",
-                "{segment}"
-            );
+            assert_eq!(id(segment).unwrap_err().field(), "promotion_id", "{segment}");
         }
     }
 }

@@ -46,10 +46,7 @@ pub struct SaleRequest {
 impl SaleRequest {
     #[inline]
     pub(super) fn grab(grab: Result<Grab, Problem>) -> Self {
-        SaleRequest {
-            operation: Operation::Grab,
-            command: grab.map(Command::Grab),
-        }
+        SaleRequest { operation: Operation::Grab, command: grab.map(Command::Grab) }
     }
 
     /// The order of a valid request.

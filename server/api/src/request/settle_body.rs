@@ -95,14 +95,8 @@ mod tests {
             ("{}".to_owned(), "items"),
             (r#"{"items":[]}"#.to_owned(), "items"),
             (format!(r#"{{"items":[{item},{priced}]}}"#), "items"),
-            (
-                format!(r#"{{"items":[{item}],"keys":{{"card":""}}}}"#),
-                "keys.card",
-            ),
-            (
-                format!(r#"{{"items":[{item}],"order_id":"o"}}"#),
-                "order_id",
-            ),
+            (format!(r#"{{"items":[{item}],"keys":{{"card":""}}}}"#), "keys.card"),
+            (format!(r#"{{"items":[{item}],"order_id":"o"}}"#), "order_id"),
         ] {
             let problem = parse_settle(OrderId::new("o").unwrap(), body.as_bytes()).unwrap_err();
             assert_eq!((problem.status(), problem.field()), (400, field), "{body}");

@@ -55,10 +55,7 @@ impl LoggedOrders {
 
     /// For a request that is about at most one order.
     pub(crate) fn one(order_id: Option<OrderId>) -> Self {
-        LoggedOrders {
-            order_id,
-            ..LoggedOrders::default()
-        }
+        LoggedOrders { order_id, ..LoggedOrders::default() }
     }
 }
 
@@ -218,19 +215,10 @@ mod tests {
         };
         let log = AccessLog::open(&section).unwrap().unwrap();
         let (route, status, code, ms) = request;
-        let trace = RequestTrace {
-            may_wait: route.may_wait(),
-            ..RequestTrace::default()
-        };
+        let trace = RequestTrace { may_wait: route.may_wait(), ..RequestTrace::default() };
         let took = Duration::from_millis(ms).into();
         for _ in 0..count {
-            log.record(
-                &trace,
-                route.name(),
-                (status, code),
-                took,
-                LoggedOrders::default,
-            );
+            log.record(&trace, route.name(), (status, code), took, LoggedOrders::default);
         }
         log.flush();
         std::fs::read_to_string(&file).unwrap().lines().count()

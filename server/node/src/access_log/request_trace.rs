@@ -31,12 +31,8 @@ impl RequestTrace {
         order_id: impl FnOnce() -> Option<OrderId>,
     ) -> Option<Box<Self>> {
         if log.is_none() {
-            return (!ids.is_empty()).then(|| {
-                Box::new(RequestTrace {
-                    ids,
-                    ..RequestTrace::default()
-                })
-            });
+            return (!ids.is_empty())
+                .then(|| Box::new(RequestTrace { ids, ..RequestTrace::default() }));
         }
         Some(Box::new(RequestTrace {
             ids,

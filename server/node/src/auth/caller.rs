@@ -48,8 +48,6 @@ impl<'a> Caller<'a> {
     pub(crate) fn token(&self) -> Option<&'a [u8]> {
         const SCHEME: &[u8] = b"bearer ";
         let (scheme, token) = self.authorization?.split_at_checked(SCHEME.len())?;
-        scheme
-            .eq_ignore_ascii_case(SCHEME)
-            .then(|| token.trim_ascii_start())
+        scheme.eq_ignore_ascii_case(SCHEME).then(|| token.trim_ascii_start())
     }
 }

@@ -61,11 +61,7 @@ fn a_certificate_outside_its_validity_replaces_only_itself() {
 fn a_replacement_for_another_host_is_rejected() {
     let cases: [(&[&str], &[&str], bool); 9] = [
         (&["10.0.0.1", "one.example"], &["10.0.0.1"], true),
-        (
-            &["10.0.0.1", "all.example"],
-            &["10.0.0.2", "all.example"],
-            false,
-        ),
+        (&["10.0.0.1", "all.example"], &["10.0.0.2", "all.example"], false),
         (&["wrong.example"], &["10.0.0.1"], true),
         (&["one.example", "old.example"], &["one.example"], true),
         (&["one.example"], &["*.example"], true),

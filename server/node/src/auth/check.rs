@@ -138,9 +138,7 @@ impl Auth {
         let tls = tls.unwrap_or_else(PoisonError::into_inner);
         let why = tls.certificate.check_time(Timestamp::now()).err()?;
         let path = tls.path.display();
-        Some(format!(
-            "clients will refuse the certificate in {path}: {why}; replace it and reload"
-        ))
+        Some(format!("clients will refuse the certificate in {path}: {why}; replace it and reload"))
     }
 
     /// When the certificate expires, if TLS is enabled.
@@ -234,11 +232,7 @@ fn read_tls(section: &HttpSection) -> Result<Option<ServerTls>, TlsError> {
         path: path.to_owned(),
         why: "cannot read its validity period".to_owned(),
     })?;
-    Ok(Some(ServerTls {
-        acceptor,
-        certificate,
-        path: path.to_owned(),
-    }))
+    Ok(Some(ServerTls { acceptor, certificate, path: path.to_owned() }))
 }
 
 #[cfg(test)]
@@ -259,9 +253,7 @@ mod tests {
 
     #[test]
     fn a_token_with_two_roles_is_refused() {
-        let both = section(&format!(
-            "client_tokens = \"{TOKEN}\"\nadmin_tokens = \"{TOKEN}\""
-        ));
+        let both = section(&format!("client_tokens = \"{TOKEN}\"\nadmin_tokens = \"{TOKEN}\""));
         assert!(matches!(Auth::load(&both), Err(AuthError::BothRoles)));
     }
 
@@ -285,11 +277,9 @@ mod tests {
 
     #[test]
     fn an_empty_file_admits_nobody_at_a_reload_and_at_a_start() {
-        for (key, prefix) in [
-            ("client_tokens", ""),
-            ("admin_tokens", ""),
-            ("tokens", "shop checkout "),
-        ] {
+        for (key, prefix) in
+            [("client_tokens", ""), ("admin_tokens", ""), ("tokens", "shop checkout ")]
+        {
             let file = tempfile::NamedTempFile::new().unwrap();
             let settings = section(&format!("{key} = \"@{}\"", file.path().display()));
             std::fs::write(&file, format!("{prefix}{TOKEN}")).unwrap();
@@ -315,9 +305,7 @@ mod tests {
         let (line, next) = (format!("shop checkout {TOKEN}\n"), TOKEN.to_uppercase());
         let auth = load(&format!("{line}{line}shop checkout {next}"), "").unwrap();
         assert!(is_allowed(&auth, TOKEN) && is_allowed(&auth, &next));
-        let error = load(&format!("{line}\nops admin {TOKEN}"), "")
-            .err()
-            .unwrap();
+        let error = load(&format!("{line}\nops admin {TOKEN}"), "").err().unwrap();
         assert!(error.contains("line 3: this token is already given as `shop`"));
         let error = load(&line, &format!("admin_tokens = \"{TOKEN}\"")).err();
         assert!(error.unwrap().contains("given as `admin_tokens`"));

@@ -64,10 +64,7 @@ impl ClientIdentity {
             ClientIdentity::NoToken => Err(Denied::NoToken),
             ClientIdentity::UnknownToken => Err(Denied::UnknownToken),
             _ if self.may(permission) => Ok(()),
-            _ => Err(Denied::Forbidden {
-                needed: permission.roles(),
-                held: self.roles(),
-            }),
+            _ => Err(Denied::Forbidden { needed: permission.roles(), held: self.roles() }),
         }
     }
 }

@@ -36,26 +36,13 @@ mod tests {
     #[test]
     fn without_tokens_a_domain_name_as_host_is_rejected() {
         let accepts_host = |host: &str| {
-            let caller = Caller {
-                host: Some(host.as_bytes()),
-                ..Caller::default()
-            };
+            let caller = Caller { host: Some(host.as_bytes()), ..Caller::default() };
             refuse_foreign_page(&Method::GET, &caller).is_ok()
         };
-        for host in [
-            "127.0.0.1:7400",
-            "localhost:7400",
-            "[::1]:7400",
-            "shop.localhost",
-            "qiang",
-        ] {
+        for host in ["127.0.0.1:7400", "localhost:7400", "[::1]:7400", "shop.localhost", "qiang"] {
             assert!(accepts_host(host), "{host}");
         }
-        for host in [
-            "evil.example:7400",
-            "EVIL.example.",
-            "127.0.0.1.evil.example",
-        ] {
+        for host in ["evil.example:7400", "EVIL.example.", "127.0.0.1.evil.example"] {
             assert!(!accepts_host(host), "{host}");
         }
     }

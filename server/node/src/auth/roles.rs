@@ -22,14 +22,8 @@ pub enum Role {
 
 impl Role {
     /// The roles that a named token can have.
-    const NAMED: [Role; 6] = [
-        Role::Monitor,
-        Role::Checkout,
-        Role::Support,
-        Role::Merchandiser,
-        Role::Feed,
-        Role::Admin,
-    ];
+    const NAMED: [Role; 6] =
+        [Role::Monitor, Role::Checkout, Role::Support, Role::Merchandiser, Role::Feed, Role::Admin];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -179,9 +173,7 @@ impl Permission {
     /// that role.
     pub(crate) fn roles(self) -> Roles {
         let named = Role::NAMED.into_iter();
-        named
-            .filter(|role| Roles::from(*role).permit(self))
-            .collect()
+        named.filter(|role| Roles::from(*role).permit(self)).collect()
     }
 }
 

@@ -30,10 +30,7 @@ pub(crate) fn acceptor(
     path: &Path,
     key: &Path,
 ) -> Result<TlsAcceptor, TlsError> {
-    let wrong = |error| TlsError::Certificate {
-        path: path.to_owned(),
-        why: format!("{error}"),
-    };
+    let wrong = |error| TlsError::Certificate { path: path.to_owned(), why: format!("{error}") };
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(wrong)?
@@ -64,9 +61,7 @@ pub(crate) async fn accept(
         return None;
     }
     let accepted = acceptor.accept(stream).await;
-    accepted
-        .inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed"))
-        .ok()
+    accepted.inspect_err(|error| tracing::debug!(%error, "a client's TLS handshake failed")).ok()
 }
 
 /// Sends `refusal` and closes the connection, ignoring errors.

@@ -34,9 +34,7 @@ pub(crate) struct TokenCache {
 /// Omits the token.
 impl fmt::Debug for TokenCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenCache")
-            .field("name", &self.identity.name())
-            .finish_non_exhaustive()
+        f.debug_struct("TokenCache").field("name", &self.identity.name()).finish_non_exhaustive()
     }
 }
 
@@ -57,8 +55,7 @@ impl Tokens {
     }
 
     pub(super) fn replace(&self, table: TokenTable) {
-        self.fingerprint
-            .store(table.fingerprint(), Ordering::Relaxed);
+        self.fingerprint.store(table.fingerprint(), Ordering::Relaxed);
         self.table.send_replace(table);
         self.generation.fetch_add(1, Ordering::Release);
     }

@@ -44,13 +44,8 @@ impl<'a> RunningBatch<'a> {
         RunningBatch(Box::pin(async move {
             let outcome = match &body {
                 Ok(body) => {
-                    let served = pin!(batches::serve(
-                        context,
-                        Route::Batch,
-                        &trace,
-                        started_at,
-                        body
-                    ));
+                    let served =
+                        pin!(batches::serve(context, Route::Batch, &trace, started_at, body));
                     let handled = catch_async(served);
                     handled.instrument(trace.ids.span()).await.flatten()
                 }

@@ -285,11 +285,7 @@ impl<'a> EventLoop<'a> {
         };
         let inbox = self.inbox.clone();
         serve_by_hyper(self.context, stream, client, move |stream, client| {
-            inbox.add_connection(NewConnection {
-                stream,
-                client,
-                session: None,
-            });
+            inbox.add_connection(NewConnection { stream, client, session: None });
         });
     }
 

@@ -50,16 +50,11 @@ pub fn check_http(input: &[u8]) -> bool {
 }
 
 fn assert_same_head(fast: &HttpRequest<'_>, head: &Parts) {
-    assert_eq!(
-        (&fast.method, Version::HTTP_11),
-        (&head.method, head.version)
-    );
+    assert_eq!((&fast.method, Version::HTTP_11), (&head.method, head.version));
     assert_eq!(fast.route, Route::of(head.uri.path()));
     assert_eq!(fast.query, head.uri.query());
-    let caller = Caller {
-        is_host_private: fast.caller.is_host_private,
-        ..Caller::of(&head.headers)
-    };
+    let caller =
+        Caller { is_host_private: fast.caller.is_host_private, ..Caller::of(&head.headers) };
     assert_eq!(format!("{:?}", fast.caller), format!("{caller:?}"));
     let value = |name| head.headers.get(name).map(HeaderValue::as_bytes);
     assert_eq!(fast.request_id, value(REQUEST_ID));
@@ -95,10 +90,7 @@ fn hyper_reads_a_request_with_every_known_header_like_the_fast_path() {
         traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n\
         connection: keep-alive\r\n";
     for (line, rest) in [
-        (
-            "POST /v1/orders/o%201/settle",
-            "content-length: 2\r\n\r\n{}",
-        ),
+        ("POST /v1/orders/o%201/settle", "content-length: 2\r\n\r\n{}"),
         ("GET /v1/availability?promotion_id=A", "\r\n"),
     ] {
         let request = format!("{line} HTTP/1.1\r\n{headers}{rest}");

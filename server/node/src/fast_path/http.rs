@@ -107,11 +107,7 @@ pub(super) fn parse<'a>(
     let mut command = admitted.and_then(|()| catch(parse).flatten());
     let log = context.access_log.as_ref();
     let ids = RequestIds::new(request.request_id, request.traceparent);
-    let method = if request.method == Method::GET {
-        "GET"
-    } else {
-        "POST"
-    };
+    let method = if request.method == Method::GET { "GET" } else { "POST" };
     let trace = RequestTrace::start(log, ids, Some(method), identity, || match &command {
         Ok(command) => command.order_id().cloned(),
         Err(_) => sale::order_in_path(route),
@@ -125,11 +121,7 @@ pub(super) fn parse<'a>(
         to_admin: operation == Operation::Grab && identity.may(Permission::Administer),
         trace,
     };
-    Parsed::Sale {
-        length: request.length,
-        command,
-        format: ResponseFormat::Http(format),
-    }
+    Parsed::Sale { length: request.length, command, format: ResponseFormat::Http(format) }
 }
 
 /// Appends the response to an availability request to `out`, and counts it in the metrics. Returns
@@ -145,9 +137,7 @@ pub(super) fn write_availability(
     let route = request.route;
     let caller = &request.caller;
     let identity = cache.identify(context, caller);
-    context
-        .authorize(identity, route, &Method::GET, caller)
-        .ok()?;
+    context.authorize(identity, route, &Method::GET, caller).ok()?;
     let body = &mut headers.body;
     body.clear();
     let try_reply = || {
@@ -193,11 +183,7 @@ impl HttpFormat {
         headers: &mut HeaderCache,
         out: &mut Vec<u8>,
     ) {
-        let completion = Completion {
-            took,
-            now: headers.agreed_time,
-            to_admin: self.to_admin,
-        };
+        let completion = Completion { took, now: headers.agreed_time, to_admin: self.to_admin };
         let outcome = (context.sale).finish(self.operation, outcome, &completion, None);
         let body = &mut headers.body;
         let mut reply_to = |outcome| {

@@ -22,10 +22,7 @@ const HEADERS_MAX: usize = 32;
 
 /// What the start of a connection's input contains.
 #[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost an allocation per request"
-)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation per request")]
 pub(super) enum HttpParse<'a> {
     /// A complete sale request.
     Sale(HttpRequest<'a>),
@@ -199,31 +196,16 @@ mod tests {
         assert_eq!(request.caller.authorization, Some(&b"a"[..]));
         for cut in 1..request.length {
             let part = parse(&whole.as_bytes()[..cut]);
-            assert!(
-                matches!(part, HttpParse::Incomplete),
-                "{cut} bytes: {part:?}"
-            );
+            assert!(matches!(part, HttpParse::Incomplete), "{cut} bytes: {part:?}");
         }
     }
 
     #[test]
     fn every_sale_request_is_parsed() {
         for (line, route, query) in [
-            (
-                "POST /v1/orders/a%20b/confirm",
-                Route::OrderConfirm("a%20b"),
-                None,
-            ),
-            (
-                "POST /v1/orders/o-1/cancel",
-                Route::OrderCancel("o-1"),
-                None,
-            ),
-            (
-                "GET /v1/orders/o:1?promotion_id=A",
-                Route::Order("o:1"),
-                Some("promotion_id=A"),
-            ),
+            ("POST /v1/orders/a%20b/confirm", Route::OrderConfirm("a%20b"), None),
+            ("POST /v1/orders/o-1/cancel", Route::OrderCancel("o-1"), None),
+            ("GET /v1/orders/o:1?promotion_id=A", Route::Order("o:1"), Some("promotion_id=A")),
             ("POST /v1/batch", Route::Batch, None),
             ("GET /v1/promotions/A_1", Route::Promotion("A_1"), None),
         ] {
@@ -277,10 +259,7 @@ mod tests {
             "GET /v1/promotions/A?consistency=stale HTTP/1.1\r\nhost: test\r\n\r\n",
             "\r\n",
         ] {
-            assert!(
-                matches!(parse(other.as_bytes()), HttpParse::Other),
-                "{other:?}"
-            );
+            assert!(matches!(parse(other.as_bytes()), HttpParse::Other), "{other:?}");
         }
         let endless = format!("{HEAD}x: {}", "y".repeat(REQUEST_BYTES_MAX));
         assert!(matches!(parse(endless.as_bytes()), HttpParse::Other));

@@ -63,12 +63,10 @@ impl FastPath {
             let poll = Poll::new()?;
             let inbox = Inbox::new(poll.registry(), INBOX)?;
             let (own, context, runtime) = (inbox.clone(), context.clone(), Handle::current());
-            let thread = std::thread::Builder::new()
-                .name("fast-path".into())
-                .spawn(move || {
-                    let _entered = runtime.enter();
-                    run(&context, poll, &own);
-                })?;
+            let thread = std::thread::Builder::new().name("fast-path".into()).spawn(move || {
+                let _entered = runtime.enter();
+                run(&context, poll, &own);
+            })?;
             fast_path.0.push((inbox, Some(thread)));
         }
         Ok(fast_path)
@@ -82,20 +80,12 @@ impl FastPath {
 impl FastPathHandle {
     /// Serves a new HTTP connection.
     pub(crate) fn serve_http(&self, stream: ClientStream, client: ClientInfo) {
-        self.serve(NewConnection {
-            stream,
-            client,
-            session: None,
-        });
+        self.serve(NewConnection { stream, client, session: None });
     }
 
     /// Serves a new Redis connection.
     pub(crate) fn serve_redis(&self, stream: ClientStream, client: ClientInfo, session: Session) {
-        self.serve(NewConnection {
-            stream,
-            client,
-            session: Some(session),
-        });
+        self.serve(NewConnection { stream, client, session: Some(session) });
     }
 
     /// How many times the threads have checked a connection for timeouts.

@@ -41,11 +41,7 @@ pub(super) enum RedisStep {
 
 impl<'a> RedisState<'a> {
     pub(super) fn new(session: Session) -> Self {
-        RedisState {
-            session: Some(session),
-            command: None,
-            opened_at: Instant::now(),
-        }
+        RedisState { session: Some(session), command: None, opened_at: Instant::now() }
     }
 
     /// When the connection was opened, if the client still has to authenticate.
@@ -88,11 +84,9 @@ impl<'a> RedisState<'a> {
         };
         // If parsing panics, the command runs outside the pipeline and gets its error reply there.
         match catch(|| parse_pipelined(&read.args, session, context)) {
-            Ok(Some((command, format))) => Parsed::Sale {
-                length: read.bytes,
-                command,
-                format: ResponseFormat::Redis(format),
-            },
+            Ok(Some((command, format))) => {
+                Parsed::Sale { length: read.bytes, command, format: ResponseFormat::Redis(format) }
+            }
             Ok(None) | Err(_) => Parsed::Other,
         }
     }

@@ -49,10 +49,7 @@ pub(crate) async fn accept(
 
 /// Whether the error affects only the incoming connection, not the listener.
 fn is_connection_error(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset
-    )
+    matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset)
 }
 
 /// Passes a new connection to `serve`. If the node uses TLS, a worker performs the handshake first,

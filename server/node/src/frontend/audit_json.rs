@@ -32,24 +32,17 @@ pub(crate) fn entry_json(cursor: AuditCursor, entry: &AuditEntry<TrailChange>) -
         }
         TrailChange::Sales(AuditedChange::Waiting(entry)) => of_entry(entry),
         TrailChange::Sales(AuditedChange::CallOff(progress)) => of_call_off(progress),
-        TrailChange::Sales(AuditedChange::Erasure {
-            order_ids,
-            is_complete,
-        }) => {
+        TrailChange::Sales(AuditedChange::Erasure { order_ids, is_complete }) => {
             let subject = json!({"order_ids": order_ids, "done": is_complete});
             (subject, Default::default())
         }
         TrailChange::Sales(AuditedChange::Sites { dc, is_alone }) => of_sites(dc, *is_alone),
-        TrailChange::Meta(MetaChange::Config {
-            version,
-            before,
-            after,
-        }) => of_config(*version, before, after),
-        TrailChange::Meta(MetaChange::Cluster {
-            request,
-            before,
-            after,
-        }) => of_cluster(request, before, after),
+        TrailChange::Meta(MetaChange::Config { version, before, after }) => {
+            of_config(*version, before, after)
+        }
+        TrailChange::Meta(MetaChange::Cluster { request, before, after }) => {
+            of_cluster(request, before, after)
+        }
         TrailChange::Meta(MetaChange::TakeOver { winner, losers }) => {
             let subject = json!({"generation": winner, "stopped_generations": losers});
             (subject, Default::default())
@@ -160,10 +153,7 @@ fn of_call_off(progress: &CallOffProgress) -> Described {
 
 fn of_sites(dc: &str, is_alone: bool) -> Described {
     let states = [!is_alone, is_alone].map(|is_alone| if is_alone { "alone" } else { "both" });
-    (
-        json!({"dc": dc}),
-        states.map(|state| json!({"primary": {"state": state}})),
-    )
+    (json!({"dc": dc}), states.map(|state| json!({"primary": {"state": state}})))
 }
 
 fn of_config(version: u64, before: &str, after: &str) -> Described {
@@ -232,12 +222,7 @@ pub(crate) fn diff(field: String, old: &Value, new: &Value, changes: &mut Vec<Fi
     let objects = [old, new].into_iter().filter_map(Value::as_object);
     for name in objects.flat_map(Map::keys).collect::<BTreeSet<_>>() {
         let dot = if field.is_empty() { "" } else { "." };
-        diff(
-            format!("{field}{dot}{name}"),
-            &old[name],
-            &new[name],
-            changes,
-        );
+        diff(format!("{field}{dot}{name}"), &old[name], &new[name], changes);
     }
 }
 

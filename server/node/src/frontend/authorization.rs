@@ -206,11 +206,7 @@ mod tests {
             assert_eq!(status_of(method, path, None), 401, "{method} {path}");
             let status = status_of(method, path, Some(&client));
             assert_eq!(status, for_client, "{method} {path}");
-            assert_eq!(
-                status_of(method, path, Some(&admin)),
-                200,
-                "{method} {path}"
-            );
+            assert_eq!(status_of(method, path, Some(&admin)), 200, "{method} {path}");
         }
         for path in ["/livez", "/readyz", "/nowhere"] {
             assert_eq!(status_of("GET", path, None), 200, "{path}");

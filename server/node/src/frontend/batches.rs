@@ -54,8 +54,7 @@ pub(crate) async fn serve(
         out.push(b',');
     };
     let sale = &context.sale;
-    sale.serve(trace, started_at, list, requests.into(), encode)
-        .await?;
+    sale.serve(trace, started_at, list, requests.into(), encode).await?;
     out.pop_if(|last| *last == b',');
     out.extend_from_slice(b"]}");
     Ok(Reply::new(200, Media::Json, out))
@@ -92,11 +91,8 @@ mod tests {
 
     #[test]
     fn each_batch_result_has_its_own_status() {
-        let item = GrantedItem {
-            promotion_id: PromotionId::new("A").unwrap(),
-            quantity: 1,
-            remaining: 9,
-        };
+        let item =
+            GrantedItem { promotion_id: PromotionId::new("A").unwrap(), quantity: 1, remaining: 9 };
         let granted = Granted {
             order_id: OrderId::new("o-1").unwrap(),
             replayed: true,
@@ -115,9 +111,6 @@ mod tests {
         out.clear();
         write_result(Err(Problem::outcome_unknown()), || UnixMs(0), &mut out);
         let read: Value = serde_json::from_slice(&out).unwrap();
-        assert_eq!(
-            (&read["status"], &read["code"]),
-            (&504.into(), &"outcome_unknown".into())
-        );
+        assert_eq!((&read["status"], &read["code"]), (&504.into(), &"outcome_unknown".into()));
     }
 }

@@ -78,11 +78,7 @@ async fn collect(body: &mut Incoming) -> Result<Option<Bytes>, hyper::Error> {
         }
         whole.extend_from_slice(&data);
     }
-    if whole.is_empty() {
-        Ok(Some(first))
-    } else {
-        Ok(Some(whole.into()))
-    }
+    if whole.is_empty() { Ok(Some(first)) } else { Ok(Some(whole.into())) }
 }
 
 /// Discards the rest of the body and returns `body_too_large`.

@@ -49,11 +49,7 @@ impl LastStates {
         states: Vec<(PromotionId, PromotionState)>,
         state_of: impl Fn(&PromotionId) -> Option<PromotionState>,
     ) -> ScanResult {
-        let mut part = LastStates(
-            ids.iter()
-                .filter_map(|id| self.0.remove_entry(id))
-                .collect(),
-        );
+        let mut part = LastStates(ids.iter().filter_map(|id| self.0.remove_entry(id)).collect());
         let result = part.scan(states, state_of);
         self.0.extend(part.0);
         result
@@ -186,10 +182,7 @@ impl EventFeed {
             available: None,
             at: Time(at),
         };
-        self.put(
-            change.promotion_id.clone(),
-            payload.to_message(change.event),
-        );
+        self.put(change.promotion_id.clone(), payload.to_message(change.event));
     }
 
     /// Replaces the message of a promotion.
@@ -276,10 +269,7 @@ impl EventFeed {
 
     fn numbers_after(&self, number: u64, since: u64) -> impl Iterator<Item = &u64> {
         let after = |number: u64| (Bound::Excluded(number), Bound::Unbounded);
-        let older = self
-            .open
-            .range(after(number))
-            .take_while(move |own| **own <= since);
+        let older = self.open.range(after(number)).take_while(move |own| **own <= since);
         let newer = self.messages.range(after(number.max(since)));
         older.chain(newer.map(|(own, _)| own))
     }

@@ -23,19 +23,13 @@ fn feed_of(scans: &[&[(&str, PromotionState)]]) -> EventFeed {
 
 /// The id, event name and promotion of each message after `number`.
 fn events_after(feed: &EventFeed, number: u64) -> Vec<String> {
-    let text = feed
-        .after(number, number)
-        .map_or(Bytes::new(), |(text, _)| text);
+    let text = feed.after(number, number).map_or(Bytes::new(), |(text, _)| text);
     let text = String::from_utf8(text.to_vec()).unwrap();
     let messages = text.split_terminator("\n\n").map(|message| {
         let lines: Vec<&str> = message.lines().collect();
         let data: serde_json::Value = serde_json::from_str(&lines[2]["data: ".len()..]).unwrap();
         let promotion = data["promotion_id"].as_str().unwrap();
-        format!(
-            "{} {} {promotion}",
-            &lines[0]["id: ".len()..],
-            &lines[1]["event: ".len()..]
-        )
+        format!("{} {} {promotion}", &lines[0]["id: ".len()..], &lines[1]["event: ".len()..])
     });
     messages.collect()
 }
@@ -88,10 +82,7 @@ fn subscribers_get_only_the_latest_unseen_change_of_each_promotion() {
         &[("A", SoldOut), ("B", Active)],
         &[("A", Active), ("B", Active)],
     ]);
-    assert_eq!(
-        events_after(&feed, 0),
-        ["1-5-2 active B", "1-5-4 restocked A"]
-    );
+    assert_eq!(events_after(&feed, 0), ["1-5-2 active B", "1-5-4 restocked A"]);
     assert_eq!(events_after(&feed, 2), ["1-5-4 restocked A"]);
     assert_eq!(feed.after(4, 4), None);
 }
@@ -99,22 +90,14 @@ fn subscribers_get_only_the_latest_unseen_change_of_each_promotion() {
 #[test]
 fn an_id_from_another_process_precedes_all_messages() {
     let feed = feed_of(&[]);
-    for (id, number) in [
-        ("1-5-17", 17),
-        ("1-6-17", 0),
-        ("1-55", 0),
-        ("", 0),
-        ("1-5-x", 0),
-    ] {
+    for (id, number) in [("1-5-17", 17), ("1-6-17", 0), ("1-55", 0), ("", 0), ("1-5-x", 0)] {
         assert_eq!(feed.number_of(id), number, "{id}");
     }
 }
 
 #[test]
 fn many_messages_are_sent_in_batches() {
-    let many: Vec<String> = (0..=MESSAGES_MAX)
-        .map(|number| format!("P{number}"))
-        .collect();
+    let many: Vec<String> = (0..=MESSAGES_MAX).map(|number| format!("P{number}")).collect();
     let many: Vec<_> = many.iter().map(|name| (name.as_str(), Active)).collect();
     let feed = feed_of(&[&many]);
     let (_, last) = feed.after(0, 0).unwrap();
@@ -127,10 +110,7 @@ fn a_closed_promotion_is_kept_for_a_while_for_existing_subscribers() {
     assert_eq!(events_after(&feed, 1), ["1-5-2 ended A"]);
     assert_eq!(feed.after(0, feed.last()), None);
     feed.expire(Instant::now() + CLOSED_RETENTION);
-    assert!(
-        feed.messages.is_empty() && feed.numbers.is_empty(),
-        "{feed:?}"
-    );
+    assert!(feed.messages.is_empty() && feed.numbers.is_empty(), "{feed:?}");
 }
 
 #[test]

@@ -45,10 +45,7 @@ impl ServerContext {
     /// per-caller rate limit. Older protocols have no such limit and cannot encode its removal. So
     /// the removal is dropped for them, and `rate` can still be changed during an upgrade.
     pub(crate) fn fit_to_protocol(&self, mut change: PromotionChange) -> Box<PromotionChange> {
-        let removal = ExtraTermsChange {
-            caller_rate: Some(None),
-            ..ExtraTermsChange::default()
-        };
+        let removal = ExtraTermsChange { caller_rate: Some(None), ..ExtraTermsChange::default() };
         if !self.has_fair_sales() {
             change.extras.0.take_if(|extras| *extras == removal);
         }

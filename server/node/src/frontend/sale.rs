@@ -114,14 +114,11 @@ pub(crate) fn parse(
         }
         Route::Order(id) => {
             let (order_id, promotion_hint) = parse_order_target(id, query)?;
-            Command::GetOrder {
-                order_id,
-                promotion_hint,
-            }
+            Command::GetOrder { order_id, promotion_hint }
         }
-        Route::Promotion(id) => Command::GetPromotion {
-            promotion_id: path_id("promotion_id", id)?,
-        },
+        Route::Promotion(id) => {
+            Command::GetPromotion { promotion_id: path_id("promotion_id", id)? }
+        }
         _ => unreachable!("the caller checked that this is a sale request"),
     })
 }
@@ -138,8 +135,7 @@ pub(crate) async fn serve(
     let (mut head, mut body) = (None, Vec::with_capacity(result_bytes(operation)));
     let encode = |result| head = Some(reply(context, result, &mut body));
     let (sale, trace, started_at) = (&context.sale, request.trace, request.started_at);
-    sale.serve(trace, started_at, SaleList::Single, list, encode)
-        .await?;
+    sale.serve(trace, started_at, SaleList::Single, list, encode).await?;
     let (head, body) = (head.expect("a request has a result"), body.into());
     Ok(Reply { body, ..head })
 }
@@ -154,10 +150,7 @@ pub(crate) fn reply(
 ) -> Reply {
     let now = || context.service.now();
     match outcome.and_then(|answer| write_answer(&answer, now, body)) {
-        Ok(code) => Reply {
-            code,
-            ..Reply::new(success_status(code), Media::Json, Bytes::new())
-        },
+        Ok(code) => Reply { code, ..Reply::new(success_status(code), Media::Json, Bytes::new()) },
         Err(problem) => {
             problem.write(body);
             problem.head()

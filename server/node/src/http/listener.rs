@@ -86,10 +86,8 @@ pub(crate) async fn serve(
     phase.send_replace(Phase::Draining);
     context.connections.drain();
     let all = u32::try_from(context.settings.connection_limit()).unwrap_or(u32::MAX);
-    let drained = timeout(
-        context.settings.drain_timeout,
-        context.connection_permits.acquire_many(all),
-    );
+    let drained =
+        timeout(context.settings.drain_timeout, context.connection_permits.acquire_many(all));
     if drained.await.is_err() {
         tracing::warn!(
             connections = context.open_connections(),
@@ -207,10 +205,7 @@ async fn serve_requests(
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
-            Ok::<_, Infallible>(response.map(|body| TrackedBody {
-                body,
-                _in_flight: in_flight,
-            }))
+            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _in_flight: in_flight }))
         }
     });
     let mut connection = http1::Builder::new()

@@ -24,20 +24,9 @@ pub(super) async fn dispatch(
     route: Route<'_>,
     request: ApiRequest<'_>,
 ) -> ApiResult {
-    let ApiRequest {
-        method,
-        query,
-        body,
-        ..
-    } = request;
-    let serve_sale = || {
-        sale::serve(
-            context,
-            route,
-            request,
-            sale::parse(context, route, query, body),
-        )
-    };
+    let ApiRequest { method, query, body, .. } = request;
+    let serve_sale =
+        || sale::serve(context, route, request, sale::parse(context, route, query, body));
     match route {
         Route::Order(id) if method == Method::PATCH => {
             sale::serve(context, route, request, orders::parse_change(id, request)).await
@@ -127,18 +116,9 @@ mod tests {
                 .map_err(|problem| (problem.status(), problem.code()))
         };
         assert_eq!(checked(Method::GET, "/nowhere"), Err((404, "not_found")));
-        assert_eq!(
-            checked(Method::POST, "/v1/promotions/A"),
-            Err((405, "method_not_allowed"))
-        );
-        assert_eq!(
-            checked(Method::DELETE, "/v1/grabs"),
-            Err((405, "method_not_allowed"))
-        );
-        assert_eq!(
-            checked(Method::OPTIONS, "/livez"),
-            Err((405, "method_not_allowed"))
-        );
+        assert_eq!(checked(Method::POST, "/v1/promotions/A"), Err((405, "method_not_allowed")));
+        assert_eq!(checked(Method::DELETE, "/v1/grabs"), Err((405, "method_not_allowed")));
+        assert_eq!(checked(Method::OPTIONS, "/livez"), Err((405, "method_not_allowed")));
         for (method, path) in [
             (Method::POST, "/v1/grabs"),
             (Method::HEAD, "/livez"),

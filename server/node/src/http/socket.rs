@@ -78,11 +78,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// returns before the next request is read from the stream. Pass true only after hyper has read
     /// a whole request. Pass false when the next request starts.
     pub(crate) fn request_handback(&self, is_wanted: bool) {
-        self.lock().handback = if is_wanted {
-            Handback::Wanted
-        } else {
-            Handback::NotWanted
-        };
+        self.lock().handback = if is_wanted { Handback::Wanted } else { Handback::NotWanted };
     }
 
     /// Whether [`Socket::drive`] has stopped between two requests, with all responses sent.
@@ -110,12 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         poll_fn(|context| {
             has_ended = has_ended || connection.as_mut().poll(context).is_ready();
             let mut buffered = self.lock();
-            let BufferedStream {
-                stream,
-                read,
-                tracker,
-                ..
-            } = &mut *buffered;
+            let BufferedStream { stream, read, tracker, .. } = &mut *buffered;
             tracker.check_eof(|| poll_end(stream, read, context).is_ready());
             match buffered.poll_send(context) {
                 Poll::Ready(Ok(())) if !has_ended && !buffered.is_between_requests() => {

@@ -53,10 +53,7 @@ pub(crate) async fn serve_waiting(listener: TcpListener, auth: Arc<Auth>, node: 
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let view = WaitingView {
-            auth: auth.clone(),
-            reason: node.status(),
-        };
+        let view = WaitingView { auth: auth.clone(), reason: node.status() };
         connections.spawn(timeout(CONNECTION_TIMEOUT, async move {
             let Some(tls) = view.auth.tls() else {
                 return serve_request(stream, &view).await;
@@ -74,14 +71,8 @@ async fn serve_request(stream: impl AsyncRead + AsyncWrite + Unpin, view: &Waiti
         std::future::ready(Ok::<_, Infallible>(reply.into_response()))
     });
     let mut builder = http1::Builder::new();
-    builder
-        .header_read_timeout(None)
-        .half_close(true)
-        .keep_alive(false);
-    if let Err(error) = builder
-        .serve_connection(TokioIo::new(stream), respond)
-        .await
-    {
+    builder.header_read_timeout(None).half_close(true).keep_alive(false);
+    if let Err(error) = builder.serve_connection(TokioIo::new(stream), respond).await {
         tracing::debug!(%error, "a client's connection ended");
     }
 }
@@ -126,12 +117,7 @@ mod tests {
             auth: Arc::new(Auth::load(&toml::from_str(settings).unwrap()).unwrap()),
             reason: "10.0.0.1:7500 is down".to_owned(),
         };
-        let paths = [
-            "/readyz",
-            "/v1/cluster",
-            "/v1/cluster/checks",
-            "/v1/promotions",
-        ];
+        let paths = ["/readyz", "/v1/cluster", "/v1/cluster/checks", "/v1/promotions"];
         let [readyz, cluster, checks, other] = paths.map(|path| {
             let mut request = Request::builder().method(method).uri(path);
             for (name, value) in headers {
@@ -141,11 +127,7 @@ mod tests {
             assert_eq!(reply.status, 503);
             String::from_utf8_lossy(&reply.body).contains("10.0.0.1")
         });
-        assert_eq!(
-            [cluster, checks, other],
-            [readyz, readyz, false],
-            "{headers:?}"
-        );
+        assert_eq!([cluster, checks, other], [readyz, readyz, false], "{headers:?}");
         readyz
     }
 

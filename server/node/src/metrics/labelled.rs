@@ -43,10 +43,7 @@ pub(super) struct Labelled<L, M> {
 
 impl<L: Clone + Hash + Eq, M: Default> Default for Labelled<L, M> {
     fn default() -> Self {
-        Labelled {
-            family: Family::default(),
-            listed: [const { OnceLock::new() }; LISTED_MAX],
-        }
+        Labelled { family: Family::default(), listed: [const { OnceLock::new() }; LISTED_MAX] }
     }
 }
 

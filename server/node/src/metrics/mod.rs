@@ -122,12 +122,7 @@ impl Metrics {
             connections_max,
             grabs_in_flight,
         }));
-        Metrics {
-            registry: root,
-            requests,
-            durations,
-            refused_connections,
-        }
+        Metrics { registry: root, requests, durations, refused_connections }
     }
 
     /// Records a completed request.
@@ -139,14 +134,9 @@ impl Metrics {
         took: Latency,
     ) {
         let route = Label(route);
-        let labels = RequestLabels {
-            route,
-            status,
-            code: Label(code),
-        };
+        let labels = RequestLabels { route, status, code: Label(code) };
         self.requests.with(&labels, Count::add_one);
-        self.durations
-            .with(&RouteLabel { route }, |durations| durations.observe(took));
+        self.durations.with(&RouteLabel { route }, |durations| durations.observe(took));
     }
 
     /// Counts a connection that was closed because of the connection limit.
@@ -211,10 +201,7 @@ fn encode_histogram(
     sum: u64,
     per_unit: f64,
 ) -> fmt::Result {
-    let bounds = bounds
-        .iter()
-        .map(|bound| *bound as f64 / per_unit)
-        .chain([f64::INFINITY]);
+    let bounds = bounds.iter().map(|bound| *bound as f64 / per_unit).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
     encoder.encode_histogram::<NoLabelSet>(
         sum as f64 / per_unit,
@@ -246,10 +233,7 @@ mod tests {
             "qiang_took_seconds_count 5",
             "qiang_took_seconds_sum 10.000202",
         ] {
-            assert!(
-                page.lines().any(|found| found == line),
-                "no {line:?} in\n{page}"
-            );
+            assert!(page.lines().any(|found| found == line), "no {line:?} in\n{page}");
         }
     }
 }

@@ -66,11 +66,7 @@ impl NodeCollector {
         let help = "How much longer expiry is held, by an operator or after an outage";
         let hold = self.service.node().expiry_hold();
         let held_ms = hold.map_or(0, |hold| hold.until.ms_since(self.service.now()));
-        page.gauge(
-            "expiry_hold_remaining_seconds",
-            help,
-            held_ms.div_ceil(1000),
-        )?;
+        page.gauge("expiry_hold_remaining_seconds", help, held_ms.div_ceil(1000))?;
         let help = "Version of the current cluster configuration";
         page.gauge("config_version", help, config.version)?;
         let generations = self.service.node().status().generations();
@@ -94,9 +90,7 @@ impl NodeCollector {
             page.gauges(name, help, values)
         };
         let help = "1 if this node leads the shard";
-        per_group("shard_is_leader", help, &|group| {
-            (group.leader == Some(status.node_id)).into()
-        })?;
+        per_group("shard_is_leader", help, &|group| (group.leader == Some(status.node_id)).into())?;
         let help = "1 if the shard has a quorum";
         per_group("shard_has_quorum", help, &|group| group.has_quorum.into())?;
         let help = "1 if this node leads the shard and accepts writes";
@@ -110,13 +104,9 @@ impl NodeCollector {
         let help = "Index up to which entries are applied";
         per_group("shard_applied_index", help, &|group| group.applied_index)?;
         let help = "Commands queued in the mailbox";
-        per_group("shard_queue_depth", help, &|group| {
-            group.mailbox_depth as u64
-        })?;
+        per_group("shard_queue_depth", help, &|group| group.mailbox_depth as u64)?;
         let help = "Batches proposed and not yet committed";
-        per_group("shard_pending_entries", help, &|group| {
-            group.pending_entries as u64
-        })?;
+        per_group("shard_pending_entries", help, &|group| group.pending_entries as u64)?;
         let help = "Orders in memory, in any state";
         per_group("shard_orders", help, &|group| group.orders)?;
         let help = "1 if this node has committed entries that the leader lacks: acknowledged writes are lost";
@@ -206,17 +196,10 @@ impl NodeCollector {
                 &stats.sync_latency_us,
                 1e6,
             ),
-            (
-                "storage_entries_per_sync",
-                "Entries in one batch",
-                &stats.entries_per_sync,
-                1.0,
-            ),
+            ("storage_entries_per_sync", "Entries in one batch", &stats.entries_per_sync, 1.0),
         ];
         for (name, help, seen, per_unit) in histograms {
-            let metric = page
-                .0
-                .encode_descriptor(name, help, None, MetricType::Histogram)?;
+            let metric = page.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
             encode_histogram(metric, seen.bounds, &seen.counts, seen.sum, per_unit)?;
         }
         Ok(())

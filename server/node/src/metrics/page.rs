@@ -18,10 +18,7 @@ impl Page<'_> {
         help: &str,
         metric: &impl EncodeMetric,
     ) -> fmt::Result {
-        metric.encode(
-            self.0
-                .encode_descriptor(name, help, None, metric.metric_type())?,
-        )
+        metric.encode(self.0.encode_descriptor(name, help, None, metric.metric_type())?)
     }
 
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Into<u64>) -> fmt::Result {
@@ -39,9 +36,7 @@ impl Page<'_> {
         help: &str,
         mut values: impl Iterator<Item = (impl EncodeLabelSet, impl EncodeGaugeValue)>,
     ) -> fmt::Result {
-        let mut family = self
-            .0
-            .encode_descriptor(name, help, None, MetricType::Gauge)?;
+        let mut family = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         values.try_for_each(|(labels, value)| {
             ConstGauge::new(value).encode(family.encode_family(&labels)?)
         })
@@ -54,9 +49,7 @@ impl Page<'_> {
         help: &str,
         mut values: impl Iterator<Item = (impl EncodeLabelSet, impl EncodeCounterValue)>,
     ) -> fmt::Result {
-        let mut family = self
-            .0
-            .encode_descriptor(name, help, None, MetricType::Counter)?;
+        let mut family = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         values.try_for_each(|(labels, value)| {
             ConstCounter::new(value).encode(family.encode_family(&labels)?)
         })

@@ -30,10 +30,7 @@ impl Collector for ProcessCollector {
         let memory = ProcessMemory::read();
         let resident = memory.map(|memory| memory.resident_bytes);
         gauge("process_resident_memory_bytes", "Resident memory", resident)?;
-        let (help, size) = (
-            "Size of the address space",
-            memory.map(|memory| memory.virtual_bytes),
-        );
+        let (help, size) = ("Size of the address space", memory.map(|memory| memory.virtual_bytes));
         gauge("process_virtual_memory_bytes", help, size)?;
         let (help, limit) = ("Limit of the address space", getrlimit(Resource::As));
         gauge("process_virtual_memory_max_bytes", help, limit.current)?;

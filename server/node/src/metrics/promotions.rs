@@ -16,23 +16,13 @@ const KEEPING_MAX: usize = 50;
 
 pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>) -> fmt::Result {
     let busiest = timeline.busiest();
-    let promotions = busiest
-        .iter()
-        .filter_map(|(id, _)| service.read_view().view(id));
+    let promotions = busiest.iter().filter_map(|(id, _)| service.read_view().view(id));
     let promotions =
         promotions.filter(|one| !matches!(one.promotion.closed, Some((CloseReason::Deleted, _))));
     let promotions: Vec<_> = promotions.collect();
-    let labels = || {
-        promotions
-            .iter()
-            .map(|view| [("promotion", view.promotion.id.as_str())])
-    };
+    let labels = || promotions.iter().map(|view| [("promotion", view.promotion.id.as_str())]);
     let units = |read: fn(&Counters) -> u64| {
-        labels().zip(
-            promotions
-                .iter()
-                .map(move |view| read(&view.promotion.counters)),
-        )
+        labels().zip(promotions.iter().map(move |view| read(&view.promotion.counters)))
     };
     let help = "Units still available";
     page.gauges("promotion_remaining", help, units(|of| of.remaining))?;
@@ -53,10 +43,7 @@ pub(super) fn encode(service: &Service, timeline: &Timeline, page: &mut Page<'_>
     page.gauges("promotion_kept", help, kept)?;
     let refusals = busiest.iter().flat_map(|(id, refusals)| {
         refusals.iter().map(move |(reason, grabs)| {
-            (
-                [("promotion", id.as_str()), ("reason", reason.as_str())],
-                *grabs,
-            )
+            ([("promotion", id.as_str()), ("reason", reason.as_str())], *grabs)
         })
     });
     let help = "Grabs that this node has refused, by reason";

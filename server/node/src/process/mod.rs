@@ -113,10 +113,7 @@ mod tests {
     #[test]
     fn the_name_of_the_program_does_not_shift_the_times() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 80 0 0 0 150 25 0 0 20 0 9 0 250 1000 70";
-        let expected = ProcessTimes {
-            cpu_seconds: 1.75,
-            started_at: 1_002.5,
-        };
+        let expected = ProcessTimes { cpu_seconds: 1.75, started_at: 1_002.5 };
         assert_eq!(ProcessTimes::parse(stat, 1_000), Some(expected));
         assert_eq!(ProcessTimes::parse("7 (a) S", 1_000), None);
     }

@@ -89,9 +89,7 @@ pub fn start() -> io::Result<()> {
         return Ok(());
     }
     let (queue, messages) = bounded(LINES_MAX);
-    thread::Builder::new()
-        .name("stderr".into())
-        .spawn(move || write_lines(file, &messages))?;
+    thread::Builder::new().name("stderr".into()).spawn(move || write_lines(file, &messages))?;
     QUEUE.get_or_init(|| queue);
     std::panic::set_hook(Box::new(|panic| {
         let (thread, trace) = (thread::current(), Backtrace::capture());

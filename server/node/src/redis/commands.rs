@@ -73,13 +73,7 @@ const fn known(
     flag: &'static str,
     key: i8,
 ) -> CommandInfo {
-    CommandInfo {
-        name,
-        arg,
-        arity,
-        flag,
-        key,
-    }
+    CommandInfo { name, arg, arity, flag, key }
 }
 
 /// All commands, the most frequent first.
@@ -115,20 +109,8 @@ static ALL: [CommandInfo; 33] = [
     known(Topology(TopologyName::ReadMode), "readwrite", 1, "fast", 0),
     known(Topology(Subscribe(Channel)), "subscribe", -2, "pubsub", 0),
     known(Topology(Subscribe(Pattern)), "psubscribe", -2, "pubsub", 0),
-    known(
-        Topology(Unsubscribe(Channel)),
-        "unsubscribe",
-        -1,
-        "pubsub",
-        0,
-    ),
-    known(
-        Topology(Unsubscribe(Pattern)),
-        "punsubscribe",
-        -1,
-        "pubsub",
-        0,
-    ),
+    known(Topology(Unsubscribe(Channel)), "unsubscribe", -1, "pubsub", 0),
+    known(Topology(Unsubscribe(Pattern)), "punsubscribe", -1, "pubsub", 0),
 ];
 
 /// Whether the connection stays open after a command.

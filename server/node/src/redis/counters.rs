@@ -40,9 +40,7 @@ impl CounterRead {
 
     /// One read for each promotion that the key may name.
     pub(super) fn commands(&self) -> impl Iterator<Item = Command> {
-        self.0.iter().map(|(id, _)| Command::GetPromotion {
-            promotion_id: id.clone(),
-        })
+        self.0.iter().map(|(id, _)| Command::GetPromotion { promotion_id: id.clone() })
     }
 
     /// The read and the required kind, if the key can name only one promotion.
@@ -167,15 +165,8 @@ fn promotions_of_key(key: &[u8]) -> SmallVec<[KeyTarget; 1]> {
         Some((PromotionId::new(name).ok()?, kind))
     };
     // A key that starts with `C_` has no prefix. Any later `C_` is part of the promotion id.
-    let starts = if key.starts_with("C_") {
-        1
-    } else {
-        KEY_STARTS_MAX
-    };
-    key.match_indices("C_")
-        .take(starts)
-        .filter_map(parse)
-        .collect()
+    let starts = if key.starts_with("C_") { 1 } else { KEY_STARTS_MAX };
+    key.match_indices("C_").take(starts).filter_map(parse).collect()
 }
 
 /// The promotion in a key of the form `[prefix]C_{promotion}…`.
@@ -200,21 +191,11 @@ mod tests {
             ("C_{phone}_S", vec![named("phone", None)]),
             ("C_C_A_0", vec![named("C_A", Some(0))]),
             ("shop:C_{phone}_S", vec![named("phone", None)]),
-            (
-                "B2C_C_A_0",
-                vec![named("C_A", Some(0)), named("A", Some(0))],
-            ),
+            ("B2C_C_A_0", vec![named("C_A", Some(0)), named("A", Some(0))]),
         ] {
             assert_eq!(promotions_of_key(key.as_bytes())[..], expected, "{key}");
         }
-        for other in [
-            "phone",
-            "C_phone",
-            "C_phone_x",
-            "C__0",
-            "C_{}_S",
-            "D_phone_0",
-        ] {
+        for other in ["phone", "C_phone", "C_phone_x", "C__0", "C_{}_S", "D_phone_0"] {
             assert_eq!(promotions_of_key(other.as_bytes())[..], [], "{other}");
         }
     }

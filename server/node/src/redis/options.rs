@@ -31,20 +31,13 @@ pub(super) fn parse<'a, 'w>(
     let options_at = args.chunks(2).position(is_option);
     let (items, mut options) = args.split_at(options_at.map_or(args.len(), |pair| 2 * pair));
     let (items, []) = items.as_chunks() else {
-        return Err(Problem::invalid(
-            field,
-            "the last promotion has no quantity",
-        ));
+        return Err(Problem::invalid(field, "the last promotion has no quantity"));
     };
     let (mut has_flag, mut keys) = (false, KeysBody::default());
     loop {
         options = match options {
             [] => {
-                return Ok(ItemsAndOptions {
-                    items,
-                    has_flag,
-                    keys,
-                });
+                return Ok(ItemsAndOptions { items, has_flag, keys });
             }
             [option, rest @ ..] if is(option, flag) => {
                 has_flag = true;
@@ -76,11 +69,7 @@ mod tests {
     fn parsed(line: &str) -> Result<(usize, bool, usize), Problem> {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let parsed = parse(&args, "items", "WAIT")?;
-        Ok((
-            parsed.items.len(),
-            parsed.has_flag,
-            parsed.keys.into_keys().len(),
-        ))
+        Ok((parsed.items.len(), parsed.has_flag, parsed.keys.into_keys().len()))
     }
 
     #[test]

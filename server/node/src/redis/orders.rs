@@ -16,20 +16,13 @@ use super::options;
 /// `GRAB.ORDER order [promotion]`
 pub(super) fn parse_read(args: &[&[u8]]) -> Result<Command, Problem> {
     let (order_id, promotion_hint) = named(args)?;
-    Ok(Command::GetOrder {
-        order_id,
-        promotion_hint,
-    })
+    Ok(Command::GetOrder { order_id, promotion_hint })
 }
 
 /// `GRAB.CONFIRM order [promotion]`
 pub(super) fn parse_confirm(args: &[&[u8]]) -> Result<Command, Problem> {
     let (order_id, promotion_hint) = named(args)?;
-    Ok(Command::Confirm {
-        order_id,
-        promotion_hint,
-        payment: Since(None),
-    })
+    Ok(Command::Confirm { order_id, promotion_hint, payment: Since(None) })
 }
 
 fn named(args: &[&[u8]]) -> Result<(OrderId, Option<PromotionId>), Problem> {
@@ -66,9 +59,7 @@ pub(super) fn parse_cancel(args: &[&[u8]]) -> Result<CancelOrder, Problem> {
             [option, id, rest @ ..]
                 if is(option, "MISSING") && missing.as_ref().map_or(0, Vec::len) < ITEMS_MAX =>
             {
-                missing
-                    .get_or_insert_default()
-                    .push(parse_id_arg("missing", id)?);
+                missing.get_or_insert_default().push(parse_id_arg("missing", id)?);
                 rest
             }
             _ => {
@@ -97,9 +88,7 @@ pub(super) fn parse_take(args: &[&[u8]]) -> Result<OrderChange, Problem> {
         return Err(Problem::invalid("take", &what));
     }
     let take = rest.items.iter().enumerate().map(|(at, [id, quantity])| {
-        let quantity = str::from_utf8(quantity)
-            .ok()
-            .and_then(|text| text.parse::<u32>().ok());
+        let quantity = str::from_utf8(quantity).ok().and_then(|text| text.parse::<u32>().ok());
         let quantity = quantity.filter(|units| u64::from(*units) <= QUANTITY_MAX);
         Ok(Item {
             promotion_id: parse_id_arg(&format!("take[{at}].promotion_id"), id)?,
@@ -145,10 +134,7 @@ mod tests {
         assert_eq!(cancel.missing, None);
         let missing = |line| cancelled(line).unwrap().missing.map(|ids| ids.len());
         assert_eq!(missing("GRAB.CANCEL o-1 stock norestock"), Some(0));
-        assert_eq!(
-            missing("GRAB.CANCEL o-1 stock MISSING OF MISSING B OF A"),
-            Some(2)
-        );
+        assert_eq!(missing("GRAB.CANCEL o-1 stock MISSING OF MISSING B OF A"), Some(2));
         for wrong in [
             "GRAB.CANCEL o-1 stock MISSING",
             "GRAB.CANCEL o-1 expired",

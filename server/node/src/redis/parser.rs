@@ -147,10 +147,7 @@ fn read_line(input: &[u8]) -> Result<Option<ParsedCommand<'_>>, RespError> {
             let length = rest.iter().position(u8::is_ascii_whitespace);
             rest.split_at(length.unwrap_or(rest.len()))
         };
-        if after
-            .first()
-            .is_some_and(|next| !next.is_ascii_whitespace())
-        {
+        if after.first().is_some_and(|next| !next.is_ascii_whitespace()) {
             return Err(RespError::Quotes);
         }
         args.push(arg);

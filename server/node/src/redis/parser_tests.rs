@@ -22,19 +22,12 @@ fn an_argument_may_contain_any_bytes() {
 #[test]
 fn inline_commands_are_parsed() {
     assert_eq!(args_of(b"PING\r\n"), [b"PING"]);
-    assert_eq!(
-        args_of(b"  ECHO  'a b' \"\"\n"),
-        [&b"ECHO"[..], b"a b", b""]
-    );
+    assert_eq!(args_of(b"  ECHO  'a b' \"\"\n"), [&b"ECHO"[..], b"a b", b""]);
     assert!(args_of(b"\r\n").is_empty());
     assert!(args_of(b"*0\r\n").is_empty());
     for unbalanced in ["ECHO 'a", "ECHO \"a\"b", "ECHO \""] {
         let line = format!("{unbalanced}\r\n");
-        assert_eq!(
-            read_command(line.as_bytes()),
-            Err(RespError::Quotes),
-            "{line}"
-        );
+        assert_eq!(read_command(line.as_bytes()), Err(RespError::Quotes), "{line}");
     }
 }
 
@@ -67,16 +60,9 @@ fn http_and_tls_input_is_rejected() {
         "Host: 127.0.0.1:6379\r\n",
         "Content-Type:text/plain\r\n",
     ] {
-        assert_eq!(
-            read_command(line.as_bytes()),
-            Err(RespError::Http),
-            "{line}"
-        );
+        assert_eq!(read_command(line.as_bytes()), Err(RespError::Http), "{line}");
     }
-    assert_eq!(
-        read_command(b"\x16\x03\x01\r\nPING\r\n"),
-        Err(RespError::Tls)
-    );
+    assert_eq!(read_command(b"\x16\x03\x01\r\nPING\r\n"), Err(RespError::Tls));
 }
 
 /// Random bytes, biased towards those that have a meaning in the protocol.
@@ -93,9 +79,8 @@ fn any_bytes(random: &mut SmallRng) -> Vec<u8> {
 fn fragmentation_does_not_change_a_command() {
     for seed in 0..300 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let args: Vec<_> = (0..random.random_range(1..20))
-            .map(|_| any_bytes(&mut random))
-            .collect();
+        let args: Vec<_> =
+            (0..random.random_range(1..20)).map(|_| any_bytes(&mut random)).collect();
         let mut input = array(&args);
         let whole = input.len();
         for cut in 0..whole {

@@ -31,10 +31,7 @@ impl Replies {
     /// Lets `write` append to `out`. If the reply differs between RESP2 and RESP3, `write` must set
     /// `protocol` first.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Replies)) {
-        let mut replies = Replies {
-            bytes: std::mem::take(out),
-            protocol: Protocol::Resp2,
-        };
+        let mut replies = Replies { bytes: std::mem::take(out), protocol: Protocol::Resp2 };
         write(&mut replies);
         *out = replies.bytes;
     }

@@ -56,10 +56,7 @@ impl Rollback {
 
     /// The read and the cancel.
     pub(super) fn commands(&self) -> [Command; 2] {
-        let read = Command::GetOrder {
-            order_id: self.order_id.clone(),
-            promotion_hint: None,
-        };
+        let read = Command::GetOrder { order_id: self.order_id.clone(), promotion_hint: None };
         [read, self.cancel()]
     }
 
@@ -81,11 +78,8 @@ impl Rollback {
     pub(super) async fn execute(&self, service: &Service) -> Result<bool, Refusal> {
         let [read, cancel] = self.commands();
         let before = service.execute_one(read).await;
-        let cancelled = if is_returned(&before) {
-            before.clone()
-        } else {
-            service.execute_one(cancel).await
-        };
+        let cancelled =
+            if is_returned(&before) { before.clone() } else { service.execute_one(cancel).await };
         self.finish(service, &before, cancelled).await
     }
 
@@ -120,9 +114,7 @@ impl Rollback {
             // Without the read, this call's cancel looks the same as an earlier one.
             Err(Refusal::Unavailable) => return Err(Refusal::OutcomeUnknown),
             // The grab arrived after the read, or never. A tombstone has no granted units.
-            _ => self
-                .item_in(after)
-                .is_some_and(|item| item.granted_quantity > 0),
+            _ => self.item_in(after).is_some_and(|item| item.granted_quantity > 0),
         })
     }
 }
@@ -146,9 +138,7 @@ async fn cancel_without_promotion(service: &Service, order_id: &OrderId) -> Comm
         quantity: 1,
         terms: Box::new(terms),
     };
-    let end = Command::EndPromotion {
-        promotion_id: holder.clone(),
-    };
+    let end = Command::EndPromotion { promotion_id: holder.clone() };
     for command in [create, end] {
         match service.promotion(&holder, command).await {
             // A concurrent rollback may have done this step already.

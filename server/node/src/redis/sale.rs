@@ -67,11 +67,7 @@ enum ReplyShape {
     /// A script's numeric result.
     Number { as_text: bool },
     /// Counters, if the promotion has this `kind`.
-    Hash {
-        kind: Option<u32>,
-        fields: Fields,
-        protocol: Protocol,
-    },
+    Hash { kind: Option<u32>, fields: Fields, protocol: Protocol },
 }
 
 /// Authorizes and parses a sale command.
@@ -232,15 +228,13 @@ impl RedisFormat {
                     answer => success_label(&answer),
                 }
             }),
-            ReplyShape::Hash {
-                kind,
-                fields,
-                protocol,
-            } => counters::hash_of(outcome.as_ref(), *kind, now()).map(|hash| {
-                replies.protocol = *protocol;
-                fields.write(hash, replies);
-                "ok"
-            }),
+            ReplyShape::Hash { kind, fields, protocol } => {
+                counters::hash_of(outcome.as_ref(), *kind, now()).map(|hash| {
+                    replies.protocol = *protocol;
+                    fields.write(hash, replies);
+                    "ok"
+                })
+            }
         }
     }
 

@@ -49,23 +49,11 @@ struct PublishedScript {
 /// the final line end. The unmodified form comes first.
 static PUBLISHED: LazyLock<Vec<PublishedScript>> = LazyLock::new(|| {
     let files = [
-        (
-            Script::Grab,
-            include_str!("../../../../docs/redis/grab.lua"),
-        ),
-        (
-            Script::Rollback,
-            include_str!("../../../../docs/redis/rollback.lua"),
-        ),
+        (Script::Grab, include_str!("../../../../docs/redis/grab.lua")),
+        (Script::Rollback, include_str!("../../../../docs/redis/rollback.lua")),
     ];
     // A shell strips only the LF of a final CRLF.
-    let line_ends = [
-        ("\n", "\n"),
-        ("\n", ""),
-        ("\r\n", "\r\n"),
-        ("\r\n", "\r"),
-        ("\r\n", ""),
-    ];
+    let line_ends = [("\n", "\n"), ("\n", ""), ("\r\n", "\r\n"), ("\r\n", "\r"), ("\r\n", "")];
     let mut published = Vec::new();
     for mark in ["", "\u{feff}"] {
         for (line_end, last) in line_ends {
@@ -97,9 +85,7 @@ impl Script {
 }
 
 fn published(text: &[u8]) -> Option<&'static PublishedScript> {
-    PUBLISHED
-        .iter()
-        .find(|published| published.text.as_bytes() == text)
+    PUBLISHED.iter().find(|published| published.text.as_bytes() == text)
 }
 
 /// Rejects an unknown SHA-1. Clients then send the script's source.
@@ -169,14 +155,7 @@ pub(super) fn parse_grab(args: &[&[u8]], declared: &dyn DeclaredChannels) -> Res
         let what = "must be order id, pin, ip, quantity, attempts, units per pin and units per ip, optionally followed by a channel and `text`";
         return Err(Problem::invalid("arguments", what));
     };
-    let about = GrabFields {
-        order_id,
-        pin,
-        ip,
-        channel,
-        wait: false,
-        keys: KeysBody::default(),
-    };
+    let about = GrabFields { order_id, pin, ip, channel, wait: false, keys: KeysBody::default() };
     let item = (promotion.as_bytes(), *quantity);
     Ok(Grab {
         caller_limits: CallerLimits {

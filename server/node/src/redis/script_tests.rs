@@ -9,17 +9,12 @@ fn parsed(call: &str) -> Result<Grab, Problem> {
 
 #[test]
 fn a_published_text_is_never_changed() {
-    let shas = [
-        "7e05b9600d104d9d52aaf65071004c1ab8e0b92f",
-        "04bf56755da7d49abfa6261a437c2b3295ad0170",
-    ];
+    let shas =
+        ["7e05b9600d104d9d52aaf65071004c1ab8e0b92f", "04bf56755da7d49abfa6261a437c2b3295ad0170"];
     let published: Vec<&str> = PUBLISHED.iter().map(|found| &*found.sha).collect();
     assert_eq!(published[..2], shas);
     for published in &*PUBLISHED {
-        assert_eq!(
-            Script::of_text(published.text.as_bytes()),
-            Some(published.script)
-        );
+        assert_eq!(Script::of_text(published.text.as_bytes()), Some(published.script));
     }
     assert_eq!(Script::of_text(b"return 1"), None);
 }
@@ -31,11 +26,7 @@ fn a_call_names_its_promotion_in_every_key() {
     let grab = parsed(&call).unwrap();
     let item = &grab.items[0];
     assert_eq!((item.promotion_id.as_str(), item.quantity), ("red", 2));
-    let caller_limits = CallerLimits {
-        attempts: Some(100),
-        per_pin: Some(3),
-        per_ip: None,
-    };
+    let caller_limits = CallerLimits { attempts: Some(100), per_pin: Some(3), per_ip: None };
     assert_eq!(grab.caller_limits, caller_limits);
     assert_eq!(grab.channel.as_str(), "app");
     for more in ["qq", "qq text"] {

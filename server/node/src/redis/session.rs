@@ -35,11 +35,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(super) fn new(id: i64, reports_replica_role: bool) -> Self {
-        Session {
-            id,
-            reports_replica_role,
-            ..Session::default()
-        }
+        Session { id, reports_replica_role, ..Session::default() }
     }
 
     /// Calls `with` with the client's current identity. It changes when the tokens are reloaded.
@@ -53,18 +49,13 @@ impl Session {
 
     /// Whether the client has authenticated with a token that is no longer valid.
     pub(crate) fn is_revoked(&self, context: &ServerContext) -> bool {
-        self.with_identity(context, |identity| {
-            matches!(identity, ClientIdentity::UnknownToken)
-        })
+        self.with_identity(context, |identity| matches!(identity, ClientIdentity::UnknownToken))
     }
 
     /// Whether the client still has to authenticate.
     pub(crate) fn needs_auth(&self, context: &ServerContext) -> bool {
         self.with_identity(context, |identity| {
-            matches!(
-                identity,
-                ClientIdentity::NoToken | ClientIdentity::UnknownToken
-            )
+            matches!(identity, ClientIdentity::NoToken | ClientIdentity::UnknownToken)
         })
     }
 
@@ -221,10 +212,7 @@ pub(super) fn config(args: &[&[u8]], replies: &mut Replies) {
     if args[1].eq_ignore_ascii_case(b"GET") {
         replies.map(0);
     } else {
-        replies.error(
-            "ERR",
-            "CONFIG supports only GET: use `qiang config` to change settings",
-        );
+        replies.error("ERR", "CONFIG supports only GET: use `qiang config` to change settings");
     }
 }
 

@@ -88,11 +88,7 @@ impl Subscriptions {
         name: Option<&[u8]>,
         replies: &mut Replies,
     ) {
-        let prefix = if kind == SubscriptionKind::Pattern {
-            "p"
-        } else {
-            ""
-        };
+        let prefix = if kind == SubscriptionKind::Pattern { "p" } else { "" };
         replies.push(3);
         replies.bulk(format!("{prefix}{action}").as_bytes());
         match name {

@@ -30,10 +30,7 @@ pub(super) fn cluster(args: &[&[u8]], topology: &RedisTopology, replies: &mut Re
             replies.bulk(text.as_bytes());
         }
         b"MYID" => replies.bulk(name_of(topology.own_id).as_bytes()),
-        _ => replies.error(
-            "ERR",
-            "CLUSTER supports only SLOTS, SHARDS, NODES, INFO and MYID",
-        ),
+        _ => replies.error("ERR", "CLUSTER supports only SLOTS, SHARDS, NODES, INFO and MYID"),
     }
 }
 
@@ -93,11 +90,7 @@ fn write_shards(topology: &RedisTopology, replies: &mut Replies) {
 fn nodes_text(topology: &RedisTopology) -> String {
     let mut text = String::new();
     for (position, node) in live_nodes(topology).into_iter().enumerate() {
-        let own = if node.id == topology.own_id {
-            "myself,"
-        } else {
-            ""
-        };
+        let own = if node.id == topology.own_id { "myself," } else { "" };
         let role = match position {
             0 => format!("master - 0 0 1 connected 0-{}", SLOTS - 1),
             _ => format!("slave {} 0 0 1 connected", name_of(topology.master.id)),
@@ -149,18 +142,9 @@ fn write_instance(node: &RedisNode, role: &str, topology: &RedisTopology, replie
     let (port, id, master) = (node.port.to_string(), name_of(node.id), &topology.master);
     let (master_port, others) = (master.port.to_string(), topology.replicas.len().to_string());
     let address = format!("{}:{port}", node.host);
-    let name = if role == "master" {
-        MASTER_NAME
-    } else {
-        &address
-    };
-    let mut fields = vec![
-        ("name", name),
-        ("ip", &node.host),
-        ("port", &port),
-        ("runid", &id),
-        ("flags", role),
-    ];
+    let name = if role == "master" { MASTER_NAME } else { &address };
+    let mut fields =
+        vec![("name", name), ("ip", &node.host), ("port", &port), ("runid", &id), ("flags", role)];
     match role {
         "master" => fields.extend([("num-slaves", &*others), ("num-other-sentinels", &others)]),
         "slave" => fields.extend([
@@ -214,10 +198,7 @@ pub(super) fn replication_info(topology: Option<&RedisTopology>) -> String {
     };
     let mut text = format!("role:master\r\nconnected_slaves:{}\r\n", replicas.len());
     for (number, RedisNode { host, port, .. }) in replicas.into_iter().enumerate() {
-        let _ = write!(
-            text,
-            "slave{number}:ip={host},port={port},state=online,offset=0,lag=0\r\n"
-        );
+        let _ = write!(text, "slave{number}:ip={host},port={port},state=online,offset=0,lag=0\r\n");
     }
     text
 }

@@ -34,8 +34,7 @@ pub struct GrabPermit<'a> {
 impl Sale {
     /// Admits `grabs` grabs that arrived together, unless that would exceed the limit.
     pub fn admit(&self, grabs: usize) -> Option<GrabPermit<'_>> {
-        self.admission
-            .try_acquire(grabs as u64, self.service.grabs_max())
+        self.admission.try_acquire(grabs as u64, self.service.grabs_max())
     }
 
     pub(super) fn would_admit_grab(&self) -> bool {
@@ -56,13 +55,8 @@ impl AdmissionControl {
             _ => grabs,
         };
         let add = |now| fits(now, grabs, limit).then(|| now + counted);
-        self.in_flight
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-            .ok()?;
-        Some(GrabPermit {
-            in_flight: &self.in_flight,
-            counted,
-        })
+        self.in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(GrabPermit { in_flight: &self.in_flight, counted })
     }
 
     /// Whether a single grab would be admitted now. This does not write the counter, so threads
@@ -79,10 +73,7 @@ impl AdmissionControl {
 
 /// Whether `grabs` more grabs are within the limit, given the value of the combined counter.
 fn fits(in_flight: u64, grabs: u64, limit: u64) -> bool {
-    let (singles, all) = (
-        in_flight / SINGLE_GRAB_WEIGHT,
-        in_flight % SINGLE_GRAB_WEIGHT,
-    );
+    let (singles, all) = (in_flight / SINGLE_GRAB_WEIGHT, in_flight % SINGLE_GRAB_WEIGHT);
     let batch_reserve = BATCH_GRABS_MAX as u64;
     let singles_limit = limit - batch_reserve.min(limit.saturating_sub(batch_reserve));
     // With nothing in flight, any batch is admitted. Otherwise an oversized batch could never run.
@@ -136,9 +127,7 @@ mod tests {
         let last = admission.try_acquire(1, limit).unwrap();
         assert!(admission.try_acquire(1, limit).is_none());
         drop((batches, last));
-        let singles: Vec<_> = (0..limit)
-            .map_while(|_| admission.try_acquire(1, limit))
-            .collect();
+        let singles: Vec<_> = (0..limit).map_while(|_| admission.try_acquire(1, limit)).collect();
         assert_eq!(singles.len() as u64, limit - batch_reserve);
         assert!(admission.try_acquire(batch_reserve, limit).is_some());
     }

@@ -140,10 +140,7 @@ impl Sale {
             let queued = request.command.map(|command| commands.push(command));
             checked.push((request.operation, queued));
         }
-        let Executed {
-            results,
-            is_admitted,
-        } = self.execute(list, commands).await;
+        let Executed { results, is_admitted } = self.execute(list, commands).await;
         let fails_whole = !is_admitted && list != SaleList::Mixed;
         let completion = self.completion(started_at, caller.identity.may(Permission::Administer));
         let mut results = results.into_iter();
@@ -177,17 +174,11 @@ impl Sale {
         };
         if let Err(denied) = authorize(identity, command) {
             *parsed = Err(denied.into());
-        } else if let Err(problem) = self
-            .service
-            .require_protocol(command.min_protocol_version())
-        {
+        } else if let Err(problem) = self.service.require_protocol(command.min_protocol_version()) {
             // The libraries send confirms instead of a settle without keys, so no payment fails.
             let has_fallback = matches!(command, Command::Settle(settle) if settle.keys.is_empty());
-            *parsed = Err(if has_fallback {
-                problem.counted_as("upgrade_needed")
-            } else {
-                problem
-            });
+            *parsed =
+                Err(if has_fallback { problem.counted_as("upgrade_needed") } else { problem });
         } else if is_audited(command) {
             *command = command.clone().audited(identity.name());
         }
@@ -208,16 +199,10 @@ impl Sale {
                 smallvec![Err(Refusal::Unavailable); commands.len()]
             }
             SaleList::Mixed if grabs < commands.len() => self.execute_mixed(&commands).await.into(),
-            SaleList::Transaction => {
-                node.execute(ListKind::Transaction, commands, deadline)
-                    .await
-            }
+            SaleList::Transaction => node.execute(ListKind::Transaction, commands, deadline).await,
             _ => node.execute(ListKind::Batch, commands, deadline).await,
         };
-        Executed {
-            results,
-            is_admitted,
-        }
+        Executed { results, is_admitted }
     }
 
     /// Refuses the grabs of a list, and all commands that depend on them. Executes the others.
@@ -235,11 +220,7 @@ impl Sale {
 
     /// Reads the clocks for requests that complete now.
     pub(crate) fn completion(&self, started_at: Instant, to_admin: bool) -> Completion {
-        Completion {
-            took: started_at.elapsed().into(),
-            now: self.service.now(),
-            to_admin,
-        }
+        Completion { took: started_at.elapsed().into(), now: self.service.now(), to_admin }
     }
 
     /// Records one result, and returns it as its client may see it. `in_batch` has the batch and
@@ -271,11 +252,7 @@ impl Sale {
             if let (Some((batch, order_id)), Some(log)) = (in_batch, &self.access_log) {
                 log.record_element(batch, operation, order_id, &problem, completion.took);
             }
-            if completion.to_admin {
-                problem
-            } else {
-                problem.without_orders_of_ip()
-            }
+            if completion.to_admin { problem } else { problem.without_orders_of_ip() }
         })
     }
 

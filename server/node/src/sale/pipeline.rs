@@ -86,13 +86,7 @@ impl<'a, F> Pipeline<'a, F> {
     /// An empty pipeline. The number `connection` must never be reused, because results may arrive
     /// after a connection has closed.
     pub fn new(sale: &'a Sale, connection: usize) -> Self {
-        Pipeline {
-            sale,
-            connection,
-            requests: VecDeque::new(),
-            first_sequence: 0,
-            in_flight: None,
-        }
+        Pipeline { sale, connection, requests: VecDeque::new(), first_sequence: 0, in_flight: None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -176,10 +170,7 @@ impl<'a, F> Pipeline<'a, F> {
         });
         in_flight.count += 1;
         in_flight.only_grabs &= is_grab;
-        RequestProgress::InFlight {
-            is_read,
-            _permit: permit,
-        }
+        RequestProgress::InFlight { is_read, _permit: permit }
     }
 
     /// Records that later requests go into another submission. Must be called before each submit.
@@ -207,11 +198,7 @@ impl<'a, F> Pipeline<'a, F> {
         };
         for at in 0..self.requests.iter().take_while(is_overdue).count() {
             self.complete(at, |is_read| {
-                Err(if is_read {
-                    Refusal::Unavailable
-                } else {
-                    Refusal::OutcomeUnknown
-                })
+                Err(if is_read { Refusal::Unavailable } else { Refusal::OutcomeUnknown })
             });
         }
         self.requests.front().is_some_and(PendingRequest::is_done)
@@ -239,11 +226,7 @@ impl<'a, F> Pipeline<'a, F> {
         let RequestProgress::Done(outcome) = request.progress else {
             unreachable!("the request is done");
         };
-        Some(CompletedRequest {
-            started_at: request.started_at,
-            format: request.format,
-            outcome,
-        })
+        Some(CompletedRequest { started_at: request.started_at, format: request.format, outcome })
     }
 }
 

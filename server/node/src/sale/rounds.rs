@@ -50,9 +50,7 @@ impl Sale {
 }
 
 fn order_of(request: &Command) -> &OrderId {
-    request
-        .order_id()
-        .expect("a batch has only requests about orders")
+    request.order_id().expect("a batch has only requests about orders")
 }
 
 /// The positions of the confirms and cancels whose order has no earlier grab in the batch.
@@ -205,10 +203,7 @@ fn found_no_order(result: &CommandResult) -> bool {
     let Err(Refusal::Rejected(rejection)) = result else {
         return false;
     };
-    matches!(
-        rejection.code,
-        Code::OrderNotFound | Code::PromotionNotFound | Code::ShardFull
-    )
+    matches!(rejection.code, Code::OrderNotFound | Code::PromotionNotFound | Code::ShardFull)
 }
 
 fn note_if_unresolved<'a>(

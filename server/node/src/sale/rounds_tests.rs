@@ -16,11 +16,8 @@ use super::*;
 
 const OK: CommandResult = Ok(Answer::Done);
 
-const TEMPORARY: [Refusal; 3] = [
-    Refusal::Overloaded,
-    Refusal::Unavailable,
-    Refusal::OutcomeUnknown,
-];
+const TEMPORARY: [Refusal; 3] =
+    [Refusal::Overloaded, Refusal::Unavailable, Refusal::OutcomeUnknown];
 
 fn grab(id: &str) -> Command {
     Command::Grab(Grab {
@@ -83,16 +80,11 @@ fn grabs_with_their_confirms_and_cancels_are_sent_as_one_list() {
 
 #[test]
 fn a_confirm_waits_for_a_grab_that_replaces_the_items_of_its_order() {
-    let Command::Grab(mut replacing) = grab("a") else {
-        unreachable!()
-    };
+    let Command::Grab(mut replacing) = grab("a") else { unreachable!() };
     replacing.options.0 = Some(Box::new(GrabOptions {
         wait: false,
         keys: Vec::new(),
-        replace: Since(Some(Replace {
-            revision: 1.try_into().unwrap(),
-            totals: [None].into(),
-        })),
+        replace: Since(Some(Replace { revision: 1.try_into().unwrap(), totals: [None].into() })),
     }));
     let requests = [Command::Grab(replacing), confirm("a")];
     assert_eq!(run(&requests, &[(&[0], &[OK]), (&[1], &[OK])]), [OK; 2]);

@@ -121,9 +121,7 @@ impl NodeStart {
             snapshot_entries: config.storage.snapshot_entries,
             entries_kept: ENTRIES_KEPT,
             shard_threads: config.shard_threads(),
-            timing: Timing {
-                election_ms_min: config.peer.election_timeout_ms,
-            },
+            timing: Timing { election_ms_min: config.peer.election_timeout_ms },
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protocols: PROTOCOLS,
             holds_upgrade: config.upgrade.hold,

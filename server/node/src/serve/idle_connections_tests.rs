@@ -17,17 +17,9 @@ async fn timeout_checks_stop_while_all_connections_are_idle() {
     with_node(NEWEST, async |node| {
         let mut connections = Vec::new();
         for (address, request, first_byte) in [
-            (
-                node.http,
-                "GET /v1/promotions/A HTTP/1.1\r\nHost: localhost\r\n\r\n",
-                b'H',
-            ),
+            (node.http, "GET /v1/promotions/A HTTP/1.1\r\nHost: localhost\r\n\r\n", b'H'),
             (node.redis, "*1\r\n$4\r\nPING\r\n", b'+'),
-            (
-                node.redis,
-                "*2\r\n$9\r\nSUBSCRIBE\r\n$14\r\n+switch-master\r\n",
-                b'*',
-            ),
+            (node.redis, "*2\r\n$9\r\nSUBSCRIBE\r\n$14\r\n+switch-master\r\n", b'*'),
         ] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(request.as_bytes()).await.unwrap();

@@ -36,10 +36,7 @@ fn grab(order: &str, headers: &str) -> String {
 /// Pipelines the requests on one connection. Returns the responses, from their status on.
 async fn send(address: SocketAddr, requests: &[String]) -> Vec<String> {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream
-        .write_all(requests.concat().as_bytes())
-        .await
-        .unwrap();
+    stream.write_all(requests.concat().as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();

@@ -210,14 +210,8 @@ async fn stated_items_wait_for_protocol_17() {
         request("POST /v1/grabs", &cart),
         request("POST /v1/grabs/batch", &json!({"grabs": [cart]})),
         request("POST /v1/batch", &json!({"requests": [{"grab": cart}]})),
-        request(
-            "POST /v1/orders/held/confirm",
-            &json!({"items": cart["items"]}),
-        ),
-        request(
-            "POST /v1/batch",
-            &json!({"requests": [{"confirm": payment}]}),
-        ),
+        request("POST /v1/orders/held/confirm", &json!({"items": cart["items"]})),
+        request("POST /v1/batch", &json!({"requests": [{"confirm": payment}]})),
     ];
     let is_refused = |response: &str| response.contains("needs peer protocol 17");
     assert_all(16, &requests, is_refused).await;
@@ -230,10 +224,7 @@ async fn a_settle_waits_for_protocol_18_and_says_so() {
     let element = merged(json!({"order_id": "held"}), &payment);
     let requests = [
         request("POST /v1/orders/held/settle", &payment),
-        request(
-            "POST /v1/batch",
-            &json!({"requests": [{"settle": element}]}),
-        ),
+        request("POST /v1/batch", &json!({"requests": [{"settle": element}]})),
     ];
     let is_refused = |response: &str| response.contains(r#""required_protocol":18"#);
     assert_all(17, &requests, is_refused).await;
@@ -245,10 +236,7 @@ async fn a_settle_has_reasons_only_from_protocol_19() {
     let payment = json!({"items": [{"promotion_id": "A", "quantity": 2}]});
     let requests = [request("POST /v1/orders/held/settle", &payment)];
     let unsold = r#""unsold":[{"promotion_id":"A","quantity":1}],"#;
-    for (protocol, next) in [
-        (18, r#""order""#),
-        (19, r#""unsold_reasons":{"A":"not_held"}"#),
-    ] {
+    for (protocol, next) in [(18, r#""order""#), (19, r#""unsold_reasons":{"A":"not_held"}"#)] {
         let response = responses(protocol, &requests).await.pop().unwrap();
         assert!(response.contains(&format!("{unsold}{next}")), "{response}");
     }

@@ -57,11 +57,7 @@ impl Reloadable {
     pub fn status(&self) -> ReloadStatus {
         ReloadStatus {
             tokens_fingerprint: self.auth.tokens_fingerprint(),
-            failed: self
-                .failures()
-                .keys()
-                .map(|&part| part.to_owned())
-                .collect(),
+            failed: self.failures().keys().map(|&part| part.to_owned()).collect(),
         }
     }
 
@@ -153,10 +149,7 @@ impl Reloadable {
         let all = [
             ("client", self.auth.certificate_expiry()),
             ("peer", own.map(|own| own.not_after())),
-            (
-                "peer_authority",
-                authorities.filter_map(|der| expiry(&der)).max(),
-            ),
+            ("peer_authority", authorities.filter_map(|der| expiry(&der)).max()),
         ];
         let used = all.into_iter().filter_map(|(name, at)| {
             Some(CertificateExpiry {

@@ -44,16 +44,11 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
         snapshot_entries: 1_000,
         entries_kept: 100,
         shard_threads: 1,
-        timing: Timing {
-            election_ms_min: config.peer.election_timeout_ms,
-        },
+        timing: Timing { election_ms_min: config.peer.election_timeout_ms },
         version: "test".to_owned(),
         holds_upgrade: false,
         protocols: protocol::OLDEST..=newest,
-        storage: qiang_storage::Options {
-            wal_warm_bytes: 0,
-            ..qiang_storage::Options::default()
-        },
+        storage: qiang_storage::Options { wal_warm_bytes: 0, ..qiang_storage::Options::default() },
     };
     let node = Node::start(options, initial_policy(), Environment::default());
     let node = node.await.unwrap();
@@ -72,17 +67,10 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
         redis: redis_listener.local_addr().unwrap(),
         fast_path: fast_path.handle(),
     };
-    context
-        .service
-        .track_redis_nodes(test_node.redis.to_string());
+    context.service.track_redis_nodes(test_node.redis.to_string());
     let handle = fast_path.handle();
     let serve_redis = move |stream, client, session| handle.serve_redis(stream, client, session);
-    tokio::spawn(redis::serve(
-        redis_listener,
-        context.clone(),
-        false,
-        serve_redis,
-    ));
+    tokio::spawn(redis::serve(redis_listener, context.clone(), false, serve_redis));
     let handle = fast_path.handle();
     let serve_http = move |stream, client| handle.serve_http(stream, client);
     let served = http::serve(http_listener, context, phase, serve_http, client(test_node)).await;
@@ -96,9 +84,7 @@ pub(super) async fn with_node(newest: u16, client: impl AsyncFnOnce(TestNode)) {
 pub(super) async fn send_redis(address: SocketAddr, command: &str) -> String {
     let mut stream = BufReader::new(TcpStream::connect(address).await.unwrap());
     let args = command.split(' ');
-    let args: Vec<_> = args
-        .map(|arg| format!("${}\r\n{arg}\r\n", arg.len()))
-        .collect();
+    let args: Vec<_> = args.map(|arg| format!("${}\r\n{arg}\r\n", arg.len())).collect();
     let text = format!("*{}\r\n{}", args.len(), args.concat());
     stream.write_all(text.as_bytes()).await.unwrap();
     let mut reply = String::new();

@@ -139,10 +139,7 @@ impl FromStr for AuditCursor {
             return Ok(AuditCursor::default());
         }
         let (sales, meta) = text.split_once('-').ok_or(())?;
-        Ok(AuditCursor {
-            sales: sales.parse().map_err(drop)?,
-            meta: meta.parse().map_err(drop)?,
-        })
+        Ok(AuditCursor { sales: sales.parse().map_err(drop)?, meta: meta.parse().map_err(drop)? })
     }
 }
 
@@ -175,10 +172,8 @@ impl Service {
     /// Looks up when an order was cancelled. Returns `None` if the order is unknown, has not been
     /// returned, or has expired.
     pub(crate) async fn order_return(&self, id: &OrderId) -> Result<Option<OrderReturn>, Refusal> {
-        let read = self.execute_one(Command::GetOrder {
-            order_id: id.clone(),
-            promotion_hint: None,
-        });
+        let read =
+            self.execute_one(Command::GetOrder { order_id: id.clone(), promotion_hint: None });
         let order = match read.await {
             Ok(Answer::Order(order)) => order,
             Ok(_) | Err(Refusal::Rejected(_)) => return Ok(None),
@@ -214,10 +209,7 @@ impl AuditQuery {
         trails: &'a AuditTrails,
     ) -> impl Iterator<Item = Result<FoundEntry, DecodeError>> + 'a {
         let is_forward = self.direction == Direction::OldestFirst;
-        let end = AuditCursor {
-            sales: trails.sales.last_seq(),
-            meta: trails.meta.last_seq(),
-        };
+        let end = AuditCursor { sales: trails.sales.last_seq(), meta: trails.meta.last_seq() };
         let start = self.after.or((!is_forward).then_some(end));
         let mut cursor = start.unwrap_or_default();
         let sales = trails.sales.entries(cursor.sales, self.direction);
@@ -235,12 +227,10 @@ impl AuditQuery {
             *position = entry.seq - u64::from(!is_forward);
             (cursor, entry)
         };
-        merged
-            .map(move |entry| entry.map(&mut advance))
-            .filter(move |found| match found {
-                Ok((_, entry)) => self.matches(entry),
-                Err(_) => true,
-            })
+        merged.map(move |entry| entry.map(&mut advance)).filter(move |found| match found {
+            Ok((_, entry)) => self.matches(entry),
+            Err(_) => true,
+        })
     }
 
     fn matches(&self, entry: &AuditEntry<TrailChange>) -> bool {

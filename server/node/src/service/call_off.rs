@@ -61,14 +61,10 @@ impl Service {
     ) -> Result<CalledOff, Refusal> {
         let mut empty_scans = 0;
         loop {
-            let was_empty = self
-                .scan_and_release(promotion_id, refund, by, until)
-                .await?;
+            let was_empty = self.scan_and_release(promotion_id, refund, by, until).await?;
             empty_scans = if was_empty { empty_scans + 1 } else { 0 };
             let found_none = empty_scans >= EMPTY_SCANS_NEEDED;
-            let get = Command::GetPromotion {
-                promotion_id: promotion_id.clone(),
-            };
+            let get = Command::GetPromotion { promotion_id: promotion_id.clone() };
             let (view, _) = self.promotion(promotion_id, get).await?;
             let counters = &view.promotion.counters;
             // The engine itself empties the waiting list of an ended promotion.
@@ -92,11 +88,8 @@ impl Service {
         let shard = shard_of(promotion_id);
         let (mut from, mut is_empty) = (0, true);
         loop {
-            let find = Command::FindHolders {
-                promotion_id: promotion_id.clone(),
-                paid: refund,
-                from,
-            };
+            let find =
+                Command::FindHolders { promotion_id: promotion_id.clone(), paid: refund, from };
             let found = self.execute(shard, find, self.deadline()).await?;
             let Answer::Holders { order_ids, next } = found else {
                 return Err(Refusal::OutcomeUnknown);
@@ -113,18 +106,10 @@ impl Service {
                 let links = links.filter(|link| link.pool == *promotion_id);
                 let mut members = links.map(|link| &link.member).peekable();
                 members.peek().filter(|_| order.state.holds_units())?;
-                Some(remove_items_command(
-                    order.order_id.clone(),
-                    members,
-                    refund,
-                ))
+                Some(remove_items_command(order.order_id.clone(), members, refund))
             };
-            self.change_orders(
-                promotion_id,
-                orders.iter().filter_map(of_members).collect(),
-                by,
-            )
-            .await?;
+            self.change_orders(promotion_id, orders.iter().filter_map(of_members).collect(), by)
+                .await?;
             match next {
                 Some(next) if Instant::now() < until => from = next,
                 _ => return Ok(is_empty && next.is_none()),
@@ -165,10 +150,7 @@ fn first_command(promotion_id: PromotionId, refund: bool, protocol_version: u16)
     if protocol_version < protocol::CALL_OFFS {
         return Command::EndPromotion { promotion_id };
     }
-    Command::CallOff {
-        promotion_id,
-        refund,
-    }
+    Command::CallOff { promotion_id, refund }
 }
 
 /// The command that releases all of an order's units of these promotions.
@@ -177,10 +159,8 @@ fn remove_items_command<'a>(
     promotion_ids: impl IntoIterator<Item = &'a PromotionId>,
     refund: bool,
 ) -> Command {
-    let nothing = |promotion_id: &PromotionId| Item {
-        promotion_id: promotion_id.clone(),
-        quantity: 0,
-    };
+    let nothing =
+        |promotion_id: &PromotionId| Item { promotion_id: promotion_id.clone(), quantity: 0 };
     let items: Items = promotion_ids.into_iter().map(nothing).collect();
     Command::ChangeOrder(Box::new(OrderChange {
         order_id,

@@ -32,11 +32,7 @@ impl Service {
         let until = now + deadline.saturating_duration_since(now) / 2;
         let (mut orders, mut may_complete) = (0, false);
         let is_done = loop {
-            let step = Command::ErasePin {
-                pin: pin.clone(),
-                is_resumed: orders > 0,
-                may_complete,
-            };
+            let step = Command::ErasePin { pin: pin.clone(), is_resumed: orders > 0, may_complete };
             // A step covers all shards, so any shard can receive it.
             match self.execute(ShardId(0), step.audited(by), deadline).await {
                 Ok(Answer::Erased(ErasureStep::Orders(count))) => {

@@ -54,11 +54,7 @@ impl ImportStep {
 
     fn look_up(id: &PromotionId, bytes: usize) -> Self {
         let promotion_id = id.clone();
-        ImportStep {
-            shard: shard_of(id),
-            bytes,
-            command: Command::GetPromotion { promotion_id },
-        }
+        ImportStep { shard: shard_of(id), bytes, command: Command::GetPromotion { promotion_id } }
     }
 }
 
@@ -92,9 +88,7 @@ impl Service {
         let deadline = self.deadline();
         let mut outcomes = vec![Err(Refusal::Unavailable); offers.len()];
         for positions in creation_rounds(offers) {
-            let creates = positions
-                .iter()
-                .map(|at| ImportStep::create(&offers[*at], by));
+            let creates = positions.iter().map(|at| ImportStep::create(&offers[*at], by));
             let results = self.execute_each(creates.collect(), deadline).await;
             for (position, result) in positions.into_iter().zip(results) {
                 outcomes[position] = result;
@@ -184,15 +178,10 @@ impl Service {
             let is_later = terms.pools.is_empty() == (order == PoolOrder::MembersFirst);
             let (positions, steps) = &mut rounds[usize::from(is_later)];
             positions.push(at);
-            steps.push(ImportStep {
-                command,
-                ..ImportStep::look_up(id, terms.bytes())
-            });
+            steps.push(ImportStep { command, ..ImportStep::look_up(id, terms.bytes()) });
         }
         for (positions, steps) in rounds {
-            for (at, result) in positions
-                .into_iter()
-                .zip(self.execute_each(steps, deadline).await)
+            for (at, result) in positions.into_iter().zip(self.execute_each(steps, deadline).await)
             {
                 results[at] = result;
             }
@@ -240,13 +229,11 @@ impl Service {
             positions.push(position);
             commands.push(step.command);
         }
-        let requests = by_shard
-            .into_iter()
-            .map(async |(shard, (positions, commands))| {
-                let kind = ListKind::Shard(shard);
-                let answers = self.node.execute(kind, commands, deadline).await;
-                (positions, answers)
-            });
+        let requests = by_shard.into_iter().map(async |(shard, (positions, commands))| {
+            let kind = ListKind::Shard(shard);
+            let answers = self.node.execute(kind, commands, deadline).await;
+            (positions, answers)
+        });
         for (positions, answers) in join_all(requests).await {
             for (position, answer) in positions.into_iter().zip(answers) {
                 outcomes[position] = answer;
@@ -351,19 +338,12 @@ mod tests {
     use std::sync::Arc;
 
     fn offer(id: &str, quantity: u64) -> Offer {
-        Offer {
-            promotion_id: PromotionId::new(id).unwrap(),
-            quantity,
-            terms: Box::default(),
-        }
+        Offer { promotion_id: PromotionId::new(id).unwrap(), quantity, terms: Box::default() }
     }
 
     fn promotion(offer: &Offer, closed: Option<CloseReason>) -> Promotion {
         let terms = Arc::new((*offer.terms).clone());
-        let now = Terms {
-            title: "changed since".to_owned(),
-            ..Terms::default()
-        };
+        let now = Terms { title: "changed since".to_owned(), ..Terms::default() };
         Promotion {
             id: offer.promotion_id.clone(),
             terms: Arc::new(now),

@@ -80,10 +80,7 @@ struct Shared {
 
 impl Shared {
     fn config(&self) -> Arc<DecodedConfig> {
-        self.config
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.config.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Applies the newest configuration that this node knows.
@@ -151,10 +148,7 @@ impl Service {
             leader_reads: LeaderReadLimit::default(),
             redis_nodes: RedisNodes::default(),
         };
-        let service = Service {
-            node,
-            shared: Arc::new(shared),
-        };
+        let service = Service { node, shared: Arc::new(shared) };
         service.follow_config();
         qiang_raft::runtime::spawn(service.clone().watch_for_outages());
         service
@@ -167,10 +161,7 @@ impl Service {
         promotion_id: &PromotionId,
         command: Command,
     ) -> Result<(PromotionView, bool), Refusal> {
-        match self
-            .execute(shard_of(promotion_id), command, self.deadline())
-            .await?
-        {
+        match self.execute(shard_of(promotion_id), command, self.deadline()).await? {
             Answer::Promotion { view, created } => Ok((*view, created)),
             _ => Err(Refusal::OutcomeUnknown),
         }
@@ -188,9 +179,7 @@ impl Service {
         while views.len() < limit {
             let wanted = (limit - views.len()).min(LIST_CHUNK_MAX);
             let found;
-            (found, after) = self
-                .list_chunk(state, None, after, wanted, deadline)
-                .await?;
+            (found, after) = self.list_chunk(state, None, after, wanted, deadline).await?;
             views.extend(found);
             if after.is_none() {
                 break;
@@ -257,9 +246,7 @@ impl Service {
         scan_limit: ScanLimit,
     ) -> Result<FlowPage, FlowError> {
         let (node, stop) = (&self.node, || self.draining());
-        node.flows()
-            .page(known_history, query, scan_limit, stop)
-            .await
+        node.flows().page(known_history, query, scan_limit, stop).await
     }
 
     /// The current configuration.
@@ -298,8 +285,7 @@ impl Service {
         by: Option<&str>,
     ) -> Result<DecodedConfig, ConfigRefusal> {
         let later = self.config_at_least(expected_version).await?.later.clone();
-        self.put_config_with_unknown_fields(expected_version, document, later, by)
-            .await
+        self.put_config_with_unknown_fields(expected_version, document, later, by).await
     }
 
     /// Like [`Self::put_config`], but stores `later` as the fields of newer qiang versions.
@@ -317,10 +303,7 @@ impl Service {
             #[serde(flatten)]
             later: &'a UnknownFields,
         }
-        let stored = Stored {
-            document: &document,
-            later: &later,
-        };
+        let stored = Stored { document: &document, later: &later };
         let text = serde_json::to_string(&stored).map_err(|_| ConfigRefusal::Unavailable)?;
         let admin = self.node.admin().acting_for(by);
         let put = admin.put_config(expected_version, text);
@@ -329,21 +312,14 @@ impl Service {
             .map_err(|_| ConfigRefusal::OutcomeUnknown)??;
         // Apply the new version on this node before acknowledging it.
         self.config();
-        Ok(DecodedConfig {
-            version: put.version,
-            at: put.at,
-            document,
-            later,
-        })
+        Ok(DecodedConfig { version: put.version, at: put.at, document, later })
     }
 
     /// The retained configuration versions, newest first.
     pub fn config_history(&self) -> Vec<DecodedConfig> {
         let versions = self.node.meta_state().borrow().versions.clone();
         let lengths = (1..=versions.len()).rev();
-        lengths
-            .map(|length| decode_latest(&versions[..length]))
-            .collect()
+        lengths.map(|length| decode_latest(&versions[..length])).collect()
     }
 
     /// The time used to compute promotion states.
@@ -454,22 +430,14 @@ pub(crate) fn shards() -> impl Iterator<Item = ShardId> {
 
 /// Maps `OutcomeUnknown` to `Unavailable`, because a timed-out read has no effect.
 pub(crate) fn as_read(refusal: Refusal) -> Refusal {
-    if refusal == Refusal::OutcomeUnknown {
-        Refusal::Unavailable
-    } else {
-        refusal
-    }
+    if refusal == Refusal::OutcomeUnknown { Refusal::Unavailable } else { refusal }
 }
 
 /// The shard policy that follows from a configuration.
 pub fn policy_of(config: &ClusterConfig) -> Policy {
     Policy {
         default_rate: config.rate,
-        rate_percent: if config.degraded {
-            config.degraded_percent
-        } else {
-            100
-        },
+        rate_percent: if config.degraded { config.degraded_percent } else { 100 },
         order_retention_ms: config.order_retention_ms,
         flow_retention_ms: config.flow_retention_ms,
         expiry: Some(ExpiryPolicy {
@@ -512,10 +480,5 @@ fn decode_latest(versions: &[qiang_raft::ConfigVersion]) -> DecodedConfig {
         Ok(fields) => ClusterConfig::stored(fields, || before().document),
         Err(_) => (before().document, before().later),
     };
-    DecodedConfig {
-        version: last.version,
-        at: last.at,
-        document,
-        later,
-    }
+    DecodedConfig { version: last.version, at: last.at, document, later }
 }

@@ -42,10 +42,7 @@ struct Disruption {
 
 impl Disruption {
     fn new(now: Instant) -> Self {
-        Disruption {
-            began_at: now,
-            leader_reached_at: now,
-        }
+        Disruption { began_at: now, leader_reached_at: now }
     }
 
     /// Returns for how long no grab could be granted. Slow disks cost the leader its lease now and
@@ -54,11 +51,7 @@ impl Disruption {
         if sales == Sales::Slow {
             self.leader_reached_at = now;
         }
-        if is_any_disk_stalled {
-            now - self.began_at
-        } else {
-            now - self.leader_reached_at
-        }
+        if is_any_disk_stalled { now - self.began_at } else { now - self.leader_reached_at }
     }
 }
 

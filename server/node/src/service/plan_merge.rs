@@ -19,11 +19,7 @@ pub(crate) struct Versions<T> {
 
 impl<T> Versions<T> {
     fn map<U>(self, part: impl Fn(T) -> U) -> Versions<U> {
-        Versions {
-            before: part(self.before),
-            after: part(self.after),
-            live: part(self.live),
-        }
+        Versions { before: part(self.before), after: part(self.after), live: part(self.live) }
     }
 
     /// The row's value if the row has changed it, and otherwise the promotion's.
@@ -31,11 +27,7 @@ impl<T> Versions<T> {
     where
         T: PartialEq,
     {
-        if self.before == self.after {
-            self.live
-        } else {
-            self.after
-        }
+        if self.before == self.after { self.live } else { self.after }
     }
 }
 
@@ -47,11 +39,7 @@ impl<T: PartialEq + Default> Versions<Option<T>> {
             (Some(after), Some(live)) if self.before != self.after => {
                 let unset = T::default();
                 let before = self.before.as_ref().unwrap_or(&unset);
-                Some(fields(Versions {
-                    before,
-                    after,
-                    live,
-                }))
+                Some(fields(Versions { before, after, live }))
             }
             _ => self.merge(),
         }
@@ -95,10 +83,7 @@ fn merge_limits(all: Versions<&Limits>) -> Limits {
         let units = |name| Some((name, *keys.map(|own| own.get(name)).merge()?));
         names.into_iter().filter_map(units).collect()
     });
-    let key_limit = |(name, units): (&str, u32)| KeyLimit {
-        name: name.to_owned(),
-        units,
-    };
+    let key_limit = |(name, units): (&str, u32)| KeyLimit { name: name.to_owned(), units };
     Limits {
         per_order: all.map(|own| own.per_order).merge(),
         per_pin: all.map(|own| own.per_pin).merge(),
@@ -149,22 +134,10 @@ fn merge_rates(all: Versions<&Terms>) -> (Option<Rate>, Option<CallerRate>) {
         per_pin: all.map(|own| own.per_pin).merge(),
         per_ip: all.map(|own| own.per_ip).merge(),
     });
-    let Rates {
-        window_ms,
-        attempts,
-        per_pin,
-        per_ip,
-    } = merged.unwrap_or_default();
+    let Rates { window_ms, attempts, per_pin, per_ip } = merged.unwrap_or_default();
     (
-        attempts.map(|attempts| Rate {
-            window_ms,
-            attempts,
-        }),
-        per_pin.or(per_ip).map(|_| CallerRate {
-            window_ms,
-            per_pin,
-            per_ip,
-        }),
+        attempts.map(|attempts| Rate { window_ms, attempts }),
+        per_pin.or(per_ip).map(|_| CallerRate { window_ms, per_pin, per_ip }),
     )
 }
 
@@ -184,9 +157,7 @@ fn merge_price(all: Versions<Option<&Price>>) -> Option<Price> {
     if originals.before == Some(live.original_cents) {
         originals.live = originals.before;
     }
-    let promotion_cents = all
-        .map(|own| own.map(|price| price.promotion_cents))
-        .merge()?;
+    let promotion_cents = all.map(|own| own.map(|price| price.promotion_cents)).merge()?;
     Some(Price {
         original_cents: originals.merge().unwrap_or(promotion_cents),
         promotion_cents,
@@ -208,14 +179,7 @@ mod tests {
             *read_offer(offer.to_string().as_bytes()).unwrap().terms
         };
         let [before, after, live] = &versions.map(terms);
-        assert_eq!(
-            merge_terms(Versions {
-                before,
-                after,
-                live
-            }),
-            terms(expected)
-        );
+        assert_eq!(merge_terms(Versions { before, after, live }), terms(expected));
     }
 
     #[test]
@@ -241,10 +205,6 @@ mod tests {
         assert_merges("price", [euro(5, 5), euro(6, 6), euro(4, 4)], euro(6, 6));
         assert_merges("price", [euro(5, 5), euro(6, 6), euro(5, 9)], euro(6, 9));
         assert_merges("price", [euro(5, 9), euro(6, 9), euro(9, 9)], euro(6, 9));
-        assert_merges(
-            "price",
-            [euro(5, 9), euro(5, 8), price(4, 9, "USD")],
-            euro(5, 8),
-        );
+        assert_merges("price", [euro(5, 9), euro(5, 8), price(4, 9, "USD")], euro(5, 8));
     }
 }

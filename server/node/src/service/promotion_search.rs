@@ -33,10 +33,7 @@ impl PromotionFilter {
     fn matches_terms(&self, view: &PromotionView) -> bool {
         let sku_ids = &view.promotion.terms.sku_ids;
         self.sku_id.as_ref().is_none_or(|id| sku_ids.contains(id))
-            && self
-                .search
-                .as_ref()
-                .is_none_or(|search| search.matches(&view.promotion))
+            && self.search.as_ref().is_none_or(|search| search.matches(&view.promotion))
     }
 }
 
@@ -60,8 +57,7 @@ impl Service {
     ) -> Result<FoundPromotions, Refusal> {
         let views = if !filter.ids.is_empty() {
             let ids = filter.ids.iter().filter(|id| Some(*id) > after.as_ref());
-            self.read_matching(filter, &ids.cloned().collect::<Vec<_>>())
-                .await?
+            self.read_matching(filter, &ids.cloned().collect::<Vec<_>>()).await?
         } else if let Some(sku_id) = &filter.sku_id {
             return self.find_by_sku(filter, sku_id, after, wanted).await;
         } else if filter.search.is_some() {
@@ -69,10 +65,7 @@ impl Service {
         } else {
             self.list_promotions(filter.state, after, wanted).await?
         };
-        Ok(FoundPromotions {
-            views,
-            resume_after: None,
-        })
+        Ok(FoundPromotions { views, resume_after: None })
     }
 
     /// The promotions that sell any of these SKUs.
@@ -94,10 +87,7 @@ impl Service {
         for chunk in skus.chunks(LOOKUP_SKUS_MAX) {
             let lookup = SkuLookup {
                 sku_ids: chunk.to_vec(),
-                selection: SkuSelection::All {
-                    after: None,
-                    limit: EXAMINED_MAX,
-                },
+                selection: SkuSelection::All { after: None, limit: EXAMINED_MAX },
             };
             let matches = self.node.leader_reads().find_by_sku(lookup).await?;
             if matches.iter().any(|own| own.len() >= EXAMINED_MAX) {
@@ -114,9 +104,8 @@ impl Service {
         let mut found = Vec::new();
         let mut after = None;
         loop {
-            let (views, next) = self
-                .list_chunk(None, None, after, LIST_CHUNK_MAX, deadline)
-                .await?;
+            let (views, next) =
+                self.list_chunk(None, None, after, LIST_CHUNK_MAX, deadline).await?;
             let promotions = views.into_iter().map(|view| view.promotion);
             let sells = |own: &Promotion| own.terms.sku_ids.iter().any(|id| skus.contains(&**id));
             found.extend(promotions.filter(sells));
@@ -170,10 +159,7 @@ impl Service {
     ) -> Result<FoundPromotions, Refusal> {
         let lookup = SkuLookup {
             sku_ids: vec![sku_id.to_owned()],
-            selection: SkuSelection::All {
-                after: after.clone(),
-                limit: EXAMINED_MAX,
-            },
+            selection: SkuSelection::All { after: after.clone(), limit: EXAMINED_MAX },
         };
         let matches = self.node.leader_reads().find_by_sku(lookup).await;
         let Some(ids) = matches.and_then(|mut matches| matches.pop()) else {

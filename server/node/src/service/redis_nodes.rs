@@ -92,10 +92,7 @@ impl Service {
         let mut known = self.shared.redis_nodes.known();
         let mut before = std::mem::take(&mut known.others);
         for (id, address) in responses {
-            let silent = before.remove(&id).map(|node| RedisNode {
-                is_up: false,
-                ..node
-            });
+            let silent = before.remove(&id).map(|node| RedisNode { is_up: false, ..node });
             let node = address.and_then(|address| RedisNode::at(id, &address));
             known.others.extend(node.or(silent).map(|node| (id, node)));
         }

@@ -125,10 +125,7 @@ pub(super) struct LeaderReadLimit {
 
 impl Default for LeaderReadLimit {
     fn default() -> Self {
-        LeaderReadLimit {
-            permits: Semaphore::new(LEADER_READS_MAX),
-            requests: AtomicU64::new(0),
-        }
+        LeaderReadLimit { permits: Semaphore::new(LEADER_READS_MAX), requests: AtomicU64::new(0) }
     }
 }
 
@@ -144,12 +141,7 @@ pub(crate) struct Storefront<'a> {
 impl Service {
     /// Starts reading availabilities as they are now.
     pub(crate) fn storefront(&self, disclosure: Disclosure) -> Storefront<'_> {
-        Storefront {
-            service: self,
-            disclosure,
-            channel: None,
-            now: self.now(),
-        }
+        Storefront { service: self, disclosure, channel: None, now: self.now() }
     }
 
     /// How many availability requests this node has passed on to the leader.
@@ -205,9 +197,7 @@ impl Storefront<'_> {
             if self.disclosure.refuses_stale {
                 return Err(refusal);
             }
-            let list = node
-                .replica()
-                .read_complete(|replica| self.list_in(replica, query));
+            let list = node.replica().read_complete(|replica| self.list_in(replica, query));
             list.map(AvailabilityList::into_stale).ok_or(refusal)
         })
     }

@@ -31,9 +31,7 @@ impl FromStr for PeerList {
             if is_peer_address(entry) {
                 return Ok(entry.to_owned());
             }
-            Err(format!(
-                "{entry:?} is not a peer address: write HOST:PORT, such as 10.0.0.1:7500"
-            ))
+            Err(format!("{entry:?} is not a peer address: write HOST:PORT, such as 10.0.0.1:7500"))
         });
         entries.collect::<Result<_, _>>().map(PeerList)
     }

@@ -7,10 +7,7 @@ use serde::{Deserialize, Deserializer};
 use super::maybe_number::MaybeNumber;
 
 #[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "expected a whole number from 0, or a string with a unit"
-)]
+#[serde(untagged, expecting = "expected a whole number from 0, or a string with a unit")]
 enum Written {
     Number(u64),
     Text(String),

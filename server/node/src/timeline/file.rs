@@ -61,11 +61,7 @@ impl StoreFile {
         let write = || {
             let _ = fs::remove_file(&next);
             let mut options = OpenOptions::new();
-            let mut file = options
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&next)?;
+            let mut file = options.write(true).create_new(true).mode(0o600).open(&next)?;
             for chunk in store.chunks(SYNC_BYTES) {
                 file.write_all(chunk)?;
                 file.sync_data()?;
@@ -78,8 +74,7 @@ impl StoreFile {
 
     /// Appends refusals without a sync. If this fails, the next save includes them.
     pub(super) fn append(&mut self, tally: &RefusalCounts) {
-        self.open
-            .take_if(|file| file.write_all(&block(tally)).is_err());
+        self.open.take_if(|file| file.write_all(&block(tally)).is_err());
     }
 }
 

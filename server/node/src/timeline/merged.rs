@@ -21,18 +21,8 @@ use super::store::TimelineStore;
 
 /// The possible step lengths shorter than a day. Each is a multiple of the previous one, so short
 /// steps can be merged into longer ones.
-const STEPS: [Second; 10] = [
-    1,
-    5,
-    10,
-    30,
-    MINUTE,
-    5 * MINUTE,
-    10 * MINUTE,
-    30 * MINUTE,
-    HOUR,
-    6 * HOUR,
-];
+const STEPS: [Second; 10] =
+    [1, 5, 10, 30, MINUTE, 5 * MINUTE, 10 * MINUTE, 30 * MINUTE, HOUR, 6 * HOUR];
 
 /// The parameters of a timeline query.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -69,16 +59,8 @@ impl TimelineQuery {
     /// the period with buyer activity.
     fn span(&self, active: Option<&Range<Second>>) -> Option<Range<Second>> {
         let requested = self.seconds();
-        let start = if self.from.is_some() {
-            requested.start
-        } else {
-            active?.start
-        };
-        let end = if self.to.is_some() {
-            requested.end
-        } else {
-            active?.end
-        };
+        let start = if self.from.is_some() { requested.start } else { active?.start };
+        let end = if self.to.is_some() { requested.end } else { active?.end };
         (start < end).then_some(start..end)
     }
 
@@ -129,10 +111,7 @@ impl NodeTimeline {
     ) -> Self {
         let nothing = Sale::default();
         let sale_of = |id| store.promotions.get(id).unwrap_or(&nothing);
-        let sale = timeline_query
-            .promotion_id
-            .as_ref()
-            .map_or(&store.all, sale_of);
+        let sale = timeline_query.promotion_id.as_ref().map_or(&store.all, sale_of);
         let requested = timeline_query.seconds();
         let is_wanted =
             |cell: &&Bucket| cell.second < requested.end && cell.kind.is_buyer_activity();
@@ -140,9 +119,7 @@ impl NodeTimeline {
         let active = cover(cells.clone().map(|cell| cell.second..cell.end()));
         let widest = cells.clone().map(|cell| cell.width.seconds()).max();
         let span = timeline_query.span(active.as_ref());
-        let step = span.map_or(1, |span| {
-            timeline_query.step(&span, widest.unwrap_or(1)).min(DAY)
-        });
+        let step = span.map_or(1, |span| timeline_query.step(&span, widest.unwrap_or(1)).min(DAY));
         let read = sale.flows.series.cells().iter().map(|cell| cell.count);
         let mut part = NodeTimeline {
             is_known: !shown.is_empty(),
@@ -226,10 +203,7 @@ impl MergedTimeline {
         let refusals = others.filter(|((_, kind), _)| matches!(kind, CountKind::Refused(_)));
         for ((second, kind), count) in refusals.chain(&best.counts) {
             let row = merged.counts.entry(*kind);
-            if let Some(sum) = row
-                .or_insert_with(|| vec![0; steps])
-                .get_mut(step_index(*second))
-            {
+            if let Some(sum) = row.or_insert_with(|| vec![0; steps]).get_mut(step_index(*second)) {
                 *sum += count;
             }
         }

@@ -104,10 +104,7 @@ impl Timeline {
             let get = service.promotion(id, Command::GetPromotion { promotion_id });
             get.await.map_err(as_read)?;
         }
-        Ok(MergedTimeline {
-            missing_nodes,
-            ..MergedTimeline::of(timeline_query, parts)
-        })
+        Ok(MergedTimeline { missing_nodes, ..MergedTimeline::of(timeline_query, parts) })
     }
 
     async fn local_part(&'static self, timeline_query: TimelineQuery) -> Option<NodeTimeline> {

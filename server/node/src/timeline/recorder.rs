@@ -181,11 +181,7 @@ impl Recorder {
         };
         let now = second_of(self.node.now());
         let busiest = self.timeline.store().busiest(now, is_there);
-        *self
-            .timeline
-            .busiest
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = busiest;
+        *self.timeline.busiest.lock().unwrap_or_else(PoisonError::into_inner) = busiest;
         self.is_ranked = true;
         self.rank_at = started_at + RANK_PAUSE_MAX.min(started_at.elapsed() * RANK_PAUSE_FACTOR);
     }

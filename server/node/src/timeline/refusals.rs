@@ -72,10 +72,7 @@ impl Refusals {
 
     /// Takes the counts of all threads.
     pub(super) fn take(&self) -> Vec<RefusalCounts> {
-        let tallies = self
-            .tallies
-            .parts()
-            .map(|part| std::mem::take(&mut *lock(part)));
+        let tallies = self.tallies.parts().map(|part| std::mem::take(&mut *lock(part)));
         tallies.filter(|tally| tally.cells > 0).collect()
     }
 }

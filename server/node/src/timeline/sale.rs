@@ -90,10 +90,7 @@ impl Sale {
     pub(super) fn grabs_since(&self, second: Second) -> u64 {
         let cells = self.since(second);
         let grabs = cells.filter(|cell| {
-            matches!(
-                cell.kind,
-                CountKind::Orders | CountKind::Waiting | CountKind::Refused(_)
-            )
+            matches!(cell.kind, CountKind::Orders | CountKind::Waiting | CountKind::Refused(_))
         });
         grabs.map(|cell| cell.count).sum()
     }

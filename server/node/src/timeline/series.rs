@@ -101,12 +101,7 @@ impl Series {
                 0
             }
             Err(at) => {
-                let cell = Bucket {
-                    second,
-                    width: BucketWidth::Second,
-                    kind,
-                    count,
-                };
+                let cell = Bucket { second, width: BucketWidth::Second, kind, count };
                 self.0.insert(at, cell);
                 1
             }

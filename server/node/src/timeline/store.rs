@@ -89,21 +89,12 @@ impl TimelineStore {
     /// Counts a flow of the current entry. A grant or a payment may occur several `times` in a row.
     pub(super) fn apply(&mut self, flow: ScannedRecord<'_>, times: u64) {
         match flow {
-            ScannedRecord::Grant {
-                promotion_id,
-                quantity,
-                at,
-            } => self.grant_items(promotion_id, times, quantity, true, at),
-            ScannedRecord::Payment {
-                promotion_id,
-                quantity,
-                at,
-            } => self.count(
-                promotion_id,
-                CountKind::Confirmed,
-                times * u64::from(quantity),
-                at,
-            ),
+            ScannedRecord::Grant { promotion_id, quantity, at } => {
+                self.grant_items(promotion_id, times, quantity, true, at)
+            }
+            ScannedRecord::Payment { promotion_id, quantity, at } => {
+                self.count(promotion_id, CountKind::Confirmed, times * u64::from(quantity), at)
+            }
             ScannedRecord::Record(record) => self.apply_record(record, record.at()),
         }
     }
@@ -127,28 +118,14 @@ impl TimelineStore {
             FlowRecord::PromotionChanged(changed)
             | FlowRecord::PromotionReopened { changed, .. } => {
                 let units = changed.add_quantity;
-                let kind = if units < 0 {
-                    CountKind::Withdrawn
-                } else {
-                    CountKind::Offered
-                };
-                self.count(
-                    changed.promotion_id.as_str(),
-                    kind,
-                    units.unsigned_abs(),
-                    at,
-                );
+                let kind = if units < 0 { CountKind::Withdrawn } else { CountKind::Offered };
+                self.count(changed.promotion_id.as_str(), kind, units.unsigned_abs(), at);
             }
             FlowRecord::OrderReplaced(replaced) => self.exchange(replaced, at),
             FlowRecord::Confirmed { lines, .. } => {
                 self.count_items(lines, CountKind::Confirmed, at);
             }
-            FlowRecord::Returned {
-                lines,
-                reason,
-                from,
-                ..
-            } => {
+            FlowRecord::Returned { lines, reason, from, .. } => {
                 let was_paid = matches!(from, ReturnedFrom::Confirmed { .. });
                 let kind = CountKind::of_release(was_paid, *reason == ReturnReason::Expired);
                 self.count_items(lines, kind, at);
@@ -188,13 +165,7 @@ impl TimelineStore {
         let mut is_first = grant.is_on_first_shard();
         for item in grant.lines.iter().filter(|item| item.quantity > 0) {
             let id = item.promotion_id.as_str();
-            self.grant_items(
-                id,
-                1,
-                item.quantity,
-                std::mem::take(&mut is_first),
-                grant.at,
-            );
+            self.grant_items(id, 1, item.quantity, std::mem::take(&mut is_first), grant.at);
         }
         if is_first {
             self.entry_totals.push((CountKind::Orders, 1, grant.at));
@@ -203,10 +174,7 @@ impl TimelineStore {
 
     /// Counts equal items of several orders. The total counts an order only with its first item.
     fn grant_items(&mut self, id: &str, items: u64, quantity: u32, is_first: bool, at: UnixMs) {
-        let (units, orders) = (
-            items * u64::from(quantity),
-            if is_first { items } else { 0 },
-        );
+        let (units, orders) = (items * u64::from(quantity), if is_first { items } else { 0 });
         match &mut self.entry_totals[..] {
             // Consecutive grants usually have the same time. Sum them here, so that `end_entry` has
             // fewer counts to add.

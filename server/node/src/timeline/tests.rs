@@ -26,14 +26,7 @@ fn id(name: &str) -> PromotionId {
 }
 
 fn grant(store: &mut TimelineStore, promotion_id: &str, quantity: u32, second: Second) {
-    store.apply(
-        ScannedRecord::Grant {
-            promotion_id,
-            quantity,
-            at: at(second),
-        },
-        1,
-    );
+    store.apply(ScannedRecord::Grant { promotion_id, quantity, at: at(second) }, 1);
     store.end_entry();
 }
 
@@ -68,12 +61,7 @@ fn timeline_query(range: Option<(Second, Second)>) -> TimelineQuery {
 /// The merged timeline of `A`, which has no stock left.
 fn merged(stores: &[&TimelineStore], range: Option<(Second, Second)>) -> MergedTimeline {
     let part = |store: &&TimelineStore| {
-        NodeTimeline::of(
-            store,
-            &timeline_query(range),
-            &[(id("A"), 0)],
-            &Memberships::new(),
-        )
+        NodeTimeline::of(store, &timeline_query(range), &[(id("A"), 0)], &Memberships::new())
     };
     MergedTimeline::of(&timeline_query(range), stores.iter().map(part).collect())
 }
@@ -198,12 +186,7 @@ fn the_peer_message_format_is_stable() {
     let mut store = sold_out();
     store.add_refusals(&too_late([2]));
     let timeline_query = timeline_query(Some((0, 4)));
-    let part = NodeTimeline::of(
-        &store,
-        &timeline_query,
-        &[(id("A"), 0)],
-        &Memberships::new(),
-    );
+    let part = NodeTimeline::of(&store, &timeline_query, &[(id("A"), 0)], &Memberships::new());
     let message = codec::encode(&(timeline_query, part));
     assert_eq!(golden(STORED, "timeline_part_1", &message), message);
     let newer_reasons = (RefusalReason::MemoryFull, RefusalReason::DiskFull);

@@ -20,9 +20,7 @@ pub(super) fn of_events(events: &[ChangeEvent], counts_exchanges: bool) -> Vec<C
     let mut counts = Vec::new();
     for event in events {
         if let ChangeEvent::Order(order) = event {
-            let own = of_order(order, counts_exchanges)
-                .into_iter()
-                .filter(|(_, count)| *count > 0);
+            let own = of_order(order, counts_exchanges).into_iter().filter(|(_, count)| *count > 0);
             counts.extend(own.map(|(kind, count)| (kind, count, order.at)));
         }
     }

@@ -132,11 +132,7 @@ impl Archiver {
     /// backup. An archive without a base backup reports no progress, because it protects nothing.
     async fn report_progress(&self) -> Infallible {
         let dir = std::path::absolute(self.dir.path()).unwrap_or_default();
-        let name: String = dir
-            .to_string_lossy()
-            .chars()
-            .take(SINK_NAME_CHARS_MAX)
-            .collect();
+        let name: String = dir.to_string_lossy().chars().take(SINK_NAME_CHARS_MAX).collect();
         loop {
             let report = if self.metrics.is_base_missing() {
                 Some(json!({"name": name, "base_missing": true}))
@@ -146,11 +142,7 @@ impl Archiver {
             };
             if let Some(report) = report {
                 // An older node lacks this route, and the archiver logs all other failures.
-                drop(
-                    self.client
-                        .post("/v1/cluster/archivers", Some(&report))
-                        .await,
-                );
+                drop(self.client.post("/v1/cluster/archivers", Some(&report)).await);
             }
             sleep(REPORT_INTERVAL).await;
         }
@@ -232,10 +224,7 @@ impl Archiver {
         let mut stalled_since = None;
         // A verdict, or its reversal, makes the requests fail or starts a new series.
         let mut may_have_verdict = true;
-        let mark_after = self
-            .options
-            .interval
-            .saturating_mul(INTERVALS_PER_IDLE_MARK);
+        let mark_after = self.options.interval.saturating_mul(INTERVALS_PER_IDLE_MARK);
         let mut stored_at = Instant::now();
         loop {
             if std::mem::take(&mut may_have_verdict) {
@@ -323,9 +312,7 @@ impl Archiver {
             return Ok(None);
         }
         self.metrics.on_base_missing();
-        Ok(Some(SeriesEnd(
-            "its base backup has been deleted".to_owned(),
-        )))
+        Ok(Some(SeriesEnd("its base backup has been deleted".to_owned())))
     }
 
     /// Writes a file, with retries. Returns a `SeriesEnd` if the series' files were deleted.
@@ -403,11 +390,7 @@ impl Archiver {
         blocking(move || {
             let summary = BaseSummary::read(file.path())
                 .map_err(|error| rejected("cannot use the new base backup", &error))?;
-            Ok(NewBase {
-                file,
-                history,
-                summary,
-            })
+            Ok(NewBase { file, history, summary })
         })
         .await
     }
@@ -438,10 +421,7 @@ impl Archiver {
 
     /// Logs a failure and waits for `delay`. If a retry cannot help, returns the failure instead.
     async fn tolerate(&self, failure: Failure, delay: Duration) -> Result<(), Failure> {
-        if matches!(
-            failure,
-            Failure::Usage(_) | Failure::Unauthorised(_) | Failure::Outdated(_)
-        ) {
+        if matches!(failure, Failure::Usage(_) | Failure::Unauthorised(_) | Failure::Outdated(_)) {
             return Err(failure);
         }
         self.metrics.on_failure();

@@ -51,11 +51,7 @@ pub struct LaterChanges {
 impl ArchivedCallOff {
     /// Describes the call-off: its time, its cursor and whether it refunded paid orders.
     pub fn describe(&self) -> String {
-        let refund = if self.record.refund {
-            "with"
-        } else {
-            "without"
-        };
+        let refund = if self.record.refund { "with" } else { "without" };
         let (at, cursor) = (time_text(self.record.at), cursor_text(self.cursor));
         format!("{at}, {refund} a refund (cursor {cursor})")
     }
@@ -83,8 +79,7 @@ impl ArchivedCallOff {
                     Failure::Server(format!("log entry {index} cannot be read: {error}"))
                 })?;
                 for event in events {
-                    self.later
-                        .count(&event, event.concerns_promotion(promotion_id));
+                    self.later.count(&event, event.concerns_promotion(promotion_id));
                 }
             }
             if segment.current_at.is_some() {
@@ -160,12 +155,8 @@ fn call_offs_in(
     promotion_id: &PromotionId,
 ) -> Result<(Vec<ArchivedCallOff>, LogPosition), Failure> {
     let base = series.bases.first().ok_or_else(|| series.no_base())?;
-    let mut search = Search {
-        promotion_id,
-        series: series.dir.number,
-        found: Vec::new(),
-        is_reopened: false,
-    };
+    let mut search =
+        Search { promotion_id, series: series.dir.number, found: Vec::new(), is_reopened: false };
     let mut previous = (base.path.as_path(), base.position);
     for file in series.segments_after(base.position) {
         let segment = series.read(file)?;
@@ -195,16 +186,11 @@ impl Search<'_> {
             // Up to the first call-off, only one shard needs to be decoded.
             let shard = shard_of(self.promotion_id).shard_index();
             let is_call_off = |record| matches!(record, FlowRecord::PromotionCalledOff(_));
-            if !ChangeSet::records_of(shard, change_set)?
-                .into_iter()
-                .any(is_call_off)
-            {
+            if !ChangeSet::records_of(shard, change_set)?.into_iter().any(is_call_off) {
                 return Ok(());
             }
         }
-        let mut events = (Cursor::start_of_entry(index).0..)
-            .zip(events_in(change_set)?)
-            .peekable();
+        let mut events = (Cursor::start_of_entry(index).0..).zip(events_in(change_set)?).peekable();
         while let Some((cursor, event)) = events.next() {
             let is_last = events.peek().is_none();
             self.add(if is_last { cursor_after(index) } else { cursor }, event);

@@ -146,11 +146,7 @@ impl SeriesDir {
         let newest = list(&dir, SegmentFile::parse)?.into_iter().max();
         let mut segments = list(&dir, SegmentFile::parse)?;
         segments.retain(|segment| Some(segment) <= newest.as_ref());
-        let mut series = ArchiveSeries {
-            dir: self,
-            bases,
-            segments,
-        };
+        let mut series = ArchiveSeries { dir: self, bases, segments };
         series.bases.sort();
         series.segments.sort();
         Ok(series)
@@ -168,10 +164,7 @@ fn position_name(position: LogPosition) -> String {
 
 fn parse_position(name: &str) -> Option<LogPosition> {
     let (index, config_version) = name.split_once('-')?;
-    Some(LogPosition {
-        index: index.parse().ok()?,
-        config_version: config_version.parse().ok()?,
-    })
+    Some(LogPosition { index: index.parse().ok()?, config_version: config_version.parse().ok()? })
 }
 
 fn timed_name(position: LogPosition, at: UnixMs) -> String {
@@ -345,15 +338,9 @@ mod tests {
     #[test]
     fn file_names_are_stable_and_parse_back() {
         let series = SeriesDir::new(Path::new("a"), 2, "93f7");
-        let position = LogPosition {
-            index: 41,
-            config_version: 3,
-        };
+        let position = LogPosition { index: 41, config_version: 3 };
         let at = UnixMs(1_800_000_000_050);
-        let (base, segment) = (
-            series.base_path(position, at),
-            series.segment_path(position),
-        );
+        let (base, segment) = (series.base_path(position, at), series.segment_path(position));
         let name = "000000000041-000003-20270115T080000.050Z.backup";
         assert_eq!(base, Path::new("a/0002-93f7/base").join(name));
         let parsed = BaseFile::parse(name, base).unwrap();

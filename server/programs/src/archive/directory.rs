@@ -52,10 +52,7 @@ impl ArchiveDir {
         for series in series_dirs(path)? {
             series.remove_if_empty();
         }
-        Ok(ArchiveDir {
-            path: path.to_owned(),
-            _lock: lock,
-        })
+        Ok(ArchiveDir { path: path.to_owned(), _lock: lock })
     }
 
     pub(super) fn path(&self) -> &Path {

@@ -113,10 +113,7 @@ impl ArchiveMetrics {
         let mut page = String::new();
         for (name, help, value) in gauges {
             let name = format!("qiang_archive_{name}");
-            let _ = writeln!(
-                page,
-                "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}"
-            );
+            let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}");
         }
         let failures = read(&self.failures);
         let _ = writeln!(

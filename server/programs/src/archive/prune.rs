@@ -117,19 +117,14 @@ mod tests {
 
     /// A series in which log entry N was committed at second N.
     fn series(bases: &[u64], segments: &[u64]) -> ArchiveSeries {
-        let position = |index| LogPosition {
-            index,
-            config_version: 0,
-        };
+        let position = |index| LogPosition { index, config_version: 0 };
         let base = |index: &u64| BaseFile {
             position: position(*index),
             at: UnixMs(index * 1000),
             path: format!("b{index}").into(),
         };
-        let segment = |index: &u64| SegmentFile {
-            end: position(*index),
-            path: format!("s{index}").into(),
-        };
+        let segment =
+            |index: &u64| SegmentFile { end: position(*index), path: format!("s{index}").into() };
         ArchiveSeries {
             dir: SeriesDir::new(Path::new(""), 1, "h"),
             bases: bases.iter().map(base).collect(),
@@ -139,9 +134,7 @@ mod tests {
 
     fn deleted(all: &[ArchiveSeries], keep_s: u64) -> String {
         let files = anchor(all, Duration::from_secs(keep_s))
-            .map_or_else(Vec::new, |(series, base)| {
-                obsolete_files(all, series, series, base)
-            });
+            .map_or_else(Vec::new, |(series, base)| obsolete_files(all, series, series, base));
         let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
         names.join(" ")
     }

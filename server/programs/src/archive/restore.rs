@@ -147,10 +147,7 @@ fn skip_losers<'a>(
     };
     for _ in all {
         let winners = chosen.0.dir.lost_to();
-        let mut of_winners = all
-            .iter()
-            .filter(|it| winners.contains(&it.dir.history))
-            .rev();
+        let mut of_winners = all.iter().filter(|it| winners.contains(&it.dir.history)).rev();
         let with_base = |series: &'a ArchiveSeries| {
             Some((series, series.bases.iter().rfind(|base| base.at <= until)?))
         };

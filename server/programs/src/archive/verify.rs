@@ -144,10 +144,7 @@ impl SeriesCheck<'_> {
         let last_change_set = segment.check_chain(after, self.last_change_set);
         self.last_change_set = last_change_set.map_err(damaged)?;
         let is_followed = |(base, _): &mut (&BaseFile, BaseSummary)| {
-            segment
-                .change_sets_after(base.position.index)
-                .next()
-                .is_some()
+            segment.change_sets_after(base.position.index).next().is_some()
         };
         for (base, summary) in self.unlinked.extract_if(.., is_followed) {
             let linked = segment.check_chain(base.position.index, Some(summary.last_change_set));

@@ -20,18 +20,12 @@ impl FromStr for ServerAddress {
         let secured = text.strip_prefix("https://");
         let bare = secured.unwrap_or_else(|| text.strip_prefix("http://").unwrap_or(text));
         let bare = bare.strip_suffix('/').unwrap_or(bare);
-        let authority: hyper::http::uri::Authority = bare
-            .parse()
-            .map_err(|_| format!("{text:?} is not host:port"))?;
+        let authority: hyper::http::uri::Authority =
+            bare.parse().map_err(|_| format!("{text:?} is not host:port"))?;
         if authority.port_u16().is_none() || authority.host().is_empty() {
-            return Err(format!(
-                "{text:?} has no port: give host:port, such as 127.0.0.1:7400"
-            ));
+            return Err(format!("{text:?} has no port: give host:port, such as 127.0.0.1:7400"));
         }
-        Ok(Self {
-            authority: bare.to_owned(),
-            uses_tls: secured.is_some(),
-        })
+        Ok(Self { authority: bare.to_owned(), uses_tls: secured.is_some() })
     }
 }
 
@@ -49,10 +43,7 @@ impl ServerAddress {
 
 impl From<SocketAddr> for ServerAddress {
     fn from(address: SocketAddr) -> Self {
-        Self {
-            authority: address.to_string(),
-            uses_tls: false,
-        }
+        Self { authority: address.to_string(), uses_tls: false }
     }
 }
 

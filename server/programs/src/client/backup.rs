@@ -39,11 +39,7 @@ pub async fn save_backup(
     let download = download.await?;
     let (server, history) = (download.server.clone(), download.history.clone());
     let written = download.read_with(move |input| {
-        let mut copy = TeeReader {
-            input,
-            file: BufWriter::new(file),
-            bytes: 0,
-        };
+        let mut copy = TeeReader { input, file: BufWriter::new(file), bytes: 0 };
         let mut done = 0;
         let header = verify(&mut copy, |_, groups| {
             done += 1;
@@ -58,11 +54,7 @@ pub async fn save_backup(
         }
         error => rejected(&format!("{server} sent an invalid backup"), &error),
     })?;
-    Ok(SavedBackup {
-        header,
-        bytes,
-        history,
-    })
+    Ok(SavedBackup { header, bytes, history })
 }
 
 /// Requests the committed log of `history` after a position. Returns the segment with the bytes of
@@ -75,19 +67,14 @@ pub(crate) async fn fetch_segment(
     let parameters = [
         ("history", Some(history.to_owned())),
         ("after_index", Some(after.index.to_string())),
-        (
-            "after_config_version",
-            Some(after.config_version.to_string()),
-        ),
+        ("after_config_version", Some(after.config_version.to_string())),
     ];
     let path = with_query("/v1/cluster/log", &parameters);
     let bytes = client.get(&path).await?.body;
     let what = format!("cannot use the segment from {}", client.server());
     let segment = Segment::decode(&bytes).map_err(|error| rejected(&what, &error))?;
     if segment.after != after || segment.history != history {
-        return Err(Failure::Server(format!(
-            "{what}: it is not the requested one"
-        )));
+        return Err(Failure::Server(format!("{what}: it is not the requested one")));
     }
     Ok((segment, bytes))
 }

@@ -107,13 +107,7 @@ impl ChangeReader {
     /// Creates a reader that starts after the cursor `after`; 0 is the start of the feed. If
     /// `history` is `None`, the reader uses the history id in the first response.
     pub fn new(client: &Client, after: u64, history: Option<String>, filter: ChangeFilter) -> Self {
-        ChangeReader {
-            client: client.clone(),
-            after,
-            history,
-            filter,
-            limit: PAGE_CHANGES,
-        }
+        ChangeReader { client: client.clone(), after, history, filter, limit: PAGE_CHANGES }
     }
 
     /// Reads at most this many changes per page.
@@ -130,9 +124,7 @@ impl ChangeReader {
 
     /// Like [`Self::next`], but retries until a node responds.
     pub async fn follow(&mut self, wait: Duration) -> Result<ChangePage, Failure> {
-        until_responds(|| self.read(wait))
-            .await
-            .map(|page| self.advance(page))
+        until_responds(|| self.read(wait)).await.map(|page| self.advance(page))
     }
 
     fn advance(&mut self, page: ChangePage) -> ChangePage {

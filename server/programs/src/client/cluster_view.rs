@@ -20,11 +20,7 @@ impl Client {
     /// that accepts writes, because the index is then unknown.
     pub async fn committed_indexes(&self) -> Result<Vec<u64>, Failure> {
         let end = |shard: &GroupView| {
-            if shard.deciding {
-                shard.committed_index
-            } else {
-                u64::MAX
-            }
+            if shard.deciding { shard.committed_index } else { u64::MAX }
         };
         Ok(self.cluster(false).await?.shards.iter().map(end).collect())
     }

@@ -56,11 +56,7 @@ impl Connections {
             .https_or_http()
             .enable_http1()
             .wrap_connector(connector);
-        Self {
-            reads: pool(&connector, READ_IDLE_MAX),
-            writes: Mutex::default(),
-            connector,
-        }
+        Self { reads: pool(&connector, READ_IDLE_MAX), writes: Mutex::default(), connector }
     }
 
     /// Sends a request that changes nothing.

@@ -36,12 +36,7 @@ pub(crate) struct Download {
 impl Download {
     pub(super) fn of(mut reply: NodeReply, nodes: Arc<NodeList>) -> Result<Self, Failure> {
         let body = reply.stream.take().ok_or_else(|| reply.failure())?;
-        Ok(Download {
-            server: reply.server,
-            history: reply.history,
-            body,
-            nodes,
-        })
+        Ok(Download { server: reply.server, history: reply.history, body, nodes })
     }
 
     /// Runs `consume` on a blocking thread, with a reader of the body.
@@ -69,9 +64,7 @@ impl Download {
         loop {
             let Ok(frame) = timeout(READ_TIMEOUT, self.body.frame()).await else {
                 let (server, seconds) = (&self.server, READ_TIMEOUT.as_secs());
-                return Err(Failure::Server(format!(
-                    "{server} sent nothing for {seconds} s"
-                )));
+                return Err(Failure::Server(format!("{server} sent nothing for {seconds} s")));
             };
             let Some(frame) = frame else {
                 return Ok(());

@@ -160,10 +160,8 @@ mod tests {
             ("POST /v1/a-later-route", OtherWrite),
         ] {
             let (method, path) = request.split_once(' ').unwrap();
-            let call = ClientRequest {
-                method: method.parse().unwrap(),
-                ..ClientRequest::get(path)
-            };
+            let call =
+                ClientRequest { method: method.parse().unwrap(), ..ClientRequest::get(path) };
             assert_eq!(RequestKind::of(&call), kind, "{request}");
         }
     }

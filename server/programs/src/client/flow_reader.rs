@@ -63,13 +63,7 @@ impl FlowPage {
 
 impl HttpFlowReader {
     pub fn new(client: &Client, shard: u16, after: Option<u64>) -> Self {
-        Self {
-            client: client.clone(),
-            shard,
-            after,
-            filter: FlowFilter::default(),
-            limit: PAGE,
-        }
+        Self { client: client.clone(), shard, after, filter: FlowFilter::default(), limit: PAGE }
     }
 
     #[must_use]
@@ -151,11 +145,6 @@ impl HttpFlowReader {
             let why = format!("cursor {} comes after {after}", last.cursor.0);
             return Err(unreadable(client.server(), "a flow", why));
         }
-        Ok(FlowPage {
-            text,
-            history: response.history,
-            scanned_to: response.next,
-            last,
-        })
+        Ok(FlowPage { text, history: response.history, scanned_to: response.next, last })
     }
 }

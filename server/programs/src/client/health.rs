@@ -52,10 +52,7 @@ mod tests {
             http_address: "h".to_owned(),
             ..NodeView::default()
         };
-        let replica = |node| ReplicaView {
-            node,
-            ..ReplicaView::default()
-        };
+        let replica = |node| ReplicaView { node, ..ReplicaView::default() };
         let group = GroupView {
             has_quorum: Some(true),
             voters: (1..=count).collect(),

@@ -201,8 +201,7 @@ impl Client {
     /// `POST` with an NDJSON body.
     pub async fn post_lines(&self, path: &str, lines: Vec<u8>) -> Result<ClientResponse, Failure> {
         let body = Some(("application/x-ndjson", lines));
-        self.send_bytes(Method::POST, path, body, Duration::ZERO)
-            .await
+        self.send_bytes(Method::POST, path, body, Duration::ZERO).await
     }
 
     /// `POST` for a slow operation; `wait` is added to the timeout.
@@ -216,20 +215,17 @@ impl Client {
     }
 
     pub async fn patch(&self, path: &str, body: &Value) -> Result<ClientResponse, Failure> {
-        self.send(Method::PATCH, path, Some(body), Duration::ZERO)
-            .await
+        self.send(Method::PATCH, path, Some(body), Duration::ZERO).await
     }
 
     /// `PATCH` with a JSON merge patch.
     pub async fn merge(&self, path: &str, patch: &Value) -> Result<ClientResponse, Failure> {
         let body = Some(("application/merge-patch+json", patch.to_string().into()));
-        self.send_bytes(Method::PATCH, path, body, Duration::ZERO)
-            .await
+        self.send_bytes(Method::PATCH, path, body, Duration::ZERO).await
     }
 
     pub async fn put(&self, path: &str, body: &Value) -> Result<ClientResponse, Failure> {
-        self.send(Method::PUT, path, Some(body), Duration::ZERO)
-            .await
+        self.send(Method::PUT, path, Some(body), Duration::ZERO).await
     }
 
     pub async fn delete(&self, path: &str) -> Result<ClientResponse, Failure> {
@@ -244,12 +240,7 @@ impl Client {
         path: &str,
         wait: Duration,
     ) -> Result<Download, Failure> {
-        let call = ClientRequest {
-            method,
-            wait,
-            is_streamed: true,
-            ..ClientRequest::get(path)
-        };
+        let call = ClientRequest { method, wait, is_streamed: true, ..ClientRequest::get(path) };
         let reply = failover::send(&self.nodes, &call).await?;
         Download::of(reply, self.nodes.clone())
     }

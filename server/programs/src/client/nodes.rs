@@ -68,11 +68,7 @@ impl NodeList {
                 });
             }
         }
-        (!list.is_empty()).then(|| NodeList {
-            transport,
-            list,
-            current: AtomicUsize::new(0),
-        })
+        (!list.is_empty()).then(|| NodeList { transport, list, current: AtomicUsize::new(0) })
     }
 
     /// All nodes except one. `None` if there is no other.

@@ -51,9 +51,6 @@ mod tests {
         let failures = [Failure::Refused, Failure::Server, Failure::Connect];
         let left = RefCell::new(failures.to_vec());
         let request = || async { Err::<(), _>(left.borrow_mut().pop().unwrap()(String::new())) };
-        assert!(matches!(
-            until_responds(request).await,
-            Err(Failure::Refused(_))
-        ));
+        assert!(matches!(until_responds(request).await, Err(Failure::Refused(_))));
     }
 }

@@ -23,10 +23,7 @@ impl fmt::Debug for Token {
 
 impl Token {
     pub(super) fn read(source: &TokenSource) -> Result<Self, Failure> {
-        Ok(Token {
-            source: source.clone(),
-            header: Mutex::new(authorization(source)?),
-        })
+        Ok(Token { source: source.clone(), header: Mutex::new(authorization(source)?) })
     }
 
     /// The value of `Authorization`.
@@ -37,9 +34,7 @@ impl Token {
 
     /// Reads the token again. Returns the new header, unless it is the `rejected` one.
     pub(super) fn replace(&self, rejected: &HeaderValue) -> Option<HeaderValue> {
-        let next = authorization(&self.source)
-            .ok()
-            .filter(|next| next != rejected)?;
+        let next = authorization(&self.source).ok().filter(|next| next != rejected)?;
         *self.header.lock().unwrap_or_else(PoisonError::into_inner) = next.clone();
         Some(next)
     }

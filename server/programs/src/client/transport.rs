@@ -94,10 +94,7 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(tls: ClientConfig, token: Option<Token>) -> Self {
-        Self {
-            connections: Arc::new(Connections::new(tls)),
-            token: token.map(Arc::new),
-        }
+        Self { connections: Arc::new(Connections::new(tls)), token: token.map(Arc::new) }
     }
 
     /// Sends `call` to `server`, and waits for the response.
@@ -110,9 +107,7 @@ impl Transport {
         let exchanged = timeout(within, self.exchange(server, call)).await;
         exchanged.unwrap_or_else(|_| {
             let seconds = within.as_secs();
-            Err(Failure::Server(format!(
-                "{server} did not respond within {seconds} s"
-            )))
+            Err(Failure::Server(format!("{server} did not respond within {seconds} s")))
         })
     }
 
@@ -130,9 +125,7 @@ impl Transport {
             }
         };
         let mut response = send(Self::request(server, call, sent.as_ref())?).await;
-        if response
-            .as_ref()
-            .is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
+        if response.as_ref().is_ok_and(|it| it.status() == StatusCode::UNAUTHORIZED)
             && let Some((token, sent)) = self.token.as_ref().zip(sent)
             && let Some(next) = token.replace(&sent)
         {
@@ -184,9 +177,7 @@ impl Transport {
 
 /// The failure for a response that was cut off.
 pub(super) fn interrupted(server: &str, error: &hyper::Error) -> Failure {
-    Failure::Server(format!(
-        "{server} closed the connection during its response: {error}"
-    ))
+    Failure::Server(format!("{server} closed the connection during its response: {error}"))
 }
 
 /// The advice at the end of the message for a failed connection.
@@ -200,9 +191,7 @@ fn send_failure(server: &ServerAddress, error: &legacy::Error) -> Failure {
     } else if let Some(why) = trust::handshake_failure(error) {
         Failure::Connect(format!("TLS handshake with {server} failed: {why}"))
     } else {
-        Failure::Connect(format!(
-            "cannot connect to {server}: {cause}{CONNECT_ADVICE}"
-        ))
+        Failure::Connect(format!("cannot connect to {server}: {cause}{CONNECT_ADVICE}"))
     }
 }
 

@@ -39,9 +39,7 @@ impl Trust<'_> {
             Trust::SystemAnd(file) => {
                 let mut roots = peer::authorities(file).unwrap_or_else(|_| RootCertStore::empty());
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                Ok(builder()
-                    .with_root_certificates(roots)
-                    .with_no_client_auth())
+                Ok(builder().with_root_certificates(roots).with_no_client_auth())
             }
         }
     }

@@ -2,12 +2,8 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b':')
-    .remove(b'-')
-    .remove(b'~');
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'-').remove(b'~');
 
 /// Percent-encodes a string as one path segment or query value.
 pub fn url_encode(text: &str) -> String {
@@ -38,11 +34,7 @@ mod tests {
     fn a_query_has_only_what_was_given_and_escapes_it() {
         let path = with_query(
             "/v1/x",
-            &[
-                ("a", None),
-                ("b", Some("1 2&c".into())),
-                ("d", Some("A:1".into())),
-            ],
+            &[("a", None), ("b", Some("1 2&c".into())), ("d", Some("A:1".into()))],
         );
         assert_eq!(path, "/v1/x?b=1%202%26c&d=A:1");
         assert_eq!(with_query("/v1/x", &[("a", None)]), "/v1/x");

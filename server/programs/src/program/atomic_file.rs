@@ -37,11 +37,7 @@ impl AtomicFile {
         let mut name = target.as_os_str().to_owned();
         name.push(format!(".{:08x}.part", rand::random::<u32>()));
         let path = PathBuf::from(name);
-        let opened = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(FILE_MODE)
-            .open(&path);
+        let opened = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path);
         let file = opened.map_err(|error| {
             Failure::Usage(format!("cannot create {}: {error}", path.display()))
         })?;
@@ -80,9 +76,7 @@ impl AtomicFile {
         let publish = || {
             self.file.sync_all()?;
             give_name()?;
-            let parent = target
-                .parent()
-                .filter(|parent| !parent.as_os_str().is_empty());
+            let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
             File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
         };
         publish()

@@ -58,9 +58,9 @@ impl Failure {
     /// Adds the unknown-outcome advice, for a write request that was sent but got no response.
     pub(crate) fn maybe_applied(self) -> Self {
         match self {
-            Failure::Server(reason) => Failure::Server(format!(
-                "{reason}; it may have been done{UNKNOWN_OUTCOME_ADVICE}"
-            )),
+            Failure::Server(reason) => {
+                Failure::Server(format!("{reason}; it may have been done{UNKNOWN_OUTCOME_ADVICE}"))
+            }
             failure => failure,
         }
     }
@@ -129,13 +129,8 @@ fn orders_in(problem: &Value) -> Option<String> {
         return Some(format!("; the right total is {id}:{cents}:{currency}"));
     }
     let order = &problem["order"];
-    let item = |item: &Value| {
-        format!(
-            "{}:{}",
-            cell(&item["promotion_id"]),
-            cell(&item["quantity"])
-        )
-    };
+    let item =
+        |item: &Value| format!("{}:{}", cell(&item["promotion_id"]), cell(&item["quantity"]));
     let items: Vec<String> = order["items"].as_array()?.iter().map(item).collect();
     let (pin, items) = (cell(&order["pin"]), items.join(" "));
     // A returned order still lists the items that it last held.
@@ -210,10 +205,7 @@ mod tests {
 
     #[test]
     fn a_problem_is_printed_with_its_detail_and_code() {
-        let failure = from_node(
-            409,
-            r#""code":"sold_out","detail":"0 of A remain, 2 asked""#,
-        );
+        let failure = from_node(409, r#""code":"sold_out","detail":"0 of A remain, 2 asked""#);
         assert_eq!(failure.to_string(), "0 of A remain, 2 asked (sold_out)");
         let failure = Failure::from_problem(502, b"<html>");
         assert_eq!(

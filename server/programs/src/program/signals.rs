@@ -25,11 +25,7 @@ impl StopSignals {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hang_up: if hang_up_is_ignored() {
-                None
-            } else {
-                Some(listen(SignalKind::hangup())?)
-            },
+            hang_up: if hang_up_is_ignored() { None } else { Some(listen(SignalKind::hangup())?) },
         })
     }
 

@@ -45,9 +45,7 @@ pub fn pairs(object: &Value) -> String {
 /// Replaces every control character. Titles and ids are untrusted input and could contain terminal
 /// escape sequences.
 pub fn printable(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
-        .collect()
+    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
 /// Equivalent JSON in which DEL and the C1 control characters are escaped. JSON allows them inside

@@ -93,9 +93,6 @@ mod tests {
         let document: Value = serde_json::from_str(include_str!("../../../openapi.json")).unwrap();
         let types = |name: &str| &document["components"]["schemas"][name]["properties"]["type"];
         assert_eq!(types("Flow")["x-extensible-enum"], json!(FLOW_TYPES));
-        assert_eq!(
-            types("Change")["x-extensible-enum"],
-            json!(ChangeEvent::TYPE_NAMES)
-        );
+        assert_eq!(types("Change")["x-extensible-enum"], json!(ChangeEvent::TYPE_NAMES));
     }
 }

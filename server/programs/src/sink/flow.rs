@@ -111,11 +111,7 @@ pub(super) struct FlowCart {
 impl SinkFlow {
     pub(super) fn read(line: &str) -> Result<Self, serde_json::Error> {
         let flow: SinkFlow = serde_json::from_str(line)?;
-        Ok(SinkFlow {
-            kind: FlowKind::named(&flow.type_name),
-            line: line.to_owned(),
-            ..flow
-        })
+        Ok(SinkFlow { kind: FlowKind::named(&flow.type_name), line: line.to_owned(), ..flow })
     }
 
     /// Reads the lines that a node has just sent.

@@ -246,9 +246,7 @@ pub async fn write(options: DatabaseOptions, client: &Client) -> Result<(), Fail
         print_stderr(format_args!("{flows} flows were delivered"));
     }
     outcome.unwrap_or_else(|_| {
-        Err(Failure::Server(
-            "the sink's writer thread panicked: this is a bug".to_owned(),
-        ))
+        Err(Failure::Server("the sink's writer thread panicked: this is a bug".to_owned()))
     })
 }
 

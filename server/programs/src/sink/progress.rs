@@ -151,9 +151,7 @@ impl SinkProgress {
         let mut state = self.state();
         state.written += flows;
         state.advanced_at = Instant::now();
-        state
-            .backlog
-            .remove(flows, last_at.and_then(|at| at.parse().ok()));
+        state.backlog.remove(flows, last_at.and_then(|at| at.parse().ok()));
     }
 
     pub(super) fn on_log_end(&self, index: u64) {
@@ -200,10 +198,8 @@ impl SinkProgress {
         let state = self.state();
         let now = Timestamp::now();
         let age = |at: Option<Timestamp>| at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-        let mut lag = Lag {
-            flows: state.backlog.flows,
-            seconds: age(state.backlog.since).max(0.0),
-        };
+        let mut lag =
+            Lag { flows: state.backlog.flows, seconds: age(state.backlog.since).max(0.0) };
         for shard in &state.shards {
             let (mut flows, mut since) = (shard.queued.flows, shard.queued.since);
             if shard.is_behind {
@@ -281,13 +277,7 @@ mod tests {
         assert_eq!((progress.flows(), lag.flows), (200, 1800));
         assert!(lag.seconds > 0.0);
         progress.on_all_read(3);
-        assert_eq!(
-            progress.lag(),
-            Lag {
-                flows: 0,
-                seconds: 0.0
-            }
-        );
+        assert_eq!(progress.lag(), Lag { flows: 0, seconds: 0.0 });
     }
 
     #[test]

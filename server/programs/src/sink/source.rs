@@ -49,10 +49,7 @@ impl FlowSource {
             let task = read_shard(client.clone(), reader, to.clone(), progress.clone());
             readers.spawn_on(task, runtime);
         }
-        FlowSource {
-            pages,
-            _readers: readers,
-        }
+        FlowSource { pages, _readers: readers }
     }
 
     /// Waits for the next page of any shard.

@@ -51,11 +51,7 @@ impl StateFile {
         feed: Feed,
         flows: &FlowOptions,
     ) -> Result<(Self, SinkState), Failure> {
-        let mut file = StateFile {
-            path: path.to_owned(),
-            written: None,
-            _lock: lock(path)?,
-        };
+        let mut file = StateFile { path: path.to_owned(), written: None, _lock: lock(path)? };
         let state_error = |why: &dyn std::fmt::Display| {
             let path = path.display();
             Failure::Usage(format!("{path} is not a valid sink checkpoint: {why}"))
@@ -136,7 +132,6 @@ fn lock(state: &Path) -> Result<File, Failure> {
     let path = PathBuf::from(path);
     let wrong = |why: &str| Failure::Usage(format!("cannot use {}: {why}", path.display()));
     let file = File::create(&path).map_err(|error| wrong(&error.to_string()))?;
-    file.try_lock()
-        .map_err(|_| wrong("another sink has locked it"))?;
+    file.try_lock().map_err(|_| wrong("another sink has locked it"))?;
     Ok(file)
 }

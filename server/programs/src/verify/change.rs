@@ -150,36 +150,24 @@ impl CounterChange {
         let amounts = flow.amounts.take();
         let change = Self::from_fields(flow)?;
         Ok(match amounts {
-            Some(amounts) => CounterChange::Booked {
-                amounts,
-                with: Some(Box::new(change)),
-            },
+            Some(amounts) => CounterChange::Booked { amounts, with: Some(Box::new(change)) },
             None => change,
         })
     }
 
     fn from_fields(flow: FlowFields<'_>) -> Result<Self, Contradiction> {
         let kind = flow.kind;
-        let missing = |field| Contradiction::Incomplete {
-            kind: kind.to_string(),
-            field,
-        };
+        let missing = |field| Contradiction::Incomplete { kind: kind.to_string(), field };
         let promotion = || flow.promotion_id.ok_or_else(|| missing("promotion_id"));
         let order = || flow.order_id.clone().ok_or_else(|| missing("order_id"));
         Ok(match &*kind {
             "promotion_created" => {
                 let quantity = flow.quantity.ok_or_else(|| missing("quantity"))?;
-                CounterChange::Created {
-                    promotion: promotion()?,
-                    quantity,
-                }
+                CounterChange::Created { promotion: promotion()?, quantity }
             }
             "promotion_changed" => {
                 let units = flow.add_quantity.unwrap_or_default();
-                CounterChange::Added {
-                    promotion: promotion()?,
-                    units,
-                }
+                CounterChange::Added { promotion: promotion()?, units }
             }
             "granted" | "order_changed" => {
                 let order = order()?;
@@ -205,23 +193,16 @@ impl CounterChange {
             "returned" => CounterChange::Returned { order: order()? },
             // If a multi-shard grab was aborted before it reached this shard, the flow names no
             // order.
-            "undone" => {
-                flow.order_id
-                    .map_or(CounterChange::Nothing, |order| CounterChange::Undone {
-                        order,
-                    })
-            }
+            "undone" => flow
+                .order_id
+                .map_or(CounterChange::Nothing, |order| CounterChange::Undone { order }),
             "forgotten" => CounterChange::Forgotten {
                 orders: flow.order_ids.ok_or_else(|| missing("order_ids"))?,
             },
-            "promotion_forgotten" => CounterChange::PromotionForgotten {
-                promotion: promotion()?,
-            },
+            "promotion_forgotten" => CounterChange::PromotionForgotten { promotion: promotion()? },
             "revenue_counted" => CounterChange::RevenueCounted {
                 promotion: promotion()?,
-                revenue: (flow.revenue.ok_or_else(|| missing("revenue"))?)
-                    .into_iter()
-                    .collect(),
+                revenue: (flow.revenue.ok_or_else(|| missing("revenue"))?).into_iter().collect(),
             },
             _ => CounterChange::Nothing,
         })
@@ -258,26 +239,21 @@ impl CounterChange {
                 order: changed.order_id.to_string(),
                 items: items_of(&changed.lines),
             },
-            FlowRecord::Confirmed { order_id, .. } => CounterChange::Confirmed {
-                order: order_id.to_string(),
-            },
-            FlowRecord::Returned { order_id, .. } => CounterChange::Returned {
-                order: order_id.to_string(),
-            },
-            FlowRecord::Undone {
-                order: Some(order), ..
-            } => CounterChange::Undone {
-                order: order.order_id.to_string(),
-            },
+            FlowRecord::Confirmed { order_id, .. } => {
+                CounterChange::Confirmed { order: order_id.to_string() }
+            }
+            FlowRecord::Returned { order_id, .. } => {
+                CounterChange::Returned { order: order_id.to_string() }
+            }
+            FlowRecord::Undone { order: Some(order), .. } => {
+                CounterChange::Undone { order: order.order_id.to_string() }
+            }
             FlowRecord::Forgotten { orders, .. } => CounterChange::Forgotten {
-                orders: orders
-                    .iter()
-                    .map(|order| order.order_id.to_string())
-                    .collect(),
+                orders: orders.iter().map(|order| order.order_id.to_string()).collect(),
             },
-            FlowRecord::PromotionForgotten { promotion, .. } => CounterChange::PromotionForgotten {
-                promotion: promotion.id.to_string(),
-            },
+            FlowRecord::PromotionForgotten { promotion, .. } => {
+                CounterChange::PromotionForgotten { promotion: promotion.id.to_string() }
+            }
             FlowRecord::Booked(booking) => CounterChange::Booked {
                 amounts: booking.amounts.iter().map(shown_amount).collect(),
                 with: None,
@@ -302,10 +278,7 @@ impl CounterChange {
         let order = replaced.after.order_id.to_string();
         let moved = |sign: i64| {
             let units = replaced.units().map(|(promotion_id, before, after)| {
-                (
-                    promotion_id.to_string(),
-                    sign * (i64::from(after) - i64::from(before)),
-                )
+                (promotion_id.to_string(), sign * (i64::from(after) - i64::from(before)))
             });
             units.filter(|(_, units)| *units > 0).collect()
         };

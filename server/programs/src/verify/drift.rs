@@ -84,30 +84,16 @@ mod tests {
 
     #[test]
     fn every_counter_that_differs_is_named_with_both_values() {
-        let counted = TalliedCounters {
-            original: 5,
-            remaining: 3,
-            granted: 2,
-            ..TalliedCounters::default()
-        };
-        let flows = TalliedCounters {
-            remaining: 4,
-            granted: 1,
-            ..counted.clone()
-        };
+        let counted =
+            TalliedCounters { original: 5, remaining: 3, granted: 2, ..TalliedCounters::default() };
+        let flows = TalliedCounters { remaining: 4, granted: 1, ..counted.clone() };
         assert_eq!(drift(3, "A", Some(&counted), Some(&counted)), []);
         let found = drift(3, "A", Some(&counted), Some(&flows));
         let display: Vec<_> = found
             .iter()
             .map(|drift| (drift.counter.as_str(), drift.counted, drift.flows))
             .collect();
-        assert_eq!(
-            display,
-            [
-                ("remaining", Some(3), Some(4)),
-                ("granted", Some(2), Some(1))
-            ]
-        );
+        assert_eq!(display, [("remaining", Some(3), Some(4)), ("granted", Some(2), Some(1))]);
         let failure = verdict(&found.iter().collect::<Vec<_>>()).unwrap_err();
         assert_eq!(failure.exit_code(), 6);
         assert!(

@@ -79,15 +79,10 @@ pub fn check_flows_are_left(offline: &Offline, dir: &Path) -> Result<(), Failure
     if offline.has_flows().map_err(fail)? {
         return Ok(());
     }
-    let helps = if offline.has_snapshot().map_err(fail)? {
-        REBUILD
-    } else {
-        "no snapshot is left either"
-    };
+    let helps =
+        if offline.has_snapshot().map_err(fail)? { REBUILD } else { "no snapshot is left either" };
     let dir = dir.display();
-    Err(Failure::Server(format!(
-        "no flow is left in {dir}, and nothing was written: {helps}"
-    )))
+    Err(Failure::Server(format!("no flow is left in {dir}, and nothing was written: {helps}")))
 }
 
 /// Compares three results for each log: the engine's replay of the flows alone, the engine's replay
@@ -111,11 +106,7 @@ fn verify_part(
     let fail = |error: OfflineError| unreadable(dir, &error);
     let is_whole = offline.is_whole(&part).map_err(fail)?;
     let begin = || {
-        if is_whole {
-            FlowTally::default()
-        } else {
-            FlowTally::partial()
-        }
+        if is_whole { FlowTally::default() } else { FlowTally::partial() }
     };
     let mut tallies: Vec<FlowTally> = offline.shards().map(|_| begin()).collect();
     let mut contradiction = None;
@@ -138,11 +129,7 @@ fn verify_part(
 fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
     let number = shard.id.0;
     let counted = shard.counted.as_ref().unwrap_or(&shard.state);
-    let mut found = ShardReport {
-        shard: number,
-        flows: tally.flows(),
-        ..ShardReport::default()
-    };
+    let mut found = ShardReport { shard: number, flows: tally.flows(), ..ShardReport::default() };
     for promotion in counted.promotions() {
         let id = promotion.id.as_str();
         let counters = TalliedCounters::from_engine(promotion);
@@ -150,9 +137,7 @@ fn shard_report(shard: &Rebuilt, tally: &FlowTally) -> ShardReport {
             None if !tally.is_whole() => found.too_old.push(id.to_owned()),
             flows => {
                 found.compared += 1;
-                found
-                    .drift
-                    .extend(drift(number, id, Some(&counters), flows));
+                found.drift.extend(drift(number, id, Some(&counters), flows));
             }
         }
     }
@@ -179,12 +164,7 @@ pub fn drift_between(shard: &Rebuilt) -> Vec<Drift> {
     ids.sort_unstable();
     ids.dedup();
     let drift_of = |id: &PromotionId| {
-        drift(
-            shard.id.0,
-            id.as_str(),
-            of(counted, id).as_ref(),
-            of(&shard.state, id).as_ref(),
-        )
+        drift(shard.id.0, id.as_str(), of(counted, id).as_ref(), of(&shard.state, id).as_ref())
     };
     ids.into_iter().flat_map(drift_of).collect()
 }
@@ -218,8 +198,5 @@ pub fn rebuild_part(
     let replayed = offline.replay(part, ReplaySource::Snapshot, |_, _| {})?;
     missing.retain(|one| !replayed.missing.contains(one) && one.last.is_some());
     missing.extend(replayed.missing);
-    Ok(Replayed {
-        missing,
-        ..replayed
-    })
+    Ok(Replayed { missing, ..replayed })
 }

@@ -95,10 +95,7 @@ async fn check_shard(
     for (promotion, _) in shard.tally.promotions() {
         // The list may omit deleted promotions, so fetch those by id.
         if !shard.open.contains_key(promotion) {
-            shard.open.insert(
-                promotion.to_owned(),
-                counters_by_id(client, promotion).await?,
-            );
+            shard.open.insert(promotion.to_owned(), counters_by_id(client, promotion).await?);
         }
     }
     let compared = shard.open.len();
@@ -111,12 +108,7 @@ async fn check_shard(
         check_not_behind(client).await?;
     }
     let drift = shard.open.iter().flat_map(|(promotion, counted)| {
-        drift(
-            number,
-            promotion,
-            counted.as_ref(),
-            shard.tally.promotion(promotion),
-        )
+        drift(number, promotion, counted.as_ref(), shard.tally.promotion(promotion))
     });
     Ok(ShardReport {
         shard: number,
@@ -140,9 +132,7 @@ impl ShardCheck {
             }
             let applied = change.and_then(|change| self.tally.apply(change));
             applied.map_err(|error| {
-                Failure::Check(format!(
-                    "the flows of shard {shard} contradict themselves: {error}"
-                ))
+                Failure::Check(format!("the flows of shard {shard} contradict themselves: {error}"))
             })?;
             if !self.open.is_empty() {
                 self.remove_matching();
@@ -175,12 +165,8 @@ impl ShardCheck {
             return Vec::new();
         }
         let known = |promotion: &String| self.tally.promotion(promotion).is_some();
-        let too_old: Vec<String> = self
-            .open
-            .keys()
-            .filter(|promotion| !known(promotion))
-            .cloned()
-            .collect();
+        let too_old: Vec<String> =
+            self.open.keys().filter(|promotion| !known(promotion)).cloned().collect();
         for promotion in &too_old {
             self.open.remove(promotion);
         }
@@ -272,10 +258,7 @@ async fn counters_by_id(
     client: &Client,
     promotion: &str,
 ) -> Result<Option<TalliedCounters>, Failure> {
-    match client
-        .get(&format!("/v1/promotions/{}", url_encode(promotion)))
-        .await
-    {
+    match client.get(&format!("/v1/promotions/{}", url_encode(promotion))).await {
         Ok(response) => Ok(Some(TalliedCounters::from_view(response.read()?))),
         Err(Failure::Refused(_)) => Ok(None),
         Err(failure) => Err(failure),

@@ -47,10 +47,7 @@ fn problem(status: u16, code: &str) -> (u16, String) {
 
 /// Serialises flows with the cursors 100, 200, and so on.
 fn flows(bodies: &[Value]) -> Vec<String> {
-    (1..)
-        .zip(bodies)
-        .map(|(cursor, body)| flow(cursor * 100, body))
-        .collect()
+    (1..).zip(bodies).map(|(cursor, body)| flow(cursor * 100, body)).collect()
 }
 
 /// Maps a request's path and query to the mock's status and body.
@@ -79,10 +76,7 @@ fn node_committed_to(index: Option<u64>, responses: Arc<Responses>) -> Client {
                         committed_index: index.unwrap_or_default(),
                         ..GroupView::default()
                     };
-                    let cluster = ClusterView {
-                        shards: vec![shard; 16],
-                        ..ClusterView::default()
-                    };
+                    let cluster = ClusterView { shards: vec![shard; 16], ..ClusterView::default() };
                     (200, json!(cluster).to_string())
                 }
                 path => responses(path),
@@ -101,9 +95,7 @@ fn node_committed_to(index: Option<u64>, responses: Arc<Responses>) -> Client {
 /// The value of a parameter of a path's query.
 fn parameter<'a>(path: &'a str, name: &str) -> Option<&'a str> {
     let (_, query) = path.split_once('?')?;
-    query
-        .split('&')
-        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// The page of flows that `path` requests.
@@ -122,10 +114,7 @@ fn list(promotions: &[Value]) -> String {
 }
 
 fn verify(client: &Client, settle_within: Duration) -> Result<ShardReport, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(verify_shard(client, shard(), settle_within))
 }
 
@@ -139,10 +128,7 @@ fn counters_that_equal_their_flows_are_no_drift() {
         _ => (200, list(&[view(1)])),
     }));
     let report = verify(&client, SETTLED).unwrap();
-    assert_eq!(
-        (report.flows, report.compared, report.drift),
-        (2, 1, Vec::new())
-    );
+    assert_eq!((report.flows, report.compared, report.drift), (2, 1, Vec::new()));
 }
 
 #[test]
@@ -194,13 +180,7 @@ fn a_counter_that_no_flow_explains_is_drift() {
         .iter()
         .map(|drift| (drift.counter.as_str(), drift.counted, drift.flows))
         .collect();
-    assert_eq!(
-        found,
-        [
-            ("remaining", Some(8), Some(9)),
-            ("granted", Some(2), Some(1))
-        ]
-    );
+    assert_eq!(found, [("remaining", Some(8), Some(9)), ("granted", Some(2), Some(1))]);
 }
 
 #[test]
@@ -213,10 +193,7 @@ fn a_promotion_that_is_only_in_the_flows_is_drift() {
     }));
     let report = verify(&client, Duration::from_millis(300)).unwrap();
     assert!(
-        report
-            .drift
-            .iter()
-            .any(|drift| drift.counted.is_none() && drift.flows == Some(10)),
+        report.drift.iter().any(|drift| drift.counted.is_none() && drift.flows == Some(10)),
         "{report:?}"
     );
 }
@@ -256,11 +233,7 @@ fn counters_ahead_of_the_flows_match_later_flows() {
         flows if flows.starts_with("/v1/flows") => {
             // The mock returns two flows until the counters have been read, and all four
             // afterwards. The counters include only the first three.
-            let known = if listed.load(Ordering::SeqCst) == 0 {
-                2
-            } else {
-                4
-            };
+            let known = if listed.load(Ordering::SeqCst) == 0 { 2 } else { 4 };
             (200, page(flows, &lines[..known]))
         }
         _ => {
@@ -309,10 +282,5 @@ fn flows_that_contradict_themselves_are_a_failed_check() {
     }));
     let failure = verify(&client, SETTLED).unwrap_err();
     assert_eq!(failure.exit_code(), 6, "{failure}");
-    assert!(
-        failure
-            .to_string()
-            .contains("promotion A appears before its creation"),
-        "{failure}"
-    );
+    assert!(failure.to_string().contains("promotion A appears before its creation"), "{failure}");
 }

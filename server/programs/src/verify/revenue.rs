@@ -30,10 +30,9 @@ impl TalliedRevenue {
 
     /// Adds the amounts. Like the API's totals, the sums saturate at `i64::MAX`.
     pub fn add(&mut self, amounts: &TotalJson<'_>) {
-        for (name, cents) in [
-            ("paid_cents", amounts.paid_cents),
-            ("refunded_cents", amounts.refunded_cents),
-        ] {
+        for (name, cents) in
+            [("paid_cents", amounts.paid_cents), ("refunded_cents", amounts.refunded_cents)]
+        {
             if cents != 0 {
                 let name = format!("{name} {}", amounts.currency);
                 let sum = self.0.entry(name).or_default();

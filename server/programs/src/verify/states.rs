@@ -16,10 +16,7 @@ use crate::program::Failure;
 /// Writes one JSON line per promotion, then one per order. `shards` must be all shards, in order.
 /// Returns the number of lines.
 pub fn write<'a>(file: &File, shards: impl Iterator<Item = &'a Shard>) -> Result<u64, Failure> {
-    let mut lines = LineWriter {
-        out: BufWriter::new(file),
-        count: 0,
-    };
+    let mut lines = LineWriter { out: BufWriter::new(file), count: 0 };
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
     let shards: Vec<&Shard> = shards.collect();

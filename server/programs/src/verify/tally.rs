@@ -35,13 +35,7 @@ pub(crate) const NAMES: [&str; 5] = ["original", "remaining", "granted", "return
 impl TalliedCounters {
     /// The values in the order of [`NAMES`].
     pub fn values(&self) -> [i64; 5] {
-        [
-            self.original,
-            self.remaining,
-            self.granted,
-            self.returned,
-            self.confirmed,
-        ]
+        [self.original, self.remaining, self.granted, self.returned, self.confirmed]
     }
 
     /// The counters that a node reports.
@@ -118,10 +112,7 @@ pub(crate) struct FlowTally {
 impl FlowTally {
     /// A tally of flows whose beginning has been purged.
     pub(crate) fn partial() -> Self {
-        Self {
-            is_partial: true,
-            ..Self::default()
-        }
+        Self { is_partial: true, ..Self::default() }
     }
 
     /// Whether the tally starts at the shard's first flow.
@@ -144,10 +135,7 @@ impl FlowTally {
                 }
                 Ok(())
             }
-            CounterChange::Created {
-                promotion,
-                quantity,
-            } => self.create(promotion, quantity),
+            CounterChange::Created { promotion, quantity } => self.create(promotion, quantity),
             CounterChange::Added { promotion, units } => {
                 if let Some(number) = self.number(&promotion)? {
                     self.counters[number as usize].remaining += units;
@@ -159,20 +147,10 @@ impl FlowTally {
             CounterChange::Confirmed { order } => self.confirm(order),
             CounterChange::Returned { order } => self.give_back(order),
             CounterChange::Reduced { order, items } => self.reduce(order, &items),
-            CounterChange::Exchanged {
-                order,
-                released,
-                taken,
-                is_paid,
-                is_returned,
-            } => {
+            CounterChange::Exchanged { order, released, taken, is_paid, is_returned } => {
                 self.take(order.clone(), &taken, is_paid)?;
                 self.reduce(order.clone(), &released)?;
-                if is_returned {
-                    self.give_back(order)
-                } else {
-                    Ok(())
-                }
+                if is_returned { self.give_back(order) } else { Ok(()) }
             }
             CounterChange::Undone { order } => self.undo(order),
             CounterChange::Forgotten { orders } => {
@@ -196,15 +174,11 @@ impl FlowTally {
 
     /// Every promotion with its counters, by id.
     pub fn promotions(&self) -> impl Iterator<Item = (&str, &TalliedCounters)> {
-        self.names
-            .iter()
-            .map(|(name, number)| (name.as_str(), &self.counters[*number as usize]))
+        self.names.iter().map(|(name, number)| (name.as_str(), &self.counters[*number as usize]))
     }
 
     pub fn promotion(&self, id: &str) -> Option<&TalliedCounters> {
-        self.names
-            .get(id)
-            .map(|number| &self.counters[*number as usize])
+        self.names.get(id).map(|number| &self.counters[*number as usize])
     }
 
     /// The promotion's index in `counters`; `None` if its first flows have been purged.
@@ -218,11 +192,7 @@ impl FlowTally {
     /// Handles a flow about an unknown order. This is an error unless the first flows were purged,
     /// because those may have included the order's grant.
     fn absent(&self, order: String) -> Result<(), Contradiction> {
-        if self.is_partial {
-            Ok(())
-        } else {
-            Err(Contradiction::NoOrder(order))
-        }
+        if self.is_partial { Ok(()) } else { Err(Contradiction::NoOrder(order)) }
     }
 
     fn book(&mut self, amount: &AmountJson<'_>) -> Result<(), Contradiction> {
@@ -263,13 +233,7 @@ impl FlowTally {
             counters.remaining -= units;
             counters.granted += units;
         }
-        self.orders.insert(
-            order,
-            TalliedOrder {
-                items,
-                state: TalliedStage::Held,
-            },
-        );
+        self.orders.insert(order, TalliedOrder { items, state: TalliedStage::Held });
         Ok(())
     }
 
@@ -305,10 +269,7 @@ impl FlowTally {
             // A cancellation that arrived before its grab. It moves no units, and blocks the grab.
             self.orders.insert(
                 order,
-                TalliedOrder {
-                    items: Box::default(),
-                    state: TalliedStage::Returned,
-                },
+                TalliedOrder { items: Box::default(), state: TalliedStage::Returned },
             );
             return Ok(());
         };
@@ -364,11 +325,7 @@ impl FlowTally {
         items: &[(String, i64)],
         is_paid: bool,
     ) -> Result<(), Contradiction> {
-        let state = if is_paid {
-            TalliedStage::Confirmed
-        } else {
-            TalliedStage::Held
-        };
+        let state = if is_paid { TalliedStage::Confirmed } else { TalliedStage::Held };
         let mut own = match self.orders.remove(&order) {
             Some(found) if found.state != state => {
                 return Err(Contradiction::OutOfOrder {
@@ -377,9 +334,7 @@ impl FlowTally {
                     state: found.state.as_str(),
                 });
             }
-            found => found
-                .map(|found| found.items.into_vec())
-                .unwrap_or_default(),
+            found => found.map(|found| found.items.into_vec()).unwrap_or_default(),
         };
         for (promotion, units) in items {
             let Some(number) = self.number(promotion)? else {

@@ -71,15 +71,8 @@ fn an_order_change_releases_some_units() {
 fn a_cancel_before_its_grab_moves_nothing() {
     let tally = apply(&[created("A", 10), about("returned", "o-1")]).unwrap();
     assert_eq!(counters(&tally, "A"), [10, 10, 0, 0, 0]);
-    let again = apply(&[
-        created("A", 10),
-        about("returned", "o-1"),
-        granted("o-1", "A", 1),
-    ]);
-    assert_eq!(
-        again.unwrap_err(),
-        Contradiction::GrantedTwice("o-1".into())
-    );
+    let again = apply(&[created("A", 10), about("returned", "o-1"), granted("o-1", "A", 1)]);
+    assert_eq!(again.unwrap_err(), Contradiction::GrantedTwice("o-1".into()));
 }
 
 #[test]
@@ -98,12 +91,8 @@ fn a_purged_order_id_may_be_reused() {
 fn flows_that_contradict_themselves_are_found() {
     let twice = apply(&[created("A", 1), created("A", 1)]).unwrap_err();
     assert_eq!(twice, Contradiction::Twice("A".into()));
-    let granted_twice = apply(&[
-        created("A", 9),
-        granted("o-1", "A", 1),
-        granted("o-1", "A", 1),
-    ])
-    .unwrap_err();
+    let granted_twice =
+        apply(&[created("A", 9), granted("o-1", "A", 1), granted("o-1", "A", 1)]).unwrap_err();
     assert_eq!(granted_twice, Contradiction::GrantedTwice("o-1".into()));
     let returned_twice = [
         created("A", 9),
@@ -111,10 +100,7 @@ fn flows_that_contradict_themselves_are_found() {
         about("returned", "o-1"),
         about("returned", "o-1"),
     ];
-    assert!(matches!(
-        apply(&returned_twice),
-        Err(Contradiction::OutOfOrder { .. })
-    ));
+    assert!(matches!(apply(&returned_twice), Err(Contradiction::OutOfOrder { .. })));
     assert_eq!(
         apply(&[granted("o-1", "A", 1)]).unwrap_err(),
         Contradiction::NoPromotion("A".into())
@@ -123,14 +109,8 @@ fn flows_that_contradict_themselves_are_found() {
         apply(&[about("confirmed", "o-1")]).unwrap_err(),
         Contradiction::NoOrder("o-1".into())
     );
-    assert!(matches!(
-        apply(&[json!({"type": "granted"})]),
-        Err(Contradiction::Incomplete { .. })
-    ));
-    assert!(matches!(
-        apply(&[json!({})]),
-        Err(Contradiction::Unreadable(_))
-    ));
+    assert!(matches!(apply(&[json!({"type": "granted"})]), Err(Contradiction::Incomplete { .. })));
+    assert!(matches!(apply(&[json!({})]), Err(Contradiction::Unreadable(_))));
 }
 
 #[test]
@@ -145,9 +125,7 @@ fn a_partial_tally_counts_only_later_promotions() {
         both,
         about("confirmed", "o-2"),
     ] {
-        tally
-            .apply(CounterChange::from_line(&flow.to_string()).unwrap())
-            .unwrap();
+        tally.apply(CounterChange::from_line(&flow.to_string()).unwrap()).unwrap();
     }
     assert_eq!(tally.promotion("old"), None);
     assert_eq!(counters(&tally, "new"), [5, 3, 2, 0, 2]);
@@ -183,13 +161,8 @@ fn a_revenue_that_differs_from_the_amounts_of_the_flows_is_drift() {
         let shown = TalliedCounters::from_view(view);
         let found = crate::verify::drift::drift(0, "A", Some(&shown), tally.promotion("A"));
         let found = found.into_iter();
-        found
-            .map(|one| (one.counter, one.counted, one.flows))
-            .collect::<Vec<_>>()
+        found.map(|one| (one.counter, one.counted, one.flows)).collect::<Vec<_>>()
     };
     assert_eq!(drift(570), []);
-    assert_eq!(
-        drift(500),
-        [("paid_cents CNY".to_owned(), Some(500), Some(570))]
-    );
+    assert_eq!(drift(500), [("paid_cents CNY".to_owned(), Some(500), Some(570))]);
 }

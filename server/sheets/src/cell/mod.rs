@@ -187,15 +187,9 @@ pub(super) fn guarded(text: &str) -> String {
     }
     let parts = text.split_inclusive(OTHER_SEPARATORS).enumerate();
     let guard = |at: usize, part| {
-        if at == 0 || may_be_formula(part) {
-            "'"
-        } else {
-            ""
-        }
+        if at == 0 || may_be_formula(part) { "'" } else { "" }
     };
-    parts
-        .flat_map(|(at, part)| [guard(at, part), part])
-        .collect()
+    parts.flat_map(|(at, part)| [guard(at, part), part]).collect()
 }
 
 /// Removes the marker from a cell that is marked as text. An export writes `'007`, and other

@@ -159,10 +159,7 @@ impl RecordShape {
 mod tests {
     use super::*;
 
-    const BOUNDS: FileBounds = FileBounds {
-        rows: 100,
-        bytes: 1 << 20,
-    };
+    const BOUNDS: FileBounds = FileBounds { rows: 100, bytes: 1 << 20 };
 
     /// The filled cells, the number of fields and the quoted rows of one record.
     type Record = (Vec<(u32, String)>, usize, Option<Oddity>);
@@ -170,8 +167,7 @@ mod tests {
     fn records(text: &str) -> Vec<Record> {
         let rows = read(text, b',', BOUNDS).0.rows.into_values();
         let is_quoted = |oddity: &Oddity| *oddity != Oddity::Unterminated;
-        rows.map(|row| (row.filled, row.fields, row.oddity.filter(is_quoted)))
-            .collect()
+        rows.map(|row| (row.filled, row.fields, row.oddity.filter(is_quoted))).collect()
     }
 
     /// The same from a parser that stores whole records.

@@ -105,11 +105,7 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
         let own = score(&grid);
         match result {
             Ok(()) if best.as_ref().is_none_or(|(best, _)| own > *best) => best = Some((own, grid)),
-            Err(error)
-                if failed
-                    .as_ref()
-                    .is_none_or(|(best, _)| rank(own, &grid) > *best) =>
-            {
+            Err(error) if failed.as_ref().is_none_or(|(best, _)| rank(own, &grid) > *best) => {
                 failed = Some((rank(own, &grid), error));
             }
             _ => {}

@@ -17,9 +17,7 @@ impl Table<'_> {
     /// need different ids, so their ids always include the start.
     pub(super) fn choose_id_parts(&mut self) -> Result<()> {
         let names = self.options.id_from().iter();
-        let mut parts: Vec<IdPart> = names
-            .map(|name| self.id_part(name))
-            .collect::<Result<_>>()?;
+        let mut parts: Vec<IdPart> = names.map(|name| self.id_part(name)).collect::<Result<_>>()?;
         if self.slots().is_some() && !parts.contains(&IdPart::Start) {
             if parts.is_empty() {
                 parts.extend(self.column(Field::Id).map(|id| IdPart::Column(id.at)));
@@ -36,9 +34,7 @@ impl Table<'_> {
             self.columns.push(Column { at, meaning });
             self.columns.sort_by_key(|column| column.at);
         } else if !self.options.id_from().is_empty() {
-            return Err(invalid(
-                "an id needs more than the start: write sku,start".to_owned(),
-            ));
+            return Err(invalid("an id needs more than the start: write sku,start".to_owned()));
         }
         self.id_parts = parts;
         Ok(())
@@ -55,9 +51,7 @@ impl Table<'_> {
         }
         match self.named(name, "id_from")?[..] {
             [at] => Ok(IdPart::Column(at)),
-            _ => Err(invalid(format!(
-                "several columns are named {name:?}: use a letter"
-            ))),
+            _ => Err(invalid(format!("several columns are named {name:?}: use a letter"))),
         }
     }
 

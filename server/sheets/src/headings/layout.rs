@@ -89,9 +89,8 @@ impl Layout {
         let is_start = |field| [Field::Start.name(), Field::StartDay.name()].contains(&field);
         let has_start = (self.columns.iter()).any(|column| column.field.is_some_and(is_start));
         let unread = self.columns.iter().filter(|column| column.field.is_none());
-        let mut missed: Vec<_> = unread
-            .filter_map(|own| Some((own, own.suggestion?.field)))
-            .collect();
+        let mut missed: Vec<_> =
+            unread.filter_map(|own| Some((own, own.suggestion?.field))).collect();
         missed.sort_by_key(|(_, field)| !is_start(*field));
         let sentence = |(column, field): (&ColumnReport, &'static str)| {
             let name = format!("column {} ({})", column.letters, column.heading);
@@ -185,10 +184,7 @@ impl Table<'_> {
                 }),
             }
         };
-        Layout {
-            columns: self.headings.iter().map(report).collect(),
-            ..Layout::default()
-        }
+        Layout { columns: self.headings.iter().map(report).collect(), ..Layout::default() }
     }
 
     fn problem_of(&self, column: &Column) -> Option<ColumnProblem> {

@@ -156,10 +156,7 @@ pub(super) fn instruction_rows(grid: &Grid, heading_row: u32) -> usize {
     let is_prose =
         |(_, text): &(u32, String)| text.split_whitespace().count() > 2 || text.contains('，');
     let is_instruction = |cells: &&Cells| !has_values(cells) && cells.filled.iter().any(is_prose);
-    1 + rows
-        .take(INSTRUCTION_ROWS_MAX)
-        .take_while(is_instruction)
-        .count()
+    1 + rows.take(INSTRUCTION_ROWS_MAX).take_while(is_instruction).count()
 }
 
 /// Whether a row contains a number or a date. A heading row contains neither.
@@ -209,12 +206,7 @@ impl Heading {
             }
             meaning = joined.or(meaning);
         }
-        Heading {
-            at,
-            text,
-            own_text,
-            meaning,
-        }
+        Heading { at, text, own_text, meaning }
     }
 }
 

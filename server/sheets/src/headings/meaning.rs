@@ -85,11 +85,7 @@ impl Meaning {
     pub(super) fn suggested(field: Field, heading: &str) -> Self {
         let text = normalized(heading);
         let (start, note) = text.split_once(BRACKETS).unwrap_or((&text, ""));
-        let name = Name {
-            text: field.name(),
-            field,
-            rank: 0,
-        };
+        let name = Name { text: field.name(), field, rank: 0 };
         let mut meaning = Meaning::named(name);
         meaning.add(&format!("{},{note}", symbols(start)));
         if field.measure() == Some(Measure::Time) {

@@ -9,10 +9,8 @@ use super::meaning::Meaning;
 use super::shop_headings::{CURRENT_STOCK, SHOP_HEADINGS};
 use super::suggest::key;
 
-const PATH: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/spreadsheet-formats.md"
-);
+const PATH: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/spreadsheet-formats.md");
 
 const COMMAND: &str = "QIANG_REGENERATE=1 cargo test -p qiang-sheets reference";
 
@@ -99,16 +97,10 @@ fn the_manual_has_the_current_headings() {
 
 #[test]
 fn a_suggested_heading_is_listed_once_and_is_not_read_anyway() {
-    let lists = SHOP_HEADINGS
-        .iter()
-        .flat_map(|own| [own.specific, own.general]);
+    let lists = SHOP_HEADINGS.iter().flat_map(|own| [own.specific, own.general]);
     let mut keys = HashSet::new();
     let headings = lists.flat_map(|list| list.split_terminator('|'));
     let is_wrong = |name: &&str| !keys.insert(key(name)) || Meaning::parse(name).is_some();
     assert_eq!(headings.filter(is_wrong).collect::<Vec<_>>(), [""; 0]);
-    assert!(
-        CURRENT_STOCK
-            .split('|')
-            .all(|name| keys.contains(&key(name)))
-    );
+    assert!(CURRENT_STOCK.split('|').all(|name| keys.contains(&key(name))));
 }

@@ -133,10 +133,9 @@ impl Table<'_> {
         let has_only =
             |at, test: CellTest| self.values(at).next().is_some() && self.values(at).all(test);
         let (is_day, is_clock): (CellTest, CellTest) = match self.slots() {
-            Some(_) => (
-                |cell| Written::days(cell).is_some(),
-                |cell| Written::slots(cell).is_some(),
-            ),
+            Some(_) => {
+                (|cell| Written::days(cell).is_some(), |cell| Written::slots(cell).is_some())
+            }
             None => (Written::is_day, Written::is_clock),
         };
         let partner = |heading: &Heading| {

@@ -68,9 +68,7 @@ pub(crate) const SHOP_HEADINGS: [ShopHeadings; 11] = [
             门店价|专柜价|日销价|划线价格|商品原价格|通常価格",
     },
     ShopHeadings {
-        field: Field::Currency,
-        specific: "",
-        general: "Currency code|币别|货币代码",
+        field: Field::Currency, specific: "", general: "Currency code|币别|货币代码"
     },
     ShopHeadings {
         field: Field::Start,

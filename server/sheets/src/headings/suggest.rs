@@ -58,9 +58,7 @@ impl Table<'_> {
 
     /// Whether a field's column has the heading of a shop system, however it was chosen.
     pub(crate) fn has_shop_heading(&self, field: Field) -> bool {
-        let own = self
-            .column(field)
-            .map(|own| key(&self.heading(own.at).text));
+        let own = self.column(field).map(|own| key(&self.heading(own.at).text));
         let lists = SHOP_HEADINGS.iter().filter(|list| list.field == field);
         let lists = lists.flat_map(|list| [list.specific, list.general]);
         let mut names = lists.flat_map(|names| names.split_terminator('|'));
@@ -75,9 +73,7 @@ pub(super) fn suggestions(table: &Table<'_>) -> Vec<Suggestion> {
         unread.filter(|own| own.meaning.is_none() && table.values(own.at).next().is_some());
     let mut search = Search {
         table,
-        free: filled
-            .map(|heading| (heading, key(&heading.text)))
-            .collect(),
+        free: filled.map(|heading| (heading, key(&heading.text))).collect(),
         found: Vec::new(),
     };
     for headings in &SHOP_HEADINGS {
@@ -130,9 +126,7 @@ impl<'a> Search<'a> {
                 // A general column such as 上架时间 gives way only to a column of its own kind.
                 let is_day = self.mostly(at, |cell| Written::days(cell).is_some());
                 let own = if is_day { field.day() } else { field };
-                let other = self
-                    .date_column(field)
-                    .filter(|at| Some(*at) != self.column(own));
+                let other = self.date_column(field).filter(|at| Some(*at) != self.column(own));
                 return other.is_none().then_some(own);
             }
             Field::Id => {
@@ -152,9 +146,8 @@ impl<'a> Search<'a> {
     fn by_dates(&mut self) {
         let headings = self.free.iter().map(|(heading, _)| *heading);
         let headings = headings.filter(|own| !mentions(&normalized(&own.text), OTHER_DATES));
-        let mut dates: Vec<(Timestamp, &Heading)> = headings
-            .filter_map(|heading| Some((self.latest_time(heading.at)?, heading)))
-            .collect();
+        let mut dates: Vec<(Timestamp, &Heading)> =
+            headings.filter_map(|heading| Some((self.latest_time(heading.at)?, heading))).collect();
         dates.sort_by_key(|(time, _)| *time);
         let now = self.table.options.now;
         if dates.last().is_none_or(|(time, _)| *time <= now) {
@@ -162,9 +155,7 @@ impl<'a> Search<'a> {
         }
         // A third column of dates leaves open which two belong to the sale.
         let roles = [Field::Start, Field::End].into_iter();
-        let open = roles
-            .filter(|role| self.date_column(*role).is_none())
-            .count();
+        let open = roles.filter(|role| self.date_column(*role).is_none()).count();
         dates.retain(|(time, _)| *time > now);
         let needs_review = dates.len() > open;
         for (time, heading) in dates {
@@ -186,10 +177,7 @@ impl<'a> Search<'a> {
 
     /// The lower of two prices is the sale price, and the higher one is the original price.
     fn by_prices(&mut self) {
-        let prices = self
-            .free
-            .iter()
-            .filter(|(heading, _)| self.is_price(heading));
+        let prices = self.free.iter().filter(|(heading, _)| self.is_price(heading));
         let prices: Vec<u32> = prices.map(|(heading, _)| heading.at).collect();
         for &at in &prices {
             let original = self.column(Field::OriginalPrice);
@@ -255,11 +243,7 @@ impl<'a> Search<'a> {
 
     fn suggest(&mut self, at: u32, field: Field, needs_review: bool) {
         self.free.retain(|(heading, _)| heading.at != at);
-        self.found.push(Suggestion {
-            at,
-            field,
-            needs_review,
-        });
+        self.found.push(Suggestion { at, field, needs_review });
     }
 
     /// The column that is suggested for a field, or else the one that is read.

@@ -68,8 +68,7 @@ impl<'a> Described<'a> {
             if !read.contains(number) {
                 all.ids.extend(mention.ids.iter().map(String::as_str));
                 let starts = mention.starts.iter();
-                all.starts
-                    .extend(starts.filter_map(|at| Some((name?, *at))));
+                all.starts.extend(starts.filter_map(|at| Some((name?, *at))));
             }
             if is_refused || mention.ids.is_empty() {
                 all.unclear.extend(name);
@@ -97,9 +96,7 @@ impl<'a> Described<'a> {
             (Obstacle::HasOrders, sale.has_orders),
             (Obstacle::Started, has_started),
         ];
-        obstacles
-            .into_iter()
-            .find_map(|(own, is)| is.then_some(own))
+        obstacles.into_iter().find_map(|(own, is)| is.then_some(own))
     }
 
     fn may_have(&self, sale: &PlannedJson) -> bool {
@@ -137,10 +134,7 @@ impl Sheet {
                 continue;
             };
             // The first order fixes a promotion's start.
-            let is_fixed = options
-                .planned
-                .get(row.id())
-                .is_some_and(|own| own.has_orders);
+            let is_fixed = options.planned.get(row.id()).is_some_and(|own| own.has_orders);
             let start = slots.iter().filter_map(|slot| slot.starts_at).min();
             let start =
                 start.filter(|at| !is_fixed && Some(at.timestamp()) < row.time("starts_at"));

@@ -34,10 +34,7 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
     let matched = rows.iter().filter(|row| !by_sku || is_same(row));
     let matched: HashSet<&str> = matched.map(Row::id).collect();
     let mut free = HashMap::new();
-    for (id, sale) in planned
-        .iter()
-        .filter(|(id, _)| !matched.contains(id.as_str()))
-    {
+    for (id, sale) in planned.iter().filter(|(id, _)| !matched.contains(id.as_str())) {
         let skus = sale.planned_sku_ids.iter().cloned().collect();
         free.extend(start_of(sale).map(|start| ((goods(id, skus), Some(start)), id)));
     }

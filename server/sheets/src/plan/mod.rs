@@ -73,10 +73,7 @@ impl SheetPlan {
             }
         }
         let marks = mentions.values().flat_map(|mention| &mention.year_marks);
-        let new_years = marks
-            .filter(|id| !planned.contains_key(*id))
-            .cloned()
-            .collect();
+        let new_years = marks.filter(|id| !planned.contains_key(*id)).cloned().collect();
         Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),
@@ -93,10 +90,7 @@ fn ranges(numbers: &[u32]) -> Vec<String> {
         [first, .., last] => format!("{first}-{last}"),
         _ => run[0].to_string(),
     };
-    numbers
-        .chunk_by(|one, next| one + 1 == *next)
-        .map(text)
-        .collect()
+    numbers.chunk_by(|one, next| one + 1 == *next).map(text).collect()
 }
 
 fn is_new_slot_of_discarded_pool(row: &Row, planned: &Planned) -> bool {

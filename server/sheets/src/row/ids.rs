@@ -72,11 +72,7 @@ impl RowReader<'_> {
         };
         let plain = id.replace(&format!("'{digits}"), digits);
         let is_planned = self.table.options.planned.contains_key(&id);
-        if plain == id || is_planned || self.table.existing(&id).is_some() {
-            id
-        } else {
-            plain
-        }
+        if plain == id || is_planned || self.table.existing(&id).is_some() { id } else { plain }
     }
 
     /// Makes a date without a year mean what it meant when the row was first imported. For an
@@ -104,9 +100,7 @@ impl RowReader<'_> {
             }
             _ => start.or(time("created_at")),
         };
-        let recently = options
-            .plan()
-            .and(options.now.checked_sub(PLAN_LOOK_BACK).ok());
+        let recently = options.plan().and(options.now.checked_sub(PLAN_LOOK_BACK).ok());
         let latest = recently.unwrap_or(options.now);
         self.today = from.unwrap_or(latest).min(latest);
     }

@@ -53,10 +53,7 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
             mention.frees_id = own.is_some_and(|own| !open.contains(&own));
         }
         sales += mention.starts.len();
-        table
-            .options
-            .bounds
-            .check_rows(sales / PAST_SLOTS_PER_ROW)?;
+        table.options.bounds.check_rows(sales / PAST_SLOTS_PER_ROW)?;
         mentions.insert(number, mention);
     }
     Ok(mentions)
@@ -76,10 +73,7 @@ impl RowReader<'_> {
                 let first = slots.first().map(|slot| &slot.start);
                 ids.extend(self.id_at(first, POOL_SUFFIX));
                 let end = slots.iter().map(|slot| slot.end.timestamp()).max();
-                (
-                    slots.into_iter().map(|slot| Some(slot.start)).collect(),
-                    end,
-                )
+                (slots.into_iter().map(|slot| Some(slot.start)).collect(), end)
             }
             Err(_) => (Vec::new(), None),
         };

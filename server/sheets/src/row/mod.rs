@@ -48,10 +48,7 @@ const PAST_SLOTS_PER_ROW: usize = 16;
 
 /// The rows of a table.
 #[derive(Debug, Default)]
-#[expect(
-    clippy::struct_field_names,
-    reason = "the fields are named as in the preview"
-)]
+#[expect(clippy::struct_field_names, reason = "the fields are named as in the preview")]
 pub(super) struct Rows {
     pub rows: Vec<Row>,
     /// The numbers of the total rows, which are skipped.
@@ -180,10 +177,7 @@ impl<'a> RowReader<'a> {
             zone: None,
             today: table.options.now,
             year_marks: Vec::new(),
-            row: Row {
-                number,
-                ..Row::default()
-            },
+            row: Row { number, ..Row::default() },
         }
     }
 

@@ -10,11 +10,8 @@ use crate::headings::Table;
 use crate::{Row, Warning};
 
 /// The warnings that refuse a row of a strict plan.
-const STRICT_IN_PLAN: [Warning; 3] = [
-    Warning::NoSku,
-    Warning::SpaceInSku,
-    Warning::NightAfterEndDate,
-];
+const STRICT_IN_PLAN: [Warning; 3] =
+    [Warning::NoSku, Warning::SpaceInSku, Warning::NightAfterEndDate];
 
 pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     let pools = rows.iter().flat_map(|row| row.texts("pools"));
@@ -27,10 +24,7 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
         if row.texts("sku_ids").next().is_none() {
             row.warn(Warning::NoSku);
         }
-        match table
-            .column(Field::Price)
-            .filter(|_| has_prices && row.lacks_price)
-        {
+        match table.column(Field::Price).filter(|_| has_prices && row.lacks_price) {
             Some(column) if is_plan => {
                 let error = CellError::new("no_price", Warning::NoPrice.to_string());
                 row.refuse_cell(table.heading(column.at), "", &error);

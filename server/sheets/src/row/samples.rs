@@ -22,10 +22,7 @@ pub(super) struct Samples {
 
 impl Samples {
     pub(super) fn new(bounds: FileBounds) -> Self {
-        Samples {
-            left: bounds.bytes / SAMPLE_BYTES,
-            columns: HashSet::new(),
-        }
+        Samples { left: bounds.bytes / SAMPLE_BYTES, columns: HashSet::new() }
     }
 
     /// Counts the samples and problems of a row, and drops most of them if there are too many.

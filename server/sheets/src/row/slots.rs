@@ -30,9 +30,7 @@ pub(super) const POOL_SUFFIX: &str = "-pool";
 /// Whether `id` has the form of the pool that the slots of a row share, such as
 /// `MILK-20271111-1000-pool`.
 pub fn is_pool_of_slots(id: &str) -> bool {
-    id.strip_suffix(POOL_SUFFIX)
-        .and_then(without_start)
-        .is_some()
+    id.strip_suffix(POOL_SUFFIX).and_then(without_start).is_some()
 }
 
 /// One time slot on one day.
@@ -69,10 +67,7 @@ impl RowReader<'_> {
             for &date in &dates {
                 for (start, end) in &daily {
                     let slot = slot_on(date, start, *end, &zone);
-                    slots.push(
-                        slot.map_err(|error| self.refuse(Field::Start, &error))
-                            .ok()?,
-                    );
+                    slots.push(slot.map_err(|error| self.refuse(Field::Start, &error)).ok()?);
                 }
             }
             // "Friday 20:00 to Saturday 2:00" has the same cells as two nights.
@@ -243,8 +238,5 @@ fn slot_on(date: Date, start: &Written, mut end: Written, zone: &TimeZone) -> Pa
     if end.clock <= start.clock {
         end.clock = end.clock.map(|clock| clock + DAY);
     }
-    Ok(Slot {
-        start: start.on(date).first_instant(zone)?,
-        end: end.first_instant(zone)?,
-    })
+    Ok(Slot { start: start.on(date).first_instant(zone)?, end: end.first_instant(zone)? })
 }

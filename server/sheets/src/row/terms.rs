@@ -35,9 +35,8 @@ impl RowReader<'_> {
         self.row.has_default_currency = currency.is_none();
         let currency = currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
         for field in both {
-            let mut cents = self.read(field, |cell, unit| {
-                money::cents_in_column(cell, unit, &currency)
-            });
+            let mut cents =
+                self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency));
             if field == Field::OriginalPrice && cents == Some(0) {
                 let literal = ("/price/original_cents", cents.take().into());
                 self.row.literal_terms.push(literal);

@@ -223,12 +223,8 @@ impl RowReader<'_> {
         }
         let options = self.table.options;
         let key = self.year_key(written).filter(|_| start.is_none());
-        let stored = key
-            .as_ref()
-            .and_then(|key| key.stored_year(&options.planned));
-        let today = zone
-            .to_datetime(start.map_or(self.today, Zoned::timestamp))
-            .date();
+        let stored = key.as_ref().and_then(|key| key.stored_year(&options.planned));
+        let today = zone.to_datetime(start.map_or(self.today, Zoned::timestamp)).date();
         let from = stored.and_then(|year| Date::new(year, 1, 1).ok());
         let from = from.or(Some(today));
         let at = written.instant(zone, from);
@@ -258,10 +254,6 @@ impl RowReader<'_> {
 /// alone is ambiguous, but it can confirm the user's zone.
 fn has_abbreviation(zone: &TimeZone, name: &str) -> bool {
     let instants = [1_800_000_000, 1_815_000_000].map(|at| Timestamp::constant(at, 0));
-    let is_named = |at| {
-        zone.to_offset_info(at)
-            .abbreviation()
-            .eq_ignore_ascii_case(name)
-    };
+    let is_named = |at| zone.to_offset_info(at).abbreviation().eq_ignore_ascii_case(name);
     instants.into_iter().any(is_named)
 }

@@ -9,11 +9,7 @@ use crate::warnings::Warning;
 /// at `pointer` in the promotion or the code of the refusal.
 #[track_caller]
 fn check(heading: &str, pointer: &str, cases: &[(&str, Value)]) {
-    let other = if pointer.starts_with("/price") {
-        "1"
-    } else {
-        ""
-    };
+    let other = if pointer.starts_with("/price") { "1" } else { "" };
     for (cells, expected) in cases {
         for cell in cells.split('|') {
             let quoted = cell.replace('"', "\"\"");
@@ -30,20 +26,11 @@ fn check(heading: &str, pointer: &str, cases: &[(&str, Value)]) {
 #[test]
 fn counts_and_durations() {
     let counts = [
-        (
-            "1200|1,200| 1 200 |1\u{a0}200|１，２００|1200.0|1,200.00|1.200,00",
-            json!(1200),
-        ),
+        ("1200|1,200| 1 200 |1\u{a0}200|１，２００|1200.0|1,200.00|1.200,00", json!(1200)),
         ("1.2E+03|0.12万|1.2千件|1200件|1200 pcs", json!(1200)),
         ("|不限|无|-|None", Value::Null),
-        (
-            "1.200|1.000|100\n200|1\t200|1 200\n300|100\u{3000}200",
-            json!("unclear_number"),
-        ),
-        (
-            "1.5|1,2|1,20,0|about 5|5 kg|NaN|n/a|5%|1-2|1e99|一百",
-            json!("not_a_number"),
-        ),
+        ("1.200|1.000|100\n200|1\t200|1 200\n300|100\u{3000}200", json!("unclear_number")),
+        ("1.5|1,2|1,20,0|about 5|5 kg|NaN|n/a|5%|1-2|1e99|一百", json!("not_a_number")),
         ("每人1件|限购1件|每人限购1件|1件/人|1/账号", json!(1)),
         ("2件/单|每单2件|1件/天|每天1件", json!("other_limit")),
         ("0", json!("zero_limit")),
@@ -51,11 +38,7 @@ fn counts_and_durations() {
         ("#N/A|#DIV/0!", json!("error_cell")),
     ];
     check("每人限购", "/limits/per_pin", &counts);
-    check(
-        "每人限购（万件）",
-        "/limits/per_pin",
-        &[("2|2万", json!(20_000))],
-    );
+    check("每人限购（万件）", "/limits/per_pin", &[("2|2万", json!(20_000))]);
     let two = [("2", json!(2))];
     check("每人限购（千克）", "/limits/per_pin", &two);
     check("限购数量（每单）", "/limits/per_order", &two);
@@ -73,10 +56,7 @@ fn counts_and_durations() {
 #[test]
 fn money() {
     let amounts = [
-        (
-            "4999.9|4,999.90|¥4,999.90|￥ 4999.9|4999.9元|RMB 4999.9|4.999,90 €",
-            json!(499_990),
-        ),
+        ("4999.9|4,999.90|¥4,999.90|￥ 4999.9|4999.9元|RMB 4999.9|4.999,90 €", json!(499_990)),
         ("19.99|19,99|1,999 JPY|1.999 KWD", json!(1999)),
         ("4.999", json!("unclear_number")),
         ("0.001|free|NaN|8折|5.5 JPY|.5", json!("not_money")),
@@ -86,11 +66,7 @@ fn money() {
         ("100\n200", json!("unclear_number")),
     ];
     check("原价", "/price/original_cents", &amounts);
-    check(
-        "原价",
-        "/price/currency",
-        &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))],
-    );
+    check("原价", "/price/currency", &[("5|¥5", json!("CNY")), ("€5", json!("EUR"))]);
     let words = [("5", json!("CNY")), ("5 off", json!("not_money"))];
     check("List price (net)", "/price/currency", &words);
     let dollars = [("5|$5", json!("USD")), ("€5", json!("unclear_currency"))];
@@ -117,26 +93,11 @@ fn money() {
 fn times() {
     let evening = json!("2127-11-30T12:30:00.000Z");
     let times = [
-        (
-            "2127/11/11 0:00|2127-11-11|2127.11.11 00:00:00|21271111|11/11/2127",
-            json!(MIDNIGHT),
-        ),
-        (
-            "2127年11月11日0点|2127-11-10 24:00|11 Nov 2127 12:00 AM",
-            json!(MIDNIGHT),
-        ),
-        (
-            "2127-11-10T16:00:00Z|2127-11-10 21:30+0530|2127-11-10T11:00-05:00",
-            json!(MIDNIGHT),
-        ),
-        (
-            "2127/11/30 20：30|2127年11月30日 下午8点30分|30.11.2127 20:30",
-            evening.clone(),
-        ),
-        (
-            "11/30/2127 8:30 PM|November 30, 2127 20:30|2127-11-30 13:30 UTC+1",
-            evening.clone(),
-        ),
+        ("2127/11/11 0:00|2127-11-11|2127.11.11 00:00:00|21271111|11/11/2127", json!(MIDNIGHT)),
+        ("2127年11月11日0点|2127-11-10 24:00|11 Nov 2127 12:00 AM", json!(MIDNIGHT)),
+        ("2127-11-10T16:00:00Z|2127-11-10 21:30+0530|2127-11-10T11:00-05:00", json!(MIDNIGHT)),
+        ("2127/11/30 20：30|2127年11月30日 下午8点30分|30.11.2127 20:30", evening.clone()),
+        ("11/30/2127 8:30 PM|November 30, 2127 20:30|2127-11-30 13:30 UTC+1", evening.clone()),
         (
             "2127年11月30日 晚上8点半|2127年11月30日（周日）20:30|Sunday, November 30, 2127 8:30 PM",
             evening,
@@ -152,14 +113,8 @@ fn times() {
             "01/02/2127|11/12 20:00|11/11/27 0:00|1988-04-17 2:30|2127年11月11日 上午12点",
             json!("unclear_time"),
         ),
-        (
-            "20:00|10-14|11.30|46702|2127-02-30|2127-11-11 25:00|soon|########",
-            json!("not_a_time"),
-        ),
-        (
-            "2127-11-11 晚上1点|2127-11-11 下午|2127-11-11 0:00 CST",
-            json!("not_a_time"),
-        ),
+        ("20:00|10-14|11.30|46702|2127-02-30|2127-11-11 25:00|soon|########", json!("not_a_time")),
+        ("2127-11-11 晚上1点|2127-11-11 下午|2127-11-11 0:00 CST", json!("not_a_time")),
         ("1900-01-01|9999-12-31", json!("out_of_range")),
     ];
     check("开始时间", "/starts_at", &times);
@@ -167,10 +122,7 @@ fn times() {
         ("Start (UTC)", MIDNIGHT),
         ("开始时间 UTC", MIDNIGHT),
         ("开始时间（必填，GMT +0）", MIDNIGHT),
-        (
-            "开始时间（格式：yyyy-MM-dd HH:mm）",
-            "2127-11-10T08:00:00.000Z",
-        ),
+        ("开始时间（格式：yyyy-MM-dd HH:mm）", "2127-11-10T08:00:00.000Z"),
         ("Start (JST)", "unknown_zone"),
         ("开始时间（美国时间）", "unknown_zone"),
         ("开始时间（欧洲）", "unknown_zone"),
@@ -206,18 +158,9 @@ fn start_and_end_may_share_a_cell_or_a_day() {
         ("Period", "30 Oct 2127 10 AM to 12 PM"),
         ("日期,场次", "2127/10/30,10:00～12:00"),
         ("活动日期,开始时间,结束时间", "2127/10/30,10:00,12:00"),
-        (
-            "活动日期,开始时间,结束时间",
-            "2127/10/30,2127/10/30 10:00,12:00",
-        ),
-        (
-            "时间（开始）,时间（结束）",
-            "2127/10/30 10:00,2127/10/30 12:00",
-        ),
-        (
-            "Start/开始时间,End (必填)",
-            "2127/10/30 10:00,2127/10/30 12:00",
-        ),
+        ("活动日期,开始时间,结束时间", "2127/10/30,2127/10/30 10:00,12:00"),
+        ("时间（开始）,时间（结束）", "2127/10/30 10:00,2127/10/30 12:00"),
+        ("Start/开始时间,End (必填)", "2127/10/30 10:00,2127/10/30 12:00"),
     ] {
         let meant = json!(["2127-10-30T02:00:00.000Z", "2127-10-30T04:00:00.000Z"]);
         assert_eq!(read(headings, cells), meant, "{headings}: {cells}");
@@ -227,16 +170,8 @@ fn start_and_end_may_share_a_cell_or_a_day() {
         ("Period", "2127/10/30 8:00-10:00 PM", "C2 not_a_time"),
         ("Period", "2127/10/30 8:00-10:00 UTC", "C2 not_a_time"),
         ("Start,End", "2127/10/30 8:00 UTC,22:00", "D2 not_a_time"),
-        (
-            "日期,开始时间",
-            "2127/10/29,2127/10/30 10:00",
-            "D2 other_day",
-        ),
-        (
-            "开始时间（站点时间）",
-            "2127/10/30 10:00",
-            "C2 unknown_zone",
-        ),
+        ("日期,开始时间", "2127/10/29,2127/10/30 10:00", "D2 other_day"),
+        ("开始时间（站点时间）", "2127/10/30 10:00", "C2 unknown_zone"),
         ("Start (PST)", "2127/10/30 10:00", "C2 unknown_zone"),
     ] {
         assert_eq!(read(headings, cells), problem, "{headings}: {cells}");
@@ -261,15 +196,9 @@ fn an_end_that_leaves_its_last_day_out_is_warned_of() {
 #[test]
 fn a_qualifier_in_the_heading_selects_the_kind_of_limit() {
     for (headings, member) in [
-        (
-            "限购数量（每单）|限购（件/单）|限购/单|Limit (order)|单笔限购件数",
-            "per_order",
-        ),
+        ("限购数量（每单）|限购（件/单）|限购/单|Limit (order)|单笔限购件数", "per_order"),
         ("限购数量（每IP）", "per_ip"),
-        (
-            "限购数量|限购件数（每人）|每人限购（单）|单人限购数量",
-            "per_pin",
-        ),
+        ("限购数量|限购件数（每人）|每人限购（单）|单人限购数量", "per_pin"),
     ] {
         for heading in headings.split('|') {
             check(heading, "/limits", &[("2", json!({member: 2}))]);
@@ -280,33 +209,18 @@ fn a_qualifier_in_the_heading_selects_the_kind_of_limit() {
 #[test]
 fn lists_and_texts() {
     let skus = [
-        (
-            "007,红 XL|007，红 XL|007、红 XL；|007\n红 XL",
-            json!(["007", "红 XL"]),
-        ),
-        (
-            "100012043978|'100012043978|=\"100012043978\"|100012043978\t",
-            json!(["100012043978"]),
-        ),
-        (
-            "1.00012E+11|1,00012E+11|1E+11|7，1.2e11|100,012,043,978",
-            json!("mangled_number"),
-        ),
+        ("007,红 XL|007，红 XL|007、红 XL；|007\n红 XL", json!(["007", "红 XL"])),
+        ("100012043978|'100012043978|=\"100012043978\"|100012043978\t", json!(["100012043978"])),
+        ("1.00012E+11|1,00012E+11|1E+11|7，1.2e11|100,012,043,978", json!("mangled_number")),
         ("12E45", json!(["12E45"])),
         ("a\tb", json!("not_an_id")),
     ];
     check("SKU", "/sku_ids", &skus);
-    let channels = [
-        ("微信、APP|app/wechat", json!(["app", "wechat"])),
-        ("抖音|,", json!("unknown_channel")),
-    ];
+    let channels =
+        [("微信、APP|app/wechat", json!(["app", "wechat"])), ("抖音|,", json!("unknown_channel"))];
     check("渠道", "/channels", &channels);
     let long = "抢".repeat(171);
-    check(
-        "标题",
-        "/title",
-        &[(" 'tis ", json!("'tis")), (&long, json!("too_long"))],
-    );
+    check("标题", "/title", &[(" 'tis ", json!("'tis")), (&long, json!("too_long"))]);
 }
 
 #[test]
@@ -317,16 +231,8 @@ fn a_date_without_a_year_is_its_next_occurrence_and_gets_a_warning() {
         ("Nov 11 8pm,11/11 22:00", "2127-11-11T12", "2127-11-11T14"),
         ("6月1日 20点-22点,", "2127-06-01T12", "2127-06-01T14"),
         ("5-31 20:00,6月2日 20:00", "2128-05-31T12", "2128-06-02T12"),
-        (
-            "12月31日20点至1月1日20点,",
-            "2127-12-31T12",
-            "2128-01-01T12",
-        ),
-        (
-            "2130-02-01 8:00,29 Feb 8:00",
-            "2130-02-01T00",
-            "2132-02-29T00",
-        ),
+        ("12月31日20点至1月1日20点,", "2127-12-31T12", "2128-01-01T12"),
+        ("2130-02-01 8:00,29 Feb 8:00", "2130-02-01T00", "2132-02-29T00"),
     ] {
         let file = format!("id,qty,start,end\na,1,{cells}\n");
         let read = &rows(&file)[0][1];
@@ -334,10 +240,7 @@ fn a_date_without_a_year_is_its_next_occurrence_and_gets_a_warning() {
         assert_eq!(json!([read["starts_at"], read["ends_at"]]), json!(expected));
         assert_eq!(warnings(&file), [Warning::YearAssumed], "{cells}");
     }
-    let times = [
-        ("11月11日（周三）20:00", json!("other_day")),
-        ("2月30日", json!("not_a_time")),
-    ];
+    let times = [("11月11日（周三）20:00", json!("other_day")), ("2月30日", json!("not_a_time"))];
     check("开始时间", "/starts_at", &times);
 }
 
@@ -345,10 +248,7 @@ fn a_date_without_a_year_is_its_next_occurrence_and_gets_a_warning() {
 fn a_period_may_name_the_part_of_the_day_once() {
     let ends = [
         ("8-10pm|晚上8点-10点", json!("2127-11-11T14:00:00.000Z")),
-        (
-            "晚上10点-2点|晚上10点-凌晨2点",
-            json!("2127-11-11T18:00:00.000Z"),
-        ),
+        ("晚上10点-2点|晚上10点-凌晨2点", json!("2127-11-11T18:00:00.000Z")),
         ("11-1pm", json!("not_a_time")),
         ("晚上8点-6点", json!("ends_before_start")),
     ];
@@ -370,19 +270,12 @@ fn a_date_without_a_year_keeps_the_year_of_its_first_import() {
             existing: [("a".to_owned(), known)].into(),
             ..options(&[])
         };
-        let row = sheet_with(format!("id,qty,start\na,5,{cell}"), &options)
-            .unwrap()
-            .rows
-            .remove(0);
+        let row = sheet_with(format!("id,qty,start\na,5,{cell}"), &options).unwrap().rows.remove(0);
         assert_eq!(row.id_if_year_is_assumed(), Some("a"));
         row.promotion.unwrap()["starts_at"].take()
     };
     for update in [false, true] {
-        for now in [
-            "2127-11-01T00:00:00Z",
-            "2127-11-12T00:00:00Z",
-            "2130-01-01T00:00:00Z",
-        ] {
+        for now in ["2127-11-01T00:00:00Z", "2127-11-12T00:00:00Z", "2130-01-01T00:00:00Z"] {
             assert_eq!(start("11月11日 20:00", now, update), EIGHT, "{now}");
         }
     }

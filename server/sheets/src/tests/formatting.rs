@@ -38,21 +38,12 @@ fn data(table: &str) -> String {
         let cells: String = line.trim_start_matches('~').split('|').map(cell).collect();
         format!(r#"<row hidden="{}">{cells}</row>"#, line.starts_with('~'))
     };
-    format!(
-        "<sheetData>{}</sheetData>",
-        table.lines().map(row).collect::<String>()
-    )
+    format!("<sheetData>{}</sheetData>", table.lines().map(row).collect::<String>())
 }
 
 fn merged(table: &str, ranges: &[&str]) -> String {
-    let ranges = ranges
-        .iter()
-        .map(|range| format!(r#"<mergeCell ref="{range}"/>"#));
-    format!(
-        "{}<mergeCells>{}</mergeCells>",
-        data(table),
-        ranges.collect::<Vec<_>>().concat()
-    )
+    let ranges = ranges.iter().map(|range| format!(r#"<mergeCell ref="{range}"/>"#));
+    format!("{}<mergeCells>{}</mergeCells>", data(table), ranges.collect::<Vec<_>>().concat())
 }
 
 fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
@@ -61,9 +52,7 @@ fn archive(parts: &[(&str, &str)]) -> Vec<u8> {
     qiang_testkit::keep_for_fuzzer("sheet", unpacked.as_bytes());
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, content) in parts {
-        archive
-            .start_file(*name, SimpleFileOptions::default())
-            .unwrap();
+        archive.start_file(*name, SimpleFileOptions::default()).unwrap();
         archive.write_all(content.as_bytes()).unwrap();
     }
     archive.finish().unwrap().into_inner()
@@ -86,16 +75,10 @@ fn workbook(one: &str, two: &str, comments: &[(&str, &str)]) -> Vec<u8> {
         <sheet name="two" sheetId="2" r:id="b"/></sheets><calcPr fullCalcOnLoad="1"/></workbook>"#
     );
     archive(&[
-        (
-            "_rels/.rels",
-            &list(relation("r", "officeDocument", "xl/workbook.xml")),
-        ),
+        ("_rels/.rels", &list(relation("r", "officeDocument", "xl/workbook.xml"))),
         ("xl/_rels/workbook.xml.rels", &list(sheets)),
         ("xl/workbook.xml", &book),
-        (
-            "xl/_rels/a.xml.rels",
-            &list(relation("c", "comments", "comments1.xml")),
-        ),
+        ("xl/_rels/a.xml.rels", &list(relation("c", "comments", "comments1.xml"))),
         ("xl/comments1.xml", &comments),
         ("xl/styles.xml", STYLES),
         ("xl/sharedStrings.xml", STRINGS),
@@ -141,9 +124,7 @@ fn a_cell_is_read_as_it_is_shown_or_is_refused() {
 #[test]
 fn hidden_decimals_and_a_date_marked_as_utc_get_a_warning() {
     let date = r#"<c t="d"><v>2127-11-11T20:00:00.000Z</v></c>"#;
-    let sheet = data(&format!(
-        "id|qty|limit|start|原价|活动价\na|2|1|{date}|99|49.4@5"
-    ));
+    let sheet = data(&format!("id|qty|limit|start|原价|活动价\na|2|1|{date}|99|49.4@5"));
     let file = alone(&sheet);
     assert_eq!(rows(&file)[0][1]["starts_at"], "2127-11-11T12:00:00.000Z");
     let expected = [Warning::UtcMarkIgnored, Warning::RoundedByFormat];
@@ -197,10 +178,7 @@ fn another_sheet_gets_a_warning_and_stops_the_import_if_it_fits_as_well() {
     let second_day = workbook(&sale, &data("活动编号|秒杀总量\nz|1"), &[]);
     let both = SheetError::SeveralSheets(vec!["one".to_owned(), "two".to_owned()]);
     assert_eq!(sheet(&second_day, &[]).err(), Some(both));
-    assert_eq!(
-        sheet(&second_day, &["@one"]).unwrap().ignored_sheets,
-        ["two"]
-    );
+    assert_eq!(sheet(&second_day, &["@one"]).unwrap().ignored_sheets, ["two"]);
     assert_eq!(unread(&second_day, &["@one"]), [""]);
     let products = workbook(&data("商品ID|库存|售价\n1001|900|5"), &sale, &[]);
     assert_eq!(sheet(&products, &[]).unwrap().ignored_sheets, ["one"]);

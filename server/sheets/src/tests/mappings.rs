@@ -5,11 +5,7 @@ use serde_json::{Value, json};
 use super::{Mapping, Sheet, SheetError, SheetOptions, options, sheet, sheet_with, unread_of};
 
 fn with_saved(file: &str, saved: Mapping, flags: &[&str]) -> Result<Sheet, SheetError> {
-    let options = SheetOptions {
-        saved,
-        currency: Some("USD".to_owned()),
-        ..options(flags)
-    };
+    let options = SheetOptions { saved, currency: Some("USD".to_owned()), ..options(flags) };
     sheet_with(file, &options)
 }
 
@@ -34,10 +30,7 @@ fn a_filter_keeps_the_rows_with_its_values() {
     }
     for filter in ["?审核结果", "?结果=通过"] {
         let error = sheet(file, &[filter]).unwrap_err();
-        assert!(
-            matches!(error, SheetError::InvalidMapping("where", _)),
-            "{error}"
-        );
+        assert!(matches!(error, SheetError::InvalidMapping("where", _)), "{error}");
     }
 }
 
@@ -49,11 +42,9 @@ fn a_saved_mapping_reads_the_next_file_and_warns_of_what_it_does_not_know() {
     let read =
         |file, flags| with_saved(file, serde_json::from_value(saved.clone()).unwrap(), flags);
 
-    let next = read(
-        "Plan\nOK,Preis,核定,SKU,备注,新列\ny,100,7,b,x,\nn,1,1,c,x,\ny,1,1,d,x,9\n",
-        &[],
-    )
-    .unwrap();
+    let next =
+        read("Plan\nOK,Preis,核定,SKU,备注,新列\ny,100,7,b,x,\nn,1,1,c,x,\ny,1,1,d,x,9\n", &[])
+            .unwrap();
     let price = json!({"promotion_cents": 100, "currency": "USD"});
     let expected = json!({"promotion_id": "b", "sku_ids": ["b"], "quantity": 7, "price": price});
     assert_eq!(promotions(&next)[0], expected);
@@ -62,10 +53,7 @@ fn a_saved_mapping_reads_the_next_file_and_warns_of_what_it_does_not_know() {
     let overridden = read("SKU,核定,Menge,OK\na,5,6,y\n", &["quantity=Menge"]).unwrap();
     assert_eq!(promotions(&overridden)[0]["quantity"], 6);
     let without_filter = read("SKU,核定\na,5\n", &[]);
-    assert!(matches!(
-        without_filter,
-        Err(SheetError::InvalidMapping("where", _))
-    ));
+    assert!(matches!(without_filter, Err(SheetError::InvalidMapping("where", _))));
     let other_title = read("单位：万件\nSKU,核定,OK\na,5,y\n", &[]);
     assert!(matches!(other_title, Err(SheetError::MappingNeeded(_))));
 }
@@ -120,10 +108,7 @@ fn a_woocommerce_export_gives_its_published_products_with_a_sale_price() {
 
 #[test]
 fn an_update_removes_a_waiting_list_only_if_all_its_cells_are_empty() {
-    let update = SheetOptions {
-        update: true,
-        ..options(&[])
-    };
+    let update = SheetOptions { update: true, ..options(&[]) };
     let list = |columns: &str, cells: &str| {
         let sheet = sheet_with(format!("id,qty,{columns}\na,5,{cells}"), &update).unwrap();
         let promotion = sheet.rows[0].promotion.as_ref();

@@ -45,11 +45,7 @@ fn options(flags: &[&str]) -> SheetOptions {
             _ => mapping.columns.push((*flag).to_owned()),
         }
     }
-    SheetOptions {
-        sheet,
-        mapping,
-        ..fuzz_tests::options_in("Asia/Shanghai")
-    }
+    SheetOptions { sheet, mapping, ..fuzz_tests::options_in("Asia/Shanghai") }
 }
 
 fn sheet_with(file: impl AsRef<[u8]>, options: &SheetOptions) -> Result<Sheet, SheetError> {
@@ -84,13 +80,7 @@ fn unread_of(sheet: &Sheet) -> Vec<String> {
         let cell = unread.cell.as_deref().unwrap_or("-");
         format!("{cell} {}", json!(unread)["text"].as_str().unwrap())
     };
-    let row = |row: &Row| {
-        row.unread
-            .iter()
-            .map(describe)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
+    let row = |row: &Row| row.unread.iter().map(describe).collect::<Vec<_>>().join(", ");
     sheet.rows.iter().map(row).collect()
 }
 
@@ -134,8 +124,7 @@ fn warnings(file: impl AsRef<[u8]>) -> Vec<warnings::Warning> {
     let mut row = sheet(file, &[]).unwrap().rows.pop().unwrap();
     assert!(row.problems.is_empty(), "{row:?}");
     row.record(Outcome::Valid, Vec::new(), Timestamp::UNIX_EPOCH);
-    row.warnings
-        .retain(|warning| ![StartsAtOnce, NoLimitPerPin, NoSku].contains(warning));
+    row.warnings.retain(|warning| ![StartsAtOnce, NoLimitPerPin, NoSku].contains(warning));
     row.warnings
 }
 
@@ -154,38 +143,17 @@ fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
     ];
     check("/quantity", &quantities);
     let prices = [
-        (
-            "id,qty,原价(单位为分),活动价(以分为单位)\na,1,9900,4900",
-            json!(4900),
-        ),
-        (
-            "id,qty,原价（元/件）,活动价（含税，保留两位小数）\na,1,99,49",
-            json!(4900),
-        ),
+        ("id,qty,原价(单位为分),活动价(以分为单位)\na,1,9900,4900", json!(4900)),
+        ("id,qty,原价（元/件）,活动价（含税，保留两位小数）\na,1,99,49", json!(4900)),
         ("id,qty,List price,Sale price %\na,1,99,49", json!("D1")),
         ("id,qty,原价,活动价（折）\na,1,99,8", json!("D1")),
-        (
-            "id,qty,原价（美分）,活动价（zł）\na,1,99,49",
-            json!("C1 D1"),
-        ),
+        ("id,qty,原价（美分）,活动价（zł）\na,1,99,49", json!("C1 D1")),
     ];
     check("/price/promotion_cents", &prices);
-    check(
-        "/price/currency",
-        &[(
-            "id,qty,List price (RM),Sale price (RM)\na,1,9,4",
-            json!("MYR"),
-        )],
-    );
+    check("/price/currency", &[("id,qty,List price (RM),Sale price (RM)\na,1,9,4", json!("MYR"))]);
     let limits = [
-        (
-            "id,qty,限购数量（每单，必填）\na,9,2",
-            json!({"per_order": 2}),
-        ),
-        (
-            "id,qty,每人限购（不填则不限）\na,9,2",
-            json!({"per_pin": 2}),
-        ),
+        ("id,qty,限购数量（每单，必填）\na,9,2", json!({"per_order": 2})),
+        ("id,qty,每人限购（不填则不限）\na,9,2", json!({"per_pin": 2})),
         ("id,qty,每人限购（每天）\na,9,2", json!("C1")),
         ("id,qty,每人限购（每单）\na,9,2", json!("C1")),
     ];
@@ -195,23 +163,11 @@ fn a_unit_in_a_heading_is_applied_or_stops_the_import() {
 #[test]
 fn headings_in_two_rows_are_combined() {
     let prices = [
-        (
-            "id,数量,价格（分）,\n,,原价,活动价\na,1,9900,4900",
-            json!(4900),
-        ),
-        (
-            ",,价格（分）,\nid,数量,原价,活动价\na,1,9900,4900",
-            json!(4900),
-        ),
+        ("id,数量,价格（分）,\n,,原价,活动价\na,1,9900,4900", json!(4900)),
+        (",,价格（分）,\nid,数量,原价,活动价\na,1,9900,4900", json!(4900)),
         ("id,数量,原价,活动价\n,件,分,分\na,1,9900,4900", json!(4900)),
-        (
-            "基本信息,,价格信息,\nid,数量,原价,活动价\na,1,99,49",
-            json!(4900),
-        ),
-        (
-            ",,价格（美分）,\nid,数量,原价,活动价\na,1,9900,4900",
-            json!("C1"),
-        ),
+        ("基本信息,,价格信息,\nid,数量,原价,活动价\na,1,99,49", json!(4900)),
+        (",,价格（美分）,\nid,数量,原价,活动价\na,1,9900,4900", json!("C1")),
     ];
     check("/price/promotion_cents", &prices);
     let times = "id,数量,开始,,结束,\n,,日期,时间,日期,时间\na,1,2127/11/11,20:00,2127/11/11,22:00";
@@ -243,14 +199,8 @@ fn a_failed_trial_with_another_separator_does_not_refuse_a_valid_file() {
             let error = sheet(unclosed, &[]).unwrap_err();
             assert!(matches!(error, SheetError::Damaged(_)), "{error}");
         }
-        let suggested = SheetOptions {
-            accept_suggestions: true,
-            ..options(&[])
-        };
-        let read = sheet_with(
-            file(&format!("SKU,Stock quantity,Text\n{rows}")),
-            &suggested,
-        );
+        let suggested = SheetOptions { accept_suggestions: true, ..options(&[]) };
+        let read = sheet_with(file(&format!("SKU,Stock quantity,Text\n{rows}")), &suggested);
         let rows = read.unwrap().rows;
         assert_eq!(rows.iter().map(Row::id).collect::<Vec<_>>(), ["TV", "MUG"]);
     }
@@ -266,29 +216,14 @@ fn common_headings_are_known() {
     });
     assert_eq!(first(file, &[]), expected);
     let starts = [
-        (
-            "id,qty,Release date,Time\na,5,2127-11-11,20:00",
-            json!(EIGHT),
-        ),
-        (
-            "id,qty,Release date,Start\na,5,2120-01-01,2127-11-11 20:00",
-            json!(EIGHT),
-        ),
-        (
-            "id,qty,Release date,Start date\na,5,2120-01-01,2127-11-11",
-            json!(MIDNIGHT),
-        ),
+        ("id,qty,Release date,Time\na,5,2127-11-11,20:00", json!(EIGHT)),
+        ("id,qty,Release date,Start\na,5,2120-01-01,2127-11-11 20:00", json!(EIGHT)),
+        ("id,qty,Release date,Start date\na,5,2120-01-01,2127-11-11", json!(MIDNIGHT)),
     ];
     check("/starts_at", &starts);
-    check(
-        "/limits/per_pin",
-        &[("id,qty,每人限购量,每人限购\na,5,2,1", json!(1))],
-    );
+    check("/limits/per_pin", &[("id,qty,每人限购量,每人限购\na,5,2,1", json!(1))]);
     check("/quantity", &[("id,qty,RRP\na,5,99", json!(5))]);
-    check(
-        "/price/original_cents",
-        &[("id,qty,RRP,售价,秒杀价\na,5,99,80,49", json!(8000))],
-    );
+    check("/price/original_cents", &[("id,qty,RRP,售价,秒杀价\na,5,99,80,49", json!(8000))]);
 }
 
 #[test]
@@ -306,22 +241,13 @@ fn a_sale_price_needs_no_original_price() {
 #[test]
 fn in_an_update_an_empty_cell_removes_its_term() {
     let file = "id,qty,title,limit,price,结束日期,限流次数,限流窗口,支付时限\na,5,,不限,,,,,\n";
-    let options = SheetOptions {
-        update: true,
-        ..options(&[])
-    };
+    let options = SheetOptions { update: true, ..options(&[]) };
     let expected = json!({
         "promotion_id": "a", "quantity": 5, "title": "", "limits": {"per_pin": null},
         "price": null, "ends_at": null, "rate": null
     });
-    assert_eq!(
-        sheet_with(file, &options).unwrap().rows[0].promotion,
-        Some(expected)
-    );
-    assert_eq!(
-        first(file, &[]),
-        json!({"promotion_id": "a", "quantity": 5})
-    );
+    assert_eq!(sheet_with(file, &options).unwrap().rows[0].promotion, Some(expected));
+    assert_eq!(first(file, &[]), json!({"promotion_id": "a", "quantity": 5}));
 }
 
 #[test]
@@ -333,21 +259,11 @@ fn a_mapping_resolves_what_is_not_understood() {
     assert_eq!(first(stock, &["quantity(k)=C"])["quantity"], 2000);
     let german = "Plan\nAktion;Menge;Alt;Neu\na;5;9900;4900";
     assert_eq!(first(german, &[]), "promotion_id quantity");
-    let flags = [
-        "id=Aktion",
-        "quantity=B",
-        "original_price(cents)=Alt",
-        "promotion_cents=Neu",
-    ];
+    let flags = ["id=Aktion", "quantity=B", "original_price(cents)=Alt", "promotion_cents=Neu"];
     assert_eq!(first(german, &flags)["price"]["promotion_cents"], 4900);
     assert_eq!(first("id,qty,Qty\na,1,2", &["quantity=C"])["quantity"], 2);
     assert_eq!(first("id,数量（打）\na,2", &["quantity=B"])["quantity"], 2);
-    for flags in [
-        &["quantity=X"][..],
-        &["-none"],
-        &["qty=B", "qty=C"],
-        &["qty=B", "-B"],
-    ] {
+    for flags in [&["quantity=X"][..], &["-none"], &["qty=B", "qty=C"], &["qty=B", "-B"]] {
         let error = sheet(stock, flags).unwrap_err();
         assert!(matches!(error, SheetError::InvalidMapping(..)), "{error}");
     }
@@ -368,10 +284,7 @@ fn ordinary_forms_are_read() {
         ("id,名称\na,b", json!("quantity")),
     ];
     check("/quantity", &quantities);
-    check(
-        "/price/original_cents",
-        &[("id,qty,售价,秒杀价\na,1,99,49", json!(9900))],
-    );
+    check("/price/original_cents", &[("id,qty,售价,秒杀价\na,1,99,49", json!(9900))]);
     let product = json!({"promotion_id": "1001", "quantity": 5, "sku_ids": ["1001"]});
     check("", &[("商品ID,秒杀库存\n1001,5", product)]);
     for cells in [
@@ -381,46 +294,22 @@ fn ordinary_forms_are_read() {
         "开始时间,,结束时间,\na,1,2127-11-11,20:00,2127-11-11,22:00",
     ] {
         let read = first(&format!("id,qty,{cells}"), &[]);
-        assert_eq!(
-            [&read["starts_at"], &read["ends_at"]],
-            [EIGHT, TEN],
-            "{read}"
-        );
+        assert_eq!([&read["starts_at"], &read["ends_at"]], [EIGHT, TEN], "{read}");
     }
     let offsets = [
-        (
-            "id,qty,活动时间\na,1,2127-11-11 08:00:00-10:00",
-            json!("unclear_time"),
-        ),
-        (
-            "id,qty,开始时间\na,1,2127-11-11 10:00:00-12:00",
-            json!("unclear_time"),
-        ),
-        (
-            "id,qty,starts_at\na,1,2127-11-11 04:00:00-08:00",
-            json!(EIGHT),
-        ),
+        ("id,qty,活动时间\na,1,2127-11-11 08:00:00-10:00", json!("unclear_time")),
+        ("id,qty,开始时间\na,1,2127-11-11 10:00:00-12:00", json!("unclear_time")),
+        ("id,qty,starts_at\na,1,2127-11-11 04:00:00-08:00", json!(EIGHT)),
     ];
     check("/starts_at", &offsets);
 }
 
 #[test]
 fn total_rows_are_skipped_if_they_add_up() {
-    for label in [
-        "合 计",
-        "共计",
-        "合計",
-        "总合计",
-        "手机 汇总",
-        "Total units",
-    ] {
+    for label in ["合 计", "共计", "合計", "总合计", "手机 汇总", "Total units"] {
         let file = format!("id,qty\na,10\nb,20\n{label},30\nc,5\n小计,5\n总计,35\n");
         let read = sheet(&file, &[]).unwrap();
-        assert_eq!(
-            (read.rows.len(), read.total_rows),
-            (3, vec![4, 6, 7]),
-            "{label}"
-        );
+        assert_eq!((read.rows.len(), read.total_rows), (3, vec![4, 6, 7]), "{label}");
     }
     let read = sheet("id,qty\na,10\ntotal-care,10\n合 计,99\n", &[]).unwrap();
     let outcomes: Vec<Outcome> = read.rows.iter().map(|row| row.outcome).collect();
@@ -438,10 +327,7 @@ fn implausible_rows_get_a_warning() {
         ("id,qty,title\na,1,A\nb,2,B\nSumme,3,\n", W::LooksLikeTotal),
         ("id,qty,备注\na,1,限购2件\n", W::UnreadRemark),
         ("id,qty\na,100 200\n", W::SpaceInNumber),
-        (
-            "id,title,qty\na,\"Big\nb,Case,20\nc,27\",30\n",
-            W::QuotedLineBreak,
-        ),
+        ("id,title,qty\na,\"Big\nb,Case,20\nc,27\",30\n", W::QuotedLineBreak),
     ] {
         assert_eq!(warnings(file), [expected], "{file}");
     }
@@ -478,9 +364,9 @@ fn short_gbk_is_read_and_other_code_pages_are_refused() {
 
 #[test]
 fn exported_text_that_a_spreadsheet_would_convert_is_guarded() {
-    for id in [
-        "1111.10", "1E5", "3/4", "11-11", "MAR1", "20:00", "5%", "(5)", "TRUE", "１２", "1月2日",
-    ] {
+    for id in
+        ["1111.10", "1E5", "3/4", "11-11", "MAR1", "20:00", "5%", "(5)", "TRUE", "１２", "1月2日"]
+    {
         assert_eq!(cell::guarded(id), format!("'{id}"));
         assert_eq!(cell::id(&cell::guarded(id)).unwrap(), id);
     }
@@ -499,15 +385,10 @@ fn the_columns_of_an_export_keep_their_positions_and_are_read_in_both_languages(
     let table = write::CsvTable::Promotions;
     let english = table.head(write::Language::English);
     assert!(file::decode(&english).unwrap().starts_with(RELEASED));
-    let terms = qiang_api::fields::Field::ALL
-        .iter()
-        .filter(|own| !own.spec().path.is_empty());
+    let terms = qiang_api::fields::Field::ALL.iter().filter(|own| !own.spec().path.is_empty());
     let terms: Vec<&str> = terms.map(|field| field.name()).collect();
     for head in [english, table.head(write::Language::Chinese)] {
-        let columns = sheet([&head[..], b"a,,1"].concat(), &[])
-            .unwrap()
-            .layout
-            .columns;
+        let columns = sheet([&head[..], b"a,,1"].concat(), &[]).unwrap().layout.columns;
         let read: Vec<&str> = columns.iter().filter_map(|column| column.field).collect();
         assert_eq!(read, terms);
     }
@@ -515,15 +396,11 @@ fn the_columns_of_an_export_keep_their_positions_and_are_read_in_both_languages(
 
 #[test]
 fn exported_text_is_no_formula_after_any_separator() {
-    for text in [
-        "x;=1+1;y", "a\t=2\tb", "a\n@b", "x;\"=1\"", "x; -1", "x;'=1", "=1;=2",
-    ] {
+    for text in ["x;=1+1;y", "a\t=2\tb", "a\n@b", "x;\"=1\"", "x; -1", "x;'=1", "=1;=2"] {
         let guarded = cell::guarded(text);
         let mut cells = guarded.split([';', '\t', '\n']);
-        let is_formula = |cell: &str| {
-            cell.trim_start_matches(['"', ' '])
-                .starts_with(['=', '-', '@'])
-        };
+        let is_formula =
+            |cell: &str| cell.trim_start_matches(['"', ' ']).starts_with(['=', '-', '@']);
         assert!(!cells.any(is_formula), "{guarded}");
         assert_eq!(cell::title(&guarded).unwrap(), text);
     }
@@ -539,11 +416,7 @@ fn the_report_on_a_wide_table_is_bounded_but_names_every_column() {
     let headings: Vec<String> = (0..30).map(|at| format!(",attribute {at}")).collect();
     let rows = (0..500).map(|at| format!("i{at},1{},\n", ",no".repeat(30)));
     let rows = rows.collect::<Vec<_>>().concat();
-    let file = format!(
-        "id,qty{},last\n{rows}z,1{},yes",
-        headings.concat(),
-        ",no".repeat(30)
-    );
+    let file = format!("id,qty{},last\n{rows}z,1{},yes", headings.concat(), ",no".repeat(30));
     let read = sheet_with(file, &options).unwrap();
     let samples: usize = read.rows.iter().map(|row| row.unread.len()).sum();
     assert!(samples <= 1024 + 502, "{samples}");

@@ -10,10 +10,7 @@ const ROW: &str = "a,100,2127/11/11 20:00,59,39";
 
 /// The note above and below a table, each with its cell.
 fn placed(note: &str) -> [(String, &'static str); 2] {
-    [
-        (format!("{note}\n{HEADINGS}\n{ROW}\n"), "A1"),
-        (format!("{HEADINGS}\n{ROW}\n{note}\n"), "A3"),
-    ]
+    [(format!("{note}\n{HEADINGS}\n{ROW}\n"), "A1"), (format!("{HEADINGS}\n{ROW}\n{note}\n"), "A3")]
 }
 
 #[test]
@@ -82,20 +79,14 @@ fn a_limit_per_household_is_read_per_account_with_a_warning() {
 
 #[test]
 fn a_strict_import_refuses_the_rows_with_unread_content() {
-    let strict = SheetOptions {
-        strict: true,
-        ..options(&[])
-    };
+    let strict = SheetOptions { strict: true, ..options(&[]) };
     let outcomes = |file: &str| {
         let rows = sheet_with(file, &strict).unwrap().rows;
         json!(rows.iter().map(|row| row.outcome).collect::<Vec<_>>())
     };
     let table = "id,qty,Approved\na,1,\nb,1,No\n";
     assert_eq!(outcomes(table), json!(["valid", "refused"]));
-    assert_eq!(
-        outcomes(&format!("Week 46\n{table}")),
-        json!(["refused", "refused"])
-    );
+    assert_eq!(outcomes(&format!("Week 46\n{table}")), json!(["refused", "refused"]));
     let export = "id,qty,state,added,remaining\na,5,stopped,0,5";
     assert_eq!(outcomes(export), json!(["valid"]));
 }

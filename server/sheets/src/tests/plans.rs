@@ -43,21 +43,15 @@ fn read_rows(rows: &str, options: &SheetOptions) -> Sheet {
 
 fn leftovers(rows: &str, options: &SheetOptions) -> Value {
     let all = read_rows(rows, options).plan.unwrap().leftovers.into_iter();
-    all.map(|own| (own.promotion_id, json!(own.obstacle)))
-        .collect()
+    all.map(|own| (own.promotion_id, json!(own.obstacle))).collect()
 }
 
 #[test]
 fn a_row_that_is_not_imported_protects_its_sales() {
     let tea = "T,5,9,2127/11/11,,10:00,y";
-    let options = imported(
-        &format!("{tea}\nM,5,9,2127/11/11,,10:00,y"),
-        SlotQuantity::Each,
-    );
-    let (prunable, unclear) = (
-        json!({"M-21271111-1000": null}),
-        json!({"M-21271111-1000": "unread_row"}),
-    );
+    let options = imported(&format!("{tea}\nM,5,9,2127/11/11,,10:00,y"), SlotQuantity::Each);
+    let (prunable, unclear) =
+        (json!({"M-21271111-1000": null}), json!({"M-21271111-1000": "unread_row"}));
     for (row, expected) in [
         ("", &prunable),
         ("M,5,9,2127/11/11,,14:00,y", &prunable),
@@ -69,11 +63,7 @@ fn a_row_that_is_not_imported_protects_its_sales() {
         (",5,9,2127/11/11,,10:00,y", &unclear),
         ("M", &unclear),
     ] {
-        assert_eq!(
-            leftovers(&format!("{tea}\n{row}"), &options),
-            *expected,
-            "{row}"
-        );
+        assert_eq!(leftovers(&format!("{tea}\n{row}"), &options), *expected, "{row}");
     }
 }
 
@@ -83,10 +73,7 @@ fn shared_slots_keep_their_pool_and_a_pool_in_use_is_not_pruned() {
     let (first, second, pool) = ("M-21271111-1000", "M-21271112-1000", "M-21271111-1000-pool");
     let shorter = "M,5,9,2127/11/12,,10:00,y";
     let rows = read_rows(shorter, &options).rows;
-    assert_eq!(
-        (rows[0].id(), rows[1].term("pools")),
-        (pool, &json!([pool]))
-    );
+    assert_eq!((rows[0].id(), rows[1].term("pools")), (pool, &json!([pool])));
     assert_eq!(leftovers(shorter, &options), json!({first: null}));
 
     options.planned.get_mut(second).unwrap().has_orders = true;
@@ -118,9 +105,7 @@ fn a_past_row_is_ignored_whatever_its_cells_say() {
         M,lots,9,2127/5/3,2127/5/30,10:00,y";
     let mut options = plan(SlotQuantity::Each);
     options.bounds.rows = 9;
-    let Sheet {
-        rows, past_slots, ..
-    } = read_rows(rows, &options);
+    let Sheet { rows, past_slots, .. } = read_rows(rows, &options);
     assert_eq!(past_slots, NonZero::new(28));
     let outcomes: Vec<Outcome> = rows.iter().map(|row| row.outcome).collect();
     assert_eq!(outcomes, [Outcome::Past, Outcome::Past, Outcome::Valid]);
@@ -182,22 +167,14 @@ fn doubtful_cells_warn_and_refuse_only_a_plan() {
         ("b,B,1,,2127/11/1,,10:00", Some(Warning::NoPrice)),
         ("b,B,1,none,2127/11/1,,10:00", None),
         ("b,,1,9,2127/11/1,,10:00", Some(Warning::NoSku)),
-        (
-            "b,1000120 1000121,1,9,2127/11/1,,10:00",
-            Some(Warning::SpaceInSku),
-        ),
+        ("b,1000120 1000121,1,9,2127/11/1,,10:00", Some(Warning::SpaceInSku)),
         ("b,2027 500,1,9,2127/11/1,,10:00", None),
-        (
-            "b,B,1,9,2127/11/1,2127/11/2,20:00-2:00",
-            Some(Warning::NightAfterEndDate),
-        ),
+        ("b,B,1,9,2127/11/1,2127/11/2,20:00-2:00", Some(Warning::NightAfterEndDate)),
         ("b,B,1,9,2127/11/1,,20:00-2:00", None),
     ] {
         let last = |options, strict| {
             let options = SheetOptions { strict, ..options };
-            let mut rows = sheet_with(format!("{start}\n{row}\n"), &options)
-                .unwrap()
-                .rows;
+            let mut rows = sheet_with(format!("{start}\n{row}\n"), &options).unwrap().rows;
             assert_eq!(rows[0].cell_warnings, []);
             rows.pop().unwrap()
         };
@@ -207,10 +184,6 @@ fn doubtful_cells_warn_and_refuse_only_a_plan() {
         let is_refused =
             |strict| last(plan(SlotQuantity::Each), strict).outcome == Outcome::Refused;
         assert_eq!(is_refused(true), warning.is_some(), "{row}");
-        assert_eq!(
-            is_refused(false),
-            warning == Some(Warning::NoPrice),
-            "{row}"
-        );
+        assert_eq!(is_refused(false), warning == Some(Warning::NoPrice), "{row}");
     }
 }

@@ -6,24 +6,15 @@ use super::{DateOrder, EIGHT, Mapping, Row, SheetError, SheetOptions, SlotQuanti
 use super::{first, options, rows, sheet_with};
 
 fn with(mapping: Mapping) -> SheetOptions {
-    SheetOptions {
-        mapping,
-        ..options(&[])
-    }
+    SheetOptions { mapping, ..options(&[]) }
 }
 
 fn id_from(parts: &str) -> SheetOptions {
-    with(Mapping {
-        id_from: parts.split(',').map(str::to_owned).collect(),
-        ..Mapping::default()
-    })
+    with(Mapping { id_from: parts.split(',').map(str::to_owned).collect(), ..Mapping::default() })
 }
 
 pub(super) fn slots(quantity: SlotQuantity) -> SheetOptions {
-    with(Mapping {
-        slots: Some(quantity),
-        ..Mapping::default()
-    })
+    with(Mapping { slots: Some(quantity), ..Mapping::default() })
 }
 
 /// For each row, the value at `pointer` in its promotion, or the code that refuses it.
@@ -32,12 +23,7 @@ pub(super) fn each(file: &str, options: &SheetOptions, pointer: &str) -> Value {
         Some(promotion) => json!(promotion.pointer(pointer)),
         None => json!(row.problems[0].code),
     };
-    sheet_with(file, options)
-        .unwrap()
-        .rows
-        .iter()
-        .map(value)
-        .collect()
+    sheet_with(file, options).unwrap().rows.iter().map(value).collect()
 }
 
 fn ids(file: &str, options: &SheetOptions) -> Value {
@@ -48,12 +34,7 @@ fn ids(file: &str, options: &SheetOptions) -> Value {
 fn an_id_is_built_from_the_named_parts() {
     let file = "SKU,qty,start,Shop\nM,1,2127/11/11 10:00,n\nM,1,2127/11/11 20:00:30,s\n\
         M,1,2127/11/11 10:00,s\nM,1,,\n";
-    let by_start = json!([
-        "M-21271111-1000",
-        "M-21271111-200030",
-        "duplicate_id",
-        "missing"
-    ]);
+    let by_start = json!(["M-21271111-1000", "M-21271111-200030", "duplicate_id", "missing"]);
     assert_eq!(ids(file, &id_from("sku,start")), by_start);
     let by_shop = json!(["n-M", "s-M", "duplicate_id", "missing"]);
     assert_eq!(ids(file, &id_from("Shop,sku")), by_shop);
@@ -95,26 +76,12 @@ fn slots_without_a_year_stay_in_the_week_that_has_begun() {
 
 #[test]
 fn a_row_becomes_one_promotion_for_each_day_and_slot_only_if_asked() {
-    let expected = [
-        "21271111-1000",
-        "21271111-2000",
-        "21271112-1000",
-        "21271112-2000",
-    ];
+    let expected = ["21271111-1000", "21271111-2000", "21271112-1000", "21271112-2000"];
     let expected = json!(expected.map(|start| format!("M-{start}")));
     for (headings, cells) in [
-        (
-            "开始日期,结束日期,时段",
-            "2127/11/11,2127/11/12,10:00-12:00、20:00-22:00",
-        ),
-        (
-            "日期,场次",
-            "2127/11/11-2127/11/12,晚上8点-10点 上午10点-11点",
-        ),
-        (
-            "Date,Start,End",
-            "11/11/2127 to 11/12/2127,10 AM;8 PM,11 AM;10 PM",
-        ),
+        ("开始日期,结束日期,时段", "2127/11/11,2127/11/12,10:00-12:00、20:00-22:00"),
+        ("日期,场次", "2127/11/11-2127/11/12,晚上8点-10点 上午10点-11点"),
+        ("Date,Start,End", "11/11/2127 to 11/12/2127,10 AM;8 PM,11 AM;10 PM"),
     ] {
         let file = format!("SKU,qty,{headings}\nM,5,{cells}");
         let mut options = slots(SlotQuantity::Each);
@@ -175,11 +142,7 @@ fn a_row_with_invalid_slots_is_refused_once() {
         ("2127/11/11,,13:00;20:00,2:00;10:00 PM", "unclear_time"),
     ] {
         let file = format!("id,qty,start date,end date,start,end\na,5,{cells}");
-        assert_eq!(
-            ids(&file, &slots(SlotQuantity::Shared)),
-            json!([code]),
-            "{cells}"
-        );
+        assert_eq!(ids(&file, &slots(SlotQuantity::Shared)), json!([code]), "{cells}");
     }
     let mut few = slots(SlotQuantity::Each);
     few.bounds.rows = 10;
@@ -190,21 +153,14 @@ fn a_row_with_invalid_slots_is_refused_once() {
 #[test]
 fn a_schedule_with_one_meaning_is_read() {
     for (headings, cells) in [
-        (
-            "开始日期,结束日期,时段",
-            "2127/11/11,2127-11-11,20:00-22:00",
-        ),
+        ("开始日期,结束日期,时段", "2127/11/11,2127-11-11,20:00-22:00"),
         ("start", "2127-11-11T07:00-05:00/2127-11-11T10:00-04:00"),
         ("start", "2127-11-11T20:00+0800/2127-11-11T22:00+0800"),
         ("start", "2127-11-11T12:00Z/14:00"),
         ("start", "2127-11-11T20:00/PT2H"),
     ] {
         let read = first(&format!("id,qty,{headings}\na,5,{cells}"), &[]);
-        assert_eq!(
-            [&read["starts_at"], &read["ends_at"]],
-            [EIGHT, TEN],
-            "{cells}: {read}"
-        );
+        assert_eq!([&read["starts_at"], &read["ends_at"]], [EIGHT, TEN], "{cells}: {read}");
     }
     let other_days = "id,qty,开始日期,结束日期,时段\na,5,2127/11/11,2127/11/12,20:00-22:00";
     assert_eq!(first(other_days, &[]), "slots_needed");
@@ -222,16 +178,9 @@ fn the_order_of_day_and_month_is_proved_by_the_file_or_stated() {
         ("b,5,15.1.2127", "unclear_time"),
         ("b,5,1/45/2127\nc,5,3/3/2127", "unclear_time"),
     ] {
-        assert_eq!(
-            each(&file(others), &options(&[]), "/starts_at")[0],
-            expected,
-            "{others}"
-        );
+        assert_eq!(each(&file(others), &options(&[]), "/starts_at")[0], expected, "{others}");
     }
-    let day_first = with(Mapping {
-        date_order: Some(DateOrder::DayFirst),
-        ..Mapping::default()
-    });
+    let day_first = with(Mapping { date_order: Some(DateOrder::DayFirst), ..Mapping::default() });
     let read = each(&file("b,5,1/15/2127"), &day_first, "/starts_at");
     assert_eq!(read, json!([january, "unclear_time"]));
     let apart = rows("id,qty,date,time\na,5,2/1/2127,8:00\nb,5,1/15/2127,8:00");

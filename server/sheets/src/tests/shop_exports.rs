@@ -7,11 +7,7 @@ const EXPORT: &str = "ID,SKU,Published,Stock,Sale price,Regular price,Date sale 
     1,'7310,1,5,9,0.00,2127-11-10\n";
 
 fn woocommerce(update: bool) -> SheetOptions {
-    SheetOptions {
-        saved: Mapping::built_in("woocommerce").unwrap(),
-        update,
-        ..options(&[])
-    }
+    SheetOptions { saved: Mapping::built_in("woocommerce").unwrap(), update, ..options(&[]) }
 }
 
 fn terms(options: &SheetOptions) -> Value {
@@ -46,10 +42,7 @@ fn a_promotion_that_staff_have_ended_early_is_left_alone() {
     let known =
         json!({"state": "ended", "sku_ids": ["'7310"], "ends_at": "2127-05-01T00:00:00.000Z"});
     options.existing.insert("1".to_owned(), known);
-    assert_eq!(
-        sheet_with(EXPORT, &options).unwrap().rows[0].outcome,
-        Outcome::Ended
-    );
+    assert_eq!(sheet_with(EXPORT, &options).unwrap().rows[0].outcome, Outcome::Ended);
 }
 
 #[test]
@@ -57,14 +50,8 @@ fn an_id_keeps_its_apostrophe_only_if_that_promotion_exists() {
     let mut options = options(&[]);
     options.existing.insert("'2".to_owned(), json!({}));
     let file = "SKU,qty\n'1,5\n'2,5\n'90s,5\n";
-    assert_eq!(
-        each(file, &options, "/promotion_id"),
-        json!(["1", "'2", "'90s"])
-    );
-    assert_eq!(
-        each(file, &options, "/sku_ids/0"),
-        json!(["1", "2", "'90s"])
-    );
+    assert_eq!(each(file, &options, "/promotion_id"), json!(["1", "'2", "'90s"]));
+    assert_eq!(each(file, &options, "/sku_ids/0"), json!(["1", "2", "'90s"]));
 }
 
 #[test]
@@ -76,10 +63,7 @@ fn a_two_digit_year_needs_a_stated_order() {
         each(file, &options, "/starts_at")[0].clone()
     };
     assert_eq!(start(None), "unclear_time");
-    assert_eq!(
-        start(Some(DateOrder::MonthFirst)),
-        "2045-04-05T00:00:00.000Z"
-    );
+    assert_eq!(start(Some(DateOrder::MonthFirst)), "2045-04-05T00:00:00.000Z");
     assert_eq!(start(Some(DateOrder::DayFirst)), "2045-05-04T00:00:00.000Z");
 }
 

@@ -6,10 +6,7 @@ use super::{EIGHT, Sheet, SheetError, SheetOptions, TEN, first, options, sheet, 
 use super::{Warning, warnings};
 
 fn accepting(file: &str) -> Result<Sheet, SheetError> {
-    let options = SheetOptions {
-        accept_suggestions: true,
-        ..options(&[])
-    };
+    let options = SheetOptions { accept_suggestions: true, ..options(&[]) };
     sheet_with(file, &options)
 }
 
@@ -55,11 +52,7 @@ fn the_layouts_of_shop_systems_are_read_once_the_suggestions_are_accepted() {
             "price": {"original_cents": 9900, "promotion_cents": 4900, "currency": "CNY"}
         });
         assert_eq!(json!(read.rows[0].promotion), expected, "{headings}");
-        let saved = SheetOptions {
-            saved: read.mapping,
-            strict: true,
-            ..options(&[])
-        };
+        let saved = SheetOptions { saved: read.mapping, strict: true, ..options(&[]) };
         let again = sheet_with(&file, &saved).unwrap();
         assert_eq!(json!(again.rows[0].promotion), expected, "{headings}");
     }
@@ -68,40 +61,24 @@ fn the_layouts_of_shop_systems_are_read_once_the_suggestions_are_accepted() {
 #[test]
 fn future_dates_suggest_a_start_and_an_end() {
     for (columns, expected) in [
-        (
-            "X,Y\na,5,2127-11-12 8:00,2127-11-11 8:00",
-            "C=ends_at D=starts_at",
-        ),
+        ("X,Y\na,5,2127-11-12 8:00,2127-11-11 8:00", "C=ends_at D=starts_at"),
         ("X\na,5,2127-11-11", "C=start_date"),
         ("X\na,5,2/11/2127 8:00", "C=starts_at"),
         ("Offer ends\na,5,2127-11-11 8:00", "C=ends_at"),
         ("Start,X\na,5,2127-11-11 8:00,2127-11-12 8:00", "D=ends_at"),
-        (
-            "X,Y,Z\na,5,2127-11-11,2127-11-12,2127-11-13",
-            "C=start_date? D=end_date?",
-        ),
+        ("X,Y,Z\na,5,2127-11-11,2127-11-12,2127-11-13", "C=start_date? D=end_date?"),
         ("Start,X\na,5,2127-11-11 8:00,2127-11-10 8:00", ""),
         ("X\na,5,2127-01-01 8:00", ""),
-        (
-            "保质期,Delivery date,Lot\na,5,2127-11-11,2127-11-12,21271113",
-            "",
-        ),
+        ("保质期,Delivery date,Lot\na,5,2127-11-11,2127-11-12,21271113", ""),
     ] {
-        assert_eq!(
-            suggested(&format!("id,qty,{columns}")),
-            expected,
-            "{columns}"
-        );
+        assert_eq!(suggested(&format!("id,qty,{columns}")), expected, "{columns}");
     }
 }
 
 #[test]
 fn a_price_that_only_its_values_suggest_is_never_accepted() {
     for (columns, expected) in [
-        (
-            "X,Y\na,5,99.00,49.00",
-            "C=original_price? D=promotion_price?",
-        ),
+        ("X,Y\na,5,99.00,49.00", "C=original_price? D=promotion_price?"),
         ("Price,Our price\na,5,99,49", "D=promotion_price?"),
         ("Sale price,Shelf price\na,5,49,99", "D=original_price?"),
         ("Sale price,Net price\na,5,49,20", ""),
@@ -109,10 +86,7 @@ fn a_price_that_only_its_values_suggest_is_never_accepted() {
     ] {
         let file = format!("id,qty,{columns}");
         assert_eq!(suggested(&file), expected, "{columns}");
-        assert_eq!(
-            json!(accepting(&file).unwrap().rows[0].promotion),
-            first(&file, &[])
-        );
+        assert_eq!(json!(accepting(&file).unwrap().rows[0].promotion), first(&file, &[]));
     }
 }
 
@@ -122,10 +96,7 @@ fn a_start_that_is_not_read_leads_the_warnings() {
     assert_eq!(first(file, &[])["starts_at"], json!(null));
     assert!(warnings(file).contains(&Warning::UnreadTerm));
     let missed = sheet(file, &[]).unwrap().layout.missed_terms();
-    assert!(
-        missed[0].starts_with("the sale starts now, but column D"),
-        "{missed:?}"
-    );
+    assert!(missed[0].starts_with("the sale starts now, but column D"), "{missed:?}");
     assert_eq!(missed.len(), 2);
     let ignored = sheet(file, &["-C", "-D"]).unwrap();
     assert_eq!(ignored.layout.missed_terms(), [""; 0]);
@@ -134,10 +105,7 @@ fn a_start_that_is_not_read_leads_the_warnings() {
 #[test]
 fn an_accepted_column_is_checked_like_a_known_one() {
     let cents = accepting("id,qty,直播价（分）\na,5,4900").unwrap();
-    assert_eq!(
-        json!(cents.rows[0].promotion)["price"]["promotion_cents"],
-        4900
-    );
+    assert_eq!(json!(cents.rows[0].promotion)["price"]["promotion_cents"], 4900);
     let unknown = accepting("id,qty,直播价（折）\na,5,8");
     assert!(matches!(unknown, Err(SheetError::MappingNeeded(_))));
     let eastern = accepting("id,qty,美东上线\na,5,2127-11-11 7:00").unwrap();

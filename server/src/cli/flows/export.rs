@@ -196,11 +196,7 @@ impl ExportWriter<'_> {
             let line: Result<FeedLineJson, _> = serde_json::from_slice(&self.buffer[begins..]);
             self.begins_at = line.ok().map(|line| line.at);
         }
-        if self.buffer.len() >= BUFFER_BYTES {
-            self.write()
-        } else {
-            Ok(())
-        }
+        if self.buffer.len() >= BUFFER_BYTES { self.write() } else { Ok(()) }
     }
 
     fn write(&mut self) -> Result<(), Failure> {

@@ -46,14 +46,12 @@ pub(crate) enum FlowsCommand {
     )]
     Verify(VerifyArgs),
     /// Rebuild every counter by replaying the flows in a stopped node's data directory
-    #[command(
-        after_help = "Example:\n  qiang flows rebuild --data-dir qiang-data\n  \
+    #[command(after_help = "Example:\n  qiang flows rebuild --data-dir qiang-data\n  \
         qiang flows rebuild --data-dir qiang-data --out states.ndjson\n\n\
         The directory is not modified. The rebuilt counters are compared with those derived from the newest snapshot; \
         exit code 6 if they differ. If the first flows are gone, after retention or a restore, the replay starts from that \
         snapshot instead, and says so. If data is damaged, the counters are those from just before the damage or from \
-        the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5."
-    )]
+        the newest snapshot, whichever is later. Missing entries are reported, and the exit code is 5.")]
     Rebuild(RebuildArgs),
 }
 

@@ -66,9 +66,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
         let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
         file.finish(target)?;
         let target = target.display();
-        print_stderr(format_args!(
-            "{lines} promotions and orders written to {target}"
-        ));
+        print_stderr(format_args!("{lines} promotions and orders written to {target}"));
     }
     let drift: Vec<&Drift> = rows.iter().flat_map(|row| &row.drift).collect();
     verdict(&drift)?;
@@ -111,10 +109,7 @@ fn report_reached(part: &Replayed) {
     }
     if part.left_out > 0 {
         let behind = part.left_out;
-        let _ = write!(
-            report,
-            ": {behind} entries after the gap are intact but were not counted"
-        );
+        let _ = write!(report, ": {behind} entries after the gap are intact but were not counted");
     }
     print_stderr(report);
 }

@@ -73,10 +73,7 @@ pub(crate) fn print_drift(drift: &[&Drift], out: &mut Output) -> Result<(), Fail
         ]
     };
     let rows: Vec<_> = drift.iter().map(row).collect();
-    out.table(
-        &["PROMOTION", ">SHARD", "COUNTER", ">COUNTED", ">FLOWS"],
-        &rows,
-    )
+    out.table(&["PROMOTION", ">SHARD", "COUNTER", ">COUNTED", ">FLOWS"], &rows)
 }
 
 fn shard_json(shard: &ShardReport) -> Value {

@@ -20,11 +20,7 @@ const FOLLOW_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
-    let shard = args
-        .promotion
-        .as_ref()
-        .map(|promotion| shard_of(promotion).0)
-        .or(args.shard);
+    let shard = args.promotion.as_ref().map(|promotion| shard_of(promotion).0).or(args.shard);
     if args.after.is_some() && shard.is_none() {
         return Err(Failure::Usage(
             "--after needs --shard or --promotion: a cursor belongs to its shard".to_owned(),
@@ -37,11 +33,7 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
     };
     let reader = |shard| HttpFlowReader::new(client, shard, args.after).filtered(filter.clone());
     let mut readers: Vec<HttpFlowReader> = shards(shard).map(reader).collect();
-    let mut printer = Printer {
-        left: args.limit.unwrap_or(u64::MAX),
-        client,
-        out,
-    };
+    let mut printer = Printer { left: args.limit.unwrap_or(u64::MAX), client, out };
     if !printer.out.is_json() {
         printer.out.text(&feed_rows::head(true))?;
     }
@@ -56,11 +48,7 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
             }
         }
     }
-    if args.follow {
-        follow(readers, &mut printer).await
-    } else {
-        Ok(())
-    }
+    if args.follow { follow(readers, &mut printer).await } else { Ok(()) }
 }
 
 /// Long-polls all shards concurrently. Failed requests are retried from the same cursor.

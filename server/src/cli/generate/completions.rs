@@ -7,10 +7,8 @@ use qiang_programs::program::Failure;
 use crate::cli::output::Output;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  qiang completions bash > /etc/bash_completion.d/qiang\n  \
-    qiang completions zsh > \"${fpath[1]}/_qiang\"\n  qiang completions fish > ~/.config/fish/completions/qiang.fish"
-)]
+#[command(after_help = "Example:\n  qiang completions bash > /etc/bash_completion.d/qiang\n  \
+    qiang completions zsh > \"${fpath[1]}/_qiang\"\n  qiang completions fish > ~/.config/fish/completions/qiang.fish")]
 pub(crate) struct CompletionsArgs {
     /// The shell to generate the script for
     #[arg(value_parser = clap::builder::EnumValueParser::<Shell>::new())]

@@ -41,22 +41,18 @@ pub(crate) fn run(args: &ManPagesArgs, cli: Command, out: &mut Output) -> Result
 fn write_pages(cli: Command, directory: &Path) -> Result<(), Failure> {
     let mut cli = cli.disable_help_subcommand(true);
     cli.build();
-    std::fs::create_dir_all(directory)
-        .and_then(|()| write_page_tree(&cli, directory))
-        .map_err(|error| {
+    std::fs::create_dir_all(directory).and_then(|()| write_page_tree(&cli, directory)).map_err(
+        |error| {
             let directory = directory.display();
-            Failure::Server(format!(
-                "cannot write manual pages into {directory}: {error}"
-            ))
-        })
+            Failure::Server(format!("cannot write manual pages into {directory}: {error}"))
+        },
+    )
 }
 
 /// An older name is hidden from the help, but keeps its page, which says what to use instead.
 fn write_page_tree(command: &Command, directory: &Path) -> std::io::Result<()> {
     clap_mangen::Man::new(command.clone()).generate_to(directory)?;
-    command
-        .get_subcommands()
-        .try_for_each(|inner| write_page_tree(inner, directory))
+    command.get_subcommands().try_for_each(|inner| write_page_tree(inner, directory))
 }
 
 fn markdown_list(cli: &Command) -> String {

@@ -19,12 +19,10 @@ use crate::cli::machine::variables;
 use crate::cli::output::Output;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  \
+#[command(after_help = "Example:\n  qiang serve --data-dir /var/lib/qiang --bootstrap\n  \
     qiang serve --config node.toml --dc a --peers qiang.internal:7500 --expect 4\n  \
     QIANG_HTTP__LISTEN=127.0.0.1:7401 qiang serve --config node.toml --print-config\n\n\
-    Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults."
-)]
+    Precedence, highest first: flags, environment variables (QIANG_SECTION__KEY), the file, defaults.")]
 pub(crate) struct ServeArgs {
     /// The node's settings, a TOML file
     #[arg(long, value_name = "FILE")]
@@ -99,20 +97,18 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     qiang_allocator::start_returning_memory()
         .map_err(|error| Failure::Server(format!("cannot start the threads: {error}")))?;
     let log = runtime("log", 1)?;
-    let connections: Vec<Runtime> = (0..config.connection_threads())
-        .map(|_| runtime("http", 1))
-        .collect::<Result<_, _>>()?;
+    let connections: Vec<Runtime> =
+        (0..config.connection_threads()).map(|_| runtime("http", 1)).collect::<Result<_, _>>()?;
     let alone = connections.is_empty().then_some(&log);
     let runtimes = connections.iter().chain(alone);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
-    log.block_on(serve::run(config, start_mode, is_numbered, workers))
-        .map_err(|error| {
-            if error.is_usage() {
-                Failure::Usage(error.to_string())
-            } else {
-                Failure::Server(error.to_string())
-            }
-        })
+    log.block_on(serve::run(config, start_mode, is_numbered, workers)).map_err(|error| {
+        if error.is_usage() {
+            Failure::Usage(error.to_string())
+        } else {
+            Failure::Server(error.to_string())
+        }
+    })
 }
 
 fn runtime(name: &str, threads: usize) -> Result<Runtime, Failure> {
@@ -149,44 +145,22 @@ impl ServeArgs {
     fn flags(&self) -> Result<Vec<FlagSetting>, Failure> {
         let data_dir = match &self.data_dir {
             Some(path) => Some(path.to_str().ok_or_else(|| {
-                Failure::Usage(format!(
-                    "--data-dir {}: its name must be UTF-8",
-                    path.display()
-                ))
+                Failure::Usage(format!("--data-dir {}: its name must be UTF-8", path.display()))
             })?),
             None => None,
         };
         let given = [
-            (
-                "--node-id",
-                "node.id",
-                self.node_id.map(|id| id.to_string()),
-            ),
+            ("--node-id", "node.id", self.node_id.map(|id| id.to_string())),
             ("--dc", "node.dc", self.dc.clone()),
             ("--data-dir", "node.data_dir", data_dir.map(str::to_owned)),
             ("--listen", "http.listen", self.listen.clone()),
             ("--redis-listen", "redis.listen", self.redis_listen.clone()),
             ("--peer-listen", "peer.listen", self.peer_listen.clone()),
-            (
-                "--peer-advertise",
-                "peer.advertise",
-                self.peer_advertise.clone(),
-            ),
-            (
-                "--peers",
-                "discovery.peers",
-                (!self.peers.is_empty()).then(|| self.peers.join(",")),
-            ),
-            (
-                "--expect",
-                "discovery.expect",
-                self.expect.map(|count| count.to_string()),
-            ),
+            ("--peer-advertise", "peer.advertise", self.peer_advertise.clone()),
+            ("--peers", "discovery.peers", (!self.peers.is_empty()).then(|| self.peers.join(","))),
+            ("--expect", "discovery.expect", self.expect.map(|count| count.to_string())),
         ];
-        Ok(given
-            .into_iter()
-            .filter_map(|(flag, key, value)| Some((flag, key, value?)))
-            .collect())
+        Ok(given.into_iter().filter_map(|(flag, key, value)| Some((flag, key, value?))).collect())
     }
 }
 
@@ -199,18 +173,11 @@ fn print(effective: &EffectiveConfig, out: &mut Output) -> Result<(), Failure> {
 }
 
 fn init_logging(config: &NodeConfig) {
-    let filter = config
-        .log
-        .filter()
-        .expect("the level was checked with the settings");
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(stderr::LogWriter);
+    let filter = config.log.filter().expect("the level was checked with the settings");
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr::LogWriter);
     match config.log.format {
         LogFormat::Json => log.json().flatten_event(true).init(),
-        LogFormat::Text => log
-            .with_ansi(std::io::stderr().is_terminal() && !no_colour())
-            .init(),
+        LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal() && !no_colour()).init(),
     }
 }
 
@@ -226,10 +193,7 @@ const RESERVED_FILE_DESCRIPTORS: u64 = 2_048;
 /// `RESERVED_FILE_DESCRIPTORS` stay free. A node stops if it cannot open its next log file.
 fn raise_file_limit(config: &mut NodeConfig) {
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        ..limit
-    };
+    let raised = Rlimit { current: limit.maximum, ..limit };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         tracing::debug!(%error, "cannot raise the open-file limit");
     }
@@ -272,9 +236,7 @@ fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     if present == Some(parent) {
         Ok(())
     } else {
-        Err(Failure::Server(format!(
-            "parent process {parent} has exited"
-        )))
+        Err(Failure::Server(format!("parent process {parent} has exited")))
     }
 }
 

@@ -102,9 +102,7 @@ async fn question(
     let held = describe(args, promotion.held, ("held", "held"), client).await?;
     let paid = describe(args, promotion.confirmed, ("confirmed", "paid"), client).await?;
     let verb = if args.refund { "release" } else { "keep" };
-    Ok(format!(
-        "End promotion {id}, release {held} and {verb} {paid}?"
-    ))
+    Ok(format!("End promotion {id}, release {held} and {verb} {paid}?"))
 }
 
 /// Describes the promotion's orders in one state, as in `2 held orders (5 units)`.
@@ -126,7 +124,5 @@ async fn describe(
     }
     let at_least = if path.is_some() { "at least " } else { "" };
     let [orders_s, units_s] = [orders, units].map(|count| if count == 1 { "" } else { "s" });
-    Ok(format!(
-        "{at_least}{orders} {adjective} order{orders_s} ({units} unit{units_s})"
-    ))
+    Ok(format!("{at_least}{orders} {adjective} order{orders_s} ({units} unit{units_s})"))
 }

@@ -69,10 +69,7 @@ impl DrawCheck {
 
     pub(super) fn apply(&mut self, change: &FeedLineJson) {
         let order_id = change.order_id.as_deref().unwrap_or_default();
-        let item = change
-            .items
-            .iter()
-            .find(|item| item.promotion_id == self.promotion_id);
+        let item = change.items.iter().find(|item| item.promotion_id == self.promotion_id);
         let seed = change.draw.as_ref().and_then(|draw| draw.seed);
         match (change.kind.as_str(), item.and_then(|item| item.quantity)) {
             ("promotion.changed", _) => self.is_drawn |= seed.is_some(),
@@ -105,9 +102,7 @@ impl DrawCheck {
     fn join(&mut self, order_id: &str, quantity: u64, is_draw_entry: bool) {
         let rank = if is_draw_entry {
             if self.is_drawn {
-                self.fail(format!(
-                    "order {order_id} entered the draw after it took place"
-                ));
+                self.fail(format!("order {order_id} entered the draw after it took place"));
             }
             let rank = Rank::Drawn(sha256(&self.seed, order_id.as_bytes()));
             self.entries.push(rank);
@@ -235,36 +230,18 @@ mod tests {
     #[test]
     fn a_moved_entry_is_named_and_is_no_winner() {
         let check = replay("enter:a:1 enter:b:1 enter:c:1 draw move:c:1 grant:c:1 grant:b:1");
-        assert_eq!(
-            (&check.fault, &check.moved[..]),
-            (&None, &["c".to_owned()][..])
-        );
+        assert_eq!((&check.fault, &check.moved[..]), (&None, &["c".to_owned()][..]));
         assert_eq!(check.into_winners(), [(1, "b".to_owned())]);
     }
 
     #[test]
     fn each_kind_of_unfair_grant_is_named() {
         for (steps, fault) in [
-            (
-                "enter:b:1 enter:a:1 draw grant:a:1",
-                "order a was served before order b",
-            ),
-            (
-                "enter:b:1 enter:a:2 draw grant:a:2",
-                "order a was served before order b",
-            ),
-            (
-                "enter:c:1 draw join:b:1 grant:b:1",
-                "order b was served before order c",
-            ),
-            (
-                "enter:b:1 grant:b:1 draw",
-                "order b was granted before the draw",
-            ),
-            (
-                "enter:b:2 enter:a:1 draw shrink:b:1 grant:a:1",
-                "order a was served before order b",
-            ),
+            ("enter:b:1 enter:a:1 draw grant:a:1", "order a was served before order b"),
+            ("enter:b:1 enter:a:2 draw grant:a:2", "order a was served before order b"),
+            ("enter:c:1 draw join:b:1 grant:b:1", "order b was served before order c"),
+            ("enter:b:1 grant:b:1 draw", "order b was granted before the draw"),
+            ("enter:b:2 enter:a:1 draw shrink:b:1 grant:a:1", "order a was served before order b"),
             ("draw enter:b:1", "order b entered the draw after"),
         ] {
             let found = replay(steps).fault.unwrap_or_default();

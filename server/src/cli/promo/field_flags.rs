@@ -78,10 +78,9 @@ fn arg(field: Field, flag: Flag) -> Arg {
         (Field::RateWindow, _) => arg.requires("rates"),
         (_, Form::Channels) => arg.action(ArgAction::Append).value_delimiter(','),
         (_, Form::Ids(_) | Form::KeyLimits) => arg.action(ArgAction::Append),
-        (_, Form::YesOrNo) => arg
-            .num_args(0..=1)
-            .require_equals(true)
-            .default_missing_value("true"),
+        (_, Form::YesOrNo) => {
+            arg.num_args(0..=1).require_equals(true).default_missing_value("true")
+        }
         _ => arg,
     }
 }

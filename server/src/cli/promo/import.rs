@@ -39,10 +39,7 @@ use crate::cli::values::Prompt;
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// The preview keeps all rows in memory.
-const BOUNDS: FileBounds = FileBounds {
-    rows: 100_000,
-    bytes: 256 << 20,
-};
+const BOUNDS: FileBounds = FileBounds { rows: 100_000, bytes: 256 << 20 };
 
 /// The arguments of `promo import`.
 #[derive(Debug, Args)]
@@ -85,20 +82,14 @@ pub(crate) struct ImportArgs {
 
 /// Imports a file of any supported type.
 pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
     let (start, rest) = args.open().map_err(unreadable)?;
     let mut options = args.options()?;
     match options.plan() {
         Some(name) => options.planned = plan::read(name, client).await?,
         None if args.leftovers.is_chosen() => {
-            return Err(Failure::Usage(
-                "--prune and --keep need --plan NAME".to_owned(),
-            ));
+            return Err(Failure::Usage("--prune and --keep need --plan NAME".to_owned()));
         }
         None => {}
     }
@@ -203,24 +194,15 @@ impl ImportArgs {
     }
 
     fn name(&self) -> String {
-        if self.is_stdin() {
-            "stdin".to_owned()
-        } else {
-            self.file.display().to_string()
-        }
+        if self.is_stdin() { "stdin".to_owned() } else { self.file.display().to_string() }
     }
 
     /// Reads up to one byte more than [`FILE_BYTES_MAX`]. Also returns a reader for the rest.
     fn open(&self) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
-        let mut file: Box<dyn Read> = if self.is_stdin() {
-            Box::new(io::stdin())
-        } else {
-            Box::new(File::open(&self.file)?)
-        };
+        let mut file: Box<dyn Read> =
+            if self.is_stdin() { Box::new(io::stdin()) } else { Box::new(File::open(&self.file)?) };
         let mut start = Vec::new();
-        file.by_ref()
-            .take(FILE_BYTES_MAX as u64 + 1)
-            .read_to_end(&mut start)?;
+        file.by_ref().take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut start)?;
         Ok((start, file))
     }
 
@@ -231,10 +213,7 @@ impl ImportArgs {
         let currency = self.currency.as_ref().or(saved.currency.as_ref());
         let currency = currency.map(|text| money::currency(text)).transpose();
         Ok(SheetOptions {
-            time_zone: zone
-                .map(|text| time::zone(text))
-                .transpose()
-                .map_err(invalid)?,
+            time_zone: zone.map(|text| time::zone(text)).transpose().map_err(invalid)?,
             currency: currency.map_err(|error| invalid(format!("currency: {error}")))?,
             sheet: self.sheet.clone(),
             channels: Some(Vec::new()),
@@ -320,11 +299,7 @@ async fn import_sheet(
             args.leftovers.apply(plan, client).await?;
         }
         // The preview has given each row its final id.
-        let mode = Mode {
-            dry_run: false,
-            match_sku_and_start: false,
-            ..preview
-        };
+        let mode = Mode { dry_run: false, match_sku_and_start: false, ..preview };
         tally = send(&mut sheet.rows, mode, client).await?;
     } else if !args.dry_run && has_problems {
         // The preview may have been redirected to a file, or have scrolled off the screen.
@@ -338,10 +313,7 @@ async fn import_sheet(
         (tally.created, tally.updated) = (0, 0);
     }
     if out.is_json() {
-        sheet
-            .rows
-            .iter()
-            .try_for_each(|row| out.json_line(&json!(row).to_string()))?;
+        sheet.rows.iter().try_for_each(|row| out.json_line(&json!(row).to_string()))?;
     }
     if !has_problems {
         choice?;
@@ -353,10 +325,7 @@ async fn import_sheet(
 /// overwrite that edit without asking.
 async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Result<(), Failure> {
     let mut again = rows.to_vec();
-    let mode = Mode {
-        match_sku_and_start: false,
-        ..preview
-    };
+    let mode = Mode { match_sku_and_start: false, ..preview };
     send(&mut again, mode, client).await?;
     let is_outdated = |(shown, now): &(&Row, &Row)| {
         now.outcome == Outcome::Changed && now.changes != shown.changes

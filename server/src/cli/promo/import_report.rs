@@ -64,11 +64,7 @@ fn suggestion_advice(layout: &Layout) -> Vec<String> {
 pub(super) fn print_advice(sheet: &Sheet) {
     let rows = &sheet.rows;
     // An export shows the promotions as they are, with every edit by hand, so it is not a plan.
-    let flag = if sheet.is_export {
-        "--update"
-    } else {
-        "--plan NAME"
-    };
+    let flag = if sheet.is_export { "--update" } else { "--plan NAME" };
     let correct_or_add = format!(
         "to move or correct the sales that exist, add {flag}; to add other sales of the same SKUs, \
          add --id-from sku,start"
@@ -77,21 +73,15 @@ pub(super) fn print_advice(sheet: &Sheet) {
     let has =
         |row: &Row, codes: &[&str]| row.problems.iter().any(|own| codes.contains(&&*own.code));
     let any = |code| rows.iter().any(|row| has(row, &[code]));
-    let has_start = |row: &&Row| {
-        row.promotion
-            .as_ref()
-            .is_some_and(|own| own["starts_at"].is_string())
-    };
+    let has_start =
+        |row: &&Row| row.promotion.as_ref().is_some_and(|own| own["starts_at"].is_string());
     let dated = || rows.iter().filter(has_start);
     // A pool only follows its slots, which already have their starts in their ids.
     let moves =
         |row: &Row| !row.is_pool && row.changes.iter().any(|own| own["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
     let advice = [
-        (
-            any("duplicate_id"),
-            "to sell one SKU at several times, add --id-from sku,start",
-        ),
+        (any("duplicate_id"), "to sell one SKU at several times, add --id-from sku,start"),
         (exists, &correct_or_add),
         (!exists && any("promotion_exists"), &correct),
         (
@@ -151,21 +141,14 @@ pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
     for row in rows {
         if is_json {
             let lines = overridden_edits(row).into_iter();
-            lines
-                .chain(kept_edits(row, zone))
-                .chain(idle_note(row))
-                .for_each(print_stderr);
+            lines.chain(kept_edits(row, zone)).chain(idle_note(row)).for_each(print_stderr);
         }
         let what = match row.outcome {
             Outcome::Removed => "was discarded or deleted, and stays so",
             Outcome::Ended => "has ended, and stays so",
             _ => continue,
         };
-        print_stderr(printable(&format!(
-            "row {}: {} {what}",
-            row.number,
-            row.id()
-        )));
+        print_stderr(printable(&format!("row {}: {} {what}", row.number, row.id())));
     }
     let unplanned: BTreeSet<&String> = rows.iter().flat_map(|row| &row.plan.unplanned).collect();
     for id in unplanned {
@@ -200,11 +183,7 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
         |cents: &Value, field: &str| marked(shown::money(cents, price), &[field, "price.currency"]);
     // A promotion with one price has it in both fields.
     let (sale, original) = (&price["promotion_cents"], &price["original_cents"]);
-    let original = if original == sale {
-        &Value::Null
-    } else {
-        original
-    };
+    let original = if original == sale { &Value::Null } else { original };
     vec![
         row.number.to_string(),
         cell(&json!(row.outcome)),
@@ -246,17 +225,12 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         "ENDS",
         "TITLE",
     ];
-    let mut current: Vec<_> = rows
-        .iter()
-        .filter(|row| row.outcome != Outcome::Past)
-        .collect();
+    let mut current: Vec<_> = rows.iter().filter(|row| row.outcome != Outcome::Past).collect();
     current.sort_by_key(|row| row.outcome != Outcome::Changed);
     let current = current.into_iter().map(|row| cells(row, zone));
     out.table(&columns, &current.collect::<Vec<_>>())?;
     let offset = || zone.to_offset(Timestamp::now()).to_string();
-    let name = zone
-        .iana_name()
-        .map_or_else(|| format!("UTC{}", offset()), str::to_owned);
+    let name = zone.iana_name().map_or_else(|| format!("UTC{}", offset()), str::to_owned);
     out.text(&format!("times are in {name}"))?;
     // The time slots of one row have the same warnings.
     let mut previous = String::new();
@@ -293,11 +267,7 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     }
     for row in rows {
         for problem in &row.problems {
-            out.text(&format!(
-                "row {}, refused: {}",
-                row.number,
-                printable(&problem.detail)
-            ))?;
+            out.text(&format!("row {}, refused: {}", row.number, printable(&problem.detail)))?;
         }
     }
     Ok(())
@@ -357,11 +327,7 @@ fn value_text(field: &str, value: &Value, price: &Value, zone: &TimeZone) -> Str
 /// `has_seen_columns`.
 pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
     let letters = |cell: &str| cell.trim_end_matches(char::is_numeric).to_owned();
-    let suggested = sheet
-        .layout
-        .columns
-        .iter()
-        .filter(|own| own.suggestion.is_some());
+    let suggested = sheet.layout.columns.iter().filter(|own| own.suggestion.is_some());
     let mut named: HashSet<String> = suggested.map(|own| own.letters.clone()).collect();
     let mut warnings = Vec::new();
     for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
@@ -389,9 +355,7 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
         print_stderr("warning: no row matches the filter, so nothing is imported");
     }
     if let Some(count) = sheet.past_slots {
-        print_stderr(format_args!(
-            "time slots that are over and left out: {count}"
-        ));
+        print_stderr(format_args!("time slots that are over and left out: {count}"));
     }
     for warning in &warnings {
         print_stderr(printable(warning));

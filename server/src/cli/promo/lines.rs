@@ -26,10 +26,7 @@ use crate::cli::output::Output;
 
 /// What a node does with the lines.
 #[derive(Debug, Clone, Copy, Default)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "each is a parameter of the route"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a parameter of the route")]
 pub(super) struct Mode<'a> {
     pub(super) dry_run: bool,
     /// Whether existing promotions are updated.
@@ -53,11 +50,7 @@ pub(super) async fn import(
         for warning in &result.pool_warnings {
             print_warning(result.promotion_id.as_deref().unwrap_or_default(), warning);
         }
-        if out.is_json() {
-            out.json_line(text)
-        } else {
-            out.text(&result.row())
-        }
+        if out.is_json() { out.json_line(text) } else { out.text(&result.row()) }
     };
     send(lines, mode, client, print).await
 }
@@ -75,10 +68,7 @@ pub(super) async fn send(
         // Older nodes refuse `current_stock`, so it is sent only if it can change a result.
         let current_stock =
             mode.current_stock && mode.update && may_lower_stock(&part, mode, client).await?;
-        let part_mode = Mode {
-            current_stock,
-            ..mode
-        };
+        let part_mode = Mode { current_stock, ..mode };
         let path = import_path(part.first_line, part_mode);
         let answer = client.post_lines(&path, part.text).await?;
         for text in answer.text()?.lines() {
@@ -109,11 +99,7 @@ async fn may_lower_stock(
     mode: Mode<'_>,
     client: &Client,
 ) -> Result<bool, Failure> {
-    let probe = Mode {
-        dry_run: true,
-        current_stock: false,
-        ..mode
-    };
+    let probe = Mode { dry_run: true, current_stock: false, ..mode };
     let path = import_path(part.first_line, probe);
     let answer = client.post_lines(&path, part.text.clone()).await?;
     for text in answer.text()?.lines() {
@@ -143,11 +129,7 @@ struct LineChunk {
 
 impl<R: BufRead> Parts<R> {
     fn of(reader: R) -> Self {
-        Parts {
-            reader,
-            line: 1,
-            kept: Vec::new(),
-        }
+        Parts { reader, line: 1, kept: Vec::new() }
     }
 
     fn next(&mut self) -> Result<Option<LineChunk>, Failure> {
@@ -297,14 +279,7 @@ impl Tally {
 
     /// Prints the totals. With `skip_bad`, refused lines do not make the command fail.
     pub(super) fn end(&self, mode: Mode<'_>, skip_bad: bool) -> Result<(), Failure> {
-        let Tally {
-            created,
-            updated,
-            there_already,
-            ignored,
-            refused,
-            failed,
-        } = self;
+        let Tally { created, updated, there_already, ignored, refused, failed } = self;
         let would = if mode.dry_run { "would be " } else { "" };
         let mut told = format!("{created} {would}created");
         if mode.update {
@@ -357,10 +332,7 @@ mod tests {
         let line = "x".repeat(BODY_BYTES_MAX / 4) + "\n";
         let parts = parts_of(&line.repeat(7));
         let shape = |part: &LineChunk| (part.first_line, part.text.len() / line.len());
-        assert_eq!(
-            parts.iter().map(shape).collect::<Vec<_>>(),
-            [(1, 3), (4, 3), (7, 1)]
-        );
+        assert_eq!(parts.iter().map(shape).collect::<Vec<_>>(), [(1, 3), (4, 3), (7, 1)]);
         let short = parts_of(&"\n".repeat(IMPORT_LINES_MAX + 1));
         let first_lines: Vec<u64> = short.iter().map(|part| part.first_line).collect();
         assert_eq!(first_lines, [1, IMPORT_LINES_MAX as u64 + 1]);
@@ -404,9 +376,7 @@ mod tests {
                 let text = result.to_string();
                 tally.count(&serde_json::from_str(&text).unwrap(), &text);
             }
-            tally
-                .end(Mode::default(), false)
-                .map_err(|failure| failure.exit_code())
+            tally.end(Mode::default(), false).map_err(|failure| failure.exit_code())
         };
         let created = json!({"line": 1, "status": 201, "outcome": "created"});
         let exists = json!({"line": 2, "status": 200, "outcome": "exists"});

@@ -59,9 +59,7 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
     let Session { client, out, .. } = session;
     let zone = TimeZone::system();
     let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
-    let by_start = args
-        .sort
-        .map_or(args.day.is_some(), |sort| sort == Sort::Start);
+    let by_start = args.sort.map_or(args.day.is_some(), |sort| sort == Sort::Start);
     let needs_all = by_start || args.day.is_some();
     let (mut promotions, next) =
         fetch(args, if needs_all { usize::MAX } else { limit }, client).await?;
@@ -125,11 +123,7 @@ async fn fetch(
 
 /// The start time, or the creation time if the promotion has no `starts_at`.
 fn start_of(promotion: &PromotionJson<'_>) -> Timestamp {
-    promotion
-        .terms
-        .starts_at
-        .unwrap_or(promotion.created_at)
-        .timestamp()
+    promotion.terms.starts_at.unwrap_or(promotion.created_at).timestamp()
 }
 
 fn runs_on(promotion: &PromotionJson<'_>, day: Date, zone: &TimeZone) -> bool {

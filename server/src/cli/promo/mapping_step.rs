@@ -44,9 +44,7 @@ pub(super) fn run(
             return Ok(());
         }
         let Some((field, column)) = answer.split_once('=') else {
-            return Err(Failure::Usage(
-                "not done: the answer was not yes".to_owned(),
-            ));
+            return Err(Failure::Usage("not done: the answer was not yes".to_owned()));
         };
         let mut corrected = trial.clone();
         correct(&mut corrected.mapping, field.trim(), column.trim());

@@ -26,20 +26,11 @@ pub(super) struct Part {
 
 /// The parts for the rows that are [pending](Row::is_pending).
 pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
-    let mut pending: Vec<usize> = (0..rows.len())
-        .filter(|at| rows[*at].is_pending())
-        .collect();
-    let related = if dry_run {
-        related_rows(rows, &pending)
-    } else {
-        HashMap::new()
-    };
+    let mut pending: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_pending()).collect();
+    let related = if dry_run { related_rows(rows, &pending) } else { HashMap::new() };
     let pools: HashSet<&str> = rows.iter().flat_map(|row| row.texts("pools")).collect();
     pending.sort_by_cached_key(|at| {
-        (
-            !pools.contains(rows[*at].id()),
-            rows[*at].texts("sku_ids").next(),
-        )
+        (!pools.contains(rows[*at].id()), rows[*at].texts("sku_ids").next())
     });
     let line = |at: &usize| Some((*at, format!("{}\n", rows[*at].promotion.as_ref()?)));
     let lines: HashMap<usize, String> = pending.iter().filter_map(line).collect();
@@ -60,11 +51,7 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
         for at in &own {
             all.remove(at);
         }
-        let text = own
-            .iter()
-            .chain(&all)
-            .map(|at| lines[at].as_str())
-            .collect();
+        let text = own.iter().chain(&all).map(|at| lines[at].as_str()).collect();
         parts.push(Part { rows: own, text });
     }
     parts
@@ -73,10 +60,8 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
 /// For each of the `pending` rows, its pools and some rows that sell its SKUs at the same time.
 fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
     let mut related: HashMap<usize, Vec<usize>> = HashMap::new();
-    let mut by_start: Vec<_> = pending
-        .iter()
-        .map(|at| (rows[*at].time("starts_at"), *at))
-        .collect();
+    let mut by_start: Vec<_> =
+        pending.iter().map(|at| (rows[*at].time("starts_at"), *at)).collect();
     by_start.sort_unstable();
     // For each SKU, the row that ends last among those that have started.
     let mut running: HashMap<&str, (Timestamp, usize)> = HashMap::new();
@@ -97,10 +82,7 @@ fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
     for &at in pending {
         // A node does not compare with a row that it refuses for a missing pool.
         let others = related.entry(at).or_default();
-        let pools = others
-            .iter()
-            .chain([&at])
-            .flat_map(|at| rows[*at].texts("pools"));
+        let pools = others.iter().chain([&at]).flat_map(|at| rows[*at].texts("pools"));
         let pools: Vec<usize> = pools.filter_map(|id| by_id.get(id).copied()).collect();
         others.extend(pools);
     }
@@ -125,25 +107,16 @@ mod tests {
     fn a_dry_run_sees_the_pool_and_the_rival_of_a_row_in_another_part() {
         let ids = (0..2 * LINES_MAX).map(|number| format!("m{number:04}"));
         let mut rows: Vec<Row> = ids.map(|id| row(&id, &[&id], &["pool"])).collect();
-        rows.extend([
-            row("rival", &["z", "m0000"], &[]),
-            row("pool", &["zz"], &[]),
-        ]);
+        rows.extend([row("rival", &["z", "m0000"], &[]), row("pool", &["zz"], &[])]);
         let with = |parts: &[Part], id: &str| -> Vec<bool> {
             let field = format!("\"promotion_id\":\"{id}\"");
-            parts
-                .iter()
-                .map(|part| part.text.contains(&field))
-                .collect()
+            parts.iter().map(|part| part.text.contains(&field)).collect()
         };
         let checked = split(&rows, true);
         assert_eq!(with(&checked, "pool"), [true, true, true]);
         assert_eq!(with(&checked, "rival"), [true, false, true]);
         assert_eq!(with(&checked, "m0000"), [true, false, true]);
-        assert_eq!(
-            checked.iter().flat_map(|part| &part.rows).count(),
-            rows.len()
-        );
+        assert_eq!(checked.iter().flat_map(|part| &part.rows).count(), rows.len());
         assert_eq!(with(&split(&rows, false), "pool"), [true, false, false]);
     }
 }

@@ -45,11 +45,7 @@ pub(super) async fn read(plan: &PlanName, client: &Client) -> Result<Planned, Fa
     loop {
         let path = with_query(&path_of(plan), &[("after", after)]);
         let PlanPage { promotions, next } = client.get(&path).await?.read()?;
-        planned.extend(
-            promotions
-                .into_iter()
-                .map(|own| (own.promotion_id.clone(), own)),
-        );
+        planned.extend(promotions.into_iter().map(|own| (own.promotion_id.clone(), own)));
         if next.is_none() {
             return Ok(planned);
         }
@@ -133,18 +129,13 @@ impl LeftoverArgs {
                 ));
             }
             if !ids.is_empty() {
-                print_stderr(format_args!(
-                    "{} {done}",
-                    ids.len().saturating_sub(skipped.len())
-                ));
+                print_stderr(format_args!("{} {done}", ids.len().saturating_sub(skipped.len())));
             }
         }
         let years: Vec<&str> = plan.new_years.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Remember, &years, client).await?;
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();
-        act(&plan.name, PlanAction::Forget, &obsolete, client)
-            .await
-            .map(drop)
+        act(&plan.name, PlanAction::Forget, &obsolete, client).await.map(drop)
     }
 }
 

@@ -46,10 +46,7 @@ fn other_sales(rows: &[Row]) -> BTreeMap<&str, BTreeSet<String>> {
 fn warn_of_terms(free: Vec<String>, endless: Vec<String>) {
     for (what, ids) in [("without an end", endless), ("with a new price of 0", free)] {
         if !ids.is_empty() {
-            print_stderr(printable(&format!(
-                "warning: sales {what}: {}",
-                listed(ids)
-            )));
+            print_stderr(printable(&format!("warning: sales {what}: {}", listed(ids))));
         }
     }
 }
@@ -59,10 +56,7 @@ fn warn_of_pools(rows: &[Row]) {
     let mut members: BTreeMap<&PoolWarning, Vec<String>> = BTreeMap::new();
     for row in rows {
         for warning in &row.pool_warnings {
-            members
-                .entry(warning)
-                .or_default()
-                .push(row.id().to_owned());
+            members.entry(warning).or_default().push(row.id().to_owned());
         }
     }
     for (warning, ids) in members {
@@ -120,10 +114,7 @@ pub(super) fn confirm(
             prompt.confirm(&format!("Sell these goods in addition to the plan {plan}?"))?;
         }
     }
-    let adopted = ids_of(rows, |row| {
-        row.plan.adopts && row.outcome == Outcome::Changed
-    })
-    .len();
+    let adopted = ids_of(rows, |row| row.plan.adopts && row.outcome == Outcome::Changed).len();
     let overridden = ids_of(rows, |row| !row.plan.overrides.is_empty()).len();
     let has_changes = tally.created + tally.updated > 0 || pruned > 0;
     let may_repeat = rows.iter().any(|row| !row.plan.unplanned.is_empty());
@@ -138,30 +129,13 @@ pub(super) fn confirm(
     };
     let clauses = [
         (true, format!("{action} of {}", promotions(rows.len()))),
-        (
-            adopted > 0,
-            format!("including {adopted} that the plan adopts"),
-        ),
-        (
-            overridden > 0,
-            format!("overriding {overridden} that staff edited by hand"),
-        ),
-        (
-            has_unread,
-            "without the content that is not read".to_owned(),
-        ),
-        (
-            may_repeat,
-            "in addition to the sales outside the plan".to_owned(),
-        ),
-        (
-            pruned > 0,
-            format!("and discard {pruned} that the sheet no longer has"),
-        ),
+        (adopted > 0, format!("including {adopted} that the plan adopts")),
+        (overridden > 0, format!("overriding {overridden} that staff edited by hand")),
+        (has_unread, "without the content that is not read".to_owned()),
+        (may_repeat, "in addition to the sales outside the plan".to_owned()),
+        (pruned > 0, format!("and discard {pruned} that the sheet no longer has")),
     ];
-    let clauses = clauses
-        .into_iter()
-        .filter_map(|(applies, text)| applies.then_some(text));
+    let clauses = clauses.into_iter().filter_map(|(applies, text)| applies.then_some(text));
     prompt.confirm(&format!("{}?", clauses.collect::<Vec<_>>().join(", ")))
 }
 
@@ -174,9 +148,7 @@ pub(super) fn review_lines(text: &[u8], mode: Mode<'_>, prompt: Prompt) -> Resul
         let id = || cell(&promotion["promotion_id"]);
         free.extend((promotion["price"]["promotion_cents"] == 0).then(id));
         // In an update, an absent end stays as it is.
-        let has_no_end = promotion
-            .get("ends_at")
-            .map_or(!mode.update, Value::is_null);
+        let has_no_end = promotion.get("ends_at").map_or(!mode.update, Value::is_null);
         endless.extend(has_no_end.then(id));
         for warning in Warning::all_of(&promotion, Timestamp::now()) {
             *counts.entry(warning).or_default() += 1;

@@ -122,11 +122,7 @@ pub(super) fn money(cents: &Value, price: &Value) -> String {
 /// Formats the revenue in each currency with `format`, and says whether payments may be missing.
 pub(super) fn revenue(of: &RevenueJson<'_>, format: fn(&TotalJson<'_>) -> String) -> String {
     let totals: Vec<String> = of.revenue.iter().map(format).collect();
-    let note = if of.revenue_incomplete {
-        " (incomplete)"
-    } else {
-        ""
-    };
+    let note = if of.revenue_incomplete { " (incomplete)" } else { "" };
     shown(totals.join(" + ")) + note
 }
 
@@ -177,11 +173,7 @@ fn distance(seconds: i64) -> String {
         all @ ..86_400 => format!("{} h {} min", all / 3600, all / 60 % 60),
         all => format!("{} d {} h", all / 86_400, all / 3600 % 24),
     };
-    if seconds > 0 {
-        format!("in {length}")
-    } else {
-        format!("{length} ago")
-    }
+    if seconds > 0 { format!("in {length}") } else { format!("{length} ago") }
 }
 
 /// Asks an interactive user to confirm likely mistakes in a promotion. For an update, `before` is
@@ -218,10 +210,7 @@ pub(super) fn ask_about(
         print_stderr(format_args!("price: {}", prices(price)));
     }
     let id = cell(&promotion["promotion_id"]);
-    prompt.confirm(&format!(
-        "Promotion {id} {}. Go ahead?",
-        doubts.join(", and ")
-    ))
+    prompt.confirm(&format!("Promotion {id} {}. Go ahead?", doubts.join(", and ")))
 }
 
 /// Formats the sale price and the regular price, such as `4499.00 CNY, else 4999.00 CNY`.
@@ -244,9 +233,6 @@ mod tests {
     #[test]
     fn a_distance_has_its_two_largest_units() {
         let told = [0, 59, -60, 3660, -97_200].map(distance);
-        assert_eq!(
-            told,
-            ["now", "in 59 s", "1 min ago", "in 1 h 1 min", "1 d 3 h ago"]
-        );
+        assert_eq!(told, ["now", "in 59 s", "1 min ago", "in 1 h 1 min", "1 d 3 h ago"]);
     }
 }

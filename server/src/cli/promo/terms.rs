@@ -189,23 +189,11 @@ impl TermsArgs {
 /// Warns of values that are valid, but probably not what the user meant.
 fn warn_of_slips(fields: &Value) {
     let skus = Field::Skus.get(fields).as_array().into_iter().flatten();
-    for sku in skus
-        .filter_map(Value::as_str)
-        .filter(|sku| sku.contains(COMMAS))
-    {
-        print_stderr(format_args!(
-            "warning: --sku {sku:?} is one SKU; --skus takes several"
-        ));
+    for sku in skus.filter_map(Value::as_str).filter(|sku| sku.contains(COMMAS)) {
+        print_stderr(format_args!("warning: --sku {sku:?} is one SKU; --skus takes several"));
     }
-    for field in [
-        Field::PaymentTimeout,
-        Field::ListPaymentTimeout,
-        Field::LimitPeriod,
-    ] {
-        let ms = field
-            .get(fields)
-            .as_u64()
-            .filter(|ms| *ms < PLAUSIBLE_MS_MIN);
+    for field in [Field::PaymentTimeout, Field::ListPaymentTimeout, Field::LimitPeriod] {
+        let ms = field.get(fields).as_u64().filter(|ms| *ms < PLAUSIBLE_MS_MIN);
         if let (Some(ms), Some(flag)) = (ms, field.spec().flag) {
             print_stderr(format_args!(
                 "warning: --{} is only {ms} milliseconds; if you mean minutes, write {ms}m",

@@ -12,18 +12,13 @@ struct CommandLine {
 
 fn created(arguments: &[&str]) -> Value {
     let line = CommandLine::try_parse_from([&["promo", "create"], arguments].concat()).unwrap();
-    let PromoCommand::Create(args) = line.command else {
-        panic!("{line:?}")
-    };
+    let PromoCommand::Create(args) = line.command else { panic!("{line:?}") };
     args.body(&Value::Null).unwrap()
 }
 
 #[test]
 fn only_what_was_given_is_sent() {
-    assert_eq!(
-        created(&["A", "--quantity", "3"]),
-        json!({"promotion_id": "A", "quantity": 3})
-    );
+    assert_eq!(created(&["A", "--quantity", "3"]), json!({"promotion_id": "A", "quantity": 3}));
     let body = created(&[
         "A",
         "--quantity",
@@ -74,11 +69,8 @@ fn file_conflicts_with_every_other_argument() {
 
 #[test]
 fn incomplete_rate_or_price_is_a_usage_error() {
-    for half in [
-        &["--rate-attempts", "5"][..],
-        &["--original-cents", "2"],
-        &["--currency", "CNY"],
-    ] {
+    for half in [&["--rate-attempts", "5"][..], &["--original-cents", "2"], &["--currency", "CNY"]]
+    {
         let line = [&["promo", "create", "A", "--quantity", "3"], half].concat();
         assert!(CommandLine::try_parse_from(&line).is_err(), "{line:?}");
     }
@@ -88,15 +80,11 @@ fn incomplete_rate_or_price_is_a_usage_error() {
 fn a_change_names_only_what_was_given() {
     let line = "promo update A --per-order none --per-ip 9 --expected-version 4";
     let line = CommandLine::try_parse_from(line.split(' ')).unwrap();
-    let PromoCommand::Update(args) = line.command else {
-        panic!("{line:?}")
-    };
+    let PromoCommand::Update(args) = line.command else { panic!("{line:?}") };
     let expected = json!({"limits": {"per_order": null, "per_ip": 9}, "expected_version": 4});
     assert_eq!(args.body(&Value::Null).unwrap(), expected);
     let line = CommandLine::try_parse_from(["promo", "update", "A", "--no-end"]).unwrap();
-    let PromoCommand::Update(args) = line.command else {
-        panic!("{line:?}")
-    };
+    let PromoCommand::Update(args) = line.command else { panic!("{line:?}") };
     assert_eq!(args.body(&Value::Null).unwrap(), json!({"ends_at": null}));
 }
 
@@ -118,9 +106,7 @@ fn a_copy_moves_its_draw_and_has_no_seed() {
 fn changed(flags: &str) -> Result<Value, String> {
     let line = format!("promo update A {flags}");
     let line = CommandLine::try_parse_from(line.split(' ')).map_err(|error| error.to_string())?;
-    let PromoCommand::Update(args) = line.command else {
-        panic!("{line:?}")
-    };
+    let PromoCommand::Update(args) = line.command else { panic!("{line:?}") };
     Ok(args.body(&Value::Null).unwrap())
 }
 
@@ -129,18 +115,9 @@ fn each_form_of_a_field_has_its_syntax() {
     let keys = json!({"limits": {"per_key": {"card": 1, "device": null}}});
     let counts = |is_on: bool| json!({"limits": {"unpaid_counts_cancels": is_on}});
     for (flags, expected) in [
-        (
-            "--payment-timeout-ms 15m",
-            json!({"payment_timeout_ms": 900_000}),
-        ),
-        (
-            "--limit-period-ms 1d",
-            json!({"limits": {"period_ms": 86_400_000}}),
-        ),
-        (
-            "--limit-period-ms none",
-            json!({"limits": {"period_ms": null}}),
-        ),
+        ("--payment-timeout-ms 15m", json!({"payment_timeout_ms": 900_000})),
+        ("--limit-period-ms 1d", json!({"limits": {"period_ms": 86_400_000}})),
+        ("--limit-period-ms none", json!({"limits": {"period_ms": null}})),
         ("--waiting-list none", json!({"waiting_list": null})),
         ("--per-key card=1 --per-key device=none", keys),
         ("--unpaid-counts-cancels", counts(true)),

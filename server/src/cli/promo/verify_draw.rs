@@ -81,10 +81,7 @@ pub(super) async fn run(args: &VerifyDrawArgs, session: &mut Session) -> Result<
         return out.json(&report.to_string());
     }
     let row = |(rank, order_id): &(usize, String)| vec![rank.to_string(), shown(order_id)];
-    out.table(
-        &[">RANK", "ORDER"],
-        &winners.iter().map(row).collect::<Vec<_>>(),
-    )?;
+    out.table(&[">RANK", "ORDER"], &winners.iter().map(row).collect::<Vec<_>>())?;
     out.text(&format!(
         "The draw is valid: the seed matches the commitment, and {} of {entries} orders were served in the order of their ranks.",
         winners.len()
@@ -161,12 +158,8 @@ async fn cursor_before(
 ) -> Result<u64, Failure> {
     let (mut low, mut high, mut probe) = (0, end, 0);
     while high.saturating_sub(low) > SEARCH_PRECISION {
-        let reader = ChangeReader::new(
-            client,
-            probe,
-            Some(history.to_owned()),
-            ChangeFilter::default(),
-        );
+        let reader =
+            ChangeReader::new(client, probe, Some(history.to_owned()), ChangeFilter::default());
         let page = match reader.with_limit(1).next(Duration::ZERO).await {
             // The feed has a gap here.
             Err(Failure::Refused(_)) => break,

@@ -22,11 +22,7 @@ const OLD_SIDE_CAN_WIN: &str = "warning: the cluster that this one replaces can 
     run `qiang raft take-over`";
 
 pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     client.require_one_node("qiang raft take-over")?;
     let view = client.cluster(true).await?;
     if awaits_generation(&view) {
@@ -73,16 +69,8 @@ fn confirmation_text(view: &ClusterView) -> Option<String> {
     if view.replacement.is_some() {
         lines.push(REPLACED_LOSE.to_owned());
     }
-    let question = if is_stopped {
-        "Sell here instead?"
-    } else {
-        "Keep selling here?"
-    };
-    Some(format!(
-        "{}\nThis generation stores {} orders. {question}",
-        lines.join("\n"),
-        own.orders
-    ))
+    let question = if is_stopped { "Sell here instead?" } else { "Keep selling here?" };
+    Some(format!("{}\nThis generation stores {} orders. {question}", lines.join("\n"), own.orders))
 }
 
 fn loss_of(other: &OtherGenerationView) -> String {

@@ -31,14 +31,10 @@ impl TransferArgs {
     /// The shard and the node from the arguments. The shard defaults to 0; any shard would do,
     /// because all shards share one leader.
     pub(super) fn shard_and_node(&self) -> Result<(u16, u64), Failure> {
-        let (shard, node) = self
-            .second
-            .map_or((0, self.first), |node| (self.first, node));
+        let (shard, node) = self.second.map_or((0, self.first), |node| (self.first, node));
         match u16::try_from(shard) {
             Ok(shard) if shard < SHARDS && node > 0 => Ok((shard, node)),
-            _ if node == 0 => Err(Failure::Usage(
-                "there is no node 0: ids start at 1".to_owned(),
-            )),
+            _ if node == 0 => Err(Failure::Usage("there is no node 0: ids start at 1".to_owned())),
             _ => Err(Failure::Usage(format!(
                 "there is no shard {shard}: give only the id of the node"
             ))),
@@ -106,10 +102,7 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
         ));
     }
     let leads = planned_for(view, node).all(GroupView::is_led_as_planned);
-    Ok(Stage {
-        blocked_by: view.absence_of_leader(node),
-        ..Stage::of(usize::from(leads), 1)
-    })
+    Ok(Stage { blocked_by: view.absence_of_leader(node), ..Stage::of(usize::from(leads), 1) })
 }
 
 pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(), Failure> {
@@ -121,17 +114,11 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
     let revision = if is_move_planned(&before, dc) {
         before.revision
     } else {
-        let response = client
-            .post("/v1/cluster/preferred-dc", Some(&json!({"dc": dc})))
-            .await?;
+        let response = client.post("/v1/cluster/preferred-dc", Some(&json!({"dc": dc}))).await?;
         revision(&response)?
     };
     if args.waiting.no_wait {
-        return done(
-            out,
-            revision,
-            &format!("moving leaders to data centre {dc}"),
-        );
+        return done(out, revision, &format!("moving leaders to data centre {dc}"));
     }
     let progress = Progress::new(format!("moving leaders to data centre {dc}"), "steps");
     wait(client, revision, progress, |view| Ok(moved(view))).await?;
@@ -148,10 +135,7 @@ pub(super) fn is_move_planned(view: &ClusterView, dc: &str) -> bool {
 /// Whether the planned leader leads yet.
 pub(super) fn moved(view: &ClusterView) -> Stage {
     let has_moved = view.shards.iter().all(GroupView::is_led_as_planned);
-    Stage {
-        blocked_by: absent_leader(view),
-        ..Stage::of(usize::from(has_moved), 1)
-    }
+    Stage { blocked_by: absent_leader(view), ..Stage::of(usize::from(has_moved), 1) }
 }
 
 /// A notice if the planned leader of the shards is unavailable.
@@ -183,11 +167,7 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
         })
     })
     .await?;
-    done(
-        out,
-        revision,
-        "replicas and leaders are where they should be",
-    )
+    done(out, revision, "replicas and leaders are where they should be")
 }
 
 /// Describes the planned moves and any current problems. The moves alone would hide problems: they
@@ -217,26 +197,14 @@ pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
         ([], _) => "a rebalance moves nothing".to_owned(),
         _ => plan(moves),
     };
-    format!(
-        "{planned}\nproblems, as seen by node {}:\n  {}",
-        view.told_by,
-        amiss.join("\n  ")
-    )
+    format!("{planned}\nproblems, as seen by node {}:\n  {}", view.told_by, amiss.join("\n  "))
 }
 
 /// Formats the planned moves as a table.
 fn plan(moves: &[MoveJson]) -> String {
     let row = |planned: &MoveJson| {
-        let lead = planned
-            .lead
-            .as_ref()
-            .map(|lead| format!("{} -> {}", shown(lead.from), lead.to));
-        vec![
-            shown(&planned.group),
-            shown(&planned.add),
-            shown(&planned.remove),
-            shown(lead),
-        ]
+        let lead = planned.lead.as_ref().map(|lead| format!("{} -> {}", shown(lead.from), lead.to));
+        vec![shown(&planned.group), shown(&planned.add), shown(&planned.remove), shown(lead)]
     };
     let mut rows: Vec<_> = moves.iter().map(row).collect();
     // The node reports the same move for every shard of the shared log, so merge those rows. Keep

@@ -52,12 +52,10 @@ pub(crate) enum RaftCommand {
     )]
     Wait(readiness::ReadinessArgs),
     /// Add a node that was started with `qiang serve --join`
-    #[command(
-        after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
+    #[command(after_help = "Example:\n  qiang raft add-node 5 --address 10.0.0.5:7500 --dc a\n  \
         qiang raft add-node 6 --address 10.0.0.6:7500 --dc b --learner\n\n\
         Waits until the node has joined and, if planned, has become a voter. A learner has all data but does not \
-        vote; run the same command without --learner to promote it."
-    )]
+        vote; run the same command without --learner to promote it.")]
     AddNode(nodes::AddArgs),
     /// Remove a node permanently; it can rejoin only with an empty data directory
     #[command(
@@ -86,8 +84,7 @@ pub(crate) enum RaftCommand {
     #[command(after_help = "Example:\n  qiang raft rebalance --dry-run\n  qiang raft rebalance")]
     Rebalance(leaders::RebalanceArgs),
     /// Disaster recovery: continue in one data centre after the other is permanently lost
-    #[command(
-        after_help = "Example:\n  qiang raft recover --dc b --server 127.0.0.1:7402\n\n\
+    #[command(after_help = "Example:\n  qiang raft recover --dc b --server 127.0.0.1:7402\n\n\
         --server must include a node of the surviving data centre. Recovery is refused if:\n\
         - a group still has a quorum;\n\
         - a node of the lost data centre responds or still sends messages;\n\
@@ -95,18 +92,15 @@ pub(crate) enum RaftCommand {
         - no lost node is a voter in any group.\n\
         Without --force it is also refused if acknowledged grabs would be lost. That is the case if the lost nodes are a \
         majority of a group (as a primary is, or with a witness), or if a survivor knows that the cluster continued \
-        elsewhere and that side is lost too."
-    )]
+        elsewhere and that side is lost too.")]
     Recover(recovery::RecoverArgs),
     /// After a restore, a recovery or a split brain: decide that this side sells, and stop the
     /// other
-    #[command(
-        after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
+    #[command(after_help = "Example:\n  qiang raft take-over --server 127.0.0.1:7402\n\n\
         Only one generation of a cluster may sell: the original, or one of its restores and recoveries. Send this to a \
         node of the generation that should sell, while that generation has a quorum. It reverses a lost verdict. After a \
         recovery or a restore with --replace, it also works before the two sides meet. The command first shows what is \
-        discarded, and asks for confirmation. Both sides keep their data directories."
-    )]
+        discarded, and asks for confirmation. Both sides keep their data directories.")]
     TakeOver,
     /// End an upgrade that `upgrade.hold` holds: switch to the new protocol, which rules out a
     /// rollback

@@ -30,10 +30,7 @@ impl NodeChoice {
         let chosen: Vec<&NodeView> = view.nodes.iter().filter(is_chosen).collect();
         if chosen.len() > 1 {
             let ids: Vec<u64> = chosen.iter().map(|node| node.id).collect();
-            return Err(format!(
-                "{} share this host: name one by its id",
-                listed(&ids)
-            ));
+            return Err(format!("{} share this host: name one by its id", listed(&ids)));
         }
         Ok(chosen.first().copied())
     }

@@ -76,10 +76,7 @@ pub(super) async fn add(args: &AddArgs, session: &mut Session) -> Result<(), Fai
         return done(out, revision, &format!("node {node} is being added"));
     }
     let progress = Progress::new(format!("node {node} joins"), "groups");
-    let view = wait(client, revision, progress, |view| {
-        joined(view, node, args.learner)
-    })
-    .await?;
+    let view = wait(client, revision, progress, |view| joined(view, node, args.learner)).await?;
     let votes = view.node(node).is_some_and(|node| node.voter);
     let message = if args.learner {
         format!("node {node} is a learner; add it again without --learner to promote it")
@@ -101,10 +98,8 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
         )));
     }
     let votes_there = |group: &&GroupView| group.planned_voters.contains(&node);
-    let own: Vec<&GroupView> = view
-        .groups()
-        .filter(|group| !learner && votes_there(group))
-        .collect();
+    let own: Vec<&GroupView> =
+        view.groups().filter(|group| !learner && votes_there(group)).collect();
     let replica = |group: &GroupView| {
         let mut replicas = group.replicas.iter();
         replicas.find(|replica| replica.node == node).cloned()
@@ -123,11 +118,7 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
 }
 
 pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let choice = NodeChoice::of(args.node, args.host.as_ref());
     let node = id_of(&choice.expect("clap requires an id or a host"), client).await?;
     let client = &observer_of_removal(node, client).await?;
@@ -215,10 +206,7 @@ pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
     // The node stays in a group until the remaining replicas have copied its flows.
     let replicas = view.groups().flat_map(|group| &group.replicas);
     let lacking: u64 = replicas.map(|replica| replica.lacking_entries).sum();
-    Stage {
-        moved: lacking,
-        ..Stage::of(if is_known { free.min(total - 1) } else { total }, total)
-    }
+    Stage { moved: lacking, ..Stage::of(if is_known { free.min(total - 1) } else { total }, total) }
 }
 
 pub(super) async fn drain(args: &DrainArgs, session: &mut Session) -> Result<(), Failure> {
@@ -245,11 +233,7 @@ pub(super) async fn drain(args: &DrainArgs, session: &mut Session) -> Result<(),
 /// Counts the groups that a node does not lead.
 pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
     let stays = |group: &&GroupView| group.planned_leader == Some(node);
-    let stays: Vec<String> = view
-        .groups()
-        .filter(stays)
-        .map(|group| view.name_of(group))
-        .collect();
+    let stays: Vec<String> = view.groups().filter(stays).map(|group| view.name_of(group)).collect();
     if !stays.is_empty() {
         return Err(Failure::Check(format!(
             "no other node can lead these groups, so node {node} still leads them: {}",

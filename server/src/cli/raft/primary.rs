@@ -39,11 +39,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
     if args.continue_alone {
         return continue_alone(args.waiting, session).await;
     }
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let (title, result) = match &args.dc {
         Some(dc) => (
             format!("making data centre {dc} the primary"),
@@ -71,10 +67,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
         return done(out, revision, &title);
     }
     let progress = Progress::new(title, "steps");
-    wait(client, revision, progress, |view| {
-        changed(view, args.dc.as_deref())
-    })
-    .await?;
+    wait(client, revision, progress, |view| changed(view, args.dc.as_deref())).await?;
     done(out, revision, &result)
 }
 
@@ -99,11 +92,7 @@ fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
 }
 
 async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let view = client.cluster(true).await?;
     if let Some(why) = view.node(view.told_by).and_then(|own| own.fenced.as_ref()) {
         return Err(Failure::Refused(format!(

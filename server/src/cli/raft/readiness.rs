@@ -41,14 +41,8 @@ pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(
     let Session { client, out, .. } = session;
     let (json, text) = if let Some(node) = NodeChoice::of(args.node, args.host.as_ref()) {
         let failed = format!("{node} is not ready");
-        let id = poll(client, args.timeout, &failed, |view, _| {
-            ready_id(view, &node)
-        })
-        .await?;
-        (
-            json!({"ready": 1, "node": id}),
-            format!("node {id} is ready"),
-        )
+        let id = poll(client, args.timeout, &failed, |view, _| ready_id(view, &node)).await?;
+        (json!({"ready": 1, "node": id}), format!("node {id} is ready"))
     } else {
         let failed = "it is not safe to restart a node";
         let count = |view: &_, earlier: &_| ready_count(view, earlier, args.nodes);
@@ -86,9 +80,7 @@ async fn poll<T>(
         }
     }
     let why = printable(&missing);
-    Err(Failure::Check(format!(
-        "after {seconds} s, {failed}: {why}"
-    )))
+    Err(Failure::Check(format!("after {seconds} s, {failed}: {why}")))
 }
 
 /// The number of nodes, if any one of them may be restarted.

@@ -38,11 +38,7 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let client = &find_survivor(client, args).await?;
     let before = client.cluster(true).await?;
     prompt.confirm(&confirmation_text(&before, args))?;
@@ -55,10 +51,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
         .await?;
     let recovered = response.read()?;
     let progress = Progress::new("groups elect their leaders".to_owned(), "groups");
-    wait(client, before.revision, progress, |view| {
-        Ok(recovered_groups(view))
-    })
-    .await?;
+    wait(client, before.revision, progress, |view| Ok(recovered_groups(view))).await?;
     if out.is_json() {
         return out.json(response.text()?);
     }
@@ -67,11 +60,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
 
 /// The confirmation prompt: which nodes are excluded, how they can rejoin, and what may be lost.
 pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> String {
-    let RecoverArgs {
-        dc,
-        lost_nodes,
-        force,
-    } = args;
+    let RecoverArgs { dc, lost_nodes, force } = args;
     let is_lost = |node: &&NodeView| node.dc != *dc || lost_nodes.contains(&node.id);
     let lost = view.nodes.iter().filter(is_lost);
     let lost: Vec<u64> = lost.map(|node| node.id).collect();
@@ -139,11 +128,7 @@ pub(super) fn recovered_groups(view: &ClusterView) -> Stage {
 }
 
 pub(super) fn summary(recovered: &Recovered) -> String {
-    let verb = if recovered.abandoned.len() == 1 {
-        "is"
-    } else {
-        "are"
-    };
+    let verb = if recovered.abandoned.len() == 1 { "is" } else { "are" };
     format!(
         "the cluster continues with {}; {} {verb} out of the cluster. This is incarnation {}",
         listed(&recovered.survivors),

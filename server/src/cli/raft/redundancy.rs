@@ -62,10 +62,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
 fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
     let certificate = node.certificate.as_ref()?;
     let at = certificate.expires_at.timestamp();
-    let (name, verb) = (
-        &certificate.name,
-        if at < now { "expired" } else { "expires" },
-    );
+    let (name, verb) = (&certificate.name, if at < now { "expired" } else { "expires" });
     certificate.expires_soon(now).then(|| {
         format!(
             "the {} certificate of node {} {verb} at {}: renew it",

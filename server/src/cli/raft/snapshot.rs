@@ -30,10 +30,7 @@ use crate::cli::restore::{self, NewNodeArgs};
 )]
 pub(crate) enum SnapshotCommand {
     /// An older name of `qiang backup`
-    #[command(
-        hide = true,
-        after_help = "Example:\n  qiang raft snapshot save backup.qiang"
-    )]
+    #[command(hide = true, after_help = "Example:\n  qiang raft snapshot save backup.qiang")]
     Save(SaveArgs),
     /// Verify a backup file and show its contents; exit code 6 if it is damaged or truncated
     #[command(after_help = "Example:\n  qiang raft snapshot status backup.qiang\n\n\
@@ -82,11 +79,7 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
 }
 
 async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let shown = file.display();
     if file.is_dir() || file.file_name().is_none() {
         return Err(Failure::Usage(format!("{shown} is not the name of a file")));
@@ -105,10 +98,7 @@ async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
         summary["bytes"] = json!(bytes);
         return out.json(&summary.to_string());
     }
-    out.text(&format!(
-        "{}: {bytes} bytes in {shown}",
-        describe_backup(&header)
-    ))
+    out.text(&format!("{}: {bytes} bytes in {shown}", describe_backup(&header)))
 }
 
 /// Renames `file` if it is a backup of a different cluster than `new`. After all disks are lost, a
@@ -128,9 +118,7 @@ fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
     let (shown, kept_as) = (file.display(), kept.display());
     fs::rename(file, &kept)
         .map_err(|error| Failure::Server(format!("cannot rename {shown} to {kept_as}: {error}")))?;
-    print_stderr(format_args!(
-        "{shown} was a backup of another cluster, and is kept as {kept_as}"
-    ));
+    print_stderr(format_args!("{shown} was a backup of another cluster, and is kept as {kept_as}"));
     Ok(())
 }
 
@@ -261,10 +249,7 @@ mod tests {
         let file = Path::new("backup.qiang");
         let cut = unusable(file, &BackupError::CutShort { bytes: 7 });
         assert_eq!(cut.exit_code(), 6);
-        assert_eq!(
-            cut.to_string(),
-            "backup.qiang: it is truncated after 7 bytes"
-        );
+        assert_eq!(cut.to_string(), "backup.qiang: it is truncated after 7 bytes");
         let absent = BackupError::Io(io::Error::from(io::ErrorKind::NotFound));
         assert_eq!(unusable(file, &absent).exit_code(), 5);
     }

@@ -22,18 +22,8 @@ pub(crate) struct StatusArgs {
     stale: bool,
 }
 
-const COLUMNS: [&str; 10] = [
-    ">ID",
-    "NAME",
-    "DC",
-    "ADDRESS",
-    "STATE",
-    "VOTER",
-    "ROLE",
-    ">COMMIT",
-    ">LAG",
-    ">DISK-FREE",
-];
+const COLUMNS: [&str; 10] =
+    [">ID", "NAME", "DC", "ADDRESS", "STATE", "VOTER", "ROLE", ">COMMIT", ">LAG", ">DISK-FREE"];
 
 pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
@@ -61,10 +51,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
             print_stderr(with_server(&line, client.server()));
         }
         if args.stale {
-            print_stderr(format_args!(
-                "this is the local view of node {}",
-                view.told_by
-            ));
+            print_stderr(format_args!("this is the local view of node {}", view.told_by));
             if let Some(outside) = outsider_warning(&view) {
                 print_stderr(outside);
             }
@@ -157,9 +144,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
                 Some(true) => "repair its stalled disk, or stop the node",
                 _ => "give it more memory, or lower order_retention_ms",
             };
-            add(&format!(
-                "its memory is full, so new grabs are refused: {remedy}"
-            ));
+            add(&format!("its memory is full, so new grabs are refused: {remedy}"));
         }
         match (node.disk_full, view.disk_full) {
             (Some(true), true) => add(
@@ -172,9 +157,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         if offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS {
             let (seconds, own) = (offset_ms.unsigned_abs() as f64 / 1e3, view.told_by);
             let side = if offset_ms > 0 { "ahead of" } else { "behind" };
-            add(&format!(
-                "its clock is {seconds:.1} s {side} the cluster time of node {own}"
-            ));
+            add(&format!("its clock is {seconds:.1} s {side} the cluster time of node {own}"));
         }
     }
     lines
@@ -203,9 +186,7 @@ fn hold_notice(view: &ClusterView) -> Option<String> {
 
 /// Fails if any group is known to have no leader with a quorum.
 pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
-    let lost = view
-        .groups()
-        .filter(|group| group.has_quorum == Some(false));
+    let lost = view.groups().filter(|group| group.has_quorum == Some(false));
     let lost: Vec<String> = lost.map(|group| view.name_of(group)).collect();
     if lost.is_empty() {
         return Ok(());

@@ -82,10 +82,7 @@ fn status_names_no_leader_without_a_quorum() {
     let mut cluster = cluster();
     set_for_shards(&mut cluster, "has_quorum", &json!(false));
     let rows = status::rows(&view(&cluster));
-    assert!(
-        !rows.contains("leader") && !rows.contains("follower"),
-        "{rows}"
-    );
+    assert!(!rows.contains("leader") && !rows.contains("follower"), "{rows}");
 }
 
 fn warnings(cluster: &Value) -> String {
@@ -115,24 +112,12 @@ fn lost_redundancy_is_a_warning() {
     };
     let expiring = |at: &str| with("certificate", json!({"name": "peer", "expires_at": at}));
     for (warning, start) in [
-        (
-            with("state", json!("unreachable")),
-            "voter 2 is unreachable",
-        ),
+        (with("state", json!("unreachable")), "voter 2 is unreachable"),
         (with("voter", json!(false)), "data centre b has a majority"),
-        (
-            expiring("2030-01-14T11:00:00Z"),
-            "the peer certificate of node 2 expires at 2030-01-14",
-        ),
-        (
-            expiring("2029-01-01T00:00:00Z"),
-            "the peer certificate of node 2 expired at",
-        ),
+        (expiring("2030-01-14T11:00:00Z"), "the peer certificate of node 2 expires at 2030-01-14"),
+        (expiring("2029-01-01T00:00:00Z"), "the peer certificate of node 2 expired at"),
     ] {
-        assert!(
-            warning.starts_with(&format!("warning: {start}")),
-            "{warning}"
-        );
+        assert!(warning.starts_with(&format!("warning: {start}")), "{warning}");
     }
     assert_eq!(expiring("2030-01-16T00:00:00Z"), "");
 }
@@ -160,14 +145,8 @@ fn a_removal_shows_the_address_and_the_state_of_its_node() {
     let mut cluster = cluster();
     cluster["nodes"][2]["state"] = json!("unreachable");
     for (id, start) in [
-        (
-            3,
-            "Remove node 3 (127.0.0.1:7402 in data centre b, unreachable) from",
-        ),
-        (
-            4,
-            "Remove node 4 (127.0.0.1:7403 in data centre b, ready) from",
-        ),
+        (3, "Remove node 3 (127.0.0.1:7402 in data centre b, unreachable) from"),
+        (4, "Remove node 4 (127.0.0.1:7403 in data centre b, ready) from"),
     ] {
         let question = nodes::removal_question(&view(&cluster), id);
         assert!(question.starts_with(start), "{question}");
@@ -194,10 +173,7 @@ fn a_host_names_only_a_node_that_is_alone_there() {
 fn a_removal_says_what_it_puts_at_risk() {
     let mut cluster = cluster();
     let question = nodes::removal_question(&view(&cluster), 2);
-    assert!(
-        question.contains("Data centre b will have a majority"),
-        "{question}"
-    );
+    assert!(question.contains("Data centre b will have a majority"), "{question}");
     let mut spare = node(5, "a", "ready", 0);
     spare["voter"] = json!(false);
     cluster["nodes"].as_array_mut().expect("nodes").push(spare);
@@ -254,12 +230,8 @@ fn a_group_without_a_quorum_is_exit_code_6_and_named() {
 #[test]
 fn shards_on_one_log_are_one_group() {
     let mut cluster = cluster();
-    cluster["shards"] = (0..16)
-        .map(|shard| group(Some(shard), None, &[1]))
-        .collect();
-    let failure = status::check_quorum(&view(&cluster))
-        .unwrap_err()
-        .to_string();
+    cluster["shards"] = (0..16).map(|shard| group(Some(shard), None, &[1])).collect();
+    let failure = status::check_quorum(&view(&cluster)).unwrap_err().to_string();
     let named = "1 of 2 groups have no leader with a quorum: sales.";
     assert!(failure.starts_with(named), "{failure}");
 }
@@ -268,11 +240,7 @@ fn shards_on_one_log_are_one_group() {
 fn an_excluded_node_does_not_report_lost_quorum() {
     let mut cluster = cluster();
     cluster["meta"]["has_quorum"] = json!(false);
-    let args = recovery::RecoverArgs {
-        dc: "a".to_owned(),
-        lost_nodes: Vec::new(),
-        force: false,
-    };
+    let args = recovery::RecoverArgs { dc: "a".to_owned(), lost_nodes: Vec::new(), force: false };
     for (state, duty, why) in [
         ("fenced", json!("serves"), "node 1 is out of the cluster"),
         ("removed", json!(null), "node 1 is out of the cluster"),
@@ -295,10 +263,7 @@ fn the_reason_of_a_fault_is_printed() {
     cluster["nodes"][2]["fenced"] = json!("incarnation 2 has begun");
     assert_eq!(
         status::node_problems(&view(&cluster)),
-        [
-            "node 2: no space left on device",
-            "node 3: incarnation 2 has begun"
-        ]
+        ["node 2: no space left on device", "node 3: incarnation 2 has begun"]
     );
 }
 
@@ -327,10 +292,7 @@ fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
 /// The cluster while node 5 replaces node 2 in shard 0.
 fn joining() -> Value {
     let mut cluster = cluster();
-    cluster["nodes"]
-        .as_array_mut()
-        .unwrap()
-        .push(node(5, "a", "joining", 0));
+    cluster["nodes"].as_array_mut().unwrap().push(node(5, "a", "joining", 0));
     cluster["shards"][0]["planned_voters"] = json!([1, 3, 4, 5]);
     cluster
 }
@@ -390,10 +352,7 @@ fn a_node_is_drained_when_it_leads_nothing_not_even_the_meta_group() {
     assert!(nodes::drained(&view(&cluster), 1).unwrap().is_over());
     // No other node can lead this shard, so waiting would not help.
     cluster["shards"][1]["planned_leader"] = json!(1);
-    assert_eq!(
-        nodes::drained(&view(&cluster), 1).unwrap_err().exit_code(),
-        6
-    );
+    assert_eq!(nodes::drained(&view(&cluster), 1).unwrap_err().exit_code(), 6);
 }
 
 #[test]
@@ -487,24 +446,14 @@ fn progress_names_the_stalled_disk_of_a_planned_leader() {
 #[test]
 fn recovery_lists_excluded_nodes_before_and_after() {
     let question = |force| {
-        let args = recovery::RecoverArgs {
-            dc: "b".to_owned(),
-            lost_nodes: Vec::new(),
-            force,
-        };
+        let args = recovery::RecoverArgs { dc: "b".to_owned(), lost_nodes: Vec::new(), force };
         recovery::confirmation_text(&view(&cluster()), &args)
     };
     let plain = question(false);
-    assert!(
-        plain.contains("data centre b alone") && plain.contains("nodes 1 and 2"),
-        "{plain}"
-    );
+    assert!(plain.contains("data centre b alone") && plain.contains("nodes 1 and 2"), "{plain}");
     assert!(!plain.contains("acknowledged"), "{plain}");
     let forced = question(true);
-    assert!(
-        forced.contains("acknowledged grabs may be lost"),
-        "{forced}"
-    );
+    assert!(forced.contains("acknowledged grabs may be lost"), "{forced}");
     let recovered =
         json!({"incarnation": 2, "survivors": [3, 4], "abandoned": [1, 2], "groups": 17});
     assert_eq!(

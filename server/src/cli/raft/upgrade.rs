@@ -9,11 +9,7 @@ use crate::cli::Session;
 use crate::cli::progress::{Progress, Stage};
 
 pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
-    let Session {
-        client,
-        prompt,
-        out,
-    } = session;
+    let Session { client, prompt, out } = session;
     let view = client.cluster(true).await?;
     let (Some(active), Some(upgrade)) = (view.protocol, view.upgrade) else {
         return Err(Failure::Refused(format!(
@@ -32,10 +28,7 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
     if active < newest {
         let progress = Progress::new(format!("switching to protocol {newest}"), "steps");
         let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
-        wait(client, 0, progress, |view| {
-            Ok(Stage::of(has_switched(view), 1))
-        })
-        .await?;
+        wait(client, 0, progress, |view| Ok(Stage::of(has_switched(view), 1))).await?;
     }
     if out.is_json() {
         return out.json(response.text()?);

@@ -94,11 +94,7 @@ struct StallDetector {
 
 impl StallDetector {
     fn new(now: Instant) -> Self {
-        StallDetector {
-            last: None,
-            snapshots: BTreeMap::new(),
-            moved_at: now,
-        }
+        StallDetector { last: None, snapshots: BTreeMap::new(), moved_at: now }
     }
 
     fn observe(&mut self, stage: Stage, now: Instant) {
@@ -133,16 +129,10 @@ mod tests {
         let mut detector = StallDetector::new(start);
         detector.observe(Stage::of(3, 17), start);
         let later = start + STALL_TIMEOUT / 2;
-        let moved = Stage {
-            moved: 9,
-            ..Stage::of(3, 17)
-        };
+        let moved = Stage { moved: 9, ..Stage::of(3, 17) };
         detector.observe(moved.clone(), later);
         assert!(!detector.is_over(start + STALL_TIMEOUT));
-        let blocked_by = Stage {
-            blocked_by: Some("node 4 is unreachable".to_owned()),
-            ..moved
-        };
+        let blocked_by = Stage { blocked_by: Some("node 4 is unreachable".to_owned()), ..moved };
         detector.observe(blocked_by, start + STALL_TIMEOUT);
         assert!(detector.is_over(later + STALL_TIMEOUT));
     }

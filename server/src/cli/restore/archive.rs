@@ -75,10 +75,7 @@ async fn confirm_undo(
     prompt: Prompt,
 ) -> Result<ArchivedCallOff, Failure> {
     let (mut call_off, end) = archive::find_call_off(dir, series, promotion_id)?;
-    print_stderr(format_args!(
-        "the call-off began at {}",
-        call_off.describe()
-    ));
+    print_stderr(format_args!("the call-off began at {}", call_off.describe()));
     let compared = call_off.count_unarchived(promotion_id, &end, client).await;
     if !call_off.discards_nothing_else() {
         let later = &call_off.later;
@@ -115,10 +112,7 @@ pub(super) async fn run(
     let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
     if let Some(promotion_id) = &args.before_call_off {
         let call_off = confirm_undo(dir, series, promotion_id, &client()?, prompt).await?;
-        (target, series) = (
-            Some(RestoreTarget::Before(call_off.cursor)),
-            Some(call_off.series),
-        );
+        (target, series) = (Some(RestoreTarget::Before(call_off.cursor)), Some(call_off.series));
     }
     let target = target.or(args.until).unwrap_or(RestoreTarget::End);
     let progress = Progress::new("replaying the log".to_owned(), "segments");
@@ -165,11 +159,7 @@ pub(super) async fn run(
         });
         return out.json(&summary.to_string());
     }
-    let next_step = if node.is_copy() {
-        "Start it"
-    } else {
-        "Stop the old cluster, then start it"
-    };
+    let next_step = if node.is_copy() { "Start it" } else { "Stop the old cluster, then start it" };
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\
          Promotions: {}. Held orders: {}, of which {} are overdue. Expiry is held for a while after the start\n\

@@ -69,13 +69,7 @@ impl PurposeArgs {
 impl NewNodeArgs {
     /// This machine's node, in `data_dir`.
     pub(crate) fn of_this_machine(data_dir: &Path, purpose: PurposeArgs) -> Self {
-        NewNodeArgs {
-            data_dir: data_dir.to_owned(),
-            node_id: None,
-            dc: None,
-            peer: None,
-            purpose,
-        }
+        NewNodeArgs { data_dir: data_dir.to_owned(), node_id: None, dc: None, peer: None, purpose }
     }
 
     pub(crate) fn is_copy(&self) -> bool {
@@ -88,11 +82,7 @@ impl NewNodeArgs {
             port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
         // A copy must not take the place of this machine's node.
-        let mut own = if self.is_copy() {
-            NodeConfig::default()
-        } else {
-            machine::identity()
-        };
+        let mut own = if self.is_copy() { NodeConfig::default() } else { machine::identity() };
         own.node.id = self.node_id.unwrap_or(own.node.id);
         let peer = self.peer.clone().unwrap_or_else(|| own.peer_address());
         if !names_port(&peer) {
@@ -110,10 +100,7 @@ impl NewNodeArgs {
                 name: own.node_name(),
                 dc: self.dc.clone().unwrap_or(own.node.dc),
             },
-            storage: qiang_storage::Options {
-                wal_warm_bytes: 0,
-                ..defaults.storage_options()
-            },
+            storage: qiang_storage::Options { wal_warm_bytes: 0, ..defaults.storage_options() },
             purpose: self.purpose.get(),
         })
     }
@@ -127,14 +114,10 @@ impl NewNodeArgs {
         let is_this_machines = !self.is_copy() && self.node_id.is_none();
         match machine::data_dir().filter(|_| is_this_machines) {
             Some(dir) if is_same_directory(&dir, &self.data_dir) => format!(": {START}"),
-            Some(dir) => format!(
-                ", once its files have replaced those in {}: {START}",
-                dir.display()
-            ),
-            None => format!(
-                " as the owner of that directory: {}",
-                self.serve_command(node_id)
-            ),
+            Some(dir) => {
+                format!(", once its files have replaced those in {}: {START}", dir.display())
+            }
+            None => format!(" as the owner of that directory: {}", self.serve_command(node_id)),
         }
     }
 

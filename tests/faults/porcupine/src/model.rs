@@ -158,11 +158,7 @@ impl History {
             end_us = end_us.max(call.answered_us);
         }
         let remaining = self.remaining;
-        operations.push(operation(
-            end_us + 1,
-            end_us + 2,
-            Op::ReadCounter { remaining },
-        ));
+        operations.push(operation(end_us + 1, end_us + 2, Op::ReadCounter { remaining }));
         operations
     }
 }
@@ -176,10 +172,7 @@ mod tests {
     /// A promotion of one unit, whose calls come one after the other.
     fn history(calls: &[(&str, Action, Outcome)], remaining: i64) -> History {
         let call = |((id, action, outcome), number): (&(&str, Action, Outcome), i64)| Call {
-            order: Order {
-                id: (*id).to_owned(),
-                quantity: 1,
-            },
+            order: Order { id: (*id).to_owned(), quantity: 1 },
             action: *action,
             sent_us: 10 * number,
             answered_us: 10 * number + 5,
@@ -214,11 +207,7 @@ mod tests {
 
     #[test]
     fn a_unit_that_was_reserved_twice_for_a_moment_is_illegal() {
-        let calls = [
-            ("a", Reserve, Held),
-            ("b", Reserve, Held),
-            ("a", Cancel, Cancelled),
-        ];
+        let calls = [("a", Reserve, Held), ("b", Reserve, Held), ("a", Cancel, Cancelled)];
         let mut history = history(&calls, 0);
         assert_eq!(check(&history), CheckResult::Illegal);
         // If the cancel overlaps the second reservation, it may have come first.
@@ -249,10 +238,9 @@ mod tests {
 
     #[test]
     fn an_unanswered_attempt_may_take_effect_late_or_never() {
-        for (found, remaining, if_not_retried) in [
-            (Held, 0, CheckResult::Illegal),
-            (Missing, 1, CheckResult::Ok),
-        ] {
+        for (found, remaining, if_not_retried) in
+            [(Held, 0, CheckResult::Illegal), (Missing, 1, CheckResult::Ok)]
+        {
             let calls = [
                 ("a", Reserve, Held),
                 ("b", Reserve, SoldOut),

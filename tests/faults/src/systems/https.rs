@@ -23,10 +23,7 @@ impl Https {
         let session = ClientConnection::new(Arc::clone(tls), node.ip().into());
         let session = session.map_err(io::Error::other)?;
         let stream = StreamOwned::new(session, connect(from, node, RESPONSE_TIMEOUT)?);
-        Ok(Self {
-            stream: BufReader::new(stream),
-            node,
-        })
+        Ok(Self { stream: BufReader::new(stream), node })
     }
 
     /// Sends a `POST` if there is a body, and otherwise a `GET`. Returns the status and the body.

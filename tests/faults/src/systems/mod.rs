@@ -51,12 +51,7 @@ pub enum Kind {
 #[derive(Debug, Args)]
 pub struct SetUp {
     /// The qiang binary. The default is the development binary
-    #[arg(
-        long,
-        env = "QIANG_BINARY",
-        value_name = "FILE",
-        hide_env_values = true
-    )]
+    #[arg(long, env = "QIANG_BINARY", value_name = "FILE", hide_env_values = true)]
     pub qiang: PathBuf,
     /// A further line for each valkey.conf, such as 'min-replicas-to-write 1'. It may be repeated
     #[arg(long = "valkey-setting", value_name = "LINE")]
@@ -139,11 +134,7 @@ fn connect(from: &Host, target: SocketAddr, timeout: Duration) -> io::Result<Tcp
 
 /// An error with this description, unless `condition` holds.
 fn require(condition: bool, description: impl Display) -> io::Result<()> {
-    if condition {
-        Ok(())
-    } else {
-        Err(io::Error::other(description.to_string()))
-    }
+    if condition { Ok(()) } else { Err(io::Error::other(description.to_string())) }
 }
 
 /// Runs a program, and returns what it prints.

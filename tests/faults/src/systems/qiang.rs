@@ -119,12 +119,7 @@ impl System for Qiang {
     }
 
     fn client(&self, host: usize) -> Box<dyn Client> {
-        Box::new(QiangClient {
-            cluster: self.clone(),
-            host,
-            node: host,
-            connection: None,
-        })
+        Box::new(QiangClient { cluster: self.clone(), host, node: host, connection: None })
     }
 }
 
@@ -179,14 +174,8 @@ impl Client for QiangClient {
                 });
                 ("/v1/grabs".to_owned(), Some(cart))
             }
-            Action::Settle => (
-                format!("/v1/orders/{id}/settle"),
-                Some(json!({"items": items})),
-            ),
-            Action::Cancel => (
-                format!("/v1/orders/{id}/cancel"),
-                Some(json!({"reason": "user"})),
-            ),
+            Action::Settle => (format!("/v1/orders/{id}/settle"), Some(json!({"items": items}))),
+            Action::Cancel => (format!("/v1/orders/{id}/cancel"), Some(json!({"reason": "user"}))),
             Action::Read => (format!("/v1/orders/{id}"), None),
         };
         let token = self.cluster.shop_token.clone();

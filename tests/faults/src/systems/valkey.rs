@@ -96,13 +96,7 @@ impl Valkey {
             machines.add(number, Role::Server, command("valkey.conf", settings));
             let mut watcher = command("sentinel.conf", &sentinel);
             watcher.arg("--sentinel");
-            machines.add(
-                number,
-                Role::Sentinel {
-                    server_port: SERVER_PORT,
-                },
-                watcher,
-            );
+            machines.add(number, Role::Sentinel { server_port: SERVER_PORT }, watcher);
         }
         let settings = format!(
             "{version}\n\nEach of three zones has a server and a Sentinel, which starts once the \
@@ -111,11 +105,7 @@ impl Valkey {
             quoted(&sentinel),
             describe_client(acknowledge)
         );
-        Ok(Self {
-            hosts,
-            acknowledge,
-            settings,
-        })
+        Ok(Self { hosts, acknowledge, settings })
     }
 
     fn connect(&self, host: usize, port: u16) -> io::Result<Resp> {

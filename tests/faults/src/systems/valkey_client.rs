@@ -128,10 +128,7 @@ impl Session {
             replies.is_ok()
         });
         require(is_confirmed, "a failover has begun")?;
-        require(
-            self.witnesses.len() >= 2,
-            "no majority of the Sentinels responds",
-        )
+        require(self.witnesses.len() >= 2, "no majority of the Sentinels responds")
     }
 }
 
@@ -139,12 +136,7 @@ impl ValkeyClient {
     pub fn new(hosts: &[Host], own: usize, acknowledge: Acknowledge) -> Self {
         let mut sentinels: Vec<Ipv4Addr> = hosts.iter().map(Host::address).collect();
         sentinels.rotate_left(own);
-        Self {
-            host: hosts[own].clone(),
-            sentinels,
-            acknowledge,
-            session: None,
-        }
+        Self { host: hosts[own].clone(), sentinels, acknowledge, session: None }
     }
 
     /// The three steps of the specification.
@@ -164,12 +156,7 @@ impl ValkeyClient {
             let sentinels = self.sentinels.iter();
             witnesses.extend(sentinels.filter_map(|sentinel| self.connect_to(*sentinel).ok()));
         }
-        Ok(Session {
-            address,
-            primary,
-            switches,
-            witnesses,
-        })
+        Ok(Session { address, primary, switches, witnesses })
     }
 
     fn connect_to(&self, sentinel: Ipv4Addr) -> io::Result<Resp> {
@@ -210,10 +197,7 @@ impl ValkeyClient {
         self.on_primary(|session| {
             let mut replies = session.primary.pipeline(&[&eval, EXTRA_WRITE, &wait])?;
             let (local, replicas) = (replies[2][0].as_u64(), replies[2][1].as_u64());
-            require(
-                local >= Some(1) && replicas >= Some(needed),
-                "too few disks",
-            )?;
+            require(local >= Some(1) && replicas >= Some(needed), "too few disks")?;
             if acknowledge == Acknowledge::AfterMajorityAndSentinels {
                 session.confirm_primary()?;
             }
@@ -228,9 +212,7 @@ impl Client for ValkeyClient {
         let create = ["HSET", &counter, "b", &stock.to_string()];
         // A shop creates its promotions long before a sale, so both replicas have them.
         self.on_primary(|session| {
-            let replies = session
-                .primary
-                .pipeline(&[&create, &["WAIT", "2", WAIT_MS]])?;
+            let replies = session.primary.pipeline(&[&create, &["WAIT", "2", WAIT_MS]])?;
             require(replies[1] == 2, "a replica lacks the promotion")
         })
     }
@@ -257,10 +239,7 @@ impl Client for ValkeyClient {
             (_, Some(-9), _) | (Action::Read, None, None) => Outcome::Missing,
             _ => panic!("unexpected reply to {action:?} of {id}: {reply}"),
         };
-        Ok(Response {
-            outcome,
-            remaining: None,
-        })
+        Ok(Response { outcome, remaining: None })
     }
 
     fn remaining(&mut self, promotion: &str) -> io::Result<i64> {

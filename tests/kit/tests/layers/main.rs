@@ -25,9 +25,7 @@ fn tables() -> Vec<Table> {
 
 fn table(folder: &str) -> Table {
     let mut tables = tables().into_iter();
-    tables
-        .find(|table| table.folder == folder)
-        .expect("the folder has a table")
+    tables.find(|table| table.folder == folder).expect("the folder has a table")
 }
 
 fn source(folder: &str) -> Crate {

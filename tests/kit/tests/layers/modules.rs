@@ -21,9 +21,7 @@ const HOPS_MAX: usize = 6;
 const TEST_ATTRIBUTES: [&[&str]; 3] = [
     &["#", "[", "cfg", "(", "test", ")"],
     &["#", "[", "cfg", "(", "fuzzing", ")"],
-    &[
-        "#", "[", "cfg", "(", "any", "(", "test", ",", "fuzzing", ")",
-    ],
+    &["#", "[", "cfg", "(", "any", "(", "test", ",", "fuzzing", ")"],
 ];
 
 const PATH_ATTRIBUTE: [&str; 4] = ["#", "[", "path", "="];
@@ -153,10 +151,7 @@ impl Crate {
 
     /// Adds the module that consists of `tokens`, and the modules that it declares.
     fn add(&mut self, scope: &Scope, mut tokens: &[Token]) {
-        let mut module = Module {
-            file: scope.file.to_owned(),
-            ..Module::default()
-        };
+        let mut module = Module { file: scope.file.to_owned(), ..Module::default() };
         // The value of the last `#[path]`, until its module is declared.
         let mut path_attribute = None;
         while let Some(first) = tokens.first() {
@@ -200,18 +195,12 @@ impl Crate {
         let name = declaration[1].text;
         let stem = path.map(|path| path.trim_end_matches("/mod.rs").trim_end_matches(".rs"));
         let folder = parent.folder.join(stem.unwrap_or(name));
-        let scope = Scope {
-            name: joined(&parent.name, name),
-            folder: &folder,
-            ..*parent
-        };
+        let scope = Scope { name: joined(&parent.name, name), folder: &folder, ..*parent };
         if let [_, _, _, body @ .., _] = declaration {
             return self.add(&scope, body);
         }
         let files = [folder.with_extension("rs"), folder.join("mod.rs")];
-        let mut found = files
-            .iter()
-            .filter_map(|file| Some((file, (parent.read)(file)?)));
+        let mut found = files.iter().filter_map(|file| Some((file, (parent.read)(file)?)));
         let (file, text) = found.next().expect("a module has a file of its name");
         self.add(&Scope { file, ..scope }, &tokenize(&text));
     }

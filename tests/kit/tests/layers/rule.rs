@@ -65,9 +65,7 @@ pub fn check_crates(table: &Table, read: Reader) -> Vec<String> {
     for from in &members {
         let place = format!("{from}/Cargo.toml");
         let manifest = read(Path::new(&place)).unwrap_or_default();
-        let lines = manifest
-            .lines()
-            .skip_while(|line| *line != "[dependencies]");
+        let lines = manifest.lines().skip_while(|line| *line != "[dependencies]");
         let dependencies = lines.skip(1).take_while(|line| !line.starts_with('['));
         let folders = dependencies.filter_map(|line| folders_by_name.get(key(line)));
         edges.extend(folders.map(|to| Edge {
@@ -85,9 +83,7 @@ pub fn check_circles(parent: &str, source: &Crate) -> Vec<String> {
     assert!(!edges.is_empty(), "`{parent}` has no modules with imports");
     let leads_back = |edge: &&Edge| reachable(&edge.to, &edges).contains(edge.from.as_str());
     let circular = edges.iter().filter(leads_back);
-    circular
-        .map(|edge| edge.violation("which leads back to it"))
-        .collect()
+    circular.map(|edge| edge.violation("which leads back to it")).collect()
 }
 
 fn check_layers(table: &Table, existing: &BTreeSet<String>, edges: &BTreeSet<Edge>) -> Vec<String> {
@@ -115,11 +111,7 @@ fn check_layers(table: &Table, existing: &BTreeSet<String>, edges: &BTreeSet<Edg
 fn edges(parent: &[String], source: &Crate) -> BTreeSet<Edge> {
     let child = |module: &[String]| module.strip_prefix(parent)?.first().cloned();
     let edges = source.imports().into_iter().filter_map(|import| {
-        Some(Edge {
-            from: child(&import.from)?,
-            to: child(&import.to)?,
-            place: import.place,
-        })
+        Some(Edge { from: child(&import.from)?, to: child(&import.to)?, place: import.place })
     });
     edges.filter(|edge| edge.from != edge.to).collect()
 }

@@ -39,11 +39,7 @@ pub fn parse(document: &str) -> Vec<Table> {
                 rows: Vec::new(),
             });
         } else if is_in_table && !line.starts_with("|-") {
-            tables
-                .last_mut()
-                .expect("a row follows a heading")
-                .rows
-                .push(row(line));
+            tables.last_mut().expect("a row follows a heading").rows.push(row(line));
         }
     }
     tables
@@ -52,9 +48,7 @@ pub fn parse(document: &str) -> Vec<Table> {
 /// A row's modules are in the first cell that names any.
 fn row(line: &str) -> Row {
     let cell = line.split('|').find(|cell| cell.contains('`'));
-    let bold = line
-        .strip_prefix("| **")
-        .and_then(|it| it.split_once("/**"));
+    let bold = line.strip_prefix("| **").and_then(|it| it.split_once("/**"));
     Row {
         names: names(cell.unwrap_or_default()).collect(),
         is_independent: line.contains(INDEPENDENT),

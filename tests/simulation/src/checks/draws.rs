@@ -57,8 +57,7 @@ impl DrawChecker {
             match event {
                 ChangeEvent::PromotionCreated(promotion) => {
                     let followed = promotion.terms.draw.map(FollowedDraw::new);
-                    self.draws
-                        .extend(followed.map(|draw| (promotion.id.clone(), draw)));
+                    self.draws.extend(followed.map(|draw| (promotion.id.clone(), draw)));
                 }
                 ChangeEvent::PromotionChanged(changed) => {
                     let id = &changed.promotion_id;
@@ -116,20 +115,12 @@ impl DrawChecker {
 
 impl FollowedDraw {
     fn new(draw: Draw) -> Self {
-        FollowedDraw {
-            draw,
-            line: VecDeque::new(),
-            winners: 0,
-            first_winners: None,
-        }
+        FollowedDraw { draw, line: VecDeque::new(), winners: 0, first_winners: None }
     }
 
     fn change_entry(&mut self, event: &OrderEvent, is_moved: bool) {
         let line = self.line.make_contiguous();
-        if let Some(at) = line
-            .iter()
-            .position(|entry| entry.order_id == event.order_id)
-        {
+        if let Some(at) = line.iter().position(|entry| entry.order_id == event.order_id) {
             line[at].size = event.items[0].quantity.unwrap_or_default();
             line[..=at].rotate_right(usize::from(is_moved));
         }
@@ -171,9 +162,7 @@ impl FollowedDraw {
         let served = &self.line[position];
         let mut ahead = self.line.range(..position);
         if let Some(other) = ahead.find(|other| other.size <= served.size) {
-            return Err(format!(
-                "{served:?} was served, but the draw's seed puts {other:?} first"
-            ));
+            return Err(format!("{served:?} was served, but the draw's seed puts {other:?} first"));
         }
         if served.is_in_draw {
             counts.with_winners += u64::from(self.winners == 0);

@@ -142,11 +142,7 @@ impl FairnessChecker {
             if let OrderEventKind::Granted { pay_by, .. } = event.kind {
                 let terms = &self.promotions[&self.entries[position].list].terms;
                 let offer_ms = terms.waiting_list.and_then(|list| list.payment_timeout_ms);
-                if pay_by
-                    != event
-                        .at
-                        .plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms))
-                {
+                if pay_by != event.at.plus_ms(offer_ms.unwrap_or(terms.payment_timeout_ms)) {
                     return Err(format!("order {} has the wrong deadline", event.order_id));
                 }
                 self.check_is_next(position, grants)?;
@@ -236,10 +232,7 @@ impl FairnessChecker {
     /// At the end of a log entry, no draw is due and no waiting entry can be served or dismissed.
     fn check_nothing_is_due(&self, now: UnixMs) -> Result<(), String> {
         for (id, promotion) in &self.promotions {
-            let is_due = promotion
-                .terms
-                .pending_draw()
-                .is_some_and(|draw| draw.at <= now);
+            let is_due = promotion.terms.pending_draw().is_some_and(|draw| draw.at <= now);
             if is_due && !promotion.is_closed {
                 return Err(format!("the draw of {id} is overdue at {}", now.0));
             }
@@ -267,8 +260,7 @@ impl FairnessChecker {
                 && !promotion.is_closed
                 && promotion.terms.pending_draw().is_none()
         };
-        self.sources(id)
-            .is_some_and(|all| all.iter().all(is_selling))
+        self.sources(id).is_some_and(|all| all.iter().all(is_selling))
     }
 
     fn is_strict(&self, id: &PromotionId) -> bool {
@@ -279,10 +271,7 @@ impl FairnessChecker {
     /// Whether an entry of a strict list of the same pools does not fit, and may be ahead of this.
     fn may_be_kept_from(&self, entry: &WaitingEntry) -> bool {
         let pools = |entry: &WaitingEntry| &self.promotions[&entry.list].terms.pools;
-        let mut others = self
-            .entries
-            .iter()
-            .filter(|other| pools(other) == pools(entry));
+        let mut others = self.entries.iter().filter(|other| pools(other) == pools(entry));
         others.any(|other| self.is_strict(&other.list) && !self.fits(other))
     }
 
@@ -305,9 +294,7 @@ pub fn check_pools(shards: &[Shard]) -> Result<(), String> {
         let (sold, counters) = (sold.sum::<u64>(), pool.counters);
         if sold > counters.held + counters.confirmed {
             let id = &pool.id;
-            return Err(format!(
-                "the members of {id} have {sold} units, but it has {counters:?}"
-            ));
+            return Err(format!("the members of {id} have {sold} units, but it has {counters:?}"));
         }
     }
     Ok(())

@@ -56,10 +56,8 @@ impl InvariantChecker {
                 if let Some(why) = &group.stopped
                     && !sim.is_full(id)
                 {
-                    sim.trace.violate(format_args!(
-                        "node {id} stopped group {}: {why}",
-                        group.group
-                    ));
+                    sim.trace
+                        .violate(format_args!("node {id} stopped group {}: {why}", group.group));
                 }
                 // The meta group is exempt, because it never relies on its lease alone. It
                 // transfers leadership without a pause, so two nodes may briefly both act as its
@@ -76,10 +74,8 @@ impl InvariantChecker {
                     deciding.insert(group.group.clone(), (id, group.clone()));
                 }
                 if let Some((index, digest)) = group.digest {
-                    let known = self
-                        .digests
-                        .entry((group.group.clone(), index))
-                        .or_insert((digest, id));
+                    let known =
+                        self.digests.entry((group.group.clone(), index)).or_insert((digest, id));
                     if known.0 != digest {
                         sim.trace.violate(format_args!(
                             "shard {} differs at index {index} between nodes {} and {id}",
@@ -175,9 +171,9 @@ async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
         match &mut flows {
             // Ignore flows after the backup, such as further purges.
             Some(flows) => flows.retain(|flow| flow.index <= end),
-            None if sim.may_lack_flows() => sim.trace.note(format_args!(
-                "the first flows of shard {number} are missing"
-            )),
+            None if sim.may_lack_flows() => {
+                sim.trace.note(format_args!("the first flows of shard {number} are missing"))
+            }
             None => return Err(format!("the first flows of shard {number} are missing")),
         }
         known.push(flows);
@@ -225,18 +221,14 @@ async fn kept_flows(id: u64, process: &Process, shard: u16) -> Result<FlowRange,
             order_id: None,
         };
         let node = process.node.clone();
-        let reading = process
-            .life
-            .spawn(async move { node.flows().read(query, || true).await });
+        let reading = process.life.spawn(async move { node.flows().read(query, || true).await });
         match reading.await.map_err(|error| error.to_string())? {
             Ok(page) if page.is_empty() => return Ok(kept),
             Ok(page) => kept.flows.extend(page.into_iter().map(restore_buyer)),
             // Retention may have deleted flows since the last page.
             Err(FlowError::Forgotten { oldest }) => kept = FlowRange::after(oldest),
             Err(error) => {
-                return Err(format!(
-                    "node {id} cannot read the flows of shard {shard}: {error}"
-                ));
+                return Err(format!("node {id} cannot read the flows of shard {shard}: {error}"));
             }
         }
     }
@@ -254,9 +246,7 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
     for flows in entries.values() {
         let is_early = |flow: &&&Flow| !sim.retention.allows(&flow.record, &replayed);
         if let Some(flow) = flows.iter().find(is_early) {
-            return Err(format!(
-                "{flow:?} purges before the retention period has passed"
-            ));
+            return Err(format!("{flow:?} purges before the retention period has passed"));
         }
         for flow in flows {
             let shard = replayed[usize::from(flow.shard.0)].as_mut();
@@ -294,15 +284,14 @@ fn check_flows(sim: &Sim, known: &[Option<Vec<Flow>>], shards: &[Shard]) -> Resu
 fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
     let mut record = record.clone();
     let cart = match &mut record {
-        FlowRecord::Granted(GrantRecord { cart, at, .. }) => cart
-            .as_mut()
-            .filter(|cart| cart.legacy_fields(*at).tentative_until == *at),
+        FlowRecord::Granted(GrantRecord { cart, at, .. }) => {
+            cart.as_mut().filter(|cart| cart.legacy_fields(*at).tentative_until == *at)
+        }
         FlowRecord::Placed(placed) => placed.grant.cart.as_mut(),
         FlowRecord::OrderReplaced(replaced) if replaced.is_grant() => replaced.after.cart.as_mut(),
         FlowRecord::Sealed { order_id, .. } => {
-            let is_complete = shard
-                .order(order_id)
-                .is_some_and(|order| order.state == OrderState::Held);
+            let is_complete =
+                shard.order(order_id).is_some_and(|order| order.state == OrderState::Held);
             return (!is_complete).then_some(record);
         }
         _ => None,
@@ -317,9 +306,7 @@ fn as_decided(record: &FlowRecord, shard: &Shard) -> Option<FlowRecord> {
 fn difference(one: &Shard, other: &Shard) -> String {
     let orders = |shard: &Shard| -> BTreeMap<OrderId, SubOrder> {
         let orders = shard.orders();
-        orders
-            .map(|order| (order.order_id.clone(), order))
-            .collect()
+        orders.map(|order| (order.order_id.clone(), order)).collect()
     };
     let (ones, others) = (orders(one), orders(other));
     for id in ones.keys().chain(others.keys()) {
@@ -357,15 +344,10 @@ fn part(
         return Ok(ItemState::Nothing);
     };
     if known.buyer.is_some() {
-        let item = known
-            .items
-            .iter()
-            .find(|item| item.promotion_id == *promotion);
+        let item = known.items.iter().find(|item| item.promotion_id == *promotion);
         let held = item.map(|item| item.quantity);
         if held != Some(quantity) && !(keep_one.may_be_done() && held == Some(1)) {
-            return Err(format!(
-                "requested {quantity} of {promotion} but has {held:?}"
-            ));
+            return Err(format!("requested {quantity} of {promotion} but has {held:?}"));
         }
     }
     Ok(match known.state {
@@ -386,12 +368,10 @@ pub fn parts(
 ) -> Result<Vec<ItemState>, String> {
     let items = observed.items.iter();
     let part = |(id, quantity): &(PromotionId, u32)| {
-        Ok(
-            match part(shards, order, id, *quantity, observed.keep_one)? {
-                ItemState::Nothing if sim.may_be_purged_at(id, observed) => ItemState::Forgotten,
-                part => part,
-            },
-        )
+        Ok(match part(shards, order, id, *quantity, observed.keep_one)? {
+            ItemState::Nothing if sim.may_be_purged_at(id, observed) => ItemState::Forgotten,
+            part => part,
+        })
     };
     items.map(part).collect()
 }
@@ -426,14 +406,10 @@ fn check_order(
         return Err(format!("was never granted and holds units: {parts:?}"));
     }
     if !observed.confirm.may_be_done() && parts.contains(&ItemState::Confirmed) {
-        return Err(format!(
-            "is paid although no confirm can have succeeded: {parts:?}"
-        ));
+        return Err(format!("is paid although no confirm can have succeeded: {parts:?}"));
     }
     if !observed.expires && !observed.may_be_cancelled() && parts.contains(&ItemState::Returned) {
-        return Err(format!(
-            "is returned although no cancel can have succeeded: {parts:?}"
-        ));
+        return Err(format!("is returned although no cancel can have succeeded: {parts:?}"));
     }
     if observed.is_cancelled() && lives > 0 {
         return Err(format!("was cancelled but holds units: {parts:?}"));

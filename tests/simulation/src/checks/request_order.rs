@@ -71,9 +71,7 @@ impl Conversation<'_> {
             if let (Some(order), Some(seen)) = (request.order(), latest_stage_shown(result))
                 && seen < self.reached(order, at)
             {
-                return Err(format!(
-                    "{request:?} overtook an earlier write to its order"
-                ));
+                return Err(format!("{request:?} overtook an earlier write to its order"));
             }
             let mut holders = self.may_hold(at).into_iter();
             let is_explained = match remaining_shown(result) {
@@ -98,14 +96,10 @@ impl Conversation<'_> {
             let mut unresolved = earlier().filter(|(_, result)| is_temporary(result));
             let seen = latest_stage_shown(result);
             if seen == Some(Stage::Absent) && unresolved.clone().next().is_some() {
-                return Err(format!(
-                    "{request:?} found no order after an unresolved request"
-                ));
+                return Err(format!("{request:?} found no order after an unresolved request"));
             }
             if !is_temporary(result) && unresolved.any(|(earlier, _)| earlier.closes()) {
-                return Err(format!(
-                    "{request:?} overtook an unresolved confirm or cancel"
-                ));
+                return Err(format!("{request:?} overtook an unresolved confirm or cancel"));
             }
             let may_be_cancelled = self.open_before.contains(&order)
                 || earlier().any(|(earlier, _)| earlier == Request::Cancel(order));

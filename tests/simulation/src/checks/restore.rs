@@ -53,10 +53,7 @@ pub async fn check(sim: &Arc<Sim>) -> Result<(), String> {
     settle(sim, &mut checker).await?;
     check_restored(sim, &saved, &observations).await?;
     sim.stock().reset(|order| {
-        let mut known = saved
-            .shards
-            .iter()
-            .filter_map(|shard| shard.order(&order_id(order)));
+        let mut known = saved.shards.iter().filter_map(|shard| shard.order(&order_id(order)));
         known.any(|order| order.state.holds_units())
     });
     sell(sim, &mut checker, "r", &observations).await?;
@@ -68,9 +65,8 @@ pub async fn check(sim: &Arc<Sim>) -> Result<(), String> {
 /// Adds three machines during faults and load.
 async fn grow_during_faults(sim: &Arc<Sim>, checker: &mut InvariantChecker) -> Result<(), String> {
     sim.set_stopping(false);
-    let buyers: Vec<_> = BUYERS
-        .map(|number| tokio::spawn(buyers::run(sim.clone(), number)))
-        .collect();
+    let buyers: Vec<_> =
+        BUYERS.map(|number| tokio::spawn(buyers::run(sim.clone(), number))).collect();
     let growing = sim.clone();
     let growing = tokio::spawn(async move { grow(&growing, FIRST.0, OTHERS).await });
     let mut faults = Faults::during_growth([FIRST].into_iter().chain(OTHERS));
@@ -141,11 +137,7 @@ fn check_order(
             || wanted == ItemState::Nothing && *part == ItemState::Returned
             || wanted == ItemState::Returned && *part == ItemState::Nothing
     };
-    if is.iter().all(follows) {
-        Ok(())
-    } else {
-        Err(format!("was {was:?} and is {is:?}"))
-    }
+    if is.iter().all(follows) { Ok(()) } else { Err(format!("was {was:?} and is {is:?}")) }
 }
 
 /// Sends a burst of orders to every permanent promotion. Checks that some order is granted and

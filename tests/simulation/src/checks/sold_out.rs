@@ -55,28 +55,19 @@ pub enum GrabResult {
 impl StockBounds {
     /// Records the start of a grab and returns its id.
     pub fn begin(&mut self, order: &str, promotion: &PromotionId, units: u64) -> u64 {
-        let known = self
-            .orders
-            .entry(order.to_owned())
-            .or_insert_with(|| TrackedOrder {
-                promotion: promotion.clone(),
-                units,
-                open: 0,
-                stays: false,
-                returned: false,
-                is_counted: false,
-            });
+        let known = self.orders.entry(order.to_owned()).or_insert_with(|| TrackedOrder {
+            promotion: promotion.clone(),
+            units,
+            open: 0,
+            stays: false,
+            returned: false,
+            is_counted: false,
+        });
         known.open += 1;
         self.last_id += 1;
         let most = 0;
         let order = order.to_owned();
-        self.open.insert(
-            self.last_id,
-            OpenGrab {
-                order: order.clone(),
-                most,
-            },
-        );
+        self.open.insert(self.last_id, OpenGrab { order: order.clone(), most });
         self.count(&order);
         self.last_id
     }
@@ -154,11 +145,7 @@ mod tests {
         let third = stock.begin("third", &promotion, 1);
         let again = stock.begin("first", &promotion, 2);
         assert_eq!(stock.end(again, GrabResult::Refused), 1, "the third");
-        assert_eq!(
-            stock.end(third, GrabResult::Refused),
-            0,
-            "what was returned stays so"
-        );
+        assert_eq!(stock.end(third, GrabResult::Refused), 0, "what was returned stays so");
     }
 
     #[test]

@@ -32,12 +32,7 @@ struct State {
 /// A compact format for the trace.
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Terms {
-            title,
-            limits,
-            price,
-            ..
-        } = &*self.terms;
+        let Terms { title, limits, price, .. } = &*self.terms;
         let price = price.as_ref().map(|price| price.promotion_cents);
         let limit = limits.per_order;
         let (added, stopped, deleted) = (self.added, self.stopped, self.deleted);
@@ -128,11 +123,7 @@ pub fn title(number: u64) -> String {
 
 /// The price that `Change::Name` sets.
 pub fn price(number: u64) -> Price {
-    Price {
-        original_cents: 2 * number,
-        promotion_cents: number,
-        currency: "CNY".to_owned(),
-    }
+    Price { original_cents: 2 * number, promotion_cents: number, currency: "CNY".to_owned() }
 }
 
 impl Change {
@@ -140,12 +131,7 @@ impl Change {
     /// promotion does not exist, and `units` is its initial stock.
     fn after(&self, before: Option<&State>, units: u64) -> Option<State> {
         let Some(before) = before else {
-            let created = State {
-                terms: Arc::default(),
-                added: 0,
-                stopped: false,
-                deleted: false,
-            };
+            let created = State { terms: Arc::default(), added: 0, stopped: false, deleted: false };
             return matches!(self, Change::Create).then_some(created);
         };
         if before.deleted && !matches!(self, Change::Delete) {
@@ -210,10 +196,7 @@ impl History {
     /// Records the start of a call and returns its id.
     pub fn begin(&mut self, operation: Operation) -> usize {
         let observed = Observation::Nothing;
-        self.calls.push(Call {
-            operation,
-            observed,
-        });
+        self.calls.push(Call { operation, observed });
         let call = self.calls.len() - 1;
         self.events.push(CallEvent::Begins(call));
         call
@@ -320,14 +303,7 @@ impl History {
     fn check_versions(&self, last: u64, floors: &[u64]) -> Result<(), String> {
         let mut observed: BTreeMap<u64, Vec<(usize, &Change)>> = BTreeMap::new();
         let mut in_doubt = Vec::new();
-        for (
-            call,
-            Call {
-                operation,
-                observed: is,
-            },
-        ) in self.calls.iter().enumerate()
-        {
+        for (call, Call { operation, observed: is }) in self.calls.iter().enumerate() {
             let Operation::Change(change) = operation else {
                 continue;
             };
@@ -420,10 +396,8 @@ mod tests {
 
     #[test]
     fn a_change_with_an_unknown_outcome_takes_effect_at_most_once() {
-        let calls = [
-            (Change::Create, Observation::Version(1)),
-            (Change::Add(3), Observation::Nothing),
-        ];
+        let calls =
+            [(Change::Create, Observation::Version(1)), (Change::Add(3), Observation::Nothing)];
         let mut history = history(&calls);
         known(&mut history, 1, 0, false);
         assert_eq!(history.check(1), Ok(()));

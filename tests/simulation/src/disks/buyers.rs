@@ -44,10 +44,7 @@ impl Buyers {
         let create = Command::CreatePromotion {
             promotion_id: promotion.clone(),
             quantity: QUANTITY,
-            terms: Box::new(Terms {
-                payment_timeout_ms: PAYMENT_TIMEOUT_MS,
-                ..Terms::default()
-            }),
+            terms: Box::new(Terms { payment_timeout_ms: PAYMENT_TIMEOUT_MS, ..Terms::default() }),
         };
         let Process { life, service, .. } = sim.process(1).ok_or("node 1 does not run")?;
         let id = promotion.clone();

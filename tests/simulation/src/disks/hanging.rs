@@ -48,11 +48,7 @@ struct Case {
 }
 
 const fn case(layout: Layout, sick: u64, next_leader: Option<u64>) -> Case {
-    Case {
-        layout,
-        sick,
-        next_leader,
-    }
+    Case { layout, sick, next_leader }
 }
 
 /// The first five cover each layout and each role.

@@ -72,11 +72,7 @@ impl Case {
             2 => Speed::All(1_000),
             _ => Speed::Mixed,
         };
-        Case {
-            layout,
-            fault,
-            speed,
-        }
+        Case { layout, fault, speed }
     }
 
     fn resumed_within(self) -> Duration {
@@ -102,8 +98,7 @@ pub async fn play(seed: u64, lasts: Duration) -> Trace {
     let faults = async |run: &mut Run| {
         run.sim.trace.note(format_args!("{case:?}"));
         run.slow_down(case);
-        run.pass(Duration::from_millis(Random.random_range(2_000..6_000)))
-            .await?;
+        run.pass(Duration::from_millis(Random.random_range(2_000..6_000))).await?;
         let began = Instant::now();
         loop {
             run.survive(case, lasts).await?;

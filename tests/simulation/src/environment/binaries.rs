@@ -146,9 +146,7 @@ impl Binaries {
 impl Release {
     /// The release that supports these protocols. `None` for the current binary.
     pub fn supporting(protocols: &RangeInclusive<u16>) -> Option<&'static Self> {
-        RELEASES
-            .iter()
-            .find(|release| release.protocol == *protocols.end())
+        RELEASES.iter().find(|release| release.protocol == *protocols.end())
     }
 
     /// Checks that this release can read a frame.
@@ -204,9 +202,7 @@ impl Release {
         for run in log.runs() {
             let entries = log.read(run.start, run.end, usize::MAX);
             let entries = entries.map_err(|error| error.to_string())?;
-            entries
-                .iter()
-                .try_for_each(|entry| self.check_entry(SALES_GROUP, entry))?;
+            entries.iter().try_for_each(|entry| self.check_entry(SALES_GROUP, entry))?;
         }
         Ok(())
     }
@@ -227,9 +223,7 @@ impl Release {
         let change_set = ChangeSet::decode(payload).map_err(|error| error.to_string())?;
         let mut records = change_set.records().map(|(_, record)| record);
         let unknown = records.find(|record| !self.knows_record(record));
-        unknown.map_or(Ok(()), |record| {
-            Err(format!("a record {}", record.type_name()))
-        })
+        unknown.map_or(Ok(()), |record| Err(format!("a record {}", record.type_name())))
     }
 
     /// Checks a command's kind and terms. Other newer fields show in the version byte.

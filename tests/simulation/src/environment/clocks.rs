@@ -53,8 +53,7 @@ impl Clocks {
 
     /// The latest time that any node may be using or has ever used.
     pub fn latest(&self) -> UnixMs {
-        self.time_at_offset(self.offsets_in_use().max())
-            .max(self.latest_before)
+        self.time_at_offset(self.offsets_in_use().max()).max(self.latest_before)
     }
 
     /// The earliest time that any clock shows.
@@ -73,9 +72,7 @@ impl Clocks {
     fn offsets_in_use(&self) -> impl Iterator<Item = &i64> {
         let former = self.former.iter();
         let recent = former.filter(|(_, set)| set.elapsed() < 2 * CLOCK_JUMP_ACCEPTED_AFTER);
-        recent
-            .map(|(ahead_ms, _)| ahead_ms)
-            .chain(self.ahead_ms.values())
+        recent.map(|(ahead_ms, _)| ahead_ms).chain(self.ahead_ms.values())
     }
 
     fn time_at_offset(&self, ahead_ms: Option<&i64>) -> UnixMs {

@@ -47,10 +47,7 @@ impl FastPath {
     pub fn start(sale: Arc<Sale>) -> Self {
         let (inbox, messages) = mpsc::unbounded_channel();
         spawn(run(sale, inbox.clone(), messages));
-        FastPath {
-            inbox,
-            connections_opened: Arc::default(),
-        }
+        FastPath { inbox, connections_opened: Arc::default() }
     }
 
     pub fn connect(&self) -> Connection {
@@ -88,10 +85,7 @@ impl Process {
     /// Sends one sale request on a connection of its own.
     pub async fn send(self, command: Command) -> CommandResult {
         if Random.random_range(0..BY_HYPER_ONE_IN) == 0 {
-            return self
-                .send_list(SaleList::Single, vec![command])
-                .await
-                .remove(0);
+            return self.send_list(SaleList::Single, vec![command]).await.remove(0);
         }
         let connection = self.fast_path.connect();
         connection.send(command).await

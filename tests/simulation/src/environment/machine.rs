@@ -206,10 +206,9 @@ impl Machine {
         match opened {
             Err(why) if why.contains("had been synced up to") => Ok(()),
             Err(why) => Err(why),
-            Ok(_) => Err(format!(
-                "machine {} started although its disk had lost synced data",
-                self.id
-            )),
+            Ok(_) => {
+                Err(format!("machine {} started although its disk had lost synced data", self.id))
+            }
         }
     }
 
@@ -235,11 +234,7 @@ impl Machine {
             node_id: node_number(self.id),
             info: self.info(),
             data_dir: self.dir.clone(),
-            start_mode: if bootstrap {
-                StartMode::Bootstrap
-            } else {
-                StartMode::Existing
-            },
+            start_mode: if bootstrap { StartMode::Bootstrap } else { StartMode::Existing },
             discovery: DiscoveryOptions::default(),
             snapshot_entries: SNAPSHOT_ENTRIES,
             entries_kept: ENTRIES_KEPT,
@@ -262,9 +257,7 @@ impl Machine {
             let node = Node::start(options, policy, environment).await?;
             Ok::<_, StartError>(Process::serve(own_life, node))
         });
-        let started = starting
-            .await
-            .map_err(|error| format!("machine {}: {error}", self.id))?;
+        let started = starting.await.map_err(|error| format!("machine {}: {error}", self.id))?;
         if release.is_some() && matches!(started, Err(StartError::OlderProgram { .. })) {
             life.kill();
             self.crash(net);
@@ -305,8 +298,7 @@ impl Machine {
             // survive a crash by chance, and must not be counted.
             self.synced_changes = self.disk.synced_changes();
         }
-        self.disk
-            .crash(|unsynced| Random.random_range(0..=unsynced));
+        self.disk.crash(|unsynced| Random.random_range(0..=unsynced));
     }
 }
 
@@ -338,10 +330,7 @@ pub fn true_clock(began: Instant) -> Clock {
 
 /// The storage options of every machine.
 pub fn storage() -> Options {
-    Options {
-        wal_warm_bytes: 0,
-        ..Options::default()
-    }
+    Options { wal_warm_bytes: 0, ..Options::default() }
 }
 
 /// A random clock speed.

@@ -49,12 +49,8 @@ pub struct Quality {
 
 impl Quality {
     /// A fast network without errors.
-    pub const GOOD: Quality = Quality {
-        delay_us: (100, 1_500),
-        lost_ppm: 0,
-        duplicated_ppm: 0,
-        reordered_ppm: 0,
-    };
+    pub const GOOD: Quality =
+        Quality { delay_us: (100, 1_500), lost_ppm: 0, duplicated_ppm: 0, reordered_ppm: 0 };
 
     /// A slow, lossy network.
     pub const BAD: Quality = Quality {
@@ -225,11 +221,7 @@ impl Net {
 
     /// The dialer for a node's outgoing connections. `release` is set if it runs an older binary.
     pub fn dialer(&self, from: u64, release: Option<&'static Release>) -> Arc<dyn Dial> {
-        Arc::new(Dialer {
-            net: self.clone(),
-            from: node_number(from),
-            release,
-        })
+        Arc::new(Dialer { net: self.clone(), from: node_number(from), release })
     }
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
@@ -247,20 +239,14 @@ impl Dial for Dialer {
     fn resolve(&self, name: &str) -> BoxFuture<io::Result<Vec<String>>> {
         let mut numbers = self.net.lock().published.clone();
         numbers.retain(|number| name == ALL_HOSTS || name == Net::name(*number));
-        let addresses = numbers
-            .iter()
-            .map(|number| self.net.current_address(*number));
+        let addresses = numbers.iter().map(|number| self.net.current_address(*number));
         let addresses = Some(addresses.collect()).filter(|_| !numbers.is_empty());
-        Box::pin(std::future::ready(
-            addresses.ok_or_else(|| io::Error::other("no such name")),
-        ))
+        Box::pin(std::future::ready(addresses.ok_or_else(|| io::Error::other("no such name"))))
     }
 
     fn dial(&self, address: &str, class: TrafficClass) -> BoxFuture<io::Result<Box<dyn Stream>>> {
         let (net, from, release) = (self.net.clone(), self.from, self.release);
-        let number = address
-            .strip_prefix("node-")
-            .and_then(|rest| rest.split(':').next());
+        let number = address.strip_prefix("node-").and_then(|rest| rest.split(':').next());
         let to: Option<u64> = number.and_then(|number| number.parse().ok());
         let address = address.to_owned();
         Box::pin(async move {
@@ -290,12 +276,8 @@ impl Dial for Dialer {
                     None
                 },
             };
-            let responses = Direction {
-                from: to,
-                to: from,
-                may_duplicate: true,
-                receiver_release: release,
-            };
+            let responses =
+                Direction { from: to, to: from, may_duplicate: true, receiver_release: release };
             tokio::spawn(carry(net.clone(), requests, near_read, far_write));
             tokio::spawn(carry(net, responses, far_read, near_write));
             let server = Box::new(server);
@@ -335,9 +317,7 @@ async fn carry<T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + 'static>
         {
             let Direction { from, to, .. } = direction;
             let trace = net.lock().trace.clone();
-            trace.violate(format_args!(
-                "{from} sends {what} to the older binary on {to}"
-            ));
+            trace.violate(format_args!("{from} sends {what} to the older binary on {to}"));
         }
         let quality = net.quality();
         if chance(quality.lost_ppm) {

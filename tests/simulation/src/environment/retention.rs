@@ -28,10 +28,7 @@ impl Retention {
     /// The product's defaults.
     pub fn long() -> Self {
         let usual = ClusterConfig::default();
-        Retention {
-            orders_ms: usual.order_retention_ms,
-            flows_ms: usual.flow_retention_ms,
-        }
+        Retention { orders_ms: usual.order_retention_ms, flows_ms: usual.flow_retention_ms }
     }
 
     /// Random settings for one run.

@@ -176,11 +176,7 @@ impl Faults {
             return self.inject_until(sim, checker, removing).await;
         }
         let has_second = coin();
-        let power = if has_second {
-            Power::Flickers
-        } else {
-            Power::MayStay
-        };
+        let power = if has_second { Power::Flickers } else { Power::MayStay };
         if has_second {
             let (second, gone) = (sim.clone(), lost.to_vec());
             self.operators.push(tokio::spawn(async move {
@@ -248,10 +244,7 @@ impl Faults {
         let is_lost = |(_, there): &(u64, &'static str)| {
             *there == dc || is_with_witness && *there == WITNESS_DC
         };
-        let mut lost: Vec<_> = self
-            .machines
-            .extract_if(.., |machine| is_lost(machine))
-            .collect();
+        let mut lost: Vec<_> = self.machines.extract_if(.., |machine| is_lost(machine)).collect();
         lost.extend(self.extra_node.take_if(|extra_node| is_lost(extra_node)));
         for (id, _) in &lost {
             self.clear_faults(*id);
@@ -299,13 +292,7 @@ pub async fn remove(sim: &Arc<Sim>, leaving: &[u64]) -> Result<(), String> {
         if Instant::now() >= until {
             return Err(format!("node {id} is not removed"));
         }
-        change(
-            sim,
-            ClusterChange::Remove {
-                node_id: *id,
-                force: false,
-            },
-        );
+        change(sim, ClusterChange::Remove { node_id: *id, force: false });
         pause().await;
     }
 }
@@ -329,9 +316,7 @@ async fn expect_refusal(sim: Arc<Sim>, dc: &'static str) -> Result<(), String> {
         let (_, attempt) = recover_once(&sim, dc, &[], Power::Flickers).await;
         match attempt {
             Ok(()) => {
-                return Err(format!(
-                    "{dc} was recovered although the lost nodes were a majority"
-                ));
+                return Err(format!("{dc} was recovered although the lost nodes were a majority"));
             }
             Err(why) if why.contains("a majority of the voters") => return Ok(()),
             Err(why) if Instant::now() >= until => {
@@ -407,10 +392,7 @@ async fn recover_once(
     let ((_, target), (killed, _)) = (any(), any());
     let node = target.node.clone();
     let recovering = target.life.spawn(async move {
-        node.admin()
-            .recover(dc, &[], false)
-            .await
-            .map_err(|error| error.to_string())
+        node.admin().recover(dc, &[], false).await.map_err(|error| error.to_string())
     });
     let within = |ms: u64| sleep(Duration::from_millis(Random.random_range(0..ms)));
     let mut power = power;
@@ -441,8 +423,7 @@ async fn recover_once(
     }
     // Discard the join error. It contains a process-wide task id, which would make traces differ.
     let recovered = recovering.await.map_err(|_| "the node is gone".to_owned());
-    sim.trace
-        .note(format_args!("recover {dc} -> {recovered:?}"));
+    sim.trace.note(format_args!("recover {dc} -> {recovered:?}"));
     let recovered = recovered.and_then(|recovered| recovered.map(drop));
     (power, recovered)
 }

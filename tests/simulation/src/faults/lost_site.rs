@@ -67,8 +67,7 @@ impl Faults {
                 return Err(format!("sales did not resume after the loss of site {dc}"));
             }
             let took = lost_at.elapsed();
-            sim.trace
-                .note(format_args!("sales have resumed after {took:?}"));
+            sim.trace.note(format_args!("sales have resumed after {took:?}"));
             sim.net.heal();
             sim.start(lost, false).await;
             let applied = |id: u64| sales_status(sim, id).map_or(0, |it| it.applied_index);

@@ -105,11 +105,7 @@ impl Faults {
     /// An injector for a cluster that is still growing, so some machines may not exist yet. It adds
     /// no nodes, and does not change the clock that the machines share.
     pub fn during_growth(machines: impl IntoIterator<Item = (u64, &'static str)>) -> Self {
-        Faults {
-            others_join: false,
-            burst_prefix: "a",
-            ..Faults::new(machines)
-        }
+        Faults { others_join: false, burst_prefix: "a", ..Faults::new(machines) }
     }
 
     /// Injects bursts of faults for the duration `lasts`, with a calm period after each burst.
@@ -123,11 +119,7 @@ impl Faults {
         while Instant::now() < end && sim.trace.violation().is_none() {
             for _ in 0..Random.random_range(1..=BURST_FAULTS_MAX) {
                 // Sometimes the next fault follows almost immediately.
-                let pause_ms = if Random.random_range(0..4) == 0 {
-                    40
-                } else {
-                    400
-                };
+                let pause_ms = if Random.random_range(0..4) == 0 { 40 } else { 400 };
                 let pause = Duration::from_millis(Random.random_range(10..pause_ms));
                 let until = Instant::now() + pause;
                 while Instant::now() < until {
@@ -185,26 +177,19 @@ impl Faults {
             17..=32 | 97..=99 => self.pause(sim, id),
             33..=40 => self.isolate(sim, id),
             41..=50 if id != other => {
-                sim.trace
-                    .note(format_args!("the link from {id} to {other} is cut"));
+                sim.trace.note(format_args!("the link from {id} to {other} is cut"));
                 sim.net.cut(id, other);
                 self.heals_in(mostly_short_ms(100));
             }
             51..=56 => self.partition(sim),
             57..=63 => {
                 let bad = Random.random_range(0..2) == 0;
-                sim.trace.note(if bad {
-                    "the network is bad"
-                } else {
-                    "the network is good"
-                });
-                sim.net
-                    .set_quality(if bad { Quality::BAD } else { Quality::GOOD });
+                sim.trace.note(if bad { "the network is bad" } else { "the network is good" });
+                sim.net.set_quality(if bad { Quality::BAD } else { Quality::GOOD });
             }
             64..=69 if self.others_join => {
                 let ahead_ms = Random.random_range(-20_000..20_000_i64);
-                sim.trace
-                    .note(format_args!("the clock of {id} is {ahead_ms} ms ahead"));
+                sim.trace.note(format_args!("the clock of {id} is {ahead_ms} ms ahead"));
                 self.furthest_ahead_ms = self.furthest_ahead_ms.max(ahead_ms);
                 sim.set_clock(id, ahead_ms);
             }
@@ -236,9 +221,7 @@ impl Faults {
     }
 
     fn heals_in(&mut self, ms: u64) {
-        self.healed_at = self
-            .healed_at
-            .max(Instant::now() + Duration::from_millis(ms));
+        self.healed_at = self.healed_at.max(Instant::now() + Duration::from_millis(ms));
     }
 
     fn crash(&mut self, sim: &Arc<Sim>, id: u64) {
@@ -254,8 +237,7 @@ impl Faults {
         sim.trace.note(format_args!("{id} crashes for {ms} ms"));
         self.clear_faults(id);
         sim.crash(id);
-        self.down
-            .insert(id, Instant::now() + Duration::from_millis(ms));
+        self.down.insert(id, Instant::now() + Duration::from_millis(ms));
     }
 
     /// Forgets all pending faults of a machine.
@@ -274,8 +256,7 @@ impl Faults {
         let ms = mostly_short_ms(50);
         sim.trace.note(format_args!("{id} is paused for {ms} ms"));
         process.life.pause();
-        self.paused
-            .insert(id, Instant::now() + Duration::from_millis(ms));
+        self.paused.insert(id, Instant::now() + Duration::from_millis(ms));
     }
 
     /// Shuts a node down gracefully, as in a rolling restart: it transfers its leaderships, waits
@@ -305,10 +286,8 @@ impl Faults {
         }
         sim.trace.note(format_args!("the disk of {id} hangs"));
         sim.stall_disk(id, Duration::from_secs(2));
-        self.stalled.insert(
-            id,
-            Instant::now() + Duration::from_millis(Random.random_range(20..300)),
-        );
+        self.stalled
+            .insert(id, Instant::now() + Duration::from_millis(Random.random_range(20..300)));
     }
 
     /// Fills a disk, even if writes are waiting to be synced. The node keeps running without those
@@ -318,11 +297,9 @@ impl Faults {
             return;
         }
         let ms = mostly_short_ms(20);
-        sim.trace
-            .note(format_args!("the disk of {id} is full for {ms} ms"));
+        sim.trace.note(format_args!("the disk of {id} is full for {ms} ms"));
         sim.fill_disk(id);
-        self.full
-            .insert(id, Instant::now() + Duration::from_millis(ms));
+        self.full.insert(id, Instant::now() + Duration::from_millis(ms));
     }
 
     fn isolate(&mut self, sim: &Arc<Sim>, id: u64) {
@@ -349,20 +326,10 @@ impl Faults {
 
     async fn join_or_leave(&mut self, sim: &Arc<Sim>) {
         if let Some((extra_node, _)) = self.extra_node {
-            change(
-                sim,
-                ClusterChange::Remove {
-                    node_id: extra_node,
-                    force: false,
-                },
-            );
+            change(sim, ClusterChange::Remove { node_id: extra_node, force: false });
             return;
         }
-        let dc = if self.next_machine.is_multiple_of(2) {
-            "a"
-        } else {
-            "b"
-        };
+        let dc = if self.next_machine.is_multiple_of(2) { "a" } else { "b" };
         self.add_extra_node(sim, dc).await;
     }
 
@@ -377,9 +344,7 @@ impl Faults {
         if let Some(process) = sim.any_process() {
             let node = process.node.clone();
             process.life.spawn(async move {
-                node.admin()
-                    .add_node(id, &Net::address(id), dc, false)
-                    .await
+                node.admin().add_node(id, &Net::address(id), dc, false).await
             });
         }
     }
@@ -399,9 +364,7 @@ impl Faults {
         for id in take_expired(&mut self.full, now) {
             self.crash_for(sim, id, Random.random_range(10..100));
         }
-        let ended = self
-            .stopping
-            .extract_if(.., |_, stopping| stopping.is_finished());
+        let ended = self.stopping.extract_if(.., |_, stopping| stopping.is_finished());
         for (id, _) in ended.collect::<Vec<_>>() {
             self.crash_for(sim, id, mostly_short_ms(10));
         }
@@ -483,14 +446,10 @@ impl Faults {
     /// Waits for all bursts and admin tasks.
     pub async fn join_tasks(self) -> Result<(), String> {
         for operator in self.operators {
-            operator
-                .await
-                .map_err(|error| format!("an operator panicked: {error}"))?;
+            operator.await.map_err(|error| format!("an operator panicked: {error}"))?;
         }
         for burst in self.bursts {
-            burst
-                .await
-                .map_err(|error| format!("a burst of orders panicked: {error}"))?;
+            burst.await.map_err(|error| format!("a burst of orders panicked: {error}"))?;
         }
         Ok(())
     }
@@ -520,8 +479,6 @@ fn change(sim: &Arc<Sim>, change: ClusterChange) {
     sim.trace.note(format_args!("{change:?}"));
     if let Some(process) = sim.any_process() {
         let node = process.node.clone();
-        process
-            .life
-            .spawn(async move { node.admin().change_cluster(change).await });
+        process.life.spawn(async move { node.admin().change_cluster(change).await });
     }
 }

@@ -106,13 +106,9 @@ impl Faults {
         let left_out = ids().find(|id| sim.binaries().never_upgraded.contains(id));
         if let Some(id) = left_out.filter(|_| is_raised) {
             let trace = &sim.trace;
-            trace.violate(format_args!(
-                "rollback became impossible before {id} was upgraded"
-            ));
+            trace.violate(format_args!("rollback became impossible before {id} was upgraded"));
         }
-        let older: Vec<u64> = ids()
-            .filter(|id| sim.binaries().older.contains(id))
-            .collect();
+        let older: Vec<u64> = ids().filter(|id| sim.binaries().older.contains(id)).collect();
         let id = match Random.random_range(0..10) {
             0..=4 if !older.is_empty() => {
                 let id = older[Random.random_range(0..older.len())];

@@ -24,9 +24,7 @@ async fn play(seed: u64) {
     let home = home();
     let trace = Trace::new(seed, home.path());
     let peers = (1..=4).map(Net::name).collect();
-    let Deployment {
-        mut hosts, site, ..
-    } = Deployment::of(&trace, home.path(), 4, peers, 4);
+    let Deployment { mut hosts, site, .. } = Deployment::of(&trace, home.path(), 4, peers, 4);
     for host in &mut hosts {
         site.net.publish(host.number);
         host.start();

@@ -111,10 +111,7 @@ pub async fn play(seed: u64) -> Trace {
         deployment: Deployment::of(&trace, home.path(), FOUNDERS, peers, FOUNDERS),
         began: Instant::now(),
         promotion: PromotionId::new("P").expect("an id"),
-        sides: vec![Side {
-            places: (0..FOUNDERS).collect(),
-            is_used: true,
-        }],
+        sides: vec![Side { places: (0..FOUNDERS).collect(), is_used: true }],
         expected: None,
         orders: 0,
     };
@@ -172,11 +169,7 @@ impl Run {
         match birth {
             Birth::Restore | Birth::Rebuild => {
                 self.disturb(old).await;
-                let file = if birth == Birth::Restore {
-                    &backup
-                } else {
-                    &rebuilt
-                };
+                let file = if birth == Birth::Restore { &backup } else { &rebuilt };
                 self.restore(file, purpose, is_used).await?;
             }
             Birth::ForcedRecovery => self.recover_one_node(old, is_used).await?,
@@ -190,8 +183,7 @@ impl Run {
         }
         if one_in(4) {
             self.expected = None;
-            self.restore(any(&[&backup, &rebuilt]), purpose, one_in(2))
-                .await?;
+            self.restore(any(&[&backup, &rebuilt]), purpose, one_in(2)).await?;
         }
         sleep(QUORUM_TIMES_PRECISION).await;
         self.reunite().await?;
@@ -199,11 +191,7 @@ impl Run {
         if self.expected.is_some_and(|expected| expected != winner) {
             return Err(format!("generation {winner} has won, against the rule"));
         }
-        if one_in(2) {
-            self.lose_winner(winner).await
-        } else {
-            self.reverse(winner).await
-        }
+        if one_in(2) { self.lose_winner(winner).await } else { self.reverse(winner).await }
     }
 
     /// The old cluster runs beside its replacement. The side that has the buyers must win.
@@ -211,8 +199,7 @@ impl Run {
         self.note(format!("only generation {side} has buyers"));
         self.sides[1 - side].is_used = false;
         self.expected = Some(side);
-        self.sell(side, if side == 0 { MANY_ORDERS } else { 1 })
-            .await
+        self.sell(side, if side == 0 { MANY_ORDERS } else { 1 }).await
     }
 
     /// The operator takes over on the replacement before any contact. It must then win, even if it
@@ -286,9 +273,7 @@ impl Run {
             let mut state = Replica::load(&mut reader, 1, &SingleThread)?;
             state.last_change_set = ChangeSetId::default();
             let out = File::create(&path)?;
-            Ok(write_state(
-                &mut state, None, &history, cut.index, at, "", out,
-            )?)
+            Ok(write_state(&mut state, None, &history, cut.index, at, "", out)?)
         };
         write().map_err(|error| error.to_string())?;
         Ok(path)
@@ -424,11 +409,7 @@ impl Run {
         for place in &self.sides[side].places {
             if let Some(process) = self.deployment.hosts[*place].process() {
                 self.orders += 1;
-                grabs.push(grab(
-                    process,
-                    &self.promotion,
-                    &format!("o-{}", self.orders),
-                ));
+                grabs.push(grab(process, &self.promotion, &format!("o-{}", self.orders)));
             }
         }
         grabs
@@ -522,9 +503,7 @@ impl Run {
 
     fn reasons(&self) -> Vec<Option<String>> {
         let processes = self.deployment.hosts.iter().filter_map(Host::process);
-        processes
-            .map(|it| it.node.status().report().fenced)
-            .collect()
+        processes.map(|it| it.node.status().report().fenced).collect()
     }
 
     /// Runs the command that a stopped generation names. Only that generation may sell afterwards.
@@ -532,9 +511,7 @@ impl Run {
         self.note(format!("generation {side} takes over"));
         let Process { life, node, .. } = self.process(any(&self.sides[side].places))?;
         check_names_command(&node)?;
-        let done = life
-            .spawn(async move { node.admin().take_over().await })
-            .await;
+        let done = life.spawn(async move { node.admin().take_over().await }).await;
         let done = done.map_err(|_| "the node is gone")?;
         done.map_err(|response| format!("the reversal failed: {response:?}"))?;
         for wait in [Duration::ZERO, DECIDED_WITHIN] {

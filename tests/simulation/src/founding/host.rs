@@ -115,10 +115,7 @@ impl Host {
     }
 
     fn dir(&self) -> PathBuf {
-        self.site.home.join(format!(
-            "{}-{}-{}",
-            self.settings.name, self.number, self.volume
-        ))
+        self.site.home.join(format!("{}-{}-{}", self.settings.name, self.number, self.volume))
     }
 
     /// Restores a backup onto its empty volume, as node 1 of a new cluster.
@@ -178,10 +175,7 @@ impl Host {
         life.spawn(async move {
             if let Err(why) = process.run().await {
                 let number = process.number;
-                process
-                    .site
-                    .trace
-                    .violate(format_args!("{number} cannot start: {why}"));
+                process.site.trace.violate(format_args!("{number} cannot start: {why}"));
             }
         });
     }
@@ -190,22 +184,17 @@ impl Host {
     /// directory stays locked until the tasks have been dropped.
     pub fn crash(&mut self) {
         let Some(life) = self.life.take() else { return };
-        self.site
-            .trace
-            .note(format_args!("{} crashes", self.number));
+        self.site.trace.note(format_args!("{} crashes", self.number));
         self.site.net.stop_listening(self.number);
         life.kill();
         self.stage = Arc::default();
-        self.disk
-            .crash(|unsynced| Random.random_range(0..=unsynced));
+        self.disk.crash(|unsynced| Random.random_range(0..=unsynced));
     }
 
     /// Crashes the host and gives it an empty volume.
     pub fn lose_volume(&mut self) {
         self.crash();
-        self.site
-            .trace
-            .note(format_args!("{} loses its volume", self.number));
+        self.site.trace.note(format_args!("{} loses its volume", self.number));
         self.volume += 1;
         self.disk = SimulatedDisk::new();
     }
@@ -227,12 +216,7 @@ impl HostProcess {
         let (mut options, net) = (self.options(), &self.site.net);
         let mut environment = Environment {
             dial: net.dialer(self.number, Release::supporting(&options.protocols)),
-            clock: self
-                .settings
-                .clock
-                .as_ref()
-                .unwrap_or(&self.site.clock)
-                .clone(),
+            clock: self.settings.clock.as_ref().unwrap_or(&self.site.clock).clone(),
             tls: None,
             store: None,
         };
@@ -248,10 +232,7 @@ impl HostProcess {
             if self.settings.peers.is_none() {
                 self.check_one_cluster(&identity);
             }
-            sleep(Duration::from_millis(
-                Random.random_range(0..START_DELAY_MS_MAX),
-            ))
-            .await;
+            sleep(Duration::from_millis(Random.random_range(0..START_DELAY_MS_MAX))).await;
             identity
         };
         let store = Store::open_simulated(&self.dir, &self.disk, &identity, &storage())?;
@@ -273,9 +254,7 @@ impl HostProcess {
         trace.note(format_args!("{host} is node {node} of cluster {cluster}"));
         let first = self.site.cluster_id.get_or_init(|| cluster.clone());
         if first != cluster {
-            trace.violate(format_args!(
-                "two clusters were founded: {first} and {cluster}"
-            ));
+            trace.violate(format_args!("two clusters were founded: {first} and {cluster}"));
         }
     }
 

@@ -56,18 +56,12 @@ impl Deployment {
     /// or node number. It must not take the voter's place.
     pub(super) async fn start_stray_node(&mut self) -> Result<(), String> {
         let votes = |it: Process| it.node.cluster().voters().contains(&it.node.node_id());
-        let voters = self
-            .hosts
-            .iter_mut()
-            .filter(|host| host.process().is_some_and(votes));
+        let voters = self.hosts.iter_mut().filter(|host| host.process().is_some_and(votes));
         let rebooting = voters.choose(&mut Random).ok_or("no voter runs")?;
         let process = rebooting.process().ok_or("a member does not run")?;
         let (number, own) = (node_number(process.node.node_id()), &rebooting.settings);
         let dc = own.dc;
-        let mut settings = HostSettings {
-            dc: if dc == "a" { "b" } else { "a" },
-            ..own.clone()
-        };
+        let mut settings = HostSettings { dc: if dc == "a" { "b" } else { "a" }, ..own.clone() };
         if Random.random_range(0..2) == 0 {
             (settings.name, settings.node_number) = ("stray".to_owned(), Some(number));
         }

@@ -80,10 +80,7 @@ impl Deployment {
                 [2, Random.random_range(2..=count)][Random.random_range(0..2)],
             )
         } else {
-            (
-                vec![ALL_HOSTS.to_owned()],
-                Random.random_range(majority..=count),
-            )
+            (vec![ALL_HOSTS.to_owned()], Random.random_range(majority..=count))
         };
         Deployment::of(trace, home, count, peers, expect)
     }
@@ -95,9 +92,7 @@ impl Deployment {
         peers: Vec<String>,
         expect: usize,
     ) -> Self {
-        trace.note(format_args!(
-            "{count} hosts, --peers {peers:?} --expect {expect}"
-        ));
+        trace.note(format_args!("{count} hosts, --peers {peers:?} --expect {expect}"));
         let site = Arc::new(Site {
             net: Net::new(trace.clone()),
             trace: trace.clone(),
@@ -112,9 +107,7 @@ impl Deployment {
             cluster_id: OnceLock::new(),
         });
         Deployment {
-            hosts: (1..=count as u64)
-                .map(|number| Host::new(number, &site))
-                .collect(),
+            hosts: (1..=count as u64).map(|number| Host::new(number, &site)).collect(),
             site,
             quorum: expect.max(count / 2 + 1),
         }
@@ -216,11 +209,7 @@ impl Deployment {
         let Site { net, trace, .. } = &*self.site;
         trace.note(format_args!("{side:?} are cut off"));
         net.heal();
-        for other in self
-            .hosts
-            .iter()
-            .filter(|host| !side.contains(&host.number))
-        {
+        for other in self.hosts.iter().filter(|host| !side.contains(&host.number)) {
             for number in side {
                 net.cut(*number, other.number);
                 net.cut(other.number, *number);
@@ -292,13 +281,9 @@ impl Deployment {
             terms: Box::new(Terms::default()),
         };
         let (service, id) = (process.service.clone(), promotion.clone());
-        let created = process
-            .life
-            .spawn(async move { service.promotion(&id, create).await });
+        let created = process.life.spawn(async move { service.promotion(&id, create).await });
         let created = created.await.map_err(|_| "host 1 is gone")?;
-        created
-            .map(drop)
-            .map_err(|refusal| format!("{promotion} was not created: {refusal:?}"))
+        created.map(drop).map_err(|refusal| format!("{promotion} was not created: {refusal:?}"))
     }
 
     async fn check_all_have(&self, promotion: &PromotionId) -> Result<(), String> {
@@ -323,11 +308,7 @@ impl Deployment {
     async fn lose_most_volumes(&mut self) {
         self.hosts.shuffle(&mut Random);
         let is_cut_off = Random.random_range(0..2) == 0;
-        let lost = if is_cut_off {
-            self.quorum
-        } else {
-            self.hosts.len()
-        } - 1;
+        let lost = if is_cut_off { self.quorum } else { self.hosts.len() } - 1;
         self.hosts[..lost].iter_mut().for_each(Host::lose_volume);
         if is_cut_off {
             let side: Vec<u64> = self.hosts[..lost].iter().map(|host| host.number).collect();

@@ -28,11 +28,7 @@ impl Buyers {
         let now = Instant::now();
         Arc::new(Buyers {
             sim: sim.clone(),
-            state: Mutex::new(State {
-                orders: 0,
-                sent_at: now,
-                granted_at: now,
-            }),
+            state: Mutex::new(State { orders: 0, sent_at: now, granted_at: now }),
         })
     }
 

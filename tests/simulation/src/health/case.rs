@@ -156,10 +156,7 @@ impl Case {
 
     /// The nodes whose disks hang.
     pub fn hanging(&self) -> Vec<u64> {
-        let hanging = self
-            .faults
-            .iter()
-            .filter(|it| matches!(it, Fault::Hangs(_)));
+        let hanging = self.faults.iter().filter(|it| matches!(it, Fault::Hangs(_)));
         hanging.map(|fault| fault.node()).collect()
     }
 

@@ -90,11 +90,7 @@ async fn play_script(
     let trace = Trace::new(seed, home.path());
     let sim = Sim::new(trace, home.path(), Retention::long(), |_| any_speed());
     sim.trace.note(format_args!("{case:?}"));
-    let run = Run {
-        buyers: Buyers::new(&sim),
-        sim: sim.clone(),
-        case,
-    };
+    let run = Run { buyers: Buyers::new(&sim), sim: sim.clone(), case };
     if let Err(why) = script(&run).await {
         sim.trace.violate(why);
     }
@@ -199,13 +195,10 @@ impl Run {
         // The restart of a faulty node could repair it.
         nodes.sort_by_key(|id| self.case.faults.iter().any(|fault| fault.node() == *id));
         for id in nodes {
-            self.sim
-                .trace
-                .note(format_args!("a restart is safe, so {id} stops"));
+            self.sim.trace.note(format_args!("a restart is safe, so {id} stops"));
             self.sim.crash(id);
             let when = format!("after node {id} has stopped, which was called safe");
-            self.expect_sale(FAILOVER + self.case.layout.timeout(), &when)
-                .await?;
+            self.expect_sale(FAILOVER + self.case.layout.timeout(), &when).await?;
             self.expect_sale(2 * PROMPT, &when).await?;
             self.sim.start(id, false).await;
             for fault in self.case.faults.iter().filter(|fault| fault.node() == id) {
@@ -237,11 +230,7 @@ impl Run {
         }
         self.sim.trace.note("sales have stopped");
         let unreported = |why| format!("no grab was granted for 15 s, but {why}");
-        let stopped = if was_refusing {
-            sight
-        } else {
-            &self.look().await
-        };
+        let stopped = if was_refusing { sight } else { &self.look().await };
         stopped.check_reports_stop(&self.case).map_err(unreported)?;
         Ok(true)
     }
@@ -290,9 +279,7 @@ impl Run {
             }
             self.check_leader(sight)?;
             if let Some(id) = self.expiry_holder() {
-                return Err(format!(
-                    "node {id} holds expiry, although sales never stopped"
-                ));
+                return Err(format!("node {id} holds expiry, although sales never stopped"));
             }
         }
         Ok(())
@@ -322,11 +309,7 @@ impl Run {
         let processes = self.sim.processes().into_iter();
         let held_ms = processes.filter_map(remaining_ms).max().unwrap_or(0);
         // A slow disk commits now and then, which splits the outage.
-        let has_slow_disk = self
-            .case
-            .faults
-            .iter()
-            .any(|it| matches!(it, Fault::Slow(..)));
+        let has_slow_disk = self.case.faults.iter().any(|it| matches!(it, Fault::Slow(..)));
         if held_ms < if has_slow_disk { 1 } else { HOLD_MS_MIN } {
             return Err(format!("expiry is held for {held_ms} ms after the outage"));
         }

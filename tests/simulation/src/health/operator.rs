@@ -64,10 +64,7 @@ impl Sight {
         if let Some(id) = self.selling_leader() {
             return Err(format!("no alert fires, because node {id} claims to sell"));
         }
-        for Answer {
-            id, view, check, ..
-        } in &self.0
-        {
+        for Answer { id, view, check, .. } in &self.0 {
             let Some(stop) = &view.not_selling else {
                 return Err(format!("the status of node {id} does not say so"));
             };
@@ -96,9 +93,7 @@ impl Sight {
             return Err(format!("node {id} does not report its stalled disk"));
         }
         if self.is_restart_safe() {
-            return Err(format!(
-                "a restart is called safe, but node {id} is stalled"
-            ));
+            return Err(format!("a restart is called safe, but node {id} is stalled"));
         }
         Ok(())
     }
@@ -106,10 +101,7 @@ impl Sight {
 
 /// Whether the status shows a fault. A disk that is only a little slow need not show.
 fn shows(view: &ClusterView, fault: Fault) -> bool {
-    let is_unreachable = |id| {
-        view.node(id)
-            .is_some_and(|node| node.state == "unreachable")
-    };
+    let is_unreachable = |id| view.node(id).is_some_and(|node| node.state == "unreachable");
     let node = view.node(fault.node()).expect("a member");
     is_unreachable(node.id)
         || match fault {

@@ -11,13 +11,7 @@ use crate::{run_health, seeds, simulated};
 const PRIMARY: Layout = Layout::Primary { timeout_ms: 2_000 };
 
 pub(super) fn idle(layout: Layout, faults: &[Fault]) -> Case {
-    Case {
-        layout,
-        is_loaded: false,
-        drains: false,
-        faults: faults.to_vec(),
-        repairs: false,
-    }
+    Case { layout, is_loaded: false, drains: false, faults: faults.to_vec(), repairs: false }
 }
 
 /// Asserts that the case passes, and whether its faults stop sales.
@@ -46,10 +40,7 @@ fn a_restart_is_not_safe_while_the_disk_of_an_idle_follower_hangs() {
 
 #[test]
 fn a_restart_is_not_safe_beside_a_slow_disk_a_broken_link_or_stopped_shards() {
-    check(
-        &idle(Layout::Three, &[Slow(3, Duration::from_secs(1))]),
-        false,
-    );
+    check(&idle(Layout::Three, &[Slow(3, Duration::from_secs(1))]), false);
     check(&idle(Layout::Three, &[Cut(5, 3)]), false);
     let mut drained = idle(Layout::Three, &[ShardsStop(3)]);
     drained.drains = true;

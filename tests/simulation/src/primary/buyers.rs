@@ -38,11 +38,7 @@ struct Orders {
 
 impl Buyers {
     pub fn new(sim: &Arc<Sim>) -> Arc<Self> {
-        Arc::new(Buyers {
-            sim: sim.clone(),
-            disks: Disks::of(sim),
-            orders: Mutex::default(),
-        })
+        Arc::new(Buyers { sim: sim.clone(), disks: Disks::of(sim), orders: Mutex::default() })
     }
 
     /// Sends grabs until the run stops.
@@ -71,10 +67,7 @@ impl Buyers {
     /// Sends one grab. Returns whether it was acknowledged.
     pub async fn buy(self: Arc<Self>, process: Process, order: String) -> bool {
         let trace = &self.sim.trace;
-        if grab(&process, &self.sim.offers[1].id, &order)
-            .await
-            .is_err()
-        {
+        if grab(&process, &self.sim.offers[1].id, &order).await.is_err() {
             return false;
         }
         let has_one_site = self.orders().has_one_site;

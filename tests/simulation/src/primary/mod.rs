@@ -144,12 +144,8 @@ impl Run {
         let note = format_args!("the primary is set to {dc:?}, with {timeout_ms:?} ms");
         self.sim.trace.note(note);
         let set = |node: Node| async move {
-            let set = node
-                .admin()
-                .set_primary(dc.map(str::to_owned), timeout_ms)
-                .await;
-            set.map(drop)
-                .map_err(|why| format!("no primary was set: {why:?}"))
+            let set = node.admin().set_primary(dc.map(str::to_owned), timeout_ms).await;
+            set.map(drop).map_err(|why| format!("no primary was set: {why:?}"))
         };
         self.on_node_in(self.primary, set).await
     }
@@ -183,9 +179,7 @@ impl Run {
         let is_healthy = |node: &Node| {
             let cluster = node.cluster();
             let statuses = || node.status().group_statuses().into_iter();
-            node.status()
-                .site_status()
-                .is_some_and(|it| it.mode == SiteMode::Both)
+            node.status().site_status().is_some_and(|it| it.mode == SiteMode::Both)
                 && cluster.primary_dc() == Some(self.primary)
                 && Some(cluster.revision) >= revision
                 && statuses()
@@ -223,9 +217,7 @@ impl Run {
         let mut alone: Option<String> = None;
         for (dc, is_alone) in switches {
             if is_alone == (alone.as_ref() == Some(&dc)) {
-                return Err(format!(
-                    "the audit trail has {dc} alone: {is_alone}, after {alone:?}"
-                ));
+                return Err(format!("the audit trail has {dc} alone: {is_alone}, after {alone:?}"));
             }
             alone = is_alone.then_some(dc);
         }

@@ -46,10 +46,7 @@ impl Run {
         let node_id = node_id.ok_or("the other site has no voter")?;
         self.sim.trace.note(format_args!("{node_id} is to lead"));
         let lead = |node: Node| async move {
-            let planned = node
-                .admin()
-                .change_cluster(ClusterChange::Lead { node_id })
-                .await;
+            let planned = node.admin().change_cluster(ClusterChange::Lead { node_id }).await;
             planned.map_err(|why| format!("the leader was not moved: {why:?}"))
         };
         self.on_node_in(self.primary, lead).await?;
@@ -100,19 +97,14 @@ impl Run {
             0 => sleep_ms(0..self.timeout_ms).await,
             1 => self.sleep_around_timeout().await,
             _ => {
-                self.expect_sale_within(self.primary, self.pause_max())
-                    .await?;
+                self.expect_sale_within(self.primary, self.pause_max()).await?;
                 self.heal_links();
                 sleep_ms(REJOINS_AFTER_MS).await;
                 self.cut_link();
             }
         }
         let [first, second] = machines_in(self.primary);
-        let leader = if self.leader() == Some(second) {
-            second
-        } else {
-            first
-        };
+        let leader = if self.leader() == Some(second) { second } else { first };
         if coin() {
             self.crash(leader);
             sleep_ms(0..1_000).await;
@@ -139,11 +131,7 @@ impl Run {
         self.crash_site(self.other);
         // A response to a buyer may still be in flight.
         sleep(POLL_INTERVAL).await;
-        let first = if Random.random_range(0..3) == 0 {
-            self.other
-        } else {
-            self.primary
-        };
+        let first = if Random.random_range(0..3) == 0 { self.other } else { self.primary };
         self.start_site(first).await;
         if was_alone && first == self.primary {
             return self.expect_sale_within(first, DONE_WITHIN).await;
@@ -169,12 +157,9 @@ impl Run {
         let (id, _) = MACHINES[Random.random_range(0..MACHINES.len())];
         self.crash(id);
         sleep(self.pause_max()).await;
-        self.expect_sale_within(self.primary, PAUSE_BEYOND_TIMEOUT)
-            .await?;
+        self.expect_sale_within(self.primary, PAUSE_BEYOND_TIMEOUT).await?;
         if self.is_alone() {
-            return Err(format!(
-                "the primary is alone, although only {id} has failed"
-            ));
+            return Err(format!("the primary is alone, although only {id} has failed"));
         }
         Ok(())
     }
@@ -211,9 +196,7 @@ impl Run {
     /// Cuts the link between the sites, in both directions or in one.
     pub(super) fn cut_link(&self) {
         let directions = Random.random_range(0..4);
-        self.sim
-            .trace
-            .note(format_args!("the link is cut, in way {directions}"));
+        self.sim.trace.note(format_args!("the link is cut, in way {directions}"));
         for near in machines_in(self.primary) {
             for far in machines_in(self.other) {
                 if directions != 0 {
@@ -270,15 +253,12 @@ impl Run {
 
     fn is_alone(&self) -> bool {
         let processes = self.sim.processes();
-        let mut statuses = processes
-            .iter()
-            .filter_map(|(_, it)| it.node.status().site_status());
+        let mut statuses = processes.iter().filter_map(|(_, it)| it.node.status().site_status());
         statuses.any(|status| matches!(status.mode, SiteMode::Alone(_)))
     }
 
     async fn wait_until_alone(&self) -> Result<(), String> {
-        self.expect_sale_within(self.primary, self.pause_max())
-            .await?;
+        self.expect_sale_within(self.primary, self.pause_max()).await?;
         let why = "the primary sells without the other site, but is not alone";
         self.is_alone().then_some(()).ok_or(why.to_owned())
     }

@@ -15,10 +15,7 @@ use crate::sim::Sim;
 use crate::workloads::buyers::promotion_command;
 
 /// A round trip of 31 ms, and 1 % packet loss in each direction.
-const LINK: LossyTcp = LossyTcp {
-    delay: Duration::from_micros(15_500),
-    lost_ppm: 10_000,
-};
+const LINK: LossyTcp = LossyTcp { delay: Duration::from_micros(15_500), lost_ppm: 10_000 };
 
 /// The speed of all clocks, in thousandths.
 const SPEED: u64 = 1_000;
@@ -83,13 +80,7 @@ pub async fn play_steady_load(seed: u64) -> Result<usize, String> {
         };
         promotion_command(sim, &promotion, create).await;
         let leader = Leader::of(sim, &promotion).await?;
-        separate(
-            sim,
-            LossyTcp {
-                lost_ppm: 0,
-                ..LINK
-            },
-        );
+        separate(sim, LossyTcp { lost_ppm: 0, ..LINK });
         let mut in_flight_max = 0;
         for number in 0..GRABS {
             let (process, promotion) = (leader.process.clone(), promotion.clone());

@@ -45,18 +45,12 @@ pub async fn play(seed: u64) -> Result<bool, String> {
 
 async fn crash_during_draw(sim: &Arc<Sim>) -> Result<bool, String> {
     let id = PromotionId::new("large draw").expect("an id");
-    let sale = DrawSale {
-        sim: sim.clone(),
-        id: id.clone(),
-    };
+    let sale = DrawSale { sim: sim.clone(), id: id.clone() };
     sale.create(WINNERS, ENTRIES, PAYMENT_TIMEOUT_MS).await;
     sale.enter(0..ENTRIES).await;
     let leader = Leader::of(sim, &sim.offers[1].id).await?;
     draw_on(&leader, &id).await;
-    sleep(Duration::from_millis(
-        Random.random_range(0..CRASH_WITHIN_MS),
-    ))
-    .await;
+    sleep(Duration::from_millis(Random.random_range(0..CRASH_WITHIN_MS))).await;
     let crashed_at = sim.clocks().now();
     sim.crash(leader.id);
     sale.move_draw().await;

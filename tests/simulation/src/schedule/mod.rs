@@ -77,12 +77,7 @@ async fn play<T>(
     schedule: impl AsyncFnOnce(&Arc<Sim>) -> Result<T, String>,
 ) -> Result<T, String> {
     let home = home();
-    let sim = Sim::new(
-        Trace::new(seed, home.path()),
-        home.path(),
-        Retention::long(),
-        speed,
-    );
+    let sim = Sim::new(Trace::new(seed, home.path()), home.path(), Retention::long(), speed);
     let played = async {
         form(&sim).await?;
         create_offers(&sim).await?;
@@ -103,11 +98,7 @@ impl<'a> Leader<'a> {
         grab(&somebody, promotion, "first").await?;
         let (id, process) =
             active_leader(sim, promotion, None).ok_or("no leader accepts writes")?;
-        Ok(Leader {
-            id,
-            process,
-            promotion,
-        })
+        Ok(Leader { id, process, promotion })
     }
 
     /// All other running nodes.
@@ -154,18 +145,14 @@ impl<'a> Leader<'a> {
             }
         }
         let succeeded = active_leader(sim, self.promotion, Some(self.id)).is_some();
-        succeeded
-            .then_some(())
-            .ok_or("no successor was elected".to_owned())
+        succeeded.then_some(()).ok_or("no successor was elected".to_owned())
     }
 }
 
 /// Asks `process` to transfer the leadership to `node_id`.
 async fn transfer_leadership(process: &Process, node_id: u64) -> Result<(), String> {
     let (node, change) = (process.node.clone(), ClusterChange::Lead { node_id });
-    let changing = process
-        .life
-        .spawn(async move { node.admin().change_cluster(change).await });
+    let changing = process.life.spawn(async move { node.admin().change_cluster(change).await });
     let changed = changing.await.map_err(|error| error.to_string())?;
     let refused = |why| format!("the leader was not moved: {why:?}");
     changed.map(drop).map_err(refused)
@@ -187,10 +174,7 @@ fn status(process: &Process, promotion: &PromotionId) -> GroupStatus {
 
 /// A grab of one unit.
 fn grab_of(promotion: &PromotionId, order: &str) -> Grab {
-    let item = Item {
-        promotion_id: promotion.clone(),
-        quantity: 1,
-    };
+    let item = Item { promotion_id: promotion.clone(), quantity: 1 };
     Grab {
         order_id: order_id(order),
         pin: Pin::new("buyer").expect("an id"),
@@ -216,9 +200,7 @@ pub async fn grab(
 
 /// The remaining stock, if the node reports it immediately.
 async fn remaining_by(process: &Process, promotion: &PromotionId) -> Option<u64> {
-    let read = Command::GetPromotion {
-        promotion_id: promotion.clone(),
-    };
+    let read = Command::GetPromotion { promotion_id: promotion.clone() };
     let reading = process.life.spawn(process.clone().send(read));
     let observed = timeout(READER_WAITS, reading).await.ok()?.ok()?;
     Some(view_in(observed.ok()?).promotion.counters.remaining)

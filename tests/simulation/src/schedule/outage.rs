@@ -144,10 +144,7 @@ async fn wait_for_leader(sim: &Sim, promotion: &PromotionId) -> Result<u64, Stri
 
 async fn create(sim: &Arc<Sim>) -> Result<PromotionId, String> {
     let promotion_id = PromotionId::new("brief").expect("an id");
-    let terms = Terms {
-        payment_timeout_ms: PAY_WITHIN_MS,
-        ..Terms::default()
-    };
+    let terms = Terms { payment_timeout_ms: PAY_WITHIN_MS, ..Terms::default() };
     let create = Command::CreatePromotion {
         promotion_id: promotion_id.clone(),
         quantity: 10,
@@ -160,10 +157,7 @@ async fn create(sim: &Arc<Sim>) -> Result<PromotionId, String> {
 }
 
 async fn state(sim: &Sim, promotion: &PromotionId) -> Result<OrderState, String> {
-    let read = Command::GetOrder {
-        order_id: order_id("overdue"),
-        promotion_hint: None,
-    };
+    let read = Command::GetOrder { order_id: order_id("overdue"), promotion_hint: None };
     let process = sim.process(1).ok_or("node 1 does not run")?;
     let node = process.node.clone();
     let shard = shard_of(promotion);

@@ -60,9 +60,7 @@ pub async fn play(seed: u64) -> Result<bool, String> {
 
 /// Transfers the leadership to the machine with the slow clock.
 async fn lead(sim: &Sim, promotion: &PromotionId) -> Result<(), String> {
-    let process = sim
-        .process(SLOW)
-        .ok_or("the node with the slow clock is not running")?;
+    let process = sim.process(SLOW).ok_or("the node with the slow clock is not running")?;
     transfer_leadership(&process, SLOW).await?;
     let until = Instant::now() + SOLD_WITHIN;
     while active_leader(sim, promotion, None).is_none_or(|(id, _)| id != SLOW) {

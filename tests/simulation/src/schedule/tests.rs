@@ -91,11 +91,7 @@ fn a_grab_that_was_forwarded_to_a_frozen_leader_follows_its_successor() {
 #[test]
 fn removed_voters_do_not_reelect_a_removed_leader() {
     assert!(
-        play_until(
-            seeds(1, usize::MAX),
-            SEEDS_REMOVED_LEADER,
-            run_removed_leader
-        ) > 0,
+        play_until(seeds(1, usize::MAX), SEEDS_REMOVED_LEADER, run_removed_leader) > 0,
         "the old leader had always stepped down, so nothing was proved"
     );
 }

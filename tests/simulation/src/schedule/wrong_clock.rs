@@ -68,10 +68,7 @@ pub async fn play(seed: u64) -> Result<(), String> {
 
 /// A hold after the power cut would hide an early expiry.
 async fn disable_outage_hold(process: &Process) -> Result<(), String> {
-    let config = ClusterConfig {
-        outage_hold_ms_max: 0,
-        ..ClusterConfig::default()
-    };
+    let config = ClusterConfig { outage_hold_ms_max: 0, ..ClusterConfig::default() };
     let service = process.service.clone();
     let put = async move { service.put_config(0, config, None).await };
     let put = process.life.spawn(put).await.expect("it is not killed");
@@ -80,11 +77,8 @@ async fn disable_outage_hold(process: &Process) -> Result<(), String> {
 
 async fn create(sim: &Arc<Sim>, id: &str, from: u64, to: u64) -> Result<PromotionId, String> {
     let promotion_id = PromotionId::new(id).expect("an id");
-    let terms = Terms {
-        starts_at: Some(UnixMs(from)),
-        ends_at: Some(UnixMs(to)),
-        ..Terms::default()
-    };
+    let terms =
+        Terms { starts_at: Some(UnixMs(from)), ends_at: Some(UnixMs(to)), ..Terms::default() };
     let create = Command::CreatePromotion {
         promotion_id: promotion_id.clone(),
         quantity: 10,
@@ -120,10 +114,7 @@ async fn check_uses_true_time(
 }
 
 async fn read_first(process: &Process, promotion: &PromotionId) -> Result<Answer, Refusal> {
-    let read = Command::GetOrder {
-        order_id: order_id("first"),
-        promotion_hint: None,
-    };
+    let read = Command::GetOrder { order_id: order_id("first"), promotion_hint: None };
     let (node, shard) = (process.node.clone(), shard_of(promotion));
     let request = async move {
         let deadline = Instant::now() + SOLD_WITHIN;

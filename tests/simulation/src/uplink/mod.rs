@@ -189,37 +189,24 @@ impl Run {
     }
 
     fn process(&self, id: u64) -> Result<Process, String> {
-        self.sim
-            .process(id)
-            .ok_or_else(|| format!("node {id} does not run"))
+        self.sim.process(id).ok_or_else(|| format!("node {id} does not run"))
     }
 
     async fn set_up(&self) -> Result<(), String> {
         form(&self.sim).await?;
-        self.configure(ClusterConfig {
-            outage_hold_ms_max: HOLD_MS,
-            ..ClusterConfig::default()
-        })
-        .await?;
+        self.configure(ClusterConfig { outage_hold_ms_max: HOLD_MS, ..ClusterConfig::default() })
+            .await?;
         match self.case.layout {
             Layout::Primary => self.set_primary().await?,
             Layout::Equal => {}
             Layout::Witness => grow(&self.sim, 1, [(WITNESS, WITNESS_DC)]).await?,
         }
-        let brief = Terms {
-            payment_timeout_ms: PAY_WITHIN_MS,
-            ..Terms::default()
-        };
-        for (id, quantity, terms) in [
-            (&self.shop.promotion, 1_000, brief),
-            (&self.sold_out, 1, Terms::default()),
-        ] {
+        let brief = Terms { payment_timeout_ms: PAY_WITHIN_MS, ..Terms::default() };
+        for (id, quantity, terms) in
+            [(&self.shop.promotion, 1_000, brief), (&self.sold_out, 1, Terms::default())]
+        {
             let (promotion_id, terms) = (id.clone(), Box::new(terms));
-            let create = Command::CreatePromotion {
-                promotion_id,
-                quantity,
-                terms,
-            };
+            let create = Command::CreatePromotion { promotion_id, quantity, terms };
             match promotion_command(&self.sim, id, create).await {
                 Some(Ok(_)) => {}
                 other => return Err(format!("{id} was not created: {other:?}")),
@@ -235,8 +222,7 @@ impl Run {
         let Process { life, service, .. } = self.process(1)?;
         let put = life.spawn(async move { service.put_config(0, config, None).await });
         let put = put.await.expect("it is not killed");
-        put.map(drop)
-            .map_err(|why| format!("the configuration was refused: {why:?}"))
+        put.map(drop).map_err(|why| format!("the configuration was refused: {why:?}"))
     }
 
     async fn set_primary(&self) -> Result<(), String> {
@@ -248,17 +234,11 @@ impl Run {
         let until = Instant::now() + DONE_WITHIN;
         while Instant::now() < until {
             let Process { life, node, .. } = self.process(1)?;
-            if node
-                .status()
-                .site_status()
-                .is_some_and(|it| it.mode == SiteMode::Both)
-            {
+            if node.status().site_status().is_some_and(|it| it.mode == SiteMode::Both) {
                 return Ok(());
             }
             let dc = Some("a".to_owned());
-            let _ = life
-                .spawn(async move { node.admin().set_primary(dc, timeout_ms).await })
-                .await;
+            let _ = life.spawn(async move { node.admin().set_primary(dc, timeout_ms).await }).await;
             sleep(2 * POLL_INTERVAL).await;
         }
         Err("no primary was set".to_owned())
@@ -317,26 +297,17 @@ impl Run {
         let Process { life, node, .. } = self.process(SITE_B[0])?;
         let recovered = life.spawn(async move { node.admin().recover("b", &[], force).await });
         let recovered = recovered.await.expect("it is not killed");
-        self.sim
-            .trace
-            .note(format_args!("recovery in site b: {recovered:?}"));
+        self.sim.trace.note(format_args!("recovery in site b: {recovered:?}"));
         if recovered.is_ok() != self.case.recovers() {
             return Err(format!("the recovery ended with {recovered:?}"));
         }
-        Shop::new(&self.sim, "operator", SITE_B)
-            .order()
-            .await
-            .map(drop)
+        Shop::new(&self.sim, "operator", SITE_B).order().await.map(drop)
     }
 
     /// A few grabs reach the losing side as the link returns. They must not make it win.
     async fn check_one_side_sells(&self) -> Result<(), String> {
         let has_a_served = self.case.buyers == SITE_A && self.case.sells_during_cut(SITE_A);
-        let (winner, loser) = if has_a_served {
-            (SITE_A, SITE_B)
-        } else {
-            (SITE_B, SITE_A)
-        };
+        let (winner, loser) = if has_a_served { (SITE_A, SITE_B) } else { (SITE_B, SITE_A) };
         let strays = Shop::new(&self.sim, "stray", loser);
         for _ in 0..Random.random_range(0..=ORDERS) {
             strays.try_order(&strays.promotion).await;

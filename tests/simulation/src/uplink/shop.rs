@@ -46,11 +46,7 @@ impl Shop {
     }
 
     fn new_order(&self) -> String {
-        format!(
-            "{}-{}",
-            self.name,
-            self.orders.fetch_add(1, Ordering::Relaxed)
-        )
+        format!("{}-{}", self.name, self.orders.fetch_add(1, Ordering::Relaxed))
     }
 
     fn any_process(&self) -> Option<Process> {
@@ -92,8 +88,7 @@ impl Shop {
     pub async fn order(&self) -> Result<String, String> {
         let order = self.new_order();
         let id = order.as_str();
-        self.retry(|process| async move { grab(&process, &self.promotion, id).await.ok() })
-            .await?;
+        self.retry(|process| async move { grab(&process, &self.promotion, id).await.ok() }).await?;
         self.sim.trace.note(format_args!("{order} granted"));
         self.sim.trace.count_grant();
         Ok(order)
@@ -122,10 +117,7 @@ impl Shop {
     }
 
     pub async fn state(&self, order: &str) -> Result<OrderState, String> {
-        let read = Command::GetOrder {
-            order_id: order_id(order),
-            promotion_hint: None,
-        };
+        let read = Command::GetOrder { order_id: order_id(order), promotion_hint: None };
         match self.send(read).await {
             Ok(Answer::Order(order)) => Ok(order.state),
             other => Err(format!("{order} was acknowledged, and is lost: {other:?}")),

@@ -29,13 +29,8 @@ enum FollowUp {
 }
 
 /// Confirms are the most common, because a confirm depends on the grab before it.
-const FOLLOW_UPS: [FollowUp; 5] = [
-    FollowUp::Waits,
-    FollowUp::Cancels,
-    FollowUp::Pays,
-    FollowUp::Pays,
-    FollowUp::Pays,
-];
+const FOLLOW_UPS: [FollowUp; 5] =
+    [FollowUp::Waits, FollowUp::Cancels, FollowUp::Pays, FollowUp::Pays, FollowUp::Pays];
 
 /// Sends a burst of orders for the permanent promotion with index `offer`, singly or as one batch.
 /// Most orders are confirmed or cancelled before their grab returns. That makes log entries depend
@@ -43,9 +38,7 @@ const FOLLOW_UPS: [FollowUp; 5] = [
 pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
     let offer = &sim.offers[offer];
     let within_ms = BURST_WITHIN_MS[Random.random_range(0..BURST_WITHIN_MS.len())];
-    let orders: Vec<String> = (0..BURST_ORDERS)
-        .map(|member| format!("{name}-{member}"))
-        .collect();
+    let orders: Vec<String> = (0..BURST_ORDERS).map(|member| format!("{name}-{member}")).collect();
     for order in &orders {
         sim.update_observed(order, |observed| {
             observed.items.push((offer.id.clone(), 1));
@@ -64,11 +57,8 @@ pub async fn burst(sim: Arc<Sim>, offer: usize, name: String) -> Vec<String> {
             tokio::join!(grab_all(&sim, &orders), join_all(send_follow_up));
         })
     };
-    let placed: Vec<_> = if together {
-        vec![place(&orders)]
-    } else {
-        orders.chunks(1).map(place).collect()
-    };
+    let placed: Vec<_> =
+        if together { vec![place(&orders)] } else { orders.chunks(1).map(place).collect() };
     for placed in placed {
         placed.await.expect("a grab does not panic");
     }

@@ -39,10 +39,7 @@ pub struct BackupContents {
 /// Takes backups from random nodes until the workloads stop.
 pub async fn run(sim: Arc<Sim>) {
     while !sim.is_stopping() {
-        sleep(Duration::from_millis(
-            Random.random_range(1..BACKUP_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..BACKUP_EVERY_MS))).await;
         let Some(process) = sim.any_process() else {
             continue;
         };
@@ -107,13 +104,6 @@ fn read(file: &[u8]) -> Result<BackupContents, String> {
     let cut = reader.next_group().map_err(|error| wrong(&error))?;
     let cut = cut.ok_or_else(|| wrong(&"it is empty"))?;
     let replica = Replica::load(&mut reader, 7, &SingleThread).map_err(|error| wrong(&error))?;
-    while reader
-        .next_group()
-        .map_err(|error| wrong(&error))?
-        .is_some()
-    {}
-    Ok(BackupContents {
-        shards: replica.into_shards().collect(),
-        end: cut.index,
-    })
+    while reader.next_group().map_err(|error| wrong(&error))?.is_some() {}
+    Ok(BackupContents { shards: replica.into_shards().collect(), end: cut.index })
 }

@@ -162,9 +162,8 @@ pub async fn run(sim: Arc<Sim>, number: usize) {
             // A batch across shards, with carts and with one order that may already exist.
             (5, Some(old)) => {
                 let new = 0..Random.random_range(1..=BATCH_NEW_MAX);
-                let new: Vec<String> = new
-                    .map(|index| format!("o-{number}-{step}-{index}"))
-                    .collect();
+                let new: Vec<String> =
+                    new.map(|index| format!("o-{number}-{step}-{index}")).collect();
                 for order in &new {
                     sim.update_observed(order, |observed| choose_items(&sim.offers, observed));
                 }
@@ -221,21 +220,12 @@ pub async fn watch(sim: Arc<Sim>) {
 }
 
 fn choose_items(offers: &[Offer], observed: &mut ObservedOrder) {
-    let count = if Random.random_range(0..3) == 0 {
-        Random.random_range(2..=3)
-    } else {
-        1
-    };
-    let offers: Vec<&Offer> = offers
-        .iter()
-        .filter(|offer| count == 1 || !offer.alone)
-        .collect();
+    let count = if Random.random_range(0..3) == 0 { Random.random_range(2..=3) } else { 1 };
+    let offers: Vec<&Offer> = offers.iter().filter(|offer| count == 1 || !offer.alone).collect();
     for _ in 0..count {
         let offer = offers[Random.random_range(0..offers.len())];
         if observed.items.iter().all(|(id, _)| *id != offer.id) {
-            observed
-                .items
-                .push((offer.id.clone(), Random.random_range(1..=2)));
+            observed.items.push((offer.id.clone(), Random.random_range(1..=2)));
             observed.expires |= offer.expires;
         }
     }
@@ -365,9 +355,8 @@ pub async fn grab_all(sim: &Arc<Sim>, orders: &[String]) {
     let responses = call_any_process(sim, |process| process.grab_all(requests)).await;
     let mut responses = responses.map(Vec::into_iter);
     for requested in requested {
-        let response = responses
-            .as_mut()
-            .map(|responses| responses.next().expect("one for each grab"));
+        let response =
+            responses.as_mut().map(|responses| responses.next().expect("one for each grab"));
         requested.end(sim, response);
     }
 }
@@ -390,12 +379,8 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
     };
     let pin = observed
         .limited_buyer
-        .map_or("buyer".to_owned(), |limited_buyer| {
-            format!("patron-{limited_buyer}")
-        });
-    let ip = 9 + observed
-        .limited_buyer
-        .map_or(0, |limited_buyer| limited_buyer + 1);
+        .map_or("buyer".to_owned(), |limited_buyer| format!("patron-{limited_buyer}"));
+    let ip = 9 + observed.limited_buyer.map_or(0, |limited_buyer| limited_buyer + 1);
     let request = Grab {
         order_id: order_id(order),
         pin: Pin::new(&pin).expect("an id"),
@@ -408,26 +393,14 @@ fn begin<'o>(sim: &Sim, order: &'o str) -> (PendingGrab<'o>, Grab) {
     };
     let alone = alone(sim, &observed);
     let call = alone.map(|(offer, units)| sim.stock().begin(order, &offer.id, units));
-    (
-        PendingGrab {
-            order,
-            observed,
-            call,
-        },
-        request,
-    )
+    (PendingGrab { order, observed, call }, request)
 }
 
 impl PendingGrab<'_> {
     /// Records and checks the response.
     fn end(self, sim: &Sim, response: Option<Result<Granted, Refusal>>) {
-        let PendingGrab {
-            order,
-            observed,
-            call,
-        } = self;
-        sim.trace
-            .note(format_args!("grab {order} -> {}", short(response.as_ref())));
+        let PendingGrab { order, observed, call } = self;
+        sim.trace.note(format_args!("grab {order} -> {}", short(response.as_ref())));
         let end = match response {
             Some(Err(Refusal::Rejected(_) | Refusal::Unavailable | Refusal::Overloaded)) => {
                 GrabResult::Refused
@@ -465,8 +438,7 @@ impl PendingGrab<'_> {
                     ));
                 }
                 if observed.is_cancelled() && !may_be_new {
-                    sim.trace
-                        .violate(format_args!("order {order} was cancelled and then granted"));
+                    sim.trace.violate(format_args!("order {order} was cancelled and then granted"));
                 }
                 sim.trace.count_grant();
                 sim.update_observed(order, |observed| {
@@ -509,10 +481,7 @@ pub async fn cancel_or_pay(sim: &Arc<Sim>, order: &str) {
         1 => {
             confirm(sim, order).await;
             if Random.random_range(0..LATE_REFUND_ONE_IN) == 0 {
-                sleep(Duration::from_millis(
-                    Random.random_range(1..REFUND_WITHIN_MS),
-                ))
-                .await;
+                sleep(Duration::from_millis(Random.random_range(1..REFUND_WITHIN_MS))).await;
                 refund(sim, order).await;
             }
         }
@@ -531,10 +500,7 @@ pub async fn refund(sim: &Arc<Sim>, order: &str) {
 pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
     sim.update_observed(order, |observed| observed.keep_one.begin());
     let observed = sim.observed(order);
-    let kept = |(id, _): &(PromotionId, u32)| Item {
-        promotion_id: id.clone(),
-        quantity: 1,
-    };
+    let kept = |(id, _): &(PromotionId, u32)| Item { promotion_id: id.clone(), quantity: 1 };
     let change = OrderChange {
         order_id: order_id(order),
         promotion_hint: promotion_hint(&observed),
@@ -549,10 +515,7 @@ pub async fn keep_one(sim: &Arc<Sim>, order: &str) {
     };
     let response = call_any_process(sim, |process| process.change_order(change)).await;
     let trace = &sim.trace;
-    trace.note(format_args!(
-        "keep one of {order} -> {}",
-        short(response.as_ref())
-    ));
+    trace.note(format_args!("keep one of {order} -> {}", short(response.as_ref())));
     sim.update_observed(order, |observed| observed.keep_one.end(response.as_ref()));
 }
 
@@ -568,10 +531,7 @@ async fn send_cancel(sim: &Arc<Sim>, order: &str, refund: bool) -> Option<Result
     };
     let response = call_any_process(sim, |process| process.order(request.into_command())).await;
     let what = if refund { "refund" } else { "cancel" };
-    sim.trace.note(format_args!(
-        "{what} {order} -> {}",
-        short(response.as_ref())
-    ));
+    sim.trace.note(format_args!("{what} {order} -> {}", short(response.as_ref())));
     if matches!(response, Some(Ok(_))) {
         sim.stock().returned(order);
     }
@@ -587,10 +547,7 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
         payment: Since(None),
     };
     let response = call_any_process(sim, |process| process.order(confirm)).await;
-    sim.trace.note(format_args!(
-        "confirm {order} -> {}",
-        short(response.as_ref())
-    ));
+    sim.trace.note(format_args!("confirm {order} -> {}", short(response.as_ref())));
     sim.update_observed(order, |observed| observed.confirm.end(response.as_ref()));
 }
 
@@ -598,13 +555,10 @@ pub async fn confirm(sim: &Arc<Sim>, order: &str) {
 async fn read_order(sim: &Arc<Sim>, order: &str) {
     let observed = sim.observed(order);
     let promotion_hint = promotion_hint(&observed);
-    let read = Command::GetOrder {
-        order_id: order_id(order),
-        promotion_hint: promotion_hint.clone(),
-    };
+    let read =
+        Command::GetOrder { order_id: order_id(order), promotion_hint: promotion_hint.clone() };
     let response = call_any_process(sim, |process| process.order(read)).await;
-    sim.trace
-        .note(format_args!("read {order} -> {}", short(response.as_ref())));
+    sim.trace.note(format_args!("read {order} -> {}", short(response.as_ref())));
     let may_be_returned = observed.may_be_returned() || sim.observed(order).may_be_cancelled();
     let may_be_new = sim.may_be_purged(&sim.observed(order));
     let is_true = match &response {

@@ -76,17 +76,8 @@ impl Shop {
     }
 
     async fn create_promotions(&self) -> Option<()> {
-        let per_key = vec![KeyLimit {
-            name: "card".to_owned(),
-            units: UNITS_PER_CARD,
-        }];
-        let pool = Terms {
-            limits: Limits {
-                per_key,
-                ..Limits::default()
-            },
-            ..Terms::default()
-        };
+        let per_key = vec![KeyLimit { name: "card".to_owned(), units: UNITS_PER_CARD }];
+        let pool = Terms { limits: Limits { per_key, ..Limits::default() }, ..Terms::default() };
         let member = |waiting_list| Terms {
             price: Some(any_price()),
             payment_timeout_ms: PAYMENT_TIMEOUT_MS,
@@ -125,16 +116,12 @@ impl Shop {
             add_quantity: waits.then_some(1),
             ..PromotionChange::default()
         };
-        let change = Command::ChangePromotion {
-            promotion_id: promotion_id(id),
-            change: Box::new(change),
-        };
+        let change =
+            Command::ChangePromotion { promotion_id: promotion_id(id), change: Box::new(change) };
         // It is not idempotent, and the checks hold whether or not it takes effect.
         promotion_command(&self.sim, &promotion_id(id), change).await;
         let item = any_item();
-        let _ = self
-            .decide(grab(order, item.clone(), cards[1], Some(2)))
-            .await?;
+        let _ = self.decide(grab(order, item.clone(), cards[1], Some(2))).await?;
         Some(item)
     }
 
@@ -254,15 +241,11 @@ fn keys(card: usize) -> Vec<RequestKey> {
 
 /// A grab with `replace`, or without a revision one that may wait.
 fn grab(order: &OrderId, item: Item, card: usize, revision: Option<u64>) -> Command {
-    let replace = revision.and_then(NonZeroU64::new).map(|revision| Replace {
-        revision,
-        totals: StatedTotals::new(),
-    });
-    let options = GrabOptions {
-        wait: replace.is_none(),
-        keys: keys(card),
-        replace: Since(replace),
-    };
+    let replace = revision
+        .and_then(NonZeroU64::new)
+        .map(|revision| Replace { revision, totals: StatedTotals::new() });
+    let options =
+        GrabOptions { wait: replace.is_none(), keys: keys(card), replace: Since(replace) };
     Command::Grab(Grab {
         order_id: order.clone(),
         pin: Pin::new(order.as_str()).expect("an id"),

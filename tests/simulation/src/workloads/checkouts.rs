@@ -67,8 +67,7 @@ impl Shop {
             let order = order_id(&format!("checkout-{number}"));
             let cart = self.edit_cart(&order).await?;
             sold.extend(self.settle(&order, cart).await?);
-            self.check_books(&self.ids[number % self.ids.len()], &sold)
-                .await?;
+            self.check_books(&self.ids[number % self.ids.len()], &sold).await?;
         }
         Some(())
     }
@@ -85,14 +84,9 @@ impl Shop {
             carts.push(chosen.map(item).collect::<Items>());
             // Sometimes an earlier cart arrives instead.
             let revision = Random.random_range(1..=3 * carts.len()).min(carts.len());
-            let result = self
-                .send(replace(order_id, revision, &carts[revision - 1]))
-                .await?;
+            let result = self.send(replace(order_id, revision, &carts[revision - 1])).await?;
             if let Some(order) = order_in(&result) {
-                let checkout = order
-                    .extras()
-                    .checkout
-                    .expect("it was created with a revision");
+                let checkout = order.extras().checkout.expect("it was created with a revision");
                 let known = usize::try_from(checkout.revision.get()).expect("a small number");
                 let is_right = if order.state.live() {
                     held(order) == carts[known - 1]
@@ -102,9 +96,9 @@ impl Shop {
                 let is_granted_wrongly = result.is_ok() && held(order) != carts[revision - 1];
                 let is_older = known < highest && !self.sim.retention.is_short();
                 if !is_right || is_granted_wrongly || is_older {
-                    self.sim.trace.violate(format_args!(
-                        "after revision {highest} of {carts:?}: {result:?}"
-                    ));
+                    self.sim
+                        .trace
+                        .violate(format_args!("after revision {highest} of {carts:?}: {result:?}"));
                 }
             }
             if result.is_ok() && !carts[revision - 1].is_empty() {
@@ -118,10 +112,7 @@ impl Shop {
     async fn settle(&self, order_id: &OrderId, mut items: Items) -> Option<Items> {
         items.truncate(Random.random_range(0..6));
         if !items.is_empty() {
-            let payment = Payment {
-                items: items.clone(),
-                totals: StatedTotals::new(),
-            };
+            let payment = Payment { items: items.clone(), totals: StatedTotals::new() };
             let confirm = Command::Confirm {
                 order_id: order_id.clone(),
                 promotion_hint: None,
@@ -145,22 +136,13 @@ impl Shop {
     }
 
     async fn check_books(&self, id: &PromotionId, sold: &[Item]) -> Option<()> {
-        let read = Command::GetPromotion {
-            promotion_id: id.clone(),
-        };
+        let read = Command::GetPromotion { promotion_id: id.clone() };
         let promotion = self.promotion(id, read).await?.promotion;
         let sold = sold.iter().filter(|item| item.promotion_id == *id);
         let units: u64 = sold.map(|item| u64::from(item.quantity)).sum();
-        let cents = promotion
-            .revenue
-            .totals()
-            .iter()
-            .map(|total| total.paid.shown())
-            .sum();
+        let cents = promotion.revenue.totals().iter().map(|total| total.paid.shown()).sum();
         if (promotion.counters.confirmed, cents) != (units, units * PRICE_CENTS) {
-            self.sim
-                .trace
-                .violate(format_args!("the shop sold {units} units of {promotion:?}"));
+            self.sim.trace.violate(format_args!("the shop sold {units} units of {promotion:?}"));
         }
         Some(())
     }
@@ -180,9 +162,7 @@ impl Shop {
         self.pause().await?;
         let order_id = command.order_id().expect("it concerns an order").clone();
         let result = call_any_process(&self.sim, |process| process.send(command)).await;
-        self.sim
-            .trace
-            .note(format_args!("{order_id} -> {}", short(result.as_ref())));
+        self.sim.trace.note(format_args!("{order_id} -> {}", short(result.as_ref())));
         Some(result.unwrap_or(Err(Refusal::OutcomeUnknown)))
     }
 
@@ -206,10 +186,7 @@ fn replace(order_id: &OrderId, revision: usize, items: &Items) -> Command {
         revision: NonZeroU64::new(revision as u64).expect("revisions start at 1"),
         totals: StatedTotals::new(),
     };
-    let options = GrabOptions {
-        replace: Since(Some(replace)),
-        ..GrabOptions::default()
-    };
+    let options = GrabOptions { replace: Since(Some(replace)), ..GrabOptions::default() };
     Command::Grab(Grab {
         order_id: order_id.clone(),
         pin: Pin::new(order_id.as_str()).expect("an id"),
@@ -235,10 +212,7 @@ fn order_in(result: &CommandResult) -> Option<&Order> {
 
 /// The units that an order holds, sorted like a cart.
 fn held(order: &Order) -> Items {
-    let items = order
-        .items
-        .iter()
-        .filter(|item| order.state.live() && item.quantity > 0);
+    let items = order.items.iter().filter(|item| order.state.live() && item.quantity > 0);
     let mut items: Items = items.map(OrderLine::to_item).collect();
     items.sort();
     items

@@ -94,10 +94,7 @@ pub async fn run(sim: Arc<Sim>, team: u32) {
 async fn edit(sim: &Arc<Sim>, shared: &SharedPromotion) {
     change(sim, shared, Change::Create).await;
     while !sim.is_stopping() {
-        sleep(Duration::from_millis(
-            Random.random_range(1..REQUEST_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..REQUEST_EVERY_MS))).await;
         let at_once = 0..Random.random_range(1..=AT_ONCE_MAX);
         let observed = join_all(at_once.map(|_| random_request(sim, shared))).await;
         if observed.contains(&Observation::Fact(Fact::Deleted)) {
@@ -138,9 +135,8 @@ async fn change(sim: &Arc<Sim>, shared: &SharedPromotion, change: Change) -> Obs
         && view.promotion.version != expected + 1
     {
         let (id, version) = (&shared.promotion, view.promotion.version);
-        sim.trace.violate(format_args!(
-            "{id}: a change of version {expected} made version {version}"
-        ));
+        sim.trace
+            .violate(format_args!("{id}: a change of version {expected} made version {version}"));
     }
     end_view(sim, call, response)
 }
@@ -167,10 +163,7 @@ async fn read_stale(sim: &Arc<Sim>, shared: &SharedPromotion) -> Observation {
     let read =
         move |service: Service| async move { service.node().replica().stale_promotion(&id).await };
     match call_any_node(sim, read).await.flatten() {
-        Some(StaleRead {
-            promotion: Some(promotion),
-            ..
-        }) => end_seen(sim, call, &promotion),
+        Some(StaleRead { promotion: Some(promotion), .. }) => end_seen(sim, call, &promotion),
         // The replica may not have the promotion yet.
         _ => end(sim, call, Observation::Nothing),
     }
@@ -187,10 +180,7 @@ fn command(shared: &SharedPromotion, change: &Change, expected_version: Option<u
             };
         }
         Change::Stop(stopped) => {
-            return Command::StopPromotion {
-                promotion_id,
-                stopped: *stopped,
-            };
+            return Command::StopPromotion { promotion_id, stopped: *stopped };
         }
         Change::Delete => return Command::DeletePromotion { promotion_id },
         Change::Name(number) => PromotionChange {
@@ -199,10 +189,7 @@ fn command(shared: &SharedPromotion, change: &Change, expected_version: Option<u
             ..PromotionChange::default()
         },
         Change::LimitOrders(per_order) => PromotionChange {
-            limits: Some(Limits {
-                per_order: *per_order,
-                ..Limits::default()
-            }),
+            limits: Some(Limits { per_order: *per_order, ..Limits::default() }),
             ..PromotionChange::default()
         },
         Change::Add(units) => PromotionChange {
@@ -211,10 +198,7 @@ fn command(shared: &SharedPromotion, change: &Change, expected_version: Option<u
             ..PromotionChange::default()
         },
     };
-    Command::ChangePromotion {
-        promotion_id,
-        change: Box::new(change),
-    }
+    Command::ChangePromotion { promotion_id, change: Box::new(change) }
 }
 
 /// Sends buyers to a promotion until its editors have finished.
@@ -223,12 +207,7 @@ async fn run_buyers(sim: &Arc<Sim>, shared: &Arc<SharedPromotion>) {
         let order = format!("f-{}-{number}", shared.promotion);
         visit(sim.clone(), shared.clone(), order)
     };
-    spawn_visits(
-        VISIT_EVERY_MS,
-        || shared.is_finished.load(Ordering::Relaxed),
-        visitor,
-    )
-    .await;
+    spawn_visits(VISIT_EVERY_MS, || shared.is_finished.load(Ordering::Relaxed), visitor).await;
 }
 
 async fn visit(sim: Arc<Sim>, shared: Arc<SharedPromotion>, order: String) {
@@ -261,11 +240,7 @@ pub struct PendingCall {
 
 fn history<T>(sim: &Sim, promotion: &PromotionId, note: impl FnOnce(&mut History) -> T) -> T {
     let mut histories = sim.histories();
-    note(
-        histories
-            .get_mut(promotion)
-            .expect("the promotion has a history"),
-    )
+    note(histories.get_mut(promotion).expect("the promotion has a history"))
 }
 
 fn begin(sim: &Sim, promotion: &PromotionId, operation: Operation) -> PendingCall {
@@ -327,9 +302,7 @@ fn end_refused(sim: &Sim, call: PendingCall, refusal: &Refusal, units: u32) -> O
 
 /// Records a promotion's state at its version.
 fn note(sim: &Sim, promotion: &Promotion) {
-    let noted = history(sim, &promotion.id, |history| {
-        history.record_version(promotion)
-    });
+    let noted = history(sim, &promotion.id, |history| history.record_version(promotion));
     if let Err(why) = noted {
         let id = &promotion.id;
         sim.trace.violate(format_args!("{id}: {why}"));

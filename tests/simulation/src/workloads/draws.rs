@@ -73,10 +73,7 @@ pub fn entry_id(promotion: &PromotionId, number: usize) -> OrderId {
 pub async fn run(sim: Arc<Sim>, operator: u8) {
     for number in 0.. {
         let id = format!("{ID_PREFIX}draw {operator}-{number}");
-        let sale = DrawSale {
-            sim: sim.clone(),
-            id: PromotionId::new(&id).expect("an id"),
-        };
+        let sale = DrawSale { sim: sim.clone(), id: PromotionId::new(&id).expect("an id") };
         if sale.play().await.is_none() {
             return;
         }
@@ -95,8 +92,7 @@ impl DrawSale {
         while !self.is_supported() {
             self.pause(DRAW_EVERY_MS).await?;
         }
-        self.create(UNITS, BATCHES * BATCH_ENTRIES, PAYMENT_TIMEOUT_MS)
-            .await?;
+        self.create(UNITS, BATCHES * BATCH_ENTRIES, PAYMENT_TIMEOUT_MS).await?;
         let batch = |batch| self.enter(batch * BATCH_ENTRIES..(batch + 1) * BATCH_ENTRIES);
         join(join_all((0..BATCHES).map(batch)), self.draw_and_pay()).await;
         Some(())
@@ -204,15 +200,8 @@ impl DrawSale {
     }
 
     fn grab(&self, number: usize) -> Command {
-        let item = Item {
-            promotion_id: self.id.clone(),
-            quantity: 1,
-        };
-        let options = GrabOptions {
-            wait: true,
-            keys: Vec::new(),
-            replace: Since(None),
-        };
+        let item = Item { promotion_id: self.id.clone(), quantity: 1 };
+        let options = GrabOptions { wait: true, keys: Vec::new(), replace: Since(None) };
         Command::Grab(Grab {
             order_id: entry_id(&self.id, number),
             pin: Pin::new("entrant").expect("an id"),
@@ -243,9 +232,7 @@ impl DrawSale {
 
     fn note<T>(&self, what: &str, response: Option<&Result<T, Refusal>>) {
         let (id, summary) = (&self.id, short(response));
-        self.sim
-            .trace
-            .note(format_args!("{id} {what} -> {summary}"));
+        self.sim.trace.note(format_args!("{id} {what} -> {summary}"));
     }
 
     async fn pause(&self, ms_max: u64) -> Option<()> {
@@ -256,10 +243,7 @@ impl DrawSale {
 
 /// The command that moves a pending draw to the time `at`.
 pub fn move_command(id: &PromotionId, at: UnixMs) -> Command {
-    let extras = ExtraTermsChange {
-        draw_at: Some(at),
-        ..ExtraTermsChange::default()
-    };
+    let extras = ExtraTermsChange { draw_at: Some(at), ..ExtraTermsChange::default() };
     Command::ChangePromotion {
         promotion_id: id.clone(),
         change: Box::new(PromotionChange {

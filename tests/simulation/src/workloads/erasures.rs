@@ -62,10 +62,7 @@ async fn play(sim: Arc<Sim>) -> Option<()> {
         let create = Command::CreatePromotion {
             promotion_id: id.clone(),
             quantity: 1_000_000,
-            terms: Box::new(Terms {
-                payment_timeout_ms: PAYMENT_TIMEOUT_MS,
-                ..Terms::default()
-            }),
+            terms: Box::new(Terms { payment_timeout_ms: PAYMENT_TIMEOUT_MS, ..Terms::default() }),
         };
         let create = |process: Process| {
             let (id, create) = (id.clone(), create.clone());
@@ -114,17 +111,10 @@ async fn buy_and_erase(sim: &Arc<Sim>, order: &OrderId) -> Option<()> {
 /// Erases the order's buyer. Returns whether the same node then shows the buyer nowhere.
 async fn erase_and_read(process: Process, order: OrderId) -> Result<bool, Refusal> {
     let service = process.service.clone();
-    if !service
-        .erase_pin(&pin_of(&order), Some("support"))
-        .await?
-        .is_done
-    {
+    if !service.erase_pin(&pin_of(&order), Some("support")).await?.is_done {
         return Err(Refusal::OutcomeUnknown);
     }
-    let read = Command::GetOrder {
-        order_id: order.clone(),
-        promotion_hint: None,
-    };
+    let read = Command::GetOrder { order_id: order.clone(), promotion_hint: None };
     let buyer = process.order(read).await?.buyer;
     let mut is_erased = buyer.is_some_and(|buyer| buyer.pin.is_erased() && buyer.ip == ERASED_IP);
     for promotion in promotions() {
@@ -157,8 +147,7 @@ where
         sleep(Duration::from_millis(pause_ms)).await;
         let response = call_any_process(sim, &send).await;
         let summary = short(response.as_ref());
-        sim.trace
-            .note(format_args!("erasure workload -> {summary}"));
+        sim.trace.note(format_args!("erasure workload -> {summary}"));
         match response {
             Some(Ok(response)) => return Some(Ok(response)),
             Some(Err(Refusal::Rejected(rejection))) => return Some(Err(rejection.code)),
@@ -176,9 +165,7 @@ fn expect<T: PartialEq + std::fmt::Debug + Copy>(
 ) -> Option<()> {
     if is != expected {
         let trace = &sim.trace;
-        trace.violate(format_args!(
-            "erasure workload: {what}: {is:?}, expected {expected:?}"
-        ));
+        trace.violate(format_args!("erasure workload: {what}: {is:?}, expected {expected:?}"));
     }
     (is == expected).then_some(())
 }

@@ -117,10 +117,7 @@ impl FairSale {
         let [ignores_waiting, strict, offers] =
             [0.4, 0.6, 0.5].map(|chance| self.has_options && Random.random_bool(chance));
         let limits = Limits {
-            per_key: vec![KeyLimit {
-                name: "card".to_owned(),
-                units: 12,
-            }],
+            per_key: vec![KeyLimit { name: "card".to_owned(), units: 12 }],
             period_ms: Some(1_000),
             unpaid_per_pin: Some(8),
             unpaid_counts_cancels: true,
@@ -128,20 +125,13 @@ impl FairSale {
             ignores_waiting,
             ..Limits::default()
         };
-        let pool = Terms {
-            limits,
-            ..Terms::default()
-        };
+        let pool = Terms { limits, ..Terms::default() };
         self.create(&self.pool, POOL_UNITS, pool).await?;
         let member = Terms {
             waiting_list: Some(WaitingList::of(WAITING_MAX)),
             pools: vec![self.pool.clone()],
             payment_timeout_ms: PAYMENT_TIMEOUT_MS,
-            caller_rate: Some(CallerRate {
-                window_ms: 500,
-                per_pin: Some(4),
-                per_ip: None,
-            }),
+            caller_rate: Some(CallerRate { window_ms: 500, per_pin: Some(4), per_ip: None }),
             ..Terms::default()
         };
         let waiting_list = Some(WaitingList {
@@ -149,26 +139,16 @@ impl FairSale {
             strict,
             payment_timeout_ms: offers.then_some(2 * PAYMENT_TIMEOUT_MS),
         });
-        let first = Terms {
-            waiting_list,
-            ..member.clone()
-        };
-        self.create(&self.members[0], MEMBER_UNITS[0], first)
-            .await?;
+        let first = Terms { waiting_list, ..member.clone() };
+        self.create(&self.members[0], MEMBER_UNITS[0], first).await?;
         let at = self.sim.clocks().earliest().plus_ms(DRAW_AFTER_MS);
-        let draw = Random
-            .random_bool(0.5)
-            .then(|| Draw::new(at, Random.random()));
-        self.create(&self.members[1], MEMBER_UNITS[1], Terms { draw, ..member })
-            .await
+        let draw = Random.random_bool(0.5).then(|| Draw::new(at, Random.random()));
+        self.create(&self.members[1], MEMBER_UNITS[1], Terms { draw, ..member }).await
     }
 
     async fn create(&self, id: &PromotionId, quantity: u64, terms: Terms) -> Option<()> {
-        let create = Command::CreatePromotion {
-            promotion_id: id.clone(),
-            quantity,
-            terms: Box::new(terms),
-        };
+        let create =
+            Command::CreatePromotion { promotion_id: id.clone(), quantity, terms: Box::new(terms) };
         while !self.is_decided(id, &create).await? {
             // The cluster may still use the older protocol. An exchange on a promotion of that
             // protocol must then be held back too.
@@ -190,18 +170,13 @@ impl FairSale {
         self.pause(BATCH_EVERY_MS / 10).await?;
         let response = promotion_command(&self.sim, id, command.clone()).await;
         let summary = short(response.as_ref());
-        self.sim
-            .trace
-            .note(format_args!("{id} is set up or changed -> {summary}"));
+        self.sim.trace.note(format_args!("{id} is set up or changed -> {summary}"));
         Some(matches!(response, Some(Ok(_) | Err(Refusal::Rejected(_)))))
     }
 
     /// Adds units to the pool. Sometimes stops it first, so that free units accumulate.
     async fn operate(&self) -> Option<()> {
-        let stop = |stopped| Command::StopPromotion {
-            promotion_id: self.pool.clone(),
-            stopped,
-        };
+        let stop = |stopped| Command::StopPromotion { promotion_id: self.pool.clone(), stopped };
         for change in 0..CHANGES {
             if change == CHANGES - 1 {
                 self.draw().await?;
@@ -252,9 +227,7 @@ impl FairSale {
                 if is < was && !self.sim.retention.is_short() {
                     let order = &sent.grab.order_id;
                     let trace = &self.sim.trace;
-                    trace.violate(format_args!(
-                        "order {order} went from {was:?} to {result:?}"
-                    ));
+                    trace.violate(format_args!("order {order} went from {was:?} to {result:?}"));
                 }
                 sent.progress = sent.progress.max(is);
             }
@@ -278,11 +251,7 @@ impl FairSale {
         let SentGrab { grab, progress } = &sent[position];
         let (order_id, promotion_hint) = (grab.order_id.clone(), None);
         let command = match (Random.random_range(0..6), *progress == Progress::Granted) {
-            (0, true) => Command::Confirm {
-                order_id,
-                promotion_hint,
-                payment: Since(None),
-            },
+            (0, true) => Command::Confirm { order_id, promotion_hint, payment: Since(None) },
             (1 | 2, true) => {
                 let mut change = exchange(&order_id, Some(&grab.items[0]), item(member));
                 if self.has_options && Random.random_bool(0.3) {
@@ -299,10 +268,7 @@ impl FairSale {
                 promotion_hint,
                 scope: Since(None),
             },
-            (1 | 2, false) => Command::GetOrder {
-                order_id,
-                promotion_hint,
-            },
+            (1 | 2, false) => Command::GetOrder { order_id, promotion_hint },
             (_, false) => Command::Grab(grab.clone()),
         };
         (position, command)
@@ -310,11 +276,7 @@ impl FairSale {
 
     /// Sends a batch to a random node. Returns no results if no response arrives.
     async fn send(&self, commands: Vec<Command>) -> Vec<CommandResult> {
-        let orders: Vec<OrderId> = commands
-            .iter()
-            .filter_map(Command::order_id)
-            .cloned()
-            .collect();
+        let orders: Vec<OrderId> = commands.iter().filter_map(Command::order_id).cloned().collect();
         let results = call_any_process(&self.sim, |process| {
             process.send_list(SaleList::Transaction, commands)
         });
@@ -322,9 +284,7 @@ impl FairSale {
         for (position, order) in orders.iter().enumerate() {
             let result = results.get(position);
             let (summary, progress) = (short(result), result.and_then(progress_in));
-            self.sim
-                .trace
-                .note(format_args!("{order} -> {summary}, {progress:?}"));
+            self.sim.trace.note(format_args!("{order} -> {summary}, {progress:?}"));
         }
         results
     }
@@ -336,22 +296,13 @@ impl FairSale {
 }
 
 fn item(promotion: &PromotionId) -> Item {
-    Item {
-        promotion_id: promotion.clone(),
-        quantity: [1, 1, 2, 3][Random.random_range(0..4usize)],
-    }
+    Item { promotion_id: promotion.clone(), quantity: [1, 1, 2, 3][Random.random_range(0..4usize)] }
 }
 
 fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
-    let card = RequestKey {
-        name: "card".to_owned(),
-        value: format!("card-{buyer}"),
-    };
-    let options = GrabOptions {
-        wait: Random.random_bool(0.8),
-        keys: vec![card],
-        replace: Since(None),
-    };
+    let card = RequestKey { name: "card".to_owned(), value: format!("card-{buyer}") };
+    let options =
+        GrabOptions { wait: Random.random_bool(0.8), keys: vec![card], replace: Since(None) };
     Grab {
         order_id,
         pin: Pin::new(&format!("fan-{buyer}")).expect("an id"),
@@ -367,10 +318,7 @@ fn new_grab(order_id: OrderId, buyer: u8, promotion: &PromotionId) -> Grab {
 /// Takes an item, and gives up the `old` item if that is of another promotion.
 fn exchange(order_id: &OrderId, old: Option<&Item>, new: Item) -> Box<OrderChange> {
     let old = old.filter(|old| old.promotion_id != new.promotion_id);
-    let given_up = old.map(|old| Item {
-        promotion_id: old.promotion_id.clone(),
-        quantity: 0,
-    });
+    let given_up = old.map(|old| Item { promotion_id: old.promotion_id.clone(), quantity: 0 });
     Box::new(OrderChange {
         order_id: order_id.clone(),
         promotion_hint: None,
@@ -380,10 +328,7 @@ fn exchange(order_id: &OrderId, old: Option<&Item>, new: Item) -> Box<OrderChang
         restock: true,
         pay_by: None,
         pin: None,
-        exchange: Since(Some(Exchange {
-            take: [new].into_iter().collect(),
-            keys: Vec::new(),
-        })),
+        exchange: Since(Some(Exchange { take: [new].into_iter().collect(), keys: Vec::new() })),
         options: Since(None),
     })
 }
@@ -403,9 +348,7 @@ fn change_entry(grab: &Grab) -> Command {
 /// What a result says about its order. `None` if it says nothing.
 fn progress_in(result: &CommandResult) -> Option<Progress> {
     let waiting = |position: Option<u32>| {
-        position.map_or(Progress::AwaitsDraw, |position| {
-            Progress::Waiting(-i64::from(position))
-        })
+        position.map_or(Progress::AwaitsDraw, |position| Progress::Waiting(-i64::from(position)))
     };
     match result {
         Ok(Answer::Waiting(entry)) => Some(waiting(entry.position)),

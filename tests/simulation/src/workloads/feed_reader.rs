@@ -26,9 +26,11 @@ pub async fn follow(sim: Arc<Sim>) {
     loop {
         let is_stopping = sim.is_stopping();
         sleep(Duration::from_millis(Random.random_range(1..READ_EVERY_MS))).await;
-        let chunk = call_any_node(&sim, move |service| async move {
-            service.node().feed().chunk(after).await
-        });
+        let chunk =
+            call_any_node(
+                &sim,
+                move |service| async move { service.node().feed().chunk(after).await },
+            );
         match chunk.await {
             Some(Ok(chunk)) if chunk.entries.is_empty() && is_stopping => return,
             Some(Ok(chunk)) => {
@@ -36,9 +38,7 @@ pub async fn follow(sim: Arc<Sim>) {
                 for entry in &chunk.entries {
                     if let Err(why) = checker.check(entry, &mut draws) {
                         let cursor = entry.end();
-                        return sim
-                            .trace
-                            .violate(format_args!("before cursor {cursor}: {why}"));
+                        return sim.trace.violate(format_args!("before cursor {cursor}: {why}"));
                     }
                 }
                 if !sim.is_stopping() {
@@ -46,15 +46,12 @@ pub async fn follow(sim: Arc<Sim>) {
                 }
             }
             Some(Err(FlowError::Forgotten { oldest })) if sim.may_lack_flows() => {
-                sim.trace
-                    .note("the reader of the change feed fell behind retention");
+                sim.trace.note("the reader of the change feed fell behind retention");
                 // The checks resume with the next sale.
                 (after, checker) = (oldest, Checkers::default());
             }
             Some(Err(error @ FlowError::Forgotten { .. })) => {
-                return sim
-                    .trace
-                    .violate(format_args!("the reader of the change feed: {error}"));
+                return sim.trace.violate(format_args!("the reader of the change feed: {error}"));
             }
             // Retry, probably on another node.
             Some(Err(_)) | None => {}

@@ -43,10 +43,7 @@ pub struct FlowRange {
 impl FlowRange {
     /// An empty range that starts after `cursor`.
     pub fn after(cursor: u64) -> Self {
-        FlowRange {
-            after: cursor,
-            flows: Vec::new(),
-        }
+        FlowRange { after: cursor, flows: Vec::new() }
     }
 
     /// The cursor to resume from.
@@ -66,14 +63,8 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
     let mut history: Option<String> = None;
     loop {
         let is_stopping = sim.is_stopping();
-        sleep(Duration::from_millis(
-            Random.random_range(1..PAGES_EVERY_MS),
-        ))
-        .await;
-        let after = sim
-            .flows_read()
-            .get(&shard)
-            .map_or(BEGINNING, FlowRange::end);
+        sleep(Duration::from_millis(Random.random_range(1..PAGES_EVERY_MS))).await;
+        let after = sim.flows_read().get(&shard).map_or(BEGINNING, FlowRange::end);
         let query = FlowQuery {
             shard: ShardId(shard),
             after,
@@ -98,9 +89,7 @@ pub async fn follow(sim: Arc<Sim>, shard: u16) {
             }
             Some(Err(FlowError::Forgotten { oldest })) if sim.may_lack_flows() => {
                 let trace = &sim.trace;
-                trace.note(format_args!(
-                    "the reader of shard {shard} fell behind retention"
-                ));
+                trace.note(format_args!("the reader of shard {shard} fell behind retention"));
                 sim.flows_read().insert(shard, FlowRange::after(oldest));
             }
             // No simulated recovery loses committed entries, so cursors must stay valid.

@@ -83,10 +83,7 @@ impl Client {
         let create = Command::CreatePromotion {
             promotion_id: self.promotion.clone(),
             quantity: 1,
-            terms: Box::new(Terms {
-                payment_timeout_ms: PAYMENT_TIMEOUT_MS,
-                ..Terms::default()
-            }),
+            terms: Box::new(Terms { payment_timeout_ms: PAYMENT_TIMEOUT_MS, ..Terms::default() }),
         };
         let response = promotion_command(&self.sim, &self.promotion, create).await;
         matches!(response, Some(Ok(_)))
@@ -102,11 +99,8 @@ impl Client {
         } else {
             self.send_pipeline(&requests).await
         };
-        let conversation = Conversation {
-            open_before: &self.open,
-            requests: &requests,
-            results: &results,
-        };
+        let conversation =
+            Conversation { open_before: &self.open, requests: &requests, results: &results };
         let (what, checked) = if is_batch {
             ("batch", conversation.check_batch())
         } else {
@@ -164,9 +158,7 @@ impl Client {
             }
         }
         let responses = join_all(responses).await.into_iter();
-        responses
-            .map(|response| response.unwrap_or(Err(Refusal::OutcomeUnknown)))
-            .collect()
+        responses.map(|response| response.unwrap_or(Err(Refusal::OutcomeUnknown))).collect()
     }
 
     async fn send_batch(&self, requests: &[Request]) -> Vec<CommandResult> {
@@ -192,13 +184,10 @@ impl Client {
     fn command(&self, request: Request) -> Command {
         match (self.write(request), request.order()) {
             (Some(write), _) => write,
-            (None, Some(order)) => Command::GetOrder {
-                order_id: self.order_id(order),
-                promotion_hint: None,
-            },
-            (None, None) => Command::GetPromotion {
-                promotion_id: self.promotion.clone(),
-            },
+            (None, Some(order)) => {
+                Command::GetOrder { order_id: self.order_id(order), promotion_hint: None }
+            }
+            (None, None) => Command::GetPromotion { promotion_id: self.promotion.clone() },
         }
     }
 

@@ -83,10 +83,7 @@ pub async fn run(sim: Arc<Sim>, limited_buyer: u8) {
         if sim.is_stopping() {
             return;
         }
-        sleep(Duration::from_millis(
-            Random.random_range(1..REQUEST_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..REQUEST_EVERY_MS))).await;
         let any = |orders: &BTreeMap<String, u32>| {
             let at = Random.random_range(0..orders.len().max(1));
             orders.keys().nth(at).cloned()
@@ -117,10 +114,7 @@ async fn create(sim: &Arc<Sim>, promotion: &PromotionId, few: bool, by_pin: bool
         per_ip: (!by_pin).then_some(LIMIT),
         ..Limits::default()
     };
-    let terms = Terms {
-        limits,
-        ..Terms::default()
-    };
+    let terms = Terms { limits, ..Terms::default() };
     let create = Command::CreatePromotion {
         promotion_id: promotion.clone(),
         quantity: if few { FEW } else { MANY },

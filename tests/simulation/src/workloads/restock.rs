@@ -66,10 +66,7 @@ pub async fn run(sim: Arc<Sim>, admin: u32) {
         if sim.is_stopping() {
             return;
         }
-        sleep(Duration::from_millis(
-            Random.random_range(1..CHANGES_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..CHANGES_EVERY_MS))).await;
         add(&sim, admin, 1 << addition).await;
         configure(&sim, admin * ADDITIONS + addition + 1).await;
         read_promotion(&sim, admin).await;
@@ -83,28 +80,20 @@ async fn create(sim: &Arc<Sim>, admin: u32) -> bool {
         quantity: 0,
         terms: Box::new(Terms::default()),
     };
-    matches!(
-        promotion_command(sim, &promotion(admin), create).await,
-        Some(Ok(_))
-    )
+    matches!(promotion_command(sim, &promotion(admin), create).await, Some(Ok(_)))
 }
 
 async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
     let known = |note: fn(&mut Additions, u64)| {
-        note(
-            sim.restock_results().additions.entry(admin).or_default(),
-            units,
-        );
+        note(sim.restock_results().additions.entry(admin).or_default(), units);
     };
     known(|additions, units| additions.in_doubt |= units);
     let change = PromotionChange {
         add_quantity: Some(i64::try_from(units).expect("less than a promotion may have")),
         ..PromotionChange::default()
     };
-    let change = Command::ChangePromotion {
-        promotion_id: promotion(admin),
-        change: Box::new(change),
-    };
+    let change =
+        Command::ChangePromotion { promotion_id: promotion(admin), change: Box::new(change) };
     let response = promotion_command(sim, &promotion(admin), change).await;
     let observed = match &response {
         Some(Ok(_)) => {
@@ -124,9 +113,7 @@ async fn add(sim: &Arc<Sim>, admin: u32, units: u64) {
 
 /// Reads the promotion. The read must reflect every acknowledged addition.
 async fn read_promotion(sim: &Arc<Sim>, admin: u32) {
-    let read = Command::GetPromotion {
-        promotion_id: promotion(admin),
-    };
+    let read = Command::GetPromotion { promotion_id: promotion(admin) };
     let response = promotion_command(sim, &promotion(admin), read).await;
     check_view(sim, admin, response);
 }
@@ -145,19 +132,14 @@ fn check_added(sim: &Sim, admin: u32, added: i64) -> Result<(), String> {
     if additions.allows(added) {
         Ok(())
     } else {
-        Err(format!(
-            "admin {admin}: {added} units were added, which contradicts {additions:?}"
-        ))
+        Err(format!("admin {admin}: {added} units were added, which contradicts {additions:?}"))
     }
 }
 
 /// Reads the configuration from a random node, and replaces it with one that contains the unique
 /// `number`.
 async fn configure(sim: &Arc<Sim>, number: u32) {
-    let document = ClusterConfig {
-        grab_concurrency: number,
-        ..sim.retention.config()
-    };
+    let document = ClusterConfig { grab_concurrency: number, ..sim.retention.config() };
     let put = move |service: Service| async move {
         let known = service.config().version;
         service.put_config(known, document, Some("admin")).await

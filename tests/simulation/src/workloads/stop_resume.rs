@@ -106,19 +106,13 @@ async fn create(sim: &Arc<Sim>, tracked: &TrackedPromotion) -> bool {
         quantity: UNITS,
         terms: Box::new(Terms::default()),
     };
-    matches!(
-        promotion_command(sim, &tracked.promotion, create).await,
-        Some(Ok(_))
-    )
+    matches!(promotion_command(sim, &tracked.promotion, create).await, Some(Ok(_)))
 }
 
 /// Changes a promotion until it is deleted or its state is unknown.
 async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
     while !sim.is_stopping() {
-        sleep(Duration::from_millis(
-            Random.random_range(1..CHANGES_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..CHANGES_EVERY_MS))).await;
         let promotion_id = tracked.promotion.clone();
         let before = tracked.known().state;
         let after = match before {
@@ -129,10 +123,9 @@ async fn administer(sim: &Arc<Sim>, tracked: &TrackedPromotion) {
         };
         let change = match after {
             PromotionState::Deleted => Command::DeletePromotion { promotion_id },
-            PromotionState::Open | PromotionState::Stopped => Command::StopPromotion {
-                promotion_id,
-                stopped: after == PromotionState::Stopped,
-            },
+            PromotionState::Open | PromotionState::Stopped => {
+                Command::StopPromotion { promotion_id, stopped: after == PromotionState::Stopped }
+            }
         };
         if after == PromotionState::Deleted {
             sim.mark_closing(&tracked.promotion);

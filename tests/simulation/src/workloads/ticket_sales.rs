@@ -118,10 +118,7 @@ fn friend() -> Pin {
 }
 
 fn item(promotion: &PromotionId, quantity: u32) -> Item {
-    Item {
-        promotion_id: promotion.clone(),
-        quantity,
-    }
+    Item { promotion_id: promotion.clone(), quantity }
 }
 
 impl TicketSale {
@@ -129,19 +126,12 @@ impl TicketSale {
         self.open().await?;
         let mut cart = [item(&self.tickets, ORDERED), item(&self.drinks, ORDERED)];
         let granted = self.expect_ok(self.grab(&self.order, buyer(), 1, &cart).await?)?;
-        let dearer = PromotionChange {
-            price: Some(Some(price(2))),
-            ..PromotionChange::default()
-        };
+        let dearer = PromotionChange { price: Some(Some(price(2))), ..PromotionChange::default() };
         self.expect_ok(self.change(dearer).await?)?;
         let broken = self.change_order(&granted).await?;
         cart.reverse();
         let again = self.expect_ok(self.grab(&self.order, buyer(), 2, &cart).await?)?;
-        self.check(
-            "a retry",
-            (again.replayed, again.items),
-            (true, granted.items),
-        )?;
+        self.check("a retry", (again.replayed, again.items), (true, granted.items))?;
         self.hoard().await?;
         self.find().await?;
         self.call_off(broken).await
@@ -154,18 +144,12 @@ impl TicketSale {
             starts_at: Some(self.sim.clocks().latest().plus_ms(HOUR_MS)),
             payment_timeout_ms: HOUR_MS,
             price: Some(price(1)),
-            limits: Limits {
-                per_pin: Some(ORDERED),
-                ..Limits::default()
-            },
+            limits: Limits { per_pin: Some(ORDERED), ..Limits::default() },
             ..Terms::default()
         };
         self.create(&self.tickets, tickets).await?;
         self.create(&self.drinks, Terms::default()).await?;
-        let at_once = PromotionChange {
-            starts_at: Some(None),
-            ..PromotionChange::default()
-        };
+        let at_once = PromotionChange { starts_at: Some(None), ..PromotionChange::default() };
         self.expect_ok(self.change(at_once).await?).map(drop)
     }
 
@@ -181,12 +165,8 @@ impl TicketSale {
         self.check("prices", &granted.prices, &expected.prices)?;
         let restock = Random.random_range(0..2) == 0;
         let back = OrderAction::OneDrinkBack { restock };
-        let mut actions = [
-            OrderAction::Pay,
-            OrderAction::ExtendDeadline,
-            OrderAction::Transfer,
-            back,
-        ];
+        let mut actions =
+            [OrderAction::Pay, OrderAction::ExtendDeadline, OrderAction::Transfer, back];
         actions.shuffle(&mut Random);
         let mut is_paid = false;
         for action in actions {
@@ -246,10 +226,7 @@ impl TicketSale {
         let seats = PromotionId::new(&format!("{} seats", self.tickets)).expect("an id");
         let terms = Terms {
             payment_timeout_ms: HOARDED_MS,
-            limits: Limits {
-                unpaid_per_pin: Some(1),
-                ..Limits::default()
-            },
+            limits: Limits { unpaid_per_pin: Some(1), ..Limits::default() },
             ..Terms::default()
         };
         self.create(&seats, terms).await?;
@@ -306,8 +283,7 @@ impl TicketSale {
             quantity: UNITS,
             terms: Box::new(terms),
         };
-        self.expect_ok(self.command_on(promotion, create).await?)
-            .map(drop)
+        self.expect_ok(self.command_on(promotion, create).await?).map(drop)
     }
 
     /// Changes the tickets' promotion.
@@ -324,13 +300,10 @@ impl TicketSale {
         promotion: &PromotionId,
         command: Command,
     ) -> Option<Result<PromotionView, Code>> {
-        let pending =
-            self.retry(
-                (promotion.clone(), command),
-                |process, (id, command)| async move {
-                    Ok(process.service.promotion(&id, command).await?.0)
-                },
-            );
+        let pending = self
+            .retry((promotion.clone(), command), |process, (id, command)| async move {
+                Ok(process.service.promotion(&id, command).await?.0)
+            });
         pending.await
     }
 
@@ -366,16 +339,11 @@ impl TicketSale {
         F: Future<Output = Result<T, Refusal>> + Send + 'static,
     {
         while !self.sim.is_stopping() {
-            sleep(Duration::from_millis(
-                Random.random_range(1..REQUEST_EVERY_MS),
-            ))
-            .await;
+            sleep(Duration::from_millis(Random.random_range(1..REQUEST_EVERY_MS))).await;
             let response =
                 call_any_process(&self.sim, |process| send(process, request.clone())).await;
             let summary = short(response.as_ref());
-            self.sim
-                .trace
-                .note(format_args!("{request:?} -> {summary}"));
+            self.sim.trace.note(format_args!("{request:?} -> {summary}"));
             match response {
                 Some(Ok(response)) => return Some(Ok(response)),
                 Some(Err(Refusal::Rejected(rejection))) => return Some(Err(rejection.code)),
@@ -398,9 +366,7 @@ impl TicketSale {
         }
         let order = &self.order;
         let trace = &self.sim.trace;
-        trace.violate(format_args!(
-            "ticket sale {order}: {what} is {is:?}, expected {expected:?}"
-        ));
+        trace.violate(format_args!("ticket sale {order}: {what} is {is:?}, expected {expected:?}"));
         None
     }
 }

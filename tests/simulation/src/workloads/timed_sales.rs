@@ -150,10 +150,7 @@ async fn administer(sim: &Arc<Sim>, sale: &Sale) {
     let continues =
         |known: &KnownSchedule| known.closed.is_none() || Random.random_range(0..2) == 0;
     while !sim.is_stopping() && continues(&sale.known()) && sale.known().ends.len() == 1 {
-        sleep(Duration::from_millis(
-            Random.random_range(1..REQUEST_EVERY_MS),
-        ))
-        .await;
+        sleep(Duration::from_millis(Random.random_range(1..REQUEST_EVERY_MS))).await;
         if Random.random_range(0..3) == 0 {
             let ends_at = sim.clocks().now();
             let ends_at = ends_at.plus_ms(Random.random_range(0..LASTS_MS));
@@ -168,14 +165,9 @@ async fn administer(sim: &Arc<Sim>, sale: &Sale) {
 
 /// Moves a promotion's end.
 async fn end_at(sim: &Arc<Sim>, sale: &Sale, ends_at: UnixMs) {
-    let change = PromotionChange {
-        ends_at: Some(Some(ends_at)),
-        ..PromotionChange::default()
-    };
-    let change = Command::ChangePromotion {
-        promotion_id: sale.promotion.clone(),
-        change: Box::new(change),
-    };
+    let change = PromotionChange { ends_at: Some(Some(ends_at)), ..PromotionChange::default() };
+    let change =
+        Command::ChangePromotion { promotion_id: sale.promotion.clone(), change: Box::new(change) };
     let before = sale.known();
     sale.note(|known| {
         known.ends.push(ends_at);
@@ -205,9 +197,7 @@ async fn end_at(sim: &Arc<Sim>, sale: &Sale, ends_at: UnixMs) {
 
 /// Reads a promotion from the leader.
 async fn read_promotion(sim: &Arc<Sim>, sale: &Sale) {
-    let read = Command::GetPromotion {
-        promotion_id: sale.promotion.clone(),
-    };
+    let read = Command::GetPromotion { promotion_id: sale.promotion.clone() };
     let response = promotion_command(sim, &sale.promotion, read).await;
     if let Some(Err(Refusal::Rejected(_))) = response {
         // The promotion was closed and has been purged.
@@ -309,28 +299,23 @@ pub fn allows(shard: &Shard, record: &FlowRecord) -> bool {
             let promotion = shard.promotion(&item.promotion_id);
             promotion.is_some_and(|promotion| is_on_sale(promotion, granted.at))
         }),
-        FlowRecord::PromotionClosed {
-            promotion_id,
-            reason: CloseReason::Ended,
-            at,
-            ..
-        } => shard.promotion(promotion_id).is_some_and(|promotion| {
-            promotion.closed.is_none() && (is_over(promotion, *at) || is_ticket_sale(promotion_id))
-        }),
+        FlowRecord::PromotionClosed { promotion_id, reason: CloseReason::Ended, at, .. } => {
+            shard.promotion(promotion_id).is_some_and(|promotion| {
+                promotion.closed.is_none()
+                    && (is_over(promotion, *at) || is_ticket_sale(promotion_id))
+            })
+        }
         FlowRecord::PromotionForgotten { promotion, .. } => {
             shard.promotion(&promotion.id) == Some(promotion)
         }
         // In a multi-shard order, the shard of the first item decides, and the other shards copy
         // its decision.
-        FlowRecord::Returned {
-            order_id,
-            reason: ReturnReason::Expired,
-            at,
-            ..
-        } => shard.order(order_id).is_some_and(|order| {
-            let role = order.cart.map(|cart| cart.role);
-            matches!(role, Some(CartRole::Other { .. })) || *at >= order.pay_by
-        }),
+        FlowRecord::Returned { order_id, reason: ReturnReason::Expired, at, .. } => {
+            shard.order(order_id).is_some_and(|order| {
+                let role = order.cart.map(|cart| cart.role);
+                matches!(role, Some(CartRole::Other { .. })) || *at >= order.pay_by
+            })
+        }
         _ => true,
     }
 }
@@ -353,9 +338,8 @@ pub fn check(sim: &Sim, shards: &[Shard]) -> Result<(), String> {
     let mut promotions = shards.iter().flat_map(Shard::promotions);
     match promotions.find(|promotion| promotion.closed.is_none() && is_over(promotion, by_now)) {
         None => Ok(()),
-        Some(promotion) => Err(format!(
-            "{} is not closed at {}: {promotion:?}",
-            promotion.id, by_now.0
-        )),
+        Some(promotion) => {
+            Err(format!("{} is not closed at {}: {promotion:?}", promotion.id, by_now.0))
+        }
     }
 }

@@ -73,10 +73,7 @@ impl CallKind {
 
     /// Whether the call may never have taken effect.
     pub fn is_optional(self) -> bool {
-        matches!(
-            self,
-            Self::MaybeGranted | Self::MaybeReturned | Self::MaybeSold
-        )
+        matches!(self, Self::MaybeGranted | Self::MaybeReturned | Self::MaybeSold)
     }
 
     /// Whether the response only reveals the order's status. The original grant, a successful
@@ -87,10 +84,7 @@ impl CallKind {
 }
 
 /// Facts about one order, derived from the whole history.
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent facts, not the states of one thing"
-)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts, not the states of one thing")]
 #[derive(Debug, Clone, Default)]
 pub struct Order {
     pub quantity: u64,
@@ -151,17 +145,10 @@ impl Model {
     /// contradict each other regardless of their sequence.
     #[track_caller]
     pub fn of(quantity: u64, calls: &[Call]) -> Result<Self, String> {
-        let mut model = Self {
-            quantity,
-            items: Vec::new(),
-            orders: Vec::new(),
-        };
+        let mut model = Self { quantity, items: Vec::new(), orders: Vec::new() };
         let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
         for (source, call) in calls.iter().enumerate() {
-            assert!(
-                call.invoked_ns <= call.completed_ns,
-                "ends before it begins: {call}"
-            );
+            assert!(call.invoked_ns <= call.completed_ns, "ends before it begins: {call}");
             let (name, kind) = match &call.event {
                 Event::Grab { order, outcome, .. } => (order.as_str(), grab_kind(*outcome)),
                 Event::Return { order, outcome } => (order.as_str(), return_kind(*outcome)),
@@ -177,13 +164,7 @@ impl Model {
             }
             model.note(order, call, kind, calls)?;
             // A replayed reserve may itself have granted the order, if a node retried it.
-            let may_grant = matches!(
-                call.event,
-                Event::Grab {
-                    outcome: GrabOutcome::Held,
-                    ..
-                }
-            );
+            let may_grant = matches!(call.event, Event::Grab { outcome: GrabOutcome::Held, .. });
             let grant = may_grant.then_some(CallKind::MaybeGranted);
             for kind in grant.into_iter().chain(kind) {
                 model.items.push(Item {
@@ -219,12 +200,7 @@ impl Model {
         calls: &[Call],
     ) -> Result<(), String> {
         let order = &mut self.orders[number];
-        if let Event::Grab {
-            order: name,
-            quantity,
-            outcome,
-        } = &call.event
-        {
+        if let Event::Grab { order: name, quantity, outcome } = &call.event {
             assert!(
                 order.quantity == 0 || order.quantity == *quantity,
                 "one order, two quantities: {call}"
@@ -266,19 +242,11 @@ impl Model {
     /// Marks the orders on which another call starts before the grant completes.
     fn mark_concurrent_calls(&mut self) {
         let mut earliest = vec![u64::MAX; self.orders.len()];
-        for item in self
-            .items
-            .iter()
-            .filter(|item| item.kind != CallKind::Granted)
-        {
+        for item in self.items.iter().filter(|item| item.kind != CallKind::Granted) {
             let known = &mut earliest[item.order];
             *known = item.invoked_ns.min(*known);
         }
-        for item in self
-            .items
-            .iter()
-            .filter(|item| item.kind == CallKind::Granted)
-        {
+        for item in self.items.iter().filter(|item| item.kind == CallKind::Granted) {
             let order = &mut self.orders[item.order];
             order.has_concurrent_call = Some(earliest[item.order]) <= item.completed_ns;
         }
@@ -363,9 +331,7 @@ fn settle_kind(outcome: SettleOutcome) -> Option<CallKind> {
 
 /// Formats all calls on an order, one per line.
 pub fn describe_order(order: &str, calls: &[Call]) -> String {
-    let own = calls
-        .iter()
-        .filter(|call| call.event.order() == Some(order));
+    let own = calls.iter().filter(|call| call.event.order() == Some(order));
     let lines: Vec<String> = own.map(|call| format!("\n  {call}")).collect();
     lines.concat()
 }

@@ -45,10 +45,7 @@ pub fn run(model: &Model, calls: &[Call], steps_max: u64) -> Verdict {
             verdict => return verdict,
         };
     }
-    Verdict::Exhausted {
-        steps: steps_max,
-        explanation: first_explanation.unwrap_or_default(),
-    }
+    Verdict::Exhausted { steps: steps_max, explanation: first_explanation.unwrap_or_default() }
 }
 
 /// One search attempt, with a fixed penalty for each call with an unknown outcome that it applies.
@@ -175,8 +172,7 @@ impl Tree {
             missing.push(node);
             above = self.nodes[node].parent;
         }
-        self.path
-            .truncate(above.map_or(0, |node| self.nodes[node].depth + 1));
+        self.path.truncate(above.map_or(0, |node| self.nodes[node].depth + 1));
         state.undo_to(self.path.last().map_or(0, |(_, length)| *length));
         for node in missing.into_iter().rev() {
             for call in &self.nodes[node].calls {
@@ -226,15 +222,9 @@ impl Farthest {
         let heading = format!(
             "none of these calls fits next, nor any of the {unknown} with an unknown outcome:"
         );
-        let never = self
-            .never
-            .map(|call| format!("this one cannot fit any more: {}", show(&call)));
-        let lines = last
-            .iter()
-            .map(show)
-            .chain([heading])
-            .chain(known.clone().map(show))
-            .chain(never);
+        let never = self.never.map(|call| format!("this one cannot fit any more: {}", show(&call)));
+        let lines =
+            last.iter().map(show).chain([heading]).chain(known.clone().map(show)).chain(never);
         for line in lines {
             write!(text, "\n  {line}").expect("writing to a string cannot fail");
         }

@@ -147,8 +147,7 @@ impl<'a> State<'a> {
     /// What would happen if `call` were applied now.
     pub fn fit(&self, call: usize) -> Fit {
         let item = self.item(call);
-        self.model
-            .fit(item, self.status[item.order], self.remaining)
+        self.model.fit(item, self.status[item.order], self.remaining)
     }
 
     /// Applies every call whose result matches the state and that moves no stock. If some call can
@@ -325,11 +324,7 @@ impl<'a> State<'a> {
 
 fn lanes(model: &Model) -> BTreeMap<(bool, u64), usize> {
     let mut lanes = BTreeMap::new();
-    for item in model
-        .items
-        .iter()
-        .filter(|item| item.completed_ns.is_none() && !item.kind.pays())
-    {
+    for item in model.items.iter().filter(|item| item.completed_ns.is_none() && !item.kind.pays()) {
         let next = lanes.len();
         if next < LANES {
             let class = (item.kind.releases(), model.orders[item.order].quantity);

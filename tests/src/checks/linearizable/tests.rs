@@ -34,15 +34,9 @@ impl Reference {
     /// Executes an operation and returns it with its result.
     fn execute(&mut self, operation: &Event) -> Event {
         match operation.clone() {
-            Event::Grab {
-                order, quantity, ..
-            } => {
+            Event::Grab { order, quantity, .. } => {
                 let outcome = self.grab(&order, quantity);
-                Event::Grab {
-                    order,
-                    quantity,
-                    outcome,
-                }
+                Event::Grab { order, quantity, outcome }
             }
             Event::Return { order, .. } => {
                 let outcome = match self.orders.get_mut(&order) {
@@ -68,9 +62,7 @@ impl Reference {
                 };
                 Event::Settle { order, outcome }
             }
-            Event::Read { .. } => Event::Read {
-                remaining: Some(self.remaining),
-            },
+            Event::Read { .. } => Event::Read { remaining: Some(self.remaining) },
         }
     }
 
@@ -86,9 +78,7 @@ impl Reference {
                 self.remaining -= quantity;
                 let known = (quantity, self.remaining, OrderState::Held);
                 self.orders.insert(order.to_owned(), known);
-                GrabOutcome::Granted {
-                    remaining: self.remaining,
-                }
+                GrabOutcome::Granted { remaining: self.remaining }
             }
         }
     }
@@ -99,20 +89,10 @@ fn random_operation(random: &mut Random, orders: u64) -> Event {
     let number = random.below(orders);
     let order = format!("{}-{number}", if number % 3 == 2 { "o" } else { "r" });
     match random.below(7) {
-        2 | 3 if is_reserve(&order) => Event::Settle {
-            order,
-            outcome: SettleOutcome::Unknown,
-        },
+        2 | 3 if is_reserve(&order) => Event::Settle { order, outcome: SettleOutcome::Unknown },
         0 => Event::Read { remaining: None },
-        1 => Event::Return {
-            order,
-            outcome: ReturnOutcome::Unknown,
-        },
-        _ => Event::Grab {
-            order,
-            quantity: 1 + number % 2,
-            outcome: GrabOutcome::Unknown,
-        },
+        1 => Event::Return { order, outcome: ReturnOutcome::Unknown },
+        _ => Event::Grab { order, quantity: 1 + number % 2, outcome: GrabOutcome::Unknown },
     }
 }
 
@@ -137,11 +117,7 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
         let effect = 100 + 10 * number;
         let mut completed_ns = effect + random.below(25);
         if matches!(event, Event::Read { .. }) || random.below(lost) != 0 {
-            event = if random.below(lost) == 0 {
-                retried(result)
-            } else {
-                result
-            };
+            event = if random.below(lost) == 0 { retried(result) } else { result };
         } else {
             // The client timed out, perhaps before the call took effect.
             completed_ns -= random.below(25);
@@ -160,16 +136,9 @@ fn history(random: &mut Random, quantity: u64, calls: u64, lost: u64) -> Vec<Cal
 fn is_unknown(event: &Event) -> bool {
     matches!(
         event,
-        Event::Grab {
-            outcome: GrabOutcome::Unknown,
-            ..
-        } | Event::Return {
-            outcome: ReturnOutcome::Unknown,
-            ..
-        } | Event::Settle {
-            outcome: SettleOutcome::Unknown,
-            ..
-        }
+        Event::Grab { outcome: GrabOutcome::Unknown, .. }
+            | Event::Return { outcome: ReturnOutcome::Unknown, .. }
+            | Event::Settle { outcome: SettleOutcome::Unknown, .. }
     )
 }
 
@@ -224,34 +193,17 @@ fn the_verdict_on_small_histories_matches_brute_force() {
             expected,
             "{verdict:?} of {quantity} units and\n{history}"
         );
-        *(if expected {
-            &mut accepted
-        } else {
-            &mut rejected
-        }) += 1;
+        *(if expected { &mut accepted } else { &mut rejected }) += 1;
     }
-    assert!(
-        accepted > 500 && rejected > 500,
-        "{accepted} accepted, {rejected} rejected"
-    );
+    assert!(accepted > 500 && rejected > 500, "{accepted} accepted, {rejected} rejected");
 }
 
 #[test]
 fn an_order_that_is_held_or_released_after_its_sale_is_found() {
     let order = || "r-1".to_owned();
-    let reserve = |outcome| Event::Grab {
-        order: order(),
-        quantity: 1,
-        outcome,
-    };
-    let settle = |outcome| Event::Settle {
-        order: order(),
-        outcome,
-    };
-    let cancel = |outcome| Event::Return {
-        order: order(),
-        outcome,
-    };
+    let reserve = |outcome| Event::Grab { order: order(), quantity: 1, outcome };
+    let settle = |outcome| Event::Settle { order: order(), outcome };
+    let cancel = |outcome| Event::Return { order: order(), outcome };
     for (after_sale, expected) in [
         (reserve(GrabOutcome::OrderPaid), true),
         (cancel(ReturnOutcome::OrderPaid), true),
@@ -293,16 +245,11 @@ fn a_wrong_read_is_found_among_thousands_of_calls_and_the_step_limit_is_a_failur
 
     // The error introduced here is larger than the stock that all calls with unknown outcomes could
     // have released.
-    let late = calls[3000..]
-        .iter_mut()
-        .find_map(|call| match &mut call.event {
-            Event::Read { remaining } => remaining.as_mut(),
-            _ => None,
-        });
+    let late = calls[3000..].iter_mut().find_map(|call| match &mut call.event {
+        Event::Read { remaining } => remaining.as_mut(),
+        _ => None,
+    });
     *late.expect("a read") += 500;
     let verdict = check_promotion(2500, &calls, STEPS_MAX);
-    assert!(
-        matches!(verdict, Verdict::NotLinearizable { .. }),
-        "{verdict:?}"
-    );
+    assert!(matches!(verdict, Verdict::NotLinearizable { .. }), "{verdict:?}");
 }

@@ -29,15 +29,11 @@ impl Copies {
         let backup = home.path().join("backup").display().to_string();
         sale.node.cli(&["raft", "snapshot", "save", &backup]).ok();
         let database = sale.database.url();
-        for (name, arguments) in [
-            (RESTORED, ["restore", &backup]),
-            (REBUILT, ["restore", &database]),
-        ] {
+        for (name, arguments) in
+            [(RESTORED, ["restore", &backup]), (REBUILT, ["restore", &database])]
+        {
             let mut command = Command::new(binary());
-            command
-                .args(arguments)
-                .arg("--data-dir")
-                .arg(home.path().join(name));
+            command.args(arguments).arg("--data-dir").arg(home.path().join(name));
             command.env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD);
             run(command.envs(sale.clock.environment())).ok();
         }
@@ -45,10 +41,7 @@ impl Copies {
     }
 
     pub fn check(&self, sale: &mut Sale, state: &State, report: &mut Report) {
-        let (original, config) = (
-            snapshot::read(&sale.node),
-            sale.node.get("/v1/config").json(),
-        );
+        let (original, config) = (snapshot::read(&sale.node), sale.node.get("/v1/config").json());
         let probes = probes(state, sale.ids.orders.len());
         let expected = send_probes("availability", &sale.node, &probes, report);
         let probed = Ids {
@@ -72,9 +65,7 @@ impl Copies {
             lists::check_orders(name, &copy, &state_after, report);
             lists::check_promotions(name, &copy, &state_after, report);
         }
-        let placed = expected
-            .into_iter()
-            .filter(|(_, probe)| probe["code"].is_null());
+        let placed = expected.into_iter().filter(|(_, probe)| probe["code"].is_null());
         sale.ids.orders.extend(placed.map(|(id, _)| id));
     }
 }
@@ -83,9 +74,7 @@ impl Copies {
 fn keep_pending_commitments(original: &ById, rebuilt: &mut ById) {
     for (id, promotion) in rebuilt {
         for path in ["/draw", "/created_terms/draw"] {
-            let original = original
-                .get(id)
-                .and_then(|promotion| promotion.pointer(path));
+            let original = original.get(id).and_then(|promotion| promotion.pointer(path));
             if let (Some(draw), Some(original)) = (promotion.pointer_mut(path), original)
                 && draw["seed"].is_null()
             {
@@ -108,10 +97,7 @@ fn probes(state: &State, first_number: usize) -> Vec<Value> {
             probes.push(probe);
         };
         // Only a probe that names `wait` is compared with the availability.
-        for wait in [false]
-            .into_iter()
-            .chain(promotion.get("waiting_list").map(|_| true))
-        {
+        for wait in [false].into_iter().chain(promotion.get("waiting_list").map(|_| true)) {
             let fields =
                 json!({"pin": "new", "ip": "192.0.2.1", "keys": {"card": "new"}, "wait": wait});
             add(1, fields);
@@ -158,14 +144,7 @@ fn send_probes(reader: &str, node: &Client, probes: &[Value], report: &mut Repor
             let refund = json!({"reason": "downstream", "refund": true});
             node.order(id).cancel_with(&refund).expect(200);
         }
-        let fields = [
-            "outcome",
-            "code",
-            "promotion_id",
-            "remaining",
-            "position",
-            "items",
-        ];
+        let fields = ["outcome", "code", "promotion_id", "remaining", "position", "items"];
         outcomes.insert(id.to_owned(), select(&response, &fields));
     }
     for mut change in node.changes_after(start, "") {

@@ -43,10 +43,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn every_reader_agrees_after_random_writes_of_every_kind() {
-    let (seed, stretches) = (
-        setting("TEST_SEED", SEED),
-        setting("AGREEMENT_STRETCHES", STRETCHES),
-    );
+    let (seed, stretches) = (setting("TEST_SEED", SEED), setting("AGREEMENT_STRETCHES", STRETCHES));
     let Some(mut sale) = Sale::open(seed) else {
         return;
     };

@@ -74,9 +74,6 @@ fn a_report_names_each_difference_by_its_path() {
     let expected = json!({"same": 1, "absent": null, "items": [{"quantity": 1}], "lost": 3});
     let found = json!({"same": 1, "items": [{"quantity": 2}]});
     report.compare("reader", "o-1", &expected, &found);
-    let differences = [
-        "o-1/items/0/quantity: 2 instead of 1",
-        "o-1/lost: null instead of 3",
-    ];
+    let differences = ["o-1/items/0/quantity: 2 instead of 1", "o-1/lost: null instead of 3"];
     assert_eq!(report.0["reader"], differences);
 }

@@ -150,12 +150,7 @@ impl Sale {
             let is_drawn = flow["draw"]["seed"].is_string().then_some("drawn");
             let is_served =
                 (flow["type"] == "granted" && flow["joined_at"].is_string()).then_some("served");
-            let kinds = [
-                flow["type"].as_str(),
-                flow["reason"].as_str(),
-                is_drawn,
-                is_served,
-            ];
+            let kinds = [flow["type"].as_str(), flow["reason"].as_str(), is_drawn, is_served];
             kinds.map(|kind| kind.unwrap_or_default().to_owned())
         };
         let seen: BTreeSet<String> = self.flows().iter().flat_map(kind).collect();

@@ -99,10 +99,7 @@ pub fn purchases(item: &Value) -> Vec<Value> {
         add(&mut first, "quantity", -number(&added["quantity"]));
     }
     let first = (first["quantity"] != 0).then_some(first);
-    first
-        .into_iter()
-        .chain(added.iter().map(purchase))
-        .collect()
+    first.into_iter().chain(added.iter().map(purchase)).collect()
 }
 
 /// A time in UTC from a database or a spreadsheet, in the API's format.

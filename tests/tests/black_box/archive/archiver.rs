@@ -118,10 +118,7 @@ fn the_series_before_an_empty_cluster_is_neither_skipped_nor_pruned() {
     // The shop's tools may create the promotions again before the archiver connects.
     let empty = Node::start();
     empty.promotion("A").quantity(100).create();
-    archive.start(
-        &empty.http_address(),
-        &["--base-interval", "50ms", "--keep", "1ms"],
-    );
+    archive.start(&empty.http_address(), &["--base-interval", "50ms", "--keep", "1ms"]);
     wait_until(WITHIN, "the archive is pruned", || {
         let log = archive.log();
         log.contains("deleted").then_some(()).ok_or(log)
@@ -130,10 +127,7 @@ fn the_series_before_an_empty_cluster_is_neither_skipped_nor_pruned() {
     assert!(archive.log().contains("is kept beyond --keep"));
     let refused = archive.restore("new", &[]);
     refused.fails_naming(2, &["--series 1", "series 1 (history", "series 2 (history"]);
-    assert!(has_order(
-        &archive.restored("new", &["--series", "1"]),
-        "old"
-    ));
+    assert!(has_order(&archive.restored("new", &["--series", "1"]), "old"));
     archive.restore("empty", &["--series", "2"]).ok();
 }
 
@@ -234,10 +228,7 @@ fn an_archiver_that_is_too_old_for_its_cluster_exits() {
     });
     let home = tempfile::tempdir().expect("a temporary directory");
     let mut archiver = Command::new(binary());
-    archiver
-        .arg("archive")
-        .arg(home.path())
-        .args(["--server", &server]);
+    archiver.arg("archive").arg(home.path()).args(["--server", &server]);
     run(&mut archiver).fails_naming(5, &["too old for the cluster"]);
 }
 

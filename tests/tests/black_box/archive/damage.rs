@@ -39,10 +39,7 @@ fn segment_of(archive: &Archive, order: &str) -> PathBuf {
         let mut windows = bytes.windows(order.len());
         windows.any(|window| window == order.as_bytes())
     };
-    let found = archive
-        .files_ending_in("segment")
-        .into_iter()
-        .find(has_order);
+    let found = archive.files_ending_in("segment").into_iter().find(has_order);
     found.expect("the order is archived")
 }
 

@@ -51,9 +51,7 @@ impl Archive {
         assert!(self.process.is_none(), "the archiver is running");
         let mut command = self.command(&["archive"]);
         command.args(["--server", servers, "--interval", "20ms"]);
-        command
-            .args(["--metrics", &self.metrics_address])
-            .args(flags);
+        command.args(["--metrics", &self.metrics_address]).args(flags);
         let mut options = File::options();
         let log = options.create(true).append(true);
         command.stderr(log.open(self.home.path().join("log")).expect("a file"));
@@ -155,10 +153,7 @@ impl Archive {
     fn series(&self) -> Vec<Value> {
         let verified = self.verify();
         verified.ok();
-        verified.json()["series"]
-            .as_array()
-            .expect("series")
-            .clone()
+        verified.json()["series"].as_array().expect("series").clone()
     }
 
     /// Restores into the new directory `name`.

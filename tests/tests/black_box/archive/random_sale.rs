@@ -48,30 +48,19 @@ fn after_random_kills_every_restored_state_equals_the_state_at_its_cursor() {
     let entry = |change: &Value| cursor_in(change, "cursor") >> 16;
     let withdrawing = changes.iter().filter(|change| change["restocked"] == false);
     let withdrawing: Vec<u64> = withdrawing.map(entry).collect();
-    let exact = changes
-        .iter()
-        .filter(|change| !withdrawing.contains(&entry(change)));
+    let exact = changes.iter().filter(|change| !withdrawing.contains(&entry(change)));
     let by_cursor = *random.pick(&exact.collect::<Vec<_>>());
     let time = text(&random.pick(&changes)["at"]);
-    let by_time = changes
-        .iter()
-        .take_while(|change| text(&change["at"]) <= time);
+    let by_time = changes.iter().take_while(|change| text(&change["at"]) <= time);
     let by_time = cursor_in(by_time.last().expect("a change at that time"), "cursor");
     let cursor = text(&by_cursor["cursor"]);
     for (name, flags, reaches) in [
-        (
-            "cursor",
-            &["--until", &cursor][..],
-            cursor_in(by_cursor, "cursor"),
-        ),
+        ("cursor", &["--until", &cursor][..], cursor_in(by_cursor, "cursor")),
         ("time", &["--until", &time][..], by_time),
         ("end", &[][..], u64::MAX),
     ] {
         eprintln!("restoring {flags:?}");
-        let (expected, restored) = (
-            SalesState::at(&node, reaches),
-            archive.restored(name, flags),
-        );
+        let (expected, restored) = (SalesState::at(&node, reaches), archive.restored(name, flags));
         expected.assert_is_served_by(&restored, &shop.grabs());
         expected.assert_limits_hold_in(&restored);
     }

@@ -68,9 +68,7 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
     archive.wait_for(&node);
     let server = node.http_address();
     let undo = ["--before-call-off", "A", "--server", &server];
-    archive
-        .restore("new", &undo)
-        .fails_naming(2, &["no call-off"]);
+    archive.restore("new", &undo).fails_naming(2, &["no call-off"]);
     promotion.delete().expect(200);
     promotion.call_off(true).expect(200);
     let marker = &node.changes("&type=promotion.called_off")[0];
@@ -86,8 +84,7 @@ fn one_command_undoes_the_call_off_of_a_promotion_that_had_ended() {
     let confirmed = archive.restore("other", &[&undo[..], &["--yes"]].concat());
     assert_eq!(confirmed.json()["held_orders"], 0);
     let [from, to] = [archive.dir(), node.scratch("asked")].map(|dir| dir.display().to_string());
-    node.cli_with_slow_yes(&["restore", &from, "--data-dir", &to, undo[0], undo[1]])
-        .ok();
+    node.cli_with_slow_yes(&["restore", &from, "--data-dir", &to, undo[0], undo[1]]).ok();
 
     for refund in [false, true] {
         node.promotion_by_id("B").call_off(refund).expect(200);
@@ -116,9 +113,7 @@ fn an_undo_from_an_outdated_archive_needs_confirmation() {
     node.kill();
     let in_doubt = archive.restore("new", &undo);
     in_doubt.fails_naming(2, &["cannot compare", "--yes"]);
-    archive
-        .restore("new", &[&undo[..], &["--yes"]].concat())
-        .ok();
+    archive.restore("new", &[&undo[..], &["--yes"]].concat()).ok();
 }
 
 #[test]
@@ -132,11 +127,7 @@ fn the_printed_start_command_keeps_the_settings_of_the_node() {
         "qiang serve --config /etc/qiang/node.toml --data-dir {} --node-id 1",
         data_dir.display()
     );
-    assert!(
-        restored.ok().trim_end().ends_with(&start),
-        "{}",
-        restored.ok()
-    );
+    assert!(restored.ok().trim_end().ends_with(&start), "{}", restored.ok());
 }
 
 #[test]
@@ -149,10 +140,9 @@ fn a_refund_without_restocking_is_restored_completely_or_not_at_all() {
     let change = json!({"items": kept, "restock": false});
     node.order("o").change(&change).expect(200);
     archive.wait_for(&node);
-    for (flag, kind, held) in [
-        ("--until", "order.changed", 2),
-        ("--before", "promotion.changed", 5),
-    ] {
+    for (flag, kind, held) in
+        [("--until", "order.changed", 2), ("--before", "promotion.changed", 5)]
+    {
         let cursor = text(&node.changes(&format!("&type={kind}"))[0]["cursor"]);
         let restored = archive.restored(kind, &[flag, &cursor]);
         let promotion = restored.promotion_by_id("A");
@@ -173,8 +163,7 @@ fn a_cursor_inside_a_log_entry_restores_whole_carts_up_to_it() {
         grab.of(&promotions[0], 1).of(&promotions[1], 2).body()
     };
     let grabs: Vec<Value> = (0..40).map(cart).collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     archive.wait_for(&node);
     let mut granted = node.changes("");
     granted.retain(|change| change["type"] == "order.granted");

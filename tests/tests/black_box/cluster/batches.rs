@@ -50,11 +50,7 @@ fn the_largest_batch_is_executed_in_order_across_all_shards() {
         let response = follower.post("/v1/grabs/batch", &json!({"grabs": grabs}));
         let results = response.expect(200)["results"].take();
         let is_temporary = |result: &&Value| result["status"].as_u64() >= Some(503);
-        let failed = results
-            .as_array()
-            .expect("results")
-            .iter()
-            .find(is_temporary);
+        let failed = results.as_array().expect("results").iter().find(is_temporary);
         let failed = failed.inspect(|result| follower.assert_disturbed(result));
         failed.map(Value::to_string).map_or(Ok(results), Err)
     });
@@ -64,11 +60,7 @@ fn the_largest_batch_is_executed_in_order_across_all_shards() {
         if wants_gift(number) && number as u64 >= units * 101 {
             assert_eq!(result["code"], "sold_out", "{number}: {result}");
         } else {
-            assert_eq!(
-                result["order_id"],
-                format!("{attempt}-{number}"),
-                "{result}"
-            );
+            assert_eq!(result["order_id"], format!("{attempt}-{number}"), "{result}");
             assert_eq!(result["status"], 200, "{result}");
         }
     }
@@ -133,9 +125,7 @@ fn complete_checkouts(client: &Client, mut requests: Vec<Value>) {
 #[track_caller]
 fn assert_checked_out(node: &Node, promotions: &[String], batches: usize, orders: usize) {
     let total = |field: &str| {
-        let numbers = promotions
-            .iter()
-            .map(|id| node.promotion_by_id(id).number(field));
+        let numbers = promotions.iter().map(|id| node.promotion_by_id(id).number(field));
         usize::try_from(numbers.sum::<i64>()).expect("a count")
     };
     assert_eq!(total("confirmed"), batches * orders / 2);

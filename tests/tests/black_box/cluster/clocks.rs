@@ -38,10 +38,7 @@ fn a_clock_that_is_days_ahead_for_a_moment_ends_and_expires_nothing() {
     node.grab("o-2", "bob").of("A", 1).granted();
     clock.set_ahead(0);
     wait_for_log(&node, "clock skew is back within");
-    assert_eq!(
-        (sale.state().as_str(), sale.number("version")),
-        ("active", 1)
-    );
+    assert_eq!((sale.state().as_str(), sale.number("version")), ("active", 1));
     assert_eq!(node.order("o-1").state(), "held");
     assert_eq!(node.order("o-2").state(), "held");
 }
@@ -63,9 +60,7 @@ fn a_sale_ended_by_a_wrong_clock_resumes_but_a_called_off_sale_does_not() {
         let version = if ahead_s == 0 { 3 } else { 2 };
         wait_until(TIMEOUT, "the promotion's new state is committed", || {
             let shown = node.promotion_by_id("A").view();
-            (shown["version"] == version)
-                .then_some(())
-                .ok_or(shown.to_string())
+            (shown["version"] == version).then_some(()).ok_or(shown.to_string())
         });
         node.promotion_by_id("A").state()
     };
@@ -93,9 +88,7 @@ fn a_leader_whose_clock_is_ahead_starts_no_sale_early_and_all_nodes_report_the_s
                 let ms = shown[index]["clock_offset_ms"].as_i64();
                 ms.map(|ms| (ms + 500).div_euclid(1000))
             };
-            ([0, 1, 2].map(seconds) == [600, 0, 0].map(Some))
-                .then_some(())
-                .ok_or(shown.to_string())
+            ([0, 1, 2].map(seconds) == [600, 0, 0].map(Some)).then_some(()).ok_or(shown.to_string())
         });
         wait_for_log(node, "clock differs from the agreed time");
     }
@@ -109,10 +102,7 @@ fn a_leader_whose_clock_is_ahead_starts_no_sale_early_and_all_nodes_report_the_s
     let status = qiang(&cluster, 2, &["raft", "status"]);
     let reported = status.stderr;
     assert!(reported.contains("node 1: its clock is "), "{reported}");
-    assert!(
-        reported.contains(" s ahead of the cluster time"),
-        "{reported}"
-    );
+    assert!(reported.contains(" s ahead of the cluster time"), "{reported}");
     let metrics = node.get("/metrics").text;
     let offset = metrics.lines().find_map(|line| {
         let seconds = line.strip_prefix("qiang_clock_offset_seconds{node=\"1\"} ")?;
@@ -129,11 +119,7 @@ fn a_leader_of_two_nodes_that_restarts_with_its_clock_ahead_expires_nothing() {
     let mut cluster = Cluster::of_one(clock.apply_to(Node::builder()));
     cluster.add(2, "b");
     cluster.settle();
-    cluster
-        .node(1)
-        .promotion("A")
-        .ends_in_ms(DAY_S * 1000)
-        .create();
+    cluster.node(1).promotion("A").ends_in_ms(DAY_S * 1000).create();
     cluster.node(1).grab("o-1", "alice").of("A", 1).granted();
     // A hold would hide an early expiry.
     cluster.node(1).disable_outage_hold();
@@ -144,15 +130,9 @@ fn a_leader_of_two_nodes_that_restarts_with_its_clock_ahead_expires_nothing() {
     assert_eq!(cluster.leader_of(0), 1);
     // The leader expires orders before it closes ended promotions, so any expiry would be visible
     // by then.
-    wait_until(
-        TIMEOUT,
-        "the leader has closed the promotion by its own clock",
-        || {
-            let shown = cluster.node(1).promotion_by_id("A").view();
-            (shown["version"] == 2)
-                .then_some(())
-                .ok_or(shown.to_string())
-        },
-    );
+    wait_until(TIMEOUT, "the leader has closed the promotion by its own clock", || {
+        let shown = cluster.node(1).promotion_by_id("A").view();
+        (shown["version"] == 2).then_some(()).ok_or(shown.to_string())
+    });
     assert_eq!(cluster.node(1).order("o-1").state(), "held");
 }

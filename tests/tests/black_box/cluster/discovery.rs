@@ -54,9 +54,7 @@ fn wait_for_cluster(nodes: &[Node]) -> Vec<Value> {
         let response = nodes[0].try_get("/v1/cluster");
         let response = response.map_err(|error| error.to_string())?;
         let shown = response.json();
-        let members = shown["nodes"]
-            .as_array()
-            .ok_or_else(|| response.to_string())?;
+        let members = shown["nodes"].as_array().ok_or_else(|| response.to_string())?;
         let id_of = |node: &Node| {
             let mut ready = members.iter().filter(|member| member["state"] == "ready");
             let member = ready.find(|member| member["peer_address"] == node.peer_address())?;
@@ -71,18 +69,14 @@ fn wait_for_cluster(nodes: &[Node]) -> Vec<Value> {
         }
         let voters = groups[0]["voters"].as_array().map(Vec::len);
         let is_complete = [Some(ids.len()), Some(members.len()), voters] == [Some(nodes.len()); 3];
-        is_complete
-            .then_some(ids)
-            .ok_or_else(|| shown["nodes"].to_string())
+        is_complete.then_some(ids).ok_or_else(|| shown["nodes"].to_string())
     })
 }
 
 #[test]
 fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
     let _permit = ClusterPermit::acquire();
-    let mut nodes = prepare(&["b", "a", "a"], 3, |node| {
-        node.env("QIANG_PEER__SECRET", SECRET)
-    });
+    let mut nodes = prepare(&["b", "a", "a"], 3, |node| node.env("QIANG_PEER__SECRET", SECRET));
     nodes[..2].iter_mut().for_each(|node| node.launch(false));
     wait_for_reason(&nodes[0], "2 of the 3 expected nodes have met");
     let status = nodes[0].cli(&["raft", "status"]);
@@ -100,10 +94,7 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
     let ids = wait_for_cluster(&nodes);
     assert_eq!(ids[0], 3, "the nodes of data centre a come first");
     nodes[0].promotion("A").quantity(2).create();
-    nodes[1]
-        .grab("o-1", "alice")
-        .of("A", 1)
-        .granted_within(WITHIN);
+    nodes[1].grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
 
     for node in &mut nodes {
         node.kill();
@@ -116,10 +107,7 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
         node.launch(false);
     }
     assert_eq!(wait_for_cluster(&nodes), ids);
-    nodes[2]
-        .grab("o-2", "bob")
-        .of("A", 1)
-        .granted_within(WITHIN);
+    nodes[2].grab("o-2", "bob").of("A", 1).granted_within(WITHIN);
     assert_eq!(nodes[0].promotion_by_id("A").remaining(), 0);
 }
 
@@ -127,9 +115,8 @@ fn nodes_found_one_cluster_and_find_each_other_after_all_addresses_change() {
 fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
     let _permit = ClusterPermit::acquire();
     let ca = TestCa::new();
-    let mut nodes = prepare(&["a", "a", "b"], 2, |node| {
-        super::peer_tls::with_certificate(&ca, node)
-    });
+    let mut nodes =
+        prepare(&["a", "a", "b"], 2, |node| super::peer_tls::with_certificate(&ca, node));
     nodes[..2].iter_mut().for_each(|node| node.launch(false));
     wait_for_cluster(&nodes[..2]);
     nodes[0].promotion("A").quantity(1).create();
@@ -148,10 +135,7 @@ fn with_tls_a_late_node_is_added_and_a_lost_volume_is_replaced() {
         let warning = format!("node {peer} was rejected: the node at this address has no data");
         assert_eq!(log.matches(&warning).count(), 1, "{log}");
     }
-    nodes[0]
-        .grab("o-1", "alice")
-        .of("A", 1)
-        .granted_within(WITHIN);
+    nodes[0].grab("o-1", "alice").of("A", 1).granted_within(WITHIN);
 }
 
 #[test]
@@ -202,9 +186,7 @@ fn recovery_counts_an_emptied_node_as_lost_and_then_admits_it() {
     nodes[0].launch(false);
     wait_for_reason(&nodes[0], "no leader that could add this node");
     wait_for_reason(&nodes[1], "no quorum");
-    nodes[1]
-        .cli(&["raft", "recover", "--dc", "b", "--yes"])
-        .ok();
+    nodes[1].cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
     wait_for_cluster(&nodes);
     assert_eq!(history(&nodes[0]), before);
     assert_eq!(nodes[0].promotion_by_id("A").remaining(), 1);
@@ -214,10 +196,8 @@ fn recovery_counts_an_emptied_node_as_lost_and_then_admits_it() {
 fn a_node_with_another_secret_neither_joins_nor_founds() {
     let member = Node::builder().env("QIANG_PEER__SECRET", SECRET).start();
     for secret in ["", &SECRET.replace('0', "x")] {
-        let mut node = Node::builder()
-            .without_node_id()
-            .env("QIANG_PEER__SECRET", secret)
-            .prepare();
+        let mut node =
+            Node::builder().without_node_id().env("QIANG_PEER__SECRET", secret).prepare();
         let peers = format!("{},{}", node.peer_address(), member.peer_address());
         node.set_flags(&["--peers", &peers, "--expect", "1"]);
         node.launch(false);
@@ -248,19 +228,13 @@ fn unusable_discovery_settings_are_named() {
     let file = node.scratch("secret");
     std::fs::write(&file, "\n").expect("written");
     let node = Node::builder().env("QIANG_PEER__SECRET", &format!("@{}", file.display()));
-    node.prepare()
-        .serve_and_fail(true)
-        .fails_naming(2, &["peer.secret"]);
+    node.prepare().serve_and_fail(true).fails_naming(2, &["peer.secret"]);
 }
 
 #[test]
 fn a_member_that_requires_tokens_adds_no_node_unless_it_has_opted_in() {
-    let member = Node::builder()
-        .env("QIANG_HTTP__ADMIN_TOKENS", SECRET)
-        .start();
-    let node = Node::builder()
-        .without_node_id()
-        .flags(&["--peers", &member.peer_address()]);
+    let member = Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", SECRET).start();
+    let node = Node::builder().without_node_id().flags(&["--peers", &member.peer_address()]);
     let mut node = node.prepare();
     node.launch(false);
     wait_for_reason(&node, "adds no nodes automatically");
@@ -289,9 +263,7 @@ fn join_waits_for_any_of_its_addresses_and_add_node_can_be_repeated() {
     let wait_for_log = |node: &Node, count: usize| {
         wait_until(WITHIN, "the node waits", || {
             let log = node.log();
-            (log.matches("waiting for it").count() >= count)
-                .then_some(())
-                .ok_or(log)
+            (log.matches("waiting for it").count() >= count).then_some(()).ok_or(log)
         });
     };
     second.launch(false);

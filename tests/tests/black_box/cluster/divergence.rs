@@ -36,15 +36,11 @@ fn with_lost_grabs() -> Cluster {
     let acknowledged = || fs::read(leader.data_dir().join("acknowledged")).ok();
     for _ in 0..2 {
         let before = acknowledged();
-        wait_until(
-            FAILS_OVER_WITHIN,
-            "node 1 records who has the grabs",
-            || {
-                grab(leader, &format!("lost-{}", orders.next().expect("endless")));
-                let is_written = acknowledged() != before;
-                is_written.then_some(()).ok_or("not yet".to_owned())
-            },
-        );
+        wait_until(FAILS_OVER_WITHIN, "node 1 records who has the grabs", || {
+            grab(leader, &format!("lost-{}", orders.next().expect("endless")));
+            let is_written = acknowledged() != before;
+            is_written.then_some(()).ok_or("not yet".to_owned())
+        });
     }
     for id in [1, 2] {
         cluster.node_mut(id).kill();

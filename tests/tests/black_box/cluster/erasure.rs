@@ -13,10 +13,7 @@ fn followers_redact_at_once_and_so_does_a_node_that_joins_later() {
     cluster.settle();
     sell_to_leaver(cluster.any());
     let follower = 3 - cluster.leader_of(0);
-    assert_eq!(
-        erase(cluster.node(follower), LEAVER).expect(200)["done"],
-        true
-    );
+    assert_eq!(erase(cluster.node(follower), LEAVER).expect(200)["done"], true);
     for node in cluster.running() {
         assert_shows_no_leaver(node);
     }
@@ -28,7 +25,5 @@ fn followers_redact_at_once_and_so_does_a_node_that_joins_later() {
             page.status == 200 && page.json()["changes"] == serde_json::json!(expected);
         is_complete.then_some(()).ok_or(page.text)
     });
-    assert!(!has_leaver(
-        cluster.node(3).get("/v1/flows?promotion_id=A").text
-    ));
+    assert!(!has_leaver(cluster.node(3).get("/v1/flows?promotion_id=A").text));
 }

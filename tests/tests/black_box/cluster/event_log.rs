@@ -8,9 +8,7 @@ use qiang_tests::{Cluster, Node, wait_until};
 pub(super) fn wait_for_line(node: &Node, from: usize, parts: &[&str]) {
     wait_until(FAILS_OVER_WITHIN, &parts.join(" … "), || {
         let log = node.log().split_off(from);
-        let is_found = log
-            .lines()
-            .any(|line| parts.iter().all(|part| line.contains(part)));
+        let is_found = log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
         is_found.then_some(()).ok_or(log)
     });
 }
@@ -20,11 +18,7 @@ fn the_log_tells_of_a_failover_a_lost_data_centre_and_its_return() {
     let mut cluster = Cluster::of_four();
     let members = "the members are 1 (a, voter), 2 (a, voter), 3 (b, voter), 4 (b, voter)";
     wait_for_line(cluster.node(4), 0, &["INFO", members]);
-    wait_for_line(
-        cluster.node(4),
-        0,
-        &["the leader is node 1 in data centre a"],
-    );
+    wait_for_line(cluster.node(4), 0, &["the leader is node 1 in data centre a"]);
     wait_for_line(cluster.node(4), 0, &["started selling"]);
     let promotion = cluster.node(4).promotion("A").create();
     assert!(promotion.remaining() > 0);

@@ -25,9 +25,7 @@ const RECORDED_QUANTITY: u64 = 40;
 
 /// The longest pause between two sales of one promotion.
 fn worst_gap(sales: &[Sale]) -> Gap {
-    Gap::longest(sales, |sale| {
-        sale.body["items"][0]["promotion_id"].to_string()
-    })
+    Gap::longest(sales, |sale| sale.body["items"][0]["promotion_id"].to_string())
 }
 
 /// For each promotion, one sequential order of grabs, settles, cancels and reads must explain
@@ -104,9 +102,7 @@ fn recovery_from_a_lost_data_centre_keeps_every_acknowledged_grab() {
     let response = wait_until(FAILS_OVER_WITHIN, "recovery is accepted", || {
         let recover = json!({"dc": "b"});
         let response = cluster.node(3).post("/v1/cluster/recover", &recover);
-        (response.status == 200)
-            .then(|| response.json())
-            .ok_or_else(|| response.to_string())
+        (response.status == 200).then(|| response.json()).ok_or_else(|| response.to_string())
     });
     assert_eq!(response["incarnation"], 2, "{response}");
     cluster.wait_for_leaders();
@@ -117,9 +113,7 @@ fn recovery_from_a_lost_data_centre_keeps_every_acknowledged_grab() {
     cluster.assert_has_sales(&sold);
     // The refused attempts are not in the audit trail.
     let trail = entries(cluster.node(4), "action=cluster.recovered");
-    let [recovered] = trail.as_slice() else {
-        panic!("expected one entry: {trail:?}")
-    };
+    let [recovered] = trail.as_slice() else { panic!("expected one entry: {trail:?}") };
     assert_eq!(recovered["dc"], "b");
     let changes = recovered["changes"].as_array().expect("changes");
     for expected in [
@@ -133,15 +127,11 @@ fn recovery_from_a_lost_data_centre_keeps_every_acknowledged_grab() {
     // A node from before the recovery is fenced off, and reports that.
     cluster.node_mut(1).launch(false);
     let node = cluster.node(1);
-    wait_until(
-        FAILS_OVER_WITHIN,
-        "the node reports that it is no longer a member",
-        || {
-            let response = node.try_get("/readyz").map_err(|error| error.to_string())?;
-            let fenced = response.status == 503 && response.text.contains("out of the cluster");
-            fenced.then_some(()).ok_or_else(|| response.to_string())
-        },
-    );
+    wait_until(FAILS_OVER_WITHIN, "the node reports that it is no longer a member", || {
+        let response = node.try_get("/readyz").map_err(|error| error.to_string())?;
+        let fenced = response.status == 503 && response.text.contains("out of the cluster");
+        fenced.then_some(()).ok_or_else(|| response.to_string())
+    });
     refused(&cluster, "b", "");
     println!("lost data centre: every group accepted writes after {decided:?}");
 }
@@ -223,8 +213,5 @@ fn a_rolling_restart_fails_no_request_of_a_client_that_retries() {
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
-    println!(
-        "rolling restart: longest gap of any promotion {:?}",
-        worst_gap(&sold).length
-    );
+    println!("rolling restart: longest gap of any promotion {:?}", worst_gap(&sold).length);
 }

@@ -24,30 +24,22 @@ fn a_new_leader_holds_the_draw_and_serves_the_list() {
     let sale = node.promotion_by_id("A");
     sale.draw_now();
     let at = |position: Value| {
-        let mut found = orders
-            .into_iter()
-            .filter(|id| node.order(id).view()["position"] == position);
+        let mut found =
+            orders.into_iter().filter(|id| node.order(id).view()["position"] == position);
         found.next().expect("an order at this position")
     };
     let (winner, next) = (at(Value::Null), at(1.into()));
     node.order(winner).cancel("user").expect(200);
     assert_eq!(node.order(next).state(), "held");
     for node in cluster.running() {
-        wait_until(
-            FAILS_OVER_WITHIN,
-            "the replica has the served order",
-            || {
-                let view = node.get("/v1/promotions/A?consistency=stale").expect(200);
-                let is_current = view["waiting"] == 2 && view["state"] == "sold_out";
-                is_current.then_some(()).ok_or(view.to_string())
-            },
-        );
+        wait_until(FAILS_OVER_WITHIN, "the replica has the served order", || {
+            let view = node.get("/v1/promotions/A?consistency=stale").expect(200);
+            let is_current = view["waiting"] == 2 && view["state"] == "sold_out";
+            is_current.then_some(()).ok_or(view.to_string())
+        });
     }
     let commitment = commitment.as_str().expect("a commitment");
-    let verified = qiang(
-        &cluster,
-        follower,
-        &["promo", "verify-draw", "A", "--commitment", commitment],
-    );
+    let verified =
+        qiang(&cluster, follower, &["promo", "verify-draw", "A", "--commitment", commitment]);
     assert!(verified.ok().contains("2 of 4 orders"), "{verified}");
 }

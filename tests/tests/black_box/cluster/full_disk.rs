@@ -45,19 +45,13 @@ fn grab_batch(node: &Node, name: &str, promotions: &[String]) -> Vec<Sale> {
         let mut left = Vec::new();
         for (body, result) in open.drain(..).zip(results) {
             match result["status"].as_u64() {
-                Some(200) => sales.push(Sale {
-                    body,
-                    at: Instant::now(),
-                    settlement: None,
-                }),
+                Some(200) => sales.push(Sale { body, at: Instant::now(), settlement: None }),
                 Some(429 | 503 | 504) => left.push(body),
                 other => panic!("{other:?}: {result}"),
             }
         }
         open = left;
-        open.is_empty()
-            .then_some(())
-            .ok_or_else(|| format!("{} wait", open.len()))
+        open.is_empty().then_some(()).ok_or_else(|| format!("{} wait", open.len()))
     });
     sales
 }
@@ -108,20 +102,14 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         mentions_full_disk(&cluster.node(FULL).log()),
         "the log does not mention the full disk"
     );
-    assert_eq!(
-        cluster.node(FULL).get("/livez").status,
-        200,
-        "alive, but not ready"
-    );
+    assert_eq!(cluster.node(FULL).get("/livez").status, 200, "alive, but not ready");
 
     // The other nodes take over every shard at the first grab that the full node cannot write. The
     // full node forwards requests to them, or returns an error.
     sales.extend(grab_batch(cluster.node(1), "others", &promotions));
     wait_until(FAILS_OVER_WITHIN, "every shard has a quorum", || {
         let mut groups = groups(&cluster, 1);
-        groups
-            .pop()
-            .expect("the meta group, which has had no writes");
+        groups.pop().expect("the meta group, which has had no writes");
         for group in groups {
             assert_ne!(group["leader"], FULL, "{group}");
             if group["has_quorum"] != true {
@@ -131,33 +119,18 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
         Ok(())
     });
     let through = orders("through", &promotions);
-    let response = cluster
-        .node(FULL)
-        .post("/v1/grabs/batch", &json!({"grabs": through}));
+    let response = cluster.node(FULL).post("/v1/grabs/batch", &json!({"grabs": through}));
     let results = response.expect(200)["results"].take();
-    for (body, result) in through
-        .into_iter()
-        .zip(results.as_array().expect("results"))
-    {
+    for (body, result) in through.into_iter().zip(results.as_array().expect("results")) {
         match result["status"].as_u64() {
-            Some(200) => sales.push(Sale {
-                body,
-                at: Instant::now(),
-                settlement: None,
-            }),
+            Some(200) => sales.push(Sale { body, at: Instant::now(), settlement: None }),
             Some(503 | 504) => {}
             other => panic!("{other:?}: {result}"),
         }
     }
     let shown = cluster.node(1).get("/v1/cluster").expect(200);
-    let row = shown["nodes"]
-        .as_array()
-        .expect("nodes")
-        .iter()
-        .find(|node| node["id"] == FULL);
-    let fault = row
-        .and_then(|row| row["fault"].as_str())
-        .unwrap_or_default();
+    let row = shown["nodes"].as_array().expect("nodes").iter().find(|node| node["id"] == FULL);
+    let fault = row.and_then(|row| row["fault"].as_str()).unwrap_or_default();
     assert!(
         mentions_full_disk(fault),
         "the cluster status does not mention the full disk: {shown}"
@@ -177,10 +150,7 @@ fn a_full_disk_stops_one_node_with_a_reason_and_the_others_keep_selling() {
     qiang(&cluster, FULL, &["flows", "verify"]).ok();
     status(&cluster);
     cluster.assert_has_sales(&sales);
-    assert!(
-        u64::try_from(sales.len()).expect("few") < QUANTITY,
-        "nothing sold out"
-    );
+    assert!(u64::try_from(sales.len()).expect("few") < QUANTITY, "nothing sold out");
     println!(
         "{} acknowledged grabs survived the full disk; caught up {caught_up:?} after the restart",
         sales.len()
@@ -233,12 +203,7 @@ fn a_primary_sells_alone_while_the_other_data_centre_has_no_room() {
     cluster.add_with(Node::builder().node_id(2, "a").slow_to_elect());
     cluster.add_with(node_on(&disk, 3, "b").slow_to_elect());
     cluster.settle();
-    qiang(
-        &cluster,
-        1,
-        &["raft", "primary", "--dc=a", "--timeout-ms=2000", "--yes"],
-    )
-    .ok();
+    qiang(&cluster, 1, &["raft", "primary", "--dc=a", "--timeout-ms=2000", "--yes"]).ok();
     let leader = cluster.node(1);
     leader.promotion("A").create();
 
@@ -247,9 +212,7 @@ fn a_primary_sells_alone_while_the_other_data_centre_has_no_room() {
     let grab = leader.grab("o-1", "alice").of("A", 1).body();
     wait_until(FAILS_OVER_WITHIN, "the primary sells", || {
         let response = leader.post("/v1/grabs", &grab);
-        (response.status == 200)
-            .then_some(())
-            .ok_or(response.to_string())
+        (response.status == 200).then_some(()).ok_or(response.to_string())
     });
     fs::remove_file(filler).expect("space is made");
     wait_for_state(leader, "both");

@@ -73,9 +73,7 @@ fn wait_for_failover(cluster: &Cluster, victim: u64) {
     wait_until(FAILS_OVER_WITHIN, "other nodes lead every group", || {
         let groups = groups(cluster, observer);
         let waits = |group: &&Value| {
-            let led = group["leader"]
-                .as_u64()
-                .is_some_and(|leader| leader != victim);
+            let led = group["leader"].as_u64().is_some_and(|leader| leader != victim);
             !(led && group["has_quorum"] == true)
         };
         let waiting = groups.iter().find(waits);

@@ -38,11 +38,7 @@ fn four_hosts() -> Option<Cluster> {
 /// Sends concurrent grabs and reads to a partitioned node, and asserts that none succeeds.
 #[track_caller]
 fn acknowledges_nothing(node: &Client, name: &str, promotions: &[String]) {
-    let grab = |id: &String| {
-        node.grab(&format!("{name}-{id}"), "alice")
-            .of(id, 1)
-            .response()
-    };
+    let grab = |id: &String| node.grab(&format!("{name}-{id}"), "alice").of(id, 1).response();
     let read = |id: &String| node.get(&format!("/v1/promotions/{id}"));
     let responses = std::thread::scope(|scope| {
         let requests: Vec<_> = promotions
@@ -55,10 +51,7 @@ fn acknowledges_nothing(node: &Client, name: &str, promotions: &[String]) {
         requests.into_iter().map(join).collect::<Vec<_>>()
     });
     for response in responses {
-        assert!(
-            refuses(&response),
-            "a partitioned node served a request: {response}"
-        );
+        assert!(refuses(&response), "a partitioned node served a request: {response}");
     }
     let ready = node.get("/readyz");
     assert_eq!(ready.status, 503, "{ready}");
@@ -78,9 +71,8 @@ fn refuses(response: &Response) -> bool {
 fn partition_under_load(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) {
     let random = Random::from_environment();
     let promotions = cluster.promotions();
-    let recorded: Vec<String> = (0..4)
-        .map(|number| id_on_shard("H", number * 4 + number % 2))
-        .collect();
+    let recorded: Vec<String> =
+        (0..4).map(|number| id_on_shard("H", number * 4 + number % 2)).collect();
     for id in &recorded {
         let promotion = cluster.any().promotion(id);
         promotion.quantity(RECORDED_QUANTITY).create();
@@ -116,10 +108,8 @@ fn partition_under_load(cluster: &Cluster, victim: u64, cut: fn(&Network, u64)) 
         calls.len(),
         sold.len()
     );
-    let quantities: BTreeMap<String, u64> = recorded
-        .into_iter()
-        .map(|id| (id, RECORDED_QUANTITY))
-        .collect();
+    let quantities: BTreeMap<String, u64> =
+        recorded.into_iter().map(|id| (id, RECORDED_QUANTITY)).collect();
     check(&quantities, &calls, STEPS_MAX).expect_linearizable();
     cluster.assert_has_sales(&sold);
 }
@@ -153,9 +143,7 @@ fn recovery_is_refused_while_one_survivor_still_reaches_the_other_data_centre() 
         let recover = json!({"dc": "b"});
         let refused = cluster.node(3).post("/v1/cluster/recover", &recover);
         assert_eq!(refused.status, 409, "{refused}");
-        let has_reason = refused
-            .text
-            .contains("node 4 receives heartbeats from node");
+        let has_reason = refused.text.contains("node 4 receives heartbeats from node");
         has_reason.then_some(()).ok_or_else(|| refused.to_string())
     });
     cluster.network().heal();
@@ -170,14 +158,10 @@ fn a_node_that_cannot_reach_the_leader_forwards_through_its_peers() {
     let (leading, cut) = (cluster.node(1), cluster.node(3));
     leading.promotion("A").quantity(100).create();
     cluster.network().disconnect(1, 3);
-    cut.grab("o-1", "alice")
-        .of("A", 1)
-        .granted_within(FAILS_OVER_WITHIN);
+    cut.grab("o-1", "alice").of("A", 1).granted_within(FAILS_OVER_WITHIN);
     // The node now remembers which peer can forward its requests.
     for order in 2..20 {
-        cut.grab(&format!("o-{order}"), "alice")
-            .of("A", 1)
-            .granted();
+        cut.grab(&format!("o-{order}"), "alice").of("A", 1).granted();
     }
     assert_eq!(cut.promotion_by_id("A").view()["remaining"], 81);
     cluster.network().heal();
@@ -194,16 +178,11 @@ fn an_isolated_follower_serves_only_stale_reads_and_reports_their_age() {
     wait_until(FAILS_OVER_WITHIN, "the follower has the grab", || {
         // The response is a 404 until the follower has applied the promotion's creation.
         let view = follower.get(stale).json();
-        (view["remaining"] == 99)
-            .then_some(())
-            .ok_or_else(|| view.to_string())
+        (view["remaining"] == 99).then_some(()).ok_or_else(|| view.to_string())
     });
     let began = Instant::now();
     cluster.network().isolate(4);
-    leading
-        .grab("after", "bob")
-        .of("A", 1)
-        .granted_within(FAILS_OVER_WITHIN);
+    leading.grab("after", "bob").of("A", 1).granted_within(FAILS_OVER_WITHIN);
     let view = wait_until(
         FAILS_OVER_WITHIN,
         "the follower reports the time since its last leader contact",
@@ -216,22 +195,11 @@ fn an_isolated_follower_serves_only_stale_reads_and_reports_their_age() {
         },
     );
     let alone_ms = u64::try_from(began.elapsed().as_millis()).expect("not for ever");
-    let contact_ms = view["stale"]["leader_heard_ms"]
-        .as_u64()
-        .expect("seen above");
-    assert!(
-        contact_ms <= alone_ms + 1000,
-        "alone for {alone_ms} ms: {view}"
-    );
-    assert_eq!(
-        view["remaining"], 99,
-        "expected the state from before the partition: {view}"
-    );
+    let contact_ms = view["stale"]["leader_heard_ms"].as_u64().expect("seen above");
+    assert!(contact_ms <= alone_ms + 1000, "alone for {alone_ms} ms: {view}");
+    assert_eq!(view["remaining"], 99, "expected the state from before the partition: {view}");
     let response = follower.get(fresh);
-    assert!(
-        refuses(&response),
-        "a fresh read of a node cut off: {response}"
-    );
+    assert!(refuses(&response), "a fresh read of a node cut off: {response}");
     assert_eq!(leading.get(fresh).expect(200)["remaining"], 98);
 
     cluster.network().heal();
@@ -249,14 +217,8 @@ fn an_isolated_follower_serves_only_stale_reads_and_reports_their_age() {
         }
         Ok(response.expect(200))
     });
-    assert_eq!(
-        view["remaining"], 98,
-        "a fresh read returned stale state: {view}"
-    );
-    println!(
-        "healed; the cut was {:?} long",
-        Duration::from_millis(alone_ms)
-    );
+    assert_eq!(view["remaining"], 98, "a fresh read returned stale state: {view}");
+    println!("healed; the cut was {:?} long", Duration::from_millis(alone_ms));
 }
 
 #[test]
@@ -268,9 +230,7 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
     }
     for (node, dc) in [(1, "a"), (3, "b")] {
         wait_until(FAILS_OVER_WITHIN, "recovery is accepted", || {
-            let response = cluster
-                .node(node)
-                .post("/v1/cluster/recover", &json!({"dc": dc}));
+            let response = cluster.node(node).post("/v1/cluster/recover", &json!({"dc": dc}));
             let recovered = response.status == 200;
             recovered.then_some(()).ok_or_else(|| response.to_string())
         });
@@ -289,14 +249,13 @@ fn split_brain_is_detected_after_recovery_on_both_sides() {
         status.fails_naming(6, &["split brain"]);
     }
     let is_ready = |node: u64| cluster.node(node).get("/readyz").status == 200;
-    let winner = wait_until(FAILS_OVER_WITHIN, "one side sells", || {
-        match (is_ready(1), is_ready(3)) {
+    let winner =
+        wait_until(FAILS_OVER_WITHIN, "one side sells", || match (is_ready(1), is_ready(3)) {
             (true, true) => panic!("both sides sell"),
             (true, false) => Ok(cluster.node(1)),
             (false, true) => Ok(cluster.node(3)),
             (false, false) => Err("neither is ready".to_owned()),
-        }
-    });
+        });
     wait_until(FAILS_OVER_WITHIN, "the winner has its own history", || {
         let shown = winner.get("/v1/cluster?local=true").expect(200);
         let is_new = shown["generation"]["history"] != shown["cluster_id"];
@@ -326,17 +285,13 @@ fn a_node_that_receives_nothing_disrupts_no_leader() {
     deaf.proxy().cut();
     // It keeps requesting votes over its outgoing connections.
     let stale = format!("/v1/promotions/{}?consistency=stale", promotions[0]);
-    wait_until(
-        FAILS_OVER_WITHIN,
-        "the node has had no leader contact for several seconds",
-        || {
-            let view = deaf.get(&stale).expect(200);
-            let contact_ms = view["stale"]["leader_heard_ms"].as_u64();
-            (contact_ms.is_some_and(|contact_ms| contact_ms >= ALONE_MS))
-                .then_some(())
-                .ok_or_else(|| view.to_string())
-        },
-    );
+    wait_until(FAILS_OVER_WITHIN, "the node has had no leader contact for several seconds", || {
+        let view = deaf.get(&stale).expect(200);
+        let contact_ms = view["stale"]["leader_heard_ms"].as_u64();
+        (contact_ms.is_some_and(|contact_ms| contact_ms >= ALONE_MS))
+            .then_some(())
+            .ok_or_else(|| view.to_string())
+    });
     wait_for_failover(&cluster, 4);
     buyers.wait_for_sales(50);
     deaf.proxy().heal();
@@ -346,11 +301,7 @@ fn a_node_that_receives_nothing_disrupts_no_leader() {
     // On a busy machine, a group may lose its leader and then need another election to restore the
     // planned one. Without pre-vote, each group would have had about ten elections.
     let now = terms(&cluster);
-    let elections: Vec<u64> = now
-        .iter()
-        .zip(before)
-        .map(|(now, then)| now - then)
-        .collect();
+    let elections: Vec<u64> = now.iter().zip(before).map(|(now, then)| now - then).collect();
     let most = elections.iter().max().expect("groups");
     assert!(*most <= 6, "{elections:?} elections");
     cluster.assert_has_sales(&sold);
@@ -410,15 +361,7 @@ fn a_reelected_leader_serves_no_stale_read_after_a_partition() {
         cluster.network().heal();
         cluster.settle();
         drop(stops);
-        readers
-            .into_iter()
-            .flat_map(|reader| reader.join().expect("answers"))
-            .collect::<Vec<_>>()
+        readers.into_iter().flat_map(|reader| reader.join().expect("answers")).collect::<Vec<_>>()
     });
-    assert!(
-        old.is_empty(),
-        "{} reads were stale; the first: {}",
-        old.len(),
-        old[0]
-    );
+    assert!(old.is_empty(), "{} reads were stale; the first: {}", old.len(), old[0]);
 }

@@ -41,9 +41,7 @@ fn grabs_queued_without_a_majority_are_not_granted_when_it_returns() {
     // A definite rejection of a later grab shows that none of these is still queued.
     wait_until(FAILS_OVER_WITHIN, "a grab is definitely rejected", || {
         let response = node.post("/v1/grabs", &order(110));
-        (response.status == 503)
-            .then_some(())
-            .ok_or_else(|| response.to_string())
+        (response.status == 503).then_some(()).ok_or_else(|| response.to_string())
     });
     for id in [3, 4] {
         cluster.node(id).resume();
@@ -67,16 +65,11 @@ fn a_follower_stays_unready_while_its_leader_has_no_majority() {
     // The leader alternates between a second of silence and a second of heartbeats.
     let mut unready_since = Instant::now();
     wait_until(FAILS_OVER_WITHIN, "both stay unready for 3 s", || {
-        if [1, 2]
-            .iter()
-            .any(|id| cluster.node(*id).get("/readyz").status == 200)
-        {
+        if [1, 2].iter().any(|id| cluster.node(*id).get("/readyz").status == 200) {
             unready_since = Instant::now();
         }
         let unready_for = unready_since.elapsed();
-        (unready_for >= Duration::from_secs(3))
-            .then_some(())
-            .ok_or(format!("{unready_for:?}"))
+        (unready_for >= Duration::from_secs(3)).then_some(()).ok_or(format!("{unready_for:?}"))
     });
 }
 
@@ -123,8 +116,6 @@ fn in_a_known_outage_grabs_fail_at_once_while_a_confirm_waits_for_the_quorum() {
     cluster.node_mut(3).restart();
     cluster.node_mut(2).wait_ready();
     let node = cluster.node(2);
-    node.order("late")
-        .response()
-        .refused(404, "order_not_found");
+    node.order("late").response().refused(404, "order_not_found");
     node.grab("late", "bob").of("W", 1).granted();
 }

@@ -40,24 +40,14 @@ fn nodes_that_join_concurrently_get_distinct_ids_and_keep_them() {
     assert_eq!(sorted, [2, 4, 5]);
     for (node, number) in newcomers.iter().zip(numbers) {
         let (number, address) = (number.to_string(), node.peer_address());
-        let add = [
-            "raft",
-            "add-node",
-            &number,
-            "--address",
-            &address,
-            "--dc",
-            "a",
-        ];
+        let add = ["raft", "add-node", &number, "--address", &address, "--dc", "a"];
         qiang(&cluster, 1, &add).ok();
     }
     newcomers[0].kill();
     newcomers[0].restart();
     let shown = newcomers[0].get("/v1/cluster").expect(200);
     let mut nodes = shown["nodes"].as_array().expect("nodes").iter();
-    let own = nodes
-        .find(|node| node["id"] == numbers[0])
-        .expect("it is a member");
+    let own = nodes.find(|node| node["id"] == numbers[0]).expect("it is a member");
     assert_eq!(own["peer_address"], newcomers[0].peer_address());
     assert_eq!(own["name"], format!("node-{}", numbers[0]));
 }
@@ -86,9 +76,7 @@ fn a_node_that_is_not_a_member_assigns_no_ids() {
     let member = Node::start();
     let stranger = join(&member);
     assert_eq!(node_id_of(&stranger), 2);
-    let newcomer = Node::builder()
-        .without_node_id()
-        .join(&stranger.peer_address());
+    let newcomer = Node::builder().without_node_id().join(&stranger.peer_address());
     let refused = newcomer.prepare().serve_and_fail(false);
     assert!(refused.stderr.contains("it is not a member"), "{refused}");
 }

@@ -15,11 +15,7 @@ const STARTS_WITHIN: Duration = Duration::from_secs(30);
 /// The visible part of the cluster's desired state, which admin operations change.
 fn desired_state(cluster: &Cluster) -> Value {
     let shown = cluster.any().get("/v1/cluster").expect(200);
-    let groups = shown["shards"]
-        .as_array()
-        .expect("shards")
-        .iter()
-        .chain([&shown["meta"]]);
+    let groups = shown["shards"].as_array().expect("shards").iter().chain([&shown["meta"]]);
     let planned = groups.map(|group| json!([group["planned_voters"], group["planned_leader"]]));
     let nodes = shown["nodes"].as_array().expect("nodes").iter();
     let duties = nodes.map(|node| json!([node["id"], node["duty"]]));
@@ -35,11 +31,7 @@ fn desired_state(cluster: &Cluster) -> Value {
 fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
     let before = desired_state(cluster);
     qiang(cluster, id, &[&["raft"], arguments].concat()).fails_naming(1, &[why]);
-    assert_eq!(
-        desired_state(cluster),
-        before,
-        "{arguments:?} was refused and changed something"
-    );
+    assert_eq!(desired_state(cluster), before, "{arguments:?} was refused and changed something");
 }
 
 /// Waits until a joining node is ready to be added.
@@ -47,11 +39,7 @@ fn refused(cluster: &Cluster, id: u64, arguments: &[&str], why: &str) {
 fn wait_until_addable(node: &Node) {
     wait_until(STARTS_WITHIN, "the node waits to be added", || {
         let response = node.try_get("/readyz").map_err(|error| error.to_string())?;
-        response
-            .text
-            .contains("add-node")
-            .then_some(())
-            .ok_or_else(|| response.to_string())
+        response.text.contains("add-node").then_some(()).ok_or_else(|| response.to_string())
     });
 }
 
@@ -76,22 +64,12 @@ fn a_node_that_cannot_be_added_is_refused_with_the_reason_and_nothing_changes() 
     for by in [1, 3] {
         refused(&cluster, by, &add("9", &nobody, "b"), &nobody);
         refused(&cluster, by, &add("3", &own, "b"), "already a member");
-        refused(
-            &cluster,
-            by,
-            &add("9", &taken, "a"),
-            "node 2 already has the address",
-        );
+        refused(&cluster, by, &add("9", &taken, "a"), "node 2 already has the address");
         refused(&cluster, by, &add("8", &own, "b"), "is node 9, not 8");
         refused(&cluster, by, &add("9", &own, "a"), "data centre");
         refused(&cluster, by, &add("9", &own, "c"), "third");
         refused(&cluster, by, &add("9", &elsewhere, "b"), "cluster");
-        refused(
-            &cluster,
-            by,
-            &["remove-node", "9", "--yes"],
-            "node_not_found",
-        );
+        refused(&cluster, by, &["remove-node", "9", "--yes"], "node_not_found");
         refused(&cluster, by, &["drain", "9"], "node_not_found");
         refused(&cluster, by, &["move-leaders", "--dc", "c"], "\"c\"");
     }
@@ -106,20 +84,11 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     cluster.any().grab("o-1", "alice").of("A", 1).granted();
     cluster.node_mut(3).kill();
     cluster.wait_for_leaders();
-    refused(
-        &cluster,
-        1,
-        &["remove-node", "2", "--yes"],
-        "without a quorum",
-    );
+    refused(&cluster, 1, &["remove-node", "2", "--yes"], "without a quorum");
     cluster.any().grab("o-2", "bob").of("A", 1).granted();
 
     // Remove the dead node instead.
-    let removed = qiang(
-        &cluster,
-        1,
-        &["raft", "remove-node", "3", "--force", "--yes"],
-    );
+    let removed = qiang(&cluster, 1, &["raft", "remove-node", "3", "--force", "--yes"]);
     assert!(removed.ok().contains("node 3 has left"), "{removed}");
     let shown = cluster.any().get("/v1/cluster").expect(200);
     assert_eq!(shown["removed"], json!([3]), "{shown}");
@@ -129,37 +98,25 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
     // With its old data, the node stays removed. With an empty disk, it can be added again.
     let mut old = cluster.detach(3);
     old.launch(false);
-    let ready = wait_until(
-        STARTS_WITHIN,
-        "the node reports that it is no longer a member",
-        || {
-            let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
-            ready
-                .text
-                .contains("removed from the cluster")
-                .then_some(ready.clone())
-                .ok_or_else(|| ready.to_string())
-        },
-    );
+    let ready = wait_until(STARTS_WITHIN, "the node reports that it is no longer a member", || {
+        let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
+        ready
+            .text
+            .contains("removed from the cluster")
+            .then_some(ready.clone())
+            .ok_or_else(|| ready.to_string())
+    });
     assert_eq!(ready.status, 503, "{ready}");
-    old.cli(&["raft", "status"])
-        .fails_naming(6, &["node 3 is out of the cluster"]);
+    old.cli(&["raft", "status"]).fails_naming(6, &["node 3 is out of the cluster"]);
     old.kill();
-    refused(
-        &cluster,
-        2,
-        &["remove-node", "3", "--yes"],
-        "node_not_found",
-    );
+    refused(&cluster, 2, &["remove-node", "3", "--yes"], "node_not_found");
     let new = cluster.start_joining(Node::builder().node_id(3, "b"));
     wait_until_addable(&new);
     let recover = ["raft", "recover", "--dc", "b", "--yes"];
     let own = new.peer_address();
     let add = ["raft", "add-node", "3", "--address", &own, "--dc", "b"];
-    new.cli(&["raft", "status"])
-        .fails_naming(6, &["node 3 waits to be added", &add.join(" ")]);
-    new.cli(&recover)
-        .fails_naming(1, &["node 3 has not been added"]);
+    new.cli(&["raft", "status"]).fails_naming(6, &["node 3 waits to be added", &add.join(" ")]);
+    new.cli(&recover).fails_naming(1, &["node 3 has not been added"]);
     let added = qiang(&cluster, 1, &add);
     assert!(added.ok().contains("node 3 serves and votes"), "{added}");
     cluster.adopt(new);
@@ -169,15 +126,11 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
 
     // The old node 3 must not act as a member now that the id is in use again.
     old.launch(false);
-    wait_until(
-        STARTS_WITHIN,
-        "the node reports that it was replaced",
-        || {
-            let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
-            let knows = ready.text.contains("replaced by another");
-            knows.then_some(()).ok_or_else(|| ready.to_string())
-        },
-    );
+    wait_until(STARTS_WITHIN, "the node reports that it was replaced", || {
+        let ready = old.try_get("/readyz").map_err(|error| error.to_string())?;
+        let knows = ready.text.contains("replaced by another");
+        knows.then_some(()).ok_or_else(|| ready.to_string())
+    });
     old.cli(&recover).fails_naming(1, &["replaced by another"]);
     old.kill();
     cluster.node_mut(1).kill();
@@ -189,14 +142,9 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_a_removed_node_rejoins_on
 fn run_concurrently(cluster: &Cluster, commands: &[(u64, &[&str])]) -> Vec<Run> {
     std::thread::scope(|scope| {
         let ask = |by: u64, command: &[&str]| qiang(cluster, by, &[&["raft"], command].concat());
-        let threads: Vec<_> = commands
-            .iter()
-            .map(|(by, command)| scope.spawn(move || ask(*by, command)))
-            .collect();
-        threads
-            .into_iter()
-            .map(|threads| threads.join().expect("a run"))
-            .collect()
+        let threads: Vec<_> =
+            commands.iter().map(|(by, command)| scope.spawn(move || ask(*by, command))).collect();
+        threads.into_iter().map(|threads| threads.join().expect("a run")).collect()
     })
 }
 
@@ -229,12 +177,7 @@ fn concurrent_admin_operations_each_get_a_definite_result_and_the_cluster_settle
     // Two operators add the same node, one adds another node, and one rebalances.
     let runs = run_concurrently(
         &cluster,
-        &[
-            (1, &add_five),
-            (3, &add_five),
-            (2, &add_six),
-            (4, &["rebalance"]),
-        ],
+        &[(1, &add_five), (3, &add_five), (2, &add_six), (4, &["rebalance"])],
     );
     // Adding a node is idempotent, so both operators succeed.
     runs[0].ok();
@@ -285,19 +228,15 @@ fn a_follower_names_the_leader_in_a_response_header() {
         let node = cluster.node(id);
         let grab = node.grab(&format!("o-{id}"), "alice").of("A", 1);
         // An election can change the leader between the requests.
-        wait_until(
-            FAILS_OVER_WITHIN,
-            "only a follower names the leader",
-            || {
-                let leader = cluster.leader_of(0);
-                let expected = (id != leader).then(|| cluster.node(leader).address());
-                let responses = [grab.response(), node.get("/v1/promotions/A")];
-                let is_wrong = |response: &&Response| {
-                    response.status != 200 || response.header("qiang-leader") != expected
-                };
-                let wrong = responses.iter().find(is_wrong);
-                wrong.map_or(Ok(()), |response| Err(format!("node {id}: {response:?}")))
-            },
-        );
+        wait_until(FAILS_OVER_WITHIN, "only a follower names the leader", || {
+            let leader = cluster.leader_of(0);
+            let expected = (id != leader).then(|| cluster.node(leader).address());
+            let responses = [grab.response(), node.get("/v1/promotions/A")];
+            let is_wrong = |response: &&Response| {
+                response.status != 200 || response.header("qiang-leader") != expected
+            };
+            let wrong = responses.iter().find(is_wrong);
+            wrong.map_or(Ok(()), |response| Err(format!("node {id}: {response:?}")))
+        });
     }
 }

@@ -37,9 +37,7 @@ fn dropped(node: &Node, bytes: &[u8]) -> (String, Vec<String>) {
     };
     let logged = wait_until(DROPPED_WITHIN, "a line in the log", || {
         let lines = warnings(node).split_off(before);
-        (!lines.is_empty())
-            .then_some(lines)
-            .ok_or_else(|| node.log())
+        (!lines.is_empty()).then_some(lines).ok_or_else(|| node.log())
     });
     (received, logged)
 }
@@ -57,9 +55,7 @@ fn warnings(node: &Node) -> Vec<String> {
 /// Asserts that there is exactly one log line, and that it contains `why`.
 #[track_caller]
 fn assert_one_line(logged: &[String], why: &str) {
-    let [line] = logged else {
-        panic!("expected exactly one log line: {logged:#?}")
-    };
+    let [line] = logged else { panic!("expected exactly one log line: {logged:#?}") };
     assert!(line.contains(why), "the log line lacks {why:?}: {line}");
 }
 
@@ -72,9 +68,7 @@ fn with_name_length(hello: &[u8], bytes: u64) -> Vec<u8> {
 
 /// Random bytes whose length prefix is too large for a handshake.
 fn noise(random: &mut Random) -> Vec<u8> {
-    let mut noise: Vec<u8> = (0..8192)
-        .flat_map(|_| random.bits().to_le_bytes())
-        .collect();
+    let mut noise: Vec<u8> = (0..8192).flat_map(|_| random.bits().to_le_bytes()).collect();
     noise[3] |= 0x80;
     noise
 }
@@ -94,33 +88,13 @@ fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
             b"GET / HTTP/1.1\r\nhost: a\r\n\r\n".to_vec(),
             "an HTTP request arrived at the peer port",
         ),
-        (
-            "the largest possible frame length",
-            frame_of_length(u32::MAX),
-            "longer",
-        ),
-        (
-            "one byte more than a handshake may have",
-            frame_of_length(4097),
-            "longer",
-        ),
-        (
-            "a checksum that is wrong",
-            spoiled(frame(&message(0, 0, &whole))),
-            "checksum",
-        ),
+        ("the largest possible frame length", frame_of_length(u32::MAX), "longer"),
+        ("one byte more than a handshake may have", frame_of_length(4097), "longer"),
+        ("a checksum that is wrong", spoiled(frame(&message(0, 0, &whole))), "checksum"),
         ("no message", frame(b""), "empty"),
         ("a message's head cut short", frame(&[0; 12]), "head"),
-        (
-            "a message longer than its frame",
-            frame(&[0xff; 13]),
-            "within a message",
-        ),
-        (
-            "no value",
-            frame(&message(0, 0, b"")),
-            "not a valid handshake",
-        ),
+        ("a message longer than its frame", frame(&[0xff; 13]), "within a message"),
+        ("no value", frame(&message(0, 0, b"")), "not a valid handshake"),
         (
             "a newer encoding",
             frame(&message(0, 0, &[&[2], &whole[1..]].concat())),
@@ -169,11 +143,7 @@ fn an_invalid_handshake_is_dropped_with_one_log_line_and_sales_continue() {
     let (sold, failed) = buyers.stop();
     assert!(failed.is_empty(), "{failed:?}");
     cluster.assert_has_sales(&sold);
-    println!(
-        "{} strangers were dropped beside {} sales",
-        cases.len() * 2 + 2,
-        sold.len()
-    );
+    println!("{} strangers were dropped beside {} sales", cases.len() * 2 + 2, sold.len());
 }
 
 #[test]
@@ -192,55 +162,19 @@ fn a_handshake_for_another_cluster_or_version_is_rejected_with_the_reason() {
     let own = || Hello::of(&cluster, STRANGER);
     let known = own().cluster_id;
     let cases = [
+        (Hello { cluster_id: "another".to_owned(), ..own() }, known.as_str()),
+        (Hello { protocol: 20, ..own() }, "protocol 19, not 20"),
+        (Hello { protocol: 11, ..own() }, "protocol 19, not 11"),
+        (Hello { to: Some(2), ..own() }, "this is node 1"),
+        (Hello { incarnation: 0, ..own() }, "incarnation 1"),
         (
-            Hello {
-                cluster_id: "another".to_owned(),
-                ..own()
-            },
-            known.as_str(),
-        ),
-        (
-            Hello {
-                protocol: 20,
-                ..own()
-            },
-            "protocol 19, not 20",
-        ),
-        (
-            Hello {
-                protocol: 11,
-                ..own()
-            },
-            "protocol 19, not 11",
-        ),
-        (
-            Hello {
-                to: Some(2),
-                ..own()
-            },
-            "this is node 1",
-        ),
-        (
-            Hello {
-                incarnation: 0,
-                ..own()
-            },
-            "incarnation 1",
-        ),
-        (
-            Hello {
-                node_id: identity["node_id"].as_u64().expect("an id"),
-                ..own()
-            },
+            Hello { node_id: identity["node_id"].as_u64().expect("an id"), ..own() },
             "node 4 was removed",
         ),
     ];
     for (hello, why) in &cases {
         let (received, logged) = dropped(node, &hello.framed());
-        assert!(
-            received.contains(why),
-            "the peer did not receive {why:?}: {received:?}"
-        );
+        assert!(received.contains(why), "the peer did not receive {why:?}: {received:?}");
         assert_one_line(&logged, why);
         assert!(logged[0].contains("was rejected"), "{logged:?}");
     }
@@ -258,43 +192,16 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
     let buyers = buyers(&cluster, "r", &promotions, &random);
     let node = cluster.node(1);
     let member = Hello::of(&cluster, STRANGER);
-    let nobody = Hello {
-        cluster_id: String::new(),
-        ..member.clone()
-    };
-    let recovery = Hello {
-        class: TrafficClass::Recovery,
-        incarnation: 9,
-        ..member.clone()
-    };
+    let nobody = Hello { cluster_id: String::new(), ..member.clone() };
+    let recovery = Hello { class: TrafficClass::Recovery, incarnation: 9, ..member.clone() };
     let request = |kind: u8| frame(&message(1, kind, b"\x01"));
     let cases = [
-        (
-            "a frame too long by a byte",
-            &member,
-            frame_of_length(FRAME_BYTES_MAX + 1),
-            "longer",
-        ),
-        (
-            "a frame with a wrong checksum",
-            &member,
-            spoiled(request(1)),
-            "checksum",
-        ),
-        (
-            "an unknown message kind",
-            &member,
-            request(200),
-            "unknown kind",
-        ),
+        ("a frame too long by a byte", &member, frame_of_length(FRAME_BYTES_MAX + 1), "longer"),
+        ("a frame with a wrong checksum", &member, spoiled(request(1)), "checksum"),
+        ("an unknown message kind", &member, request(200), "unknown kind"),
         // Log entries and votes from a peer that is not a member, and messages on the wrong traffic
         // class.
-        (
-            "a stranger's log entries",
-            &nobody,
-            request(1),
-            "may not send",
-        ),
+        ("a stranger's log entries", &nobody, request(1), "may not send"),
         ("a stranger's vote", &nobody, request(2), "may not send"),
         (
             "a second request from a non-member",
@@ -302,52 +209,23 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
             frame(&[message(1, 10, b""), message(2, 10, b"")].concat()),
             "more than one request",
         ),
-        (
-            "a stranger's recovery",
-            &nobody,
-            request(12),
-            "may not send",
-        ),
-        (
-            "a vote on the lane of recovery",
-            &recovery,
-            request(2),
-            "may not send",
-        ),
-        (
-            "recovery on the lane of the log",
-            &member,
-            request(12),
-            "may not send",
-        ),
+        ("a stranger's recovery", &nobody, request(12), "may not send"),
+        ("a vote on the lane of recovery", &recovery, request(2), "may not send"),
+        ("recovery on the lane of the log", &member, request(12), "may not send"),
     ];
     for (name, hello, bytes, why) in &cases {
         let (received, logged) = dropped(node, &[hello.framed(), bytes.clone()].concat());
-        assert!(
-            !received.is_empty(),
-            "{name}: the handshake was not accepted"
-        );
+        assert!(!received.is_empty(), "{name}: the handshake was not accepted");
         assert_one_line(&logged, why);
     }
     // A request that cannot be decoded gets a response and does not crash the node.
     for kind in 1..=12 {
         let mut peer = RawConnection::connect(&node.peer_address());
-        let class = if kind == 12 {
-            TrafficClass::Recovery
-        } else {
-            TrafficClass::Control
-        };
-        let hello = Hello {
-            class,
-            ..member.clone()
-        };
-        peer.send(hello.framed())
-            .send(frame(&message(1, kind, b"\x01\xff\xff\xff")));
+        let class = if kind == 12 { TrafficClass::Recovery } else { TrafficClass::Control };
+        let hello = Hello { class, ..member.clone() };
+        peer.send(hello.framed()).send(frame(&message(1, kind, b"\x01\xff\xff\xff")));
         peer.finish_sending();
-        assert!(
-            matches!(peer.read(DROPPED_WITHIN), RawRead::Closed(_)),
-            "kind {kind}"
-        );
+        assert!(matches!(peer.read(DROPPED_WITHIN), RawRead::Closed(_)), "kind {kind}");
     }
     buyers.wait_for_sales(100);
     let (sold, failed) = buyers.stop();
@@ -359,16 +237,12 @@ fn a_peer_that_sends_a_forbidden_message_after_its_handshake_is_dropped() {
 fn a_request_for_a_node_number_gets_no_more_memory_than_a_handshake() {
     const NUMBER: u8 = 15;
     let cluster = Cluster::of_one(Node::builder());
-    let hello = Hello {
-        cluster_id: String::new(),
-        ..Hello::of(&cluster, STRANGER)
-    };
+    let hello = Hello { cluster_id: String::new(), ..Hello::of(&cluster, STRANGER) };
     // The address claims a megabyte. Within the limit, the decoder would reserve that memory, and
     // only then find that the bytes are missing.
     let request = [&[1, 0xfd], &(1_u64 << 20).to_le_bytes()[..]].concat();
     let mut peer = RawConnection::connect(&cluster.node(1).peer_address());
-    peer.send(hello.framed())
-        .send(frame(&message(1, NUMBER, &request)));
+    peer.send(hello.framed()).send(frame(&message(1, NUMBER, &request)));
     let response = wait_until(DROPPED_WITHIN, "the request is refused", || {
         match peer.read(Duration::from_millis(50)) {
             RawRead::Closed(text) | RawRead::Silent(text) if text.contains("decode") => Ok(text),
@@ -389,13 +263,9 @@ fn a_node_executes_no_command_forwarded_by_an_unknown_peer() {
     node.promotion("A").create();
     let shard = u8::try_from(qiang_tests::shard_of("A")).expect("few shards");
     let stop = [1, shard, 1, STOP_PROMOTION, 1, b'A', 1];
-    let hello = Hello {
-        class: TrafficClass::Forward,
-        ..Hello::of(&cluster, STRANGER)
-    };
+    let hello = Hello { class: TrafficClass::Forward, ..Hello::of(&cluster, STRANGER) };
     let mut peer = RawConnection::connect(&node.peer_address());
-    peer.send(hello.framed())
-        .send(frame(&message(1, FORWARD, &stop)));
+    peer.send(hello.framed()).send(frame(&message(1, FORWARD, &stop)));
     peer.finish_sending();
     assert!(matches!(peer.read(DROPPED_WITHIN), RawRead::Closed(_)));
     let promotion = node.get("/v1/promotions/A").expect(200);

@@ -9,10 +9,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 pub(super) fn with_certificate(authority: &TestCa, node: NodeBuilder) -> NodeBuilder {
     node.env("QIANG_PEER__TLS_CERTIFICATE", &authority.file("node.pem"))
         .env("QIANG_PEER__TLS_KEY", &authority.file("node.key"))
-        .env(
-            "QIANG_PEER__TLS_AUTHORITY",
-            &authority.file("authority.pem"),
-        )
+        .env("QIANG_PEER__TLS_AUTHORITY", &authority.file("authority.pem"))
 }
 
 /// Starts a node whose join must fail, and waits for it to exit.
@@ -26,10 +23,7 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
     let authority = TestCa::new();
     let mut cluster = Cluster::of_one(with_certificate(&authority, Node::builder()));
     for (id, dc) in [(2, "a"), (3, "b"), (4, "b")] {
-        cluster.add_with(with_certificate(
-            &authority,
-            Node::builder().node_id(id, dc),
-        ));
+        cluster.add_with(with_certificate(&authority, Node::builder().node_id(id, dc)));
     }
     cluster.settle();
     cluster.any().promotion("A").quantity(100).create();
@@ -44,16 +38,12 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
     let dropped = || {
         let log = node.log();
         let lines = log.lines();
-        lines
-            .filter(|line| line.contains("a connection on the peer port was dropped"))
-            .count()
+        lines.filter(|line| line.contains("a connection on the peer port was dropped")).count()
     };
     let before = dropped();
     RawConnection::connect(&node.peer_address()).send("GET / HTTP/1.1\r\nhost: a\r\n\r\n");
     wait_until(WITHIN, "a line in the log", || {
-        (dropped() == before + 1)
-            .then_some(())
-            .ok_or_else(|| node.log())
+        (dropped() == before + 1).then_some(()).ok_or_else(|| node.log())
     });
 
     let plain = failed_join(&cluster, Node::builder().node_id(5, "a"));
@@ -62,11 +52,7 @@ fn only_nodes_with_a_certificate_from_the_cluster_ca_can_join() {
     let stranger = with_certificate(&other, Node::builder().node_id(5, "a"));
     let stranger = failed_join(&cluster, stranger);
     assert_ne!(stranger.code, Some(0));
-    assert!(
-        stranger.stderr.contains("certificate"),
-        "{}",
-        stranger.stderr
-    );
+    assert!(stranger.stderr.contains("certificate"), "{}", stranger.stderr);
     // The rejected connections did no harm.
     node.grab("o-5", "bob").of("A", 1).granted();
     assert_eq!(node.promotion_by_id("A").remaining(), 95);
@@ -95,9 +81,7 @@ fn an_http_address_in_place_of_a_peer_address_is_named_with_and_without_tls() {
         if has_tls {
             node = with_certificate(&authority, node);
         }
-        node.prepare()
-            .serve_and_fail(false)
-            .fails_naming(5, &[mistake]);
+        node.prepare().serve_and_fail(false).fails_naming(5, &[mistake]);
     }
     let added = plain.cli(&["raft", "add-node", "2", "--dc", "a", "--address", &http]);
     added.fails_naming(1, &["this is an HTTP address, not a peer address"]);
@@ -113,10 +97,7 @@ fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
     let warning = "warning: the peer certificate of node 1 expired at 2001-01-01";
     let is_reported = || {
         let status = node.cli(&["raft", "status"]).stderr;
-        [
-            node.get("/metrics").text.contains(expiry),
-            status.contains(warning),
-        ]
+        [node.get("/metrics").text.contains(expiry), status.contains(warning)]
     };
     let reload = |from: &TestCa, names: &[&str], logged: &str| {
         for name in names {
@@ -128,10 +109,7 @@ fn a_renewed_certificate_is_used_for_new_connections_and_a_wrong_one_is_not() {
             log.contains(logged).then_some(()).ok_or(log)
         });
     };
-    let (own, all) = (
-        ["node.pem", "node.key"],
-        ["node.pem", "node.key", "authority.pem"],
-    );
+    let (own, all) = (["node.pem", "node.key"], ["node.pem", "node.key", "authority.pem"]);
     reload(&TestCa::for_host("other", 4000), &all, "not for 127.0.0.1");
     reload(&renewed, &own, "the other nodes would reject it");
     assert_eq!(is_reported(), [true, true]);
@@ -159,11 +137,7 @@ fn an_unusable_certificate_stops_the_start_and_is_named() {
     let key = authority.file("node.key");
     let cases = [
         ("QIANG_PEER__TLS_KEY", "", "peer.tls_key"),
-        (
-            "QIANG_PEER__TLS_CERTIFICATE",
-            "/no/such/file",
-            "/no/such/file",
-        ),
+        ("QIANG_PEER__TLS_CERTIFICATE", "/no/such/file", "/no/such/file"),
         // A key file is not a certificate.
         ("QIANG_PEER__TLS_AUTHORITY", &*key, "node.key"),
     ];

@@ -39,9 +39,7 @@ pub(super) fn wait_for_state(node: &Node, state: &str) -> Value {
     wait_until(FAILS_OVER_WITHIN, state, || {
         let primary = node.get("/v1/cluster").json()["primary"].take();
         let is_reached = primary["state"] == state;
-        is_reached
-            .then(|| primary.clone())
-            .ok_or(primary.to_string())
+        is_reached.then(|| primary.clone()).ok_or(primary.to_string())
     })
 }
 
@@ -55,9 +53,7 @@ fn assert_has_metric(node: &Node, line: &str) {
 fn switches(node: &Node) -> Vec<Value> {
     let actions = ["primary_changed", "continued_alone", "rejoined"];
     let query = actions.map(|action| format!("action=cluster.{action}"));
-    let page = node
-        .get(&format!("/v1/audit?{}", query.join("&")))
-        .expect(200);
+    let page = node.get(&format!("/v1/audit?{}", query.join("&"))).expect(200);
     let entries = page["entries"].as_array().expect("entries").iter();
     entries.map(|entry| entry["action"].clone()).collect()
 }
@@ -101,35 +97,19 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     assert!(alone.stderr.contains(warning), "{alone}");
     assert_has_metric(cluster.node(1), "qiang_primary_alone 1");
     assert!(!alone.stderr.contains("overdue"), "{alone}");
-    cluster
-        .node(1)
-        .promotion("brief")
-        .payment_timeout_ms(1_000)
-        .create();
-    cluster
-        .node(1)
-        .grab("unpaid", "alice")
-        .of("brief", 1)
-        .granted();
-    wait_until(
-        FAILS_OVER_WITHIN,
-        "the status has the overdue order",
-        || {
-            let warnings = status(&cluster, 2).stderr;
-            let is_shown = warnings.contains("overdue orders keep their units");
-            is_shown.then_some(()).ok_or(warnings)
-        },
-    );
+    cluster.node(1).promotion("brief").payment_timeout_ms(1_000).create();
+    cluster.node(1).grab("unpaid", "alice").of("brief", 1).granted();
+    wait_until(FAILS_OVER_WITHIN, "the status has the overdue order", || {
+        let warnings = status(&cluster, 2).stderr;
+        let is_shown = warnings.contains("overdue orders keep their units");
+        is_shown.then_some(()).ok_or(warnings)
+    });
 
     launch(&mut cluster, [3, 4]);
     wait_for_state(cluster.node(1), "both");
     buyers.wait_for_sales(50);
     assert_eq!(history(cluster.node(3)), history_before);
-    let expected = [
-        "cluster.primary_changed",
-        "cluster.continued_alone",
-        "cluster.rejoined",
-    ];
+    let expected = ["cluster.primary_changed", "cluster.continued_alone", "cluster.rejoined"];
     // Node 4 may have stored the last switch before node 3.
     let found = wait_until(FAILS_OVER_WITHIN, "node 3 has the switches", || {
         let found = switches(cluster.node(3));
@@ -139,23 +119,11 @@ fn the_primary_sells_alone_until_the_other_site_is_back_which_then_has_every_gra
     assert_eq!(found, expected);
 
     kill(&mut cluster, [1, 2]);
-    let recover = |flags: &[&str]| {
-        qiang(
-            &cluster,
-            3,
-            &[&["raft", "recover", "--dc=b"], flags].concat(),
-        )
-    };
-    recover(&[]).fails_naming(
-        2,
-        &["a is the primary", "last reached it at", "cannot know"],
-    );
+    let recover =
+        |flags: &[&str]| qiang(&cluster, 3, &[&["raft", "recover", "--dc=b"], flags].concat());
+    recover(&[]).fails_naming(2, &["a is the primary", "last reached it at", "cannot know"]);
     let unforced = recover(&["--yes"]);
-    assert!(
-        unforced.stderr.contains("use --force"),
-        "{}",
-        unforced.stderr
-    );
+    assert!(unforced.stderr.contains("use --force"), "{}", unforced.stderr);
     recover(&["--yes", "--force"]).ok();
     buyers.wait_for_sales(50);
     let (sold, failed) = buyers.stop();
@@ -174,11 +142,7 @@ fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
     cluster.node(1).promotion("P").create();
     let confirm = ["raft", "primary", "--continue-alone", "--yes"];
     let needless = qiang(&cluster, 1, &confirm);
-    assert!(
-        needless.stderr.contains("is waiting for a confirmation"),
-        "{}",
-        needless.stderr
-    );
+    assert!(needless.stderr.contains("is waiting for a confirmation"), "{}", needless.stderr);
     kill(&mut cluster, [1, 2]);
     kill(&mut cluster, [3, 4]);
 
@@ -186,35 +150,17 @@ fn after_a_power_cut_the_primary_sells_alone_only_if_an_operator_confirms() {
     wait_for_state(cluster.node(2), "waiting");
     // The request waits longer than the primary's timeout.
     let body = cluster.node(1).grab("o-1", "alice").of("P", 1).body();
-    assert_eq!(
-        cluster
-            .node(1)
-            .try_post("/v1/grabs", &body)
-            .expect("a response")
-            .status,
-        503
-    );
+    assert_eq!(cluster.node(1).try_post("/v1/grabs", &body).expect("a response").status, 503);
     status(&cluster, 2).fails_naming(6, &["--continue-alone"]);
     let unready = cluster.node(2).get("/readyz").text;
-    assert!(
-        unready.contains("has not reached the other data centre"),
-        "{unready}"
-    );
+    assert!(unready.contains("has not reached the other data centre"), "{unready}");
     cluster.node(2).cli_with_slow_yes(&confirm[..3]).ok();
-    cluster
-        .node(1)
-        .grab("o-1", "alice")
-        .of("P", 1)
-        .granted_within(FAILS_OVER_WITHIN);
+    cluster.node(1).grab("o-1", "alice").of("P", 1).granted_within(FAILS_OVER_WITHIN);
 
     // It was alone, so it needs no second confirmation.
     kill(&mut cluster, [1, 2]);
     launch(&mut cluster, [1, 2]);
-    cluster
-        .node(1)
-        .grab("o-2", "bob")
-        .of("P", 1)
-        .granted_within(FAILS_OVER_WITHIN);
+    cluster.node(1).grab("o-2", "bob").of("P", 1).granted_within(FAILS_OVER_WITHIN);
 }
 
 #[test]
@@ -242,12 +188,7 @@ fn the_primary_is_moved_maintained_and_cleared_under_load() {
     cluster.assert_has_sales(&sold);
 
     cluster.add_with(Node::builder().node_id(5, "witness").slow_to_elect());
-    let refused = cluster
-        .node(3)
-        .post("/v1/cluster/primary", &json!({"dc": "a"}));
+    let refused = cluster.node(3).post("/v1/cluster/primary", &json!({"dc": "a"}));
     let problem = refused.refused(409, "cluster_refused");
-    assert!(
-        problem["detail"].to_string().contains("exclude each other"),
-        "{problem}"
-    );
+    assert!(problem["detail"].to_string().contains("exclude each other"), "{problem}");
 }

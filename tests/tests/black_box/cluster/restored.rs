@@ -266,13 +266,7 @@ fn a_restore_warns_unless_it_has_one_of_replace_and_copy() {
     let restore = |flags: &[&str]| {
         let dir = source.scratch(&format!("new{}", flags.concat()));
         let [backup, dir] = [&backup, &dir].map(|path| path.to_str().expect("UTF-8"));
-        source.cli(
-            &[
-                &["raft", "snapshot", "restore", backup, "--data-dir", dir],
-                flags,
-            ]
-            .concat(),
-        )
+        source.cli(&[&["raft", "snapshot", "restore", backup, "--data-dir", dir], flags].concat())
     };
     for flags in [&[][..], &["--replace"], &["--copy"]] {
         let run = restore(flags);

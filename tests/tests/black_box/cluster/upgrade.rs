@@ -26,8 +26,7 @@ fn old_binary() -> PathBuf {
 
 /// With frequent snapshots, each binary starts from a snapshot that the other has written.
 fn on_old_binary(node: NodeBuilder) -> NodeBuilder {
-    node.binary(&old_binary())
-        .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "200")
+    node.binary(&old_binary()).env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "200")
 }
 
 fn protocol(node: &Node) -> u64 {
@@ -44,23 +43,17 @@ fn format(node: &Node) -> u64 {
 fn newest_snapshot(node: &Node) -> Option<PathBuf> {
     let files = fs::read_dir(node.data_dir().join("snapshots/0")).ok()?;
     let paths = files.map(|file| file.expect("a readable entry").path());
-    paths
-        .filter(|path| path.extension() == Some("snapshot".as_ref()))
-        .max()
+    paths.filter(|path| path.extension() == Some("snapshot".as_ref())).max()
 }
 
 /// Waits until all nodes use this protocol version, and asserts that their data format matches it.
 #[track_caller]
 fn wait_for_protocol(cluster: &Cluster, wanted: u64) {
     for node in cluster.running() {
-        wait_until(
-            FAILS_OVER_WITHIN,
-            "the node uses the protocol version",
-            || {
-                let version = protocol(node);
-                (version == wanted).then_some(()).ok_or(version.to_string())
-            },
-        );
+        wait_until(FAILS_OVER_WITHIN, "the node uses the protocol version", || {
+            let version = protocol(node);
+            (version == wanted).then_some(()).ok_or(version.to_string())
+        });
         assert_eq!(format(node), wanted, "node {}", node.id());
     }
 }
@@ -90,10 +83,7 @@ fn lead_from(cluster: &Cluster, node: u64) -> u64 {
     wait_until(FAILS_OVER_WITHIN, "the node leads", || {
         let sales = &groups(cluster, node)[0];
         let leads = sales["leader"] == node && sales["deciding"] == true;
-        sales["term"]
-            .as_u64()
-            .filter(|_| leads)
-            .ok_or(sales.to_string())
+        sales["term"].as_u64().filter(|_| leads).ok_or(sales.to_string())
     })
 }
 
@@ -131,17 +121,11 @@ fn upgrade_with_faults(mut cluster: Cluster, first: &[u64], faults: fn(&mut Clus
     rolling_restart(&mut cluster, &load, &binary(), first);
     let old_snapshot = newest_snapshot(cluster.node(first[0]));
     faults(&mut cluster, &load);
-    wait_until(
-        FAILS_OVER_WITHIN,
-        "the new binary writes a snapshot",
-        || {
-            load.wait_for_sales(20);
-            let newest = newest_snapshot(cluster.node(first[0]));
-            (newest > old_snapshot)
-                .then_some(())
-                .ok_or(format!("{newest:?}"))
-        },
-    );
+    wait_until(FAILS_OVER_WITHIN, "the new binary writes a snapshot", || {
+        load.wait_for_sales(20);
+        let newest = newest_snapshot(cluster.node(first[0]));
+        (newest > old_snapshot).then_some(()).ok_or(format!("{newest:?}"))
+    });
     rolling_restart(&mut cluster, &load, &old_binary(), first);
     rolling_restart(&mut cluster, &load, &binary(), &all);
     wait_for_protocol(&cluster, PROTOCOL);
@@ -163,8 +147,7 @@ fn checkouts(sales: &[Sale]) -> (usize, usize) {
 
 /// Sets a field of the configuration through `node`, and returns the whole configuration.
 fn configure(node: &Node, assignment: &str) -> Value {
-    node.cli(&["-o", "json", "config", "set", assignment])
-        .json()
+    node.cli(&["-o", "json", "config", "set", assignment]).json()
 }
 
 #[test]
@@ -213,16 +196,10 @@ fn a_rolling_upgrade_a_rollback_and_a_final_upgrade_lose_no_grab() {
 
     // One old node keeps the cluster on the old protocol, so all nodes can be rolled back.
     rolling_restart(&mut cluster, &load, &new, &[2]);
-    configure(
-        cluster.node(1),
-        &format!("order_retention_ms={TEN_YEARS_MS}"),
-    );
+    configure(cluster.node(1), &format!("order_retention_ms={TEN_YEARS_MS}"));
     if old_protocol < PROTOCOL {
         let finalized = cluster.node(1).cli(&["raft", "finalize-upgrade", "--yes"]);
-        assert!(
-            finalized.stderr.contains("node 4 is not known to support"),
-            "{finalized}"
-        );
+        assert!(finalized.stderr.contains("node 4 is not known to support"), "{finalized}");
     }
     rolling_restart(&mut cluster, &load, &old, &[3]);
     rolling_restart(&mut cluster, &load, &new, &[4]);
@@ -284,10 +261,7 @@ fn an_upgrade_and_a_rollback_with_a_primary_lose_no_grab() {
         return skip("the old release has no primary data centre");
     }
     let primary = json!({"dc": "a", "timeout_ms": 4000});
-    cluster
-        .node(1)
-        .post("/v1/cluster/primary", &primary)
-        .expect(200);
+    cluster.node(1).post("/v1/cluster/primary", &primary).expect(200);
     // The primary continues alone under a leader of each version.
     upgrade_with_faults(cluster, &[1, 3], |cluster, load| {
         for leader in [2, 1] {

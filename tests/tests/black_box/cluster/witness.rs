@@ -21,10 +21,7 @@ fn with_a_witness_the_cluster_survives_a_lost_data_centre_without_an_operator() 
     let decided = began.elapsed();
     buyers.wait_for_sales(300);
     let shown = cluster.any().get("/v1/cluster").expect(200);
-    assert_eq!(
-        shown["incarnation"], 1,
-        "nobody recovered anything: {shown}"
-    );
+    assert_eq!(shown["incarnation"], 1, "nobody recovered anything: {shown}");
     // The witness leads only until one of the surviving nodes can.
     let is_led = |group: &Value| matches!(group["leader"].as_u64(), Some(3 | 4));
     wait_until(FAILS_OVER_WITHIN, "data centre b leads", || {
@@ -83,8 +80,5 @@ fn three_zones_survive_the_loss_of_each_site_and_warn_once_they_cannot() {
     cluster.settle();
     let warnings = site_warnings(cluster.node(1));
     let is_right = |it: &String| it.starts_with("warning") && it.contains("site a stops sales");
-    assert!(
-        warnings.len() == 2 && warnings.iter().all(is_right),
-        "{warnings:?}"
-    );
+    assert!(warnings.len() == 2 && warnings.iter().all(is_right), "{warnings:?}");
 }

@@ -13,9 +13,7 @@ fn only_a_release_build_with_the_development_rocksdb_warns() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let script = home.path().join("build");
     let mut compile = Command::new("rustc");
-    compile
-        .args(["--edition", "2024", SOURCE, "-o"])
-        .arg(&script);
+    compile.args(["--edition", "2024", SOURCE, "-o"]).arg(&script);
     run_within(&mut compile, WITHIN).ok();
     let warns = |profile: &str, folder: &str| {
         let mut command = Command::new(&script);

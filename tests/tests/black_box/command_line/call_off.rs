@@ -49,8 +49,7 @@ fn the_prompt_counts_held_and_paid_orders() {
     }
     node.order("paid").confirm().expect(200);
     let held = "release 2 held orders (5 units)";
-    node.cli(&["promo", "call-off", "A"])
-        .fails_naming(2, &[held, "keep 1 paid order (1 unit)"]);
+    node.cli(&["promo", "call-off", "A"]).fails_naming(2, &[held, "keep 1 paid order (1 unit)"]);
     node.cli(&["promo", "call-off", "A", "--refund"])
         .fails_naming(2, &[held, "release 1 paid order (1 unit)"]);
     assert_eq!(node.promotion_by_id("A").state(), "active");

@@ -79,10 +79,7 @@ fn the_members_of_a_late_pool_do_not_hide_a_rarer_currency() {
         member.with("price", price_in(currency)).create();
     }
     let found = line(&node.cli(&["check"]), "promotions");
-    assert!(
-        found.contains("CNY") && found.contains("its pool"),
-        "{found}"
-    );
+    assert!(found.contains("CNY") && found.contains("its pool"), "{found}");
 }
 
 #[test]
@@ -156,9 +153,7 @@ fn check_compares_only_the_first_500_ended_sales_and_only_if_they_sold() {
 fn check_shows_the_mistakes_of_single_sales_before_one_finding_about_currencies() {
     let node = Node::start();
     for (id, currency) in [("a", "USD"), ("b", "USD"), ("c", "CNY"), ("d", "EUR")] {
-        node.promotion(id)
-            .with("price", price_in(currency))
-            .create();
+        node.promotion(id).with("price", price_in(currency)).create();
     }
     let found = || line(&node.cli(&["check"]), "promotions");
     let currencies = "the usual currency is USD, but these differ: CNY (c), EUR (d).";
@@ -186,15 +181,11 @@ fn check_finds_tomorrow_s_mistake_behind_a_large_plan() {
     };
     let plan = node.scratch("plan.ndjson");
     fs::write(&plan, (0..10_001).map(later).collect::<String>()).expect("a file");
-    node.cli(&["promo", "import", plan.to_str().expect("UTF-8"), "--yes"])
-        .ok();
+    node.cli(&["promo", "import", plan.to_str().expect("UTF-8"), "--yes"]).ok();
     let last = node.promotion("tomorrow").starts_in_ms(3_600_000);
     last.per_pin(1).price(100, 900).create();
     let found = line(&node.cli(&["check"]), "promotions");
-    assert!(
-        found.starts_with("FAILED promotions tomorrow costs more"),
-        "{found}"
-    );
+    assert!(found.starts_with("FAILED promotions tomorrow costs more"), "{found}");
 }
 
 #[test]
@@ -210,12 +201,8 @@ fn check_warns_of_old_sold_out_promotions_until_they_have_an_end() {
     assert!(sell_out("old", 31).starts_with("ok"));
     assert!(sell_out("recent", 29).starts_with("ok"));
     let found = sell_out("older", 40);
-    assert!(
-        found.starts_with("warning retention old has no end"),
-        "{found}"
-    );
-    node.cli(&["promo", "update", "old", "--ends-at", "+1m"])
-        .ok();
+    assert!(found.starts_with("warning retention old has no end"), "{found}");
+    node.cli(&["promo", "update", "old", "--ends-at", "+1m"]).ok();
     assert!(line(&node.cli(&["check"]), "retention").starts_with("ok"));
 }
 
@@ -247,26 +234,16 @@ fn check_fails_for_a_node_that_has_read_a_damaged_entry_and_is_still_ready() {
     let table = wait_until(Duration::from_mins(1), "four tables are written", || {
         let grab = |id: String| node.grab(&id, &id).of("A", 1).body();
         let grabs: Vec<Value> = ids.by_ref().take(500).map(grab).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-            .expect(200);
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
         let files = fs::read_dir(node.data_dir().join("db")).expect("the database");
         let is_large = |file: &fs::DirEntry| file.metadata().is_ok_and(|it| it.len() > 300_000);
-        let mut tables: Vec<_> = files
-            .flatten()
-            .filter(is_large)
-            .map(|it| it.path())
-            .collect();
+        let mut tables: Vec<_> = files.flatten().filter(is_large).map(|it| it.path()).collect();
         tables.retain(|path| path.extension().is_some_and(|it| it == "sst"));
         tables.sort();
-        (tables.len() >= 4)
-            .then(|| tables[0].clone())
-            .ok_or(format!("{tables:?}"))
+        (tables.len() >= 4).then(|| tables[0].clone()).ok_or(format!("{tables:?}"))
     });
     assert!(line(&node.cli(&["check"]), "storage").starts_with("ok"));
-    let file = fs::File::options()
-        .write(true)
-        .open(table)
-        .expect("the table");
+    let file = fs::File::options().write(true).open(table).expect("the table");
     file.write_all_at(b"damage", 200_000).expect("a write");
     node.cli(&["changes", "-o", "json"]).exits(5);
     let found = line(&node.cli(&["check"]), "storage");

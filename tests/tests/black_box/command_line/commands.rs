@@ -62,10 +62,7 @@ const COMMANDS: [&str; 47] = [
 /// Runs `qiang` without `QIANG_SERVER` from the test's environment.
 #[track_caller]
 fn qiang(arguments: &[&str]) -> Run {
-    run(Command::new(binary())
-        .args(arguments)
-        .env("NO_COLOR", "1")
-        .env_remove("QIANG_SERVER"))
+    run(Command::new(binary()).args(arguments).env("NO_COLOR", "1").env_remove("QIANG_SERVER"))
 }
 
 #[test]
@@ -100,53 +97,15 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
     for (arguments, named) in [
         (&["grabb"][..], "grabb"),
         (&["grab", "A:1"], "--order"),
-        (
-            &[
-                "grab",
-                "--order",
-                "o-1",
-                "--pin",
-                "alice",
-                "--ip",
-                "203.0.113.9",
-            ],
-            "ITEM",
-        ),
-        (
-            &[
-                "grab",
-                "--order",
-                "o-1",
-                "--pin",
-                "alice",
-                "--ip",
-                "203.0.113.9",
-                "A:x",
-            ],
-            "A:x",
-        ),
-        (
-            &[
-                "grab",
-                "--order",
-                "o-1 ",
-                "--pin",
-                "alice",
-                "--ip",
-                "203.0.113.9",
-                "A:1",
-            ],
-            "o-1 ",
-        ),
+        (&["grab", "--order", "o-1", "--pin", "alice", "--ip", "203.0.113.9"], "ITEM"),
+        (&["grab", "--order", "o-1", "--pin", "alice", "--ip", "203.0.113.9", "A:x"], "A:x"),
+        (&["grab", "--order", "o-1 ", "--pin", "alice", "--ip", "203.0.113.9", "A:1"], "o-1 "),
         (&["order", "get"], "ORDER"),
         (&["promo", "get", "A", "--colour", "red"], "--colour"),
         (&["promo", "list", "-o", "yaml"], "yaml"),
         (&["completions", "tcl"], "tcl"),
         (&["serve", "--listen", "nowhere"], "nowhere"),
-        (
-            &["serve", "--config", "/nonexistent/node.toml"],
-            "/nonexistent/node.toml",
-        ),
+        (&["serve", "--config", "/nonexistent/node.toml"], "/nonexistent/node.toml"),
         (&["flows", "verify", "--colour"], "--colour"),
         (&["raft", "add-node", "5", "--dc", "a"], "--address"),
         (&["raft", "transfer-leader", "16", "1"], "16"),
@@ -165,10 +124,7 @@ fn a_usage_error_exits_with_2_and_names_the_problem() {
         run.exits(2);
         let reported = run.stderr.to_lowercase().contains(&named.to_lowercase());
         assert!(reported, "stderr does not name {named:?}: {run}");
-        assert!(
-            run.stdout.is_empty(),
-            "diagnostics must go to stderr: {run}"
-        );
+        assert!(run.stdout.is_empty(), "diagnostics must go to stderr: {run}");
     }
 }
 
@@ -194,10 +150,7 @@ fn requests_to_a_node_have_a_user_agent() {
 fn the_version_is_printed() {
     let run = qiang(&["--version"]);
     let text = run.ok();
-    assert!(
-        text.starts_with("qiang ") && text.trim().len() > "qiang ".len(),
-        "{run}"
-    );
+    assert!(text.starts_with("qiang ") && text.trim().len() > "qiang ".len(), "{run}");
 }
 
 #[test]
@@ -218,16 +171,7 @@ fn an_unreachable_node_exits_with_3_and_names_the_address() {
     let node = Node::builder().prepare();
     let address = node.http_address();
     for arguments in [
-        &[
-            "grab",
-            "--order",
-            "o-1",
-            "--pin",
-            "alice",
-            "--ip",
-            "203.0.113.9",
-            "A:1",
-        ][..],
+        &["grab", "--order", "o-1", "--pin", "alice", "--ip", "203.0.113.9", "A:1"][..],
         &["promo", "get", "A"],
         &["order", "get", "o-1"],
         &["config", "get"],
@@ -245,21 +189,12 @@ fn an_unreachable_node_exits_with_3_and_names_the_address() {
 #[test]
 fn a_sale_can_be_run_from_the_command_line() {
     let node = Node::start();
-    node.cli(&["promo", "create", "A", "--quantity", "3", "--per-pin", "2"])
-        .ok();
+    node.cli(&["promo", "create", "A", "--quantity", "3", "--per-pin", "2"]).ok();
     let again = node.cli(&["promo", "create", "A", "--quantity", "4", "--per-pin", "2"]);
     again.fails_naming(1, &["promotion_exists"]);
 
     let grab = |order: &str, pin: &str, items: &[&str]| {
-        let mut arguments = vec![
-            "grab",
-            "--order",
-            order,
-            "--pin",
-            pin,
-            "--ip",
-            "203.0.113.9",
-        ];
+        let mut arguments = vec!["grab", "--order", order, "--pin", pin, "--ip", "203.0.113.9"];
         arguments.extend(items);
         node.cli(&arguments)
     };
@@ -274,10 +209,8 @@ fn a_sale_can_be_run_from_the_command_line() {
     assert!(node.cli(&["order", "get", "o-1"]).ok().contains("held"));
     node.cli(&["order", "confirm", "o-1"]).ok();
     node.cli(&["order", "cancel", "o-3", "--yes"]).ok();
-    node.cli(&["order", "cancel", "o-1", "--yes"])
-        .fails_naming(1, &["order_confirmed"]);
-    node.cli(&["order", "get", "o-9"])
-        .fails_naming(1, &["order_not_found"]);
+    node.cli(&["order", "cancel", "o-1", "--yes"]).fails_naming(1, &["order_confirmed"]);
+    node.cli(&["order", "get", "o-9"]).fails_naming(1, &["order_not_found"]);
     assert_eq!(node.order("o-1").state(), "confirmed");
     assert_eq!(node.order("o-3").state(), "returned");
     let update = |how: &[&str]| node.cli(&[&["order", "update", "o-1"], how].concat());
@@ -287,8 +220,7 @@ fn a_sale_can_be_run_from_the_command_line() {
     assert!(changed.ok().contains("erin"), "{changed}");
     assert_eq!(node.promotion_by_id("A").remaining(), 1);
 
-    node.cli(&["promo", "update", "A", "--add-quantity", "5"])
-        .ok();
+    node.cli(&["promo", "update", "A", "--add-quantity", "5"]).ok();
     assert_eq!(node.promotion_by_id("A").remaining(), 6);
     let limit = ["promo", "update", "A", "--unpaid-per-pin", "2"];
     assert!(node.cli(&limit).ok().contains("unpaid_per_pin"));
@@ -296,10 +228,8 @@ fn a_sale_can_be_run_from_the_command_line() {
     assert_eq!(node.promotion_by_id("A").state(), "stopped");
     node.cli(&["promo", "resume", "A"]).ok();
     assert_eq!(node.promotion_by_id("A").state(), "active");
-    node.cli(&["promo", "call-off", "A"])
-        .fails_naming(2, &["--yes"]);
-    node.cli(&["promo", "call-off", "A", "--refund", "--yes"])
-        .ok();
+    node.cli(&["promo", "call-off", "A"]).fails_naming(2, &["--yes"]);
+    node.cli(&["promo", "call-off", "A", "--refund", "--yes"]).ok();
     assert_eq!(node.promotion_by_id("A").number("confirmed"), 0);
     node.cli(&["promo", "delete", "A", "--yes"]).ok();
     grab("o-6", "dave", &["A:1"]).fails_naming(1, &["deleted"]);
@@ -359,10 +289,7 @@ fn json_output_equals_the_http_response() {
     assert_eq!(promotion.json(), node.promotion_by_id("A").view());
     let list = node.cli(&["promo", "list", "-o", "json"]);
     list.ok();
-    assert!(
-        list.stdout.contains("\"A\"") && list.stdout.contains("\"B\""),
-        "{list}"
-    );
+    assert!(list.stdout.contains("\"A\"") && list.stdout.contains("\"B\""), "{list}");
     list.json();
     let config = node.cli(&["config", "get", "-o", "json"]);
     config.ok();
@@ -397,8 +324,7 @@ fn tables_have_a_header_and_no_colour_without_a_terminal() {
 fn the_list_of_promotions_shows_the_added_units_as_its_last_counter() {
     let node = Node::start();
     let sale = node.promotion("A").quantity(10).create();
-    sale.patch(&serde_json::json!({"add_quantity": 20}))
-        .expect(200);
+    sale.patch(&serde_json::json!({"add_quantity": 20})).expect(200);
     let list = node.cli(&["promo", "list"]);
     let counters = |line: &str| {
         let cells = line.split_whitespace().skip(2).take(6);
@@ -406,10 +332,7 @@ fn the_list_of_promotions_shows_the_added_units_as_its_last_counter() {
     };
     assert_eq!(
         list.ok().lines().map(counters).collect::<Vec<_>>(),
-        [
-            "ORIGINAL REMAINING GRANTED CONFIRMED RETURNED ADDED",
-            "10 30 0 0 0 20"
-        ]
+        ["ORIGINAL REMAINING GRANTED CONFIRMED RETURNED ADDED", "10 30 0 0 0 20"]
     );
 }
 
@@ -421,10 +344,7 @@ fn flows_are_printed_as_ndjson() {
     let shard = shard_of("A").to_string();
     let tail = node.cli(&["flows", "tail", "--shard", &shard, "-o", "json"]);
     let flows = Flow::parse_all(tail.ok());
-    assert!(
-        flows.iter().any(|flow| flow.order_id() == Some("o-1")),
-        "{tail}"
-    );
+    assert!(flows.iter().any(|flow| flow.order_id() == Some("o-1")), "{tail}");
 }
 
 #[test]
@@ -432,9 +352,7 @@ fn flows_are_exported_offline_and_verified() {
     let mut node = Node::start();
     node.promotion("A").create();
     for number in 0..20 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     node.cli(&["flows", "verify"]).ok();
     let online = node.flows(shard_of("A")).len();
@@ -446,10 +364,7 @@ fn flows_are_exported_offline_and_verified() {
         .lines()
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
         .collect();
-    let orders = lines
-        .iter()
-        .filter(|line| line["type"] == "granted")
-        .count();
+    let orders = lines.iter().filter(|line| line["type"] == "granted").count();
     assert_eq!(orders, 20, "{exported}");
     assert!(lines.len() >= online);
     node.cli(&["flows", "verify", "--data-dir", &data_dir]).ok();
@@ -461,10 +376,7 @@ fn flows_are_exported_offline_and_verified() {
 fn completions_are_given_for_the_common_shells() {
     for shell in ["bash", "zsh", "fish"] {
         let run = qiang(&["completions", shell]);
-        assert!(
-            run.ok().contains("qiang") && run.stdout.contains("promo"),
-            "{shell}"
-        );
+        assert!(run.ok().contains("qiang") && run.stdout.contains("promo"), "{shell}");
         assert!(run.stderr.is_empty(), "{run}");
     }
     let bash = qiang(&["completions", "bash"]);
@@ -481,10 +393,7 @@ fn every_command_has_a_manual_page() {
     for command in COMMANDS.iter().filter(|command| **command != "help") {
         let name = format!("qiang {command}").trim_end().replace(' ', "-");
         let page = fs::read_to_string(folder.join(format!("{name}.1"))).expect("its page");
-        assert!(
-            page.contains(".SH SYNOPSIS") && page.contains("Example:"),
-            "{name}: {page}"
-        );
+        assert!(page.contains(".SH SYNOPSIS") && page.contains("Example:"), "{name}: {page}");
     }
 }
 
@@ -514,20 +423,13 @@ fn a_configuration_file_is_checked_and_its_unknown_keys_are_named() {
 fn flags_override_the_environment_which_overrides_the_file() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("node.toml");
-    fs::write(
-        &file,
-        "[http]\nlisten = \"127.0.0.1:1111\"\n[node]\ndc = \"file\"\n",
-    )
-    .expect("written");
+    fs::write(&file, "[http]\nlisten = \"127.0.0.1:1111\"\n[node]\ndc = \"file\"\n")
+        .expect("written");
     let path = file.to_str().expect("a UTF-8 path");
     let shown = |environment: &[(&str, &str)], flags: &[&str]| {
         let mut command = Command::new(binary());
-        command
-            .args(["serve", "--print-config", "--config", path])
-            .args(flags);
-        command
-            .env_remove("QIANG_SERVER")
-            .envs(environment.iter().copied());
+        command.args(["serve", "--print-config", "--config", path]).args(flags);
+        command.env_remove("QIANG_SERVER").envs(environment.iter().copied());
         run(&mut command)
     };
     let only_file = shown(&[], &[]);
@@ -538,10 +440,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     let variable = ("QIANG_HTTP__LISTEN", "127.0.0.1:2222");
     assert!(shown(&[variable], &[]).ok().contains("127.0.0.1:2222"));
     let both = shown(&[variable], &["--listen", "127.0.0.1:3333"]);
-    assert!(
-        both.ok().contains("127.0.0.1:3333") && !both.stdout.contains("2222"),
-        "{both}"
-    );
+    assert!(both.ok().contains("127.0.0.1:3333") && !both.stdout.contains("2222"), "{both}");
     let unknown = shown(&[("QIANG_HTTP__LISSTEN", "127.0.0.1:2222")], &[]);
     unknown.fails_naming(2, &["QIANG_HTTP__LISSTEN"]);
 }
@@ -550,20 +449,11 @@ fn flags_override_the_environment_which_overrides_the_file() {
 fn a_node_starts_from_a_configuration_file() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let file = home.path().join("node.toml");
-    fs::write(
-        &file,
-        "[node]\nname = \"shop-1\"\n[log]\nformat = \"json\"\n",
-    )
-    .expect("written");
-    let node = Node::builder()
-        .flags(&["--config", file.to_str().expect("a UTF-8 path")])
-        .start();
+    fs::write(&file, "[node]\nname = \"shop-1\"\n[log]\nformat = \"json\"\n").expect("written");
+    let node = Node::builder().flags(&["--config", file.to_str().expect("a UTF-8 path")]).start();
     node.promotion("A").create();
     let log = node.log();
-    let json = log
-        .lines()
-        .filter(|line| serde_json::from_str::<Value>(line).is_ok())
-        .count();
+    let json = log.lines().filter(|line| serde_json::from_str::<Value>(line).is_ok()).count();
     assert!(json > 0, "the file asks for a log in JSON: {log}");
 }
 
@@ -571,13 +461,7 @@ fn a_node_starts_from_a_configuration_file() {
 fn a_public_address_without_tokens_is_refused() {
     let node = Node::builder().flags(&["--listen", "0.0.0.0:0"]).prepare();
     let run = run(Command::new(binary())
-        .args([
-            "serve",
-            "--bootstrap",
-            "--listen",
-            "0.0.0.0:0",
-            "--data-dir",
-        ])
+        .args(["serve", "--bootstrap", "--listen", "0.0.0.0:0", "--data-dir"])
         .arg(node.data_dir()));
     run.fails_naming(2, &["0.0.0.0"]);
     assert!(!node.data_dir().exists(), "nothing was created");
@@ -620,28 +504,18 @@ fn a_single_node_is_a_cluster_that_refuses_to_remove_its_only_node() {
     reported.ok();
     let reported = reported.json();
     assert_eq!(
-        (
-            &reported["nodes"][0]["state"],
-            &reported["nodes"][0]["leads"]
-        ),
+        (&reported["nodes"][0]["state"], &reported["nodes"][0]["leads"]),
         (&json!("ready"), &json!(16)),
         "{reported}"
     );
     node.cli(&["raft", "rebalance"]).ok();
-    node.cli(&["raft", "drain", "7"])
-        .fails_naming(1, &["node_not_found"]);
-    node.cli(&["raft", "recover", "--dc", "a", "--yes"])
-        .fails_naming(1, &["recovery_refused"]);
-    node.delete("/v1/cluster/nodes/1")
-        .refused(409, "cluster_refused");
-    node.delete("/v1/cluster/nodes/1?force=maybe")
-        .invalid_field("force");
+    node.cli(&["raft", "drain", "7"]).fails_naming(1, &["node_not_found"]);
+    node.cli(&["raft", "recover", "--dc", "a", "--yes"]).fails_naming(1, &["recovery_refused"]);
+    node.delete("/v1/cluster/nodes/1").refused(409, "cluster_refused");
+    node.delete("/v1/cluster/nodes/1?force=maybe").invalid_field("force");
     node.get("/v1/cluster?local=perhaps").invalid_field("local");
-    node.post(
-        "/v1/cluster/nodes",
-        &json!({"node_id": 2, "address": "nowhere", "dc": "a"}),
-    )
-    .invalid_field("address");
+    node.post("/v1/cluster/nodes", &json!({"node_id": 2, "address": "nowhere", "dc": "a"}))
+        .invalid_field("address");
     node.post("/v1/cluster/shards/16/leader", &json!({"node_id": 1}))
         .refused(404, "shard_not_found");
 }

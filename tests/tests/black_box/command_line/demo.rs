@@ -78,9 +78,7 @@ impl Demo {
         // A start overwrites the logs of the previous one.
         files.assert_no_panic();
         let (out, err) = (files.home.path().join("out"), files.home.path().join("err"));
-        let base_port = *files
-            .base_port
-            .get_or_insert_with(|| free_port_range(nodes + 1));
+        let base_port = *files.base_port.get_or_insert_with(|| free_port_range(nodes + 1));
         let mut child = Command::new(binary())
             .args(["demo", "-o", "json", "--nodes", &nodes.to_string()])
             .args(["--base-port", &base_port.to_string(), "--data-dir"])
@@ -95,41 +93,25 @@ impl Demo {
             .spawn()
             .expect("the binary starts");
         let line = wait_until(READY_WITHIN, "one line of JSON", || {
-            assert!(
-                matches!(child.try_wait(), Ok(None)),
-                "it ended: {}",
-                read(&err)
-            );
+            assert!(matches!(child.try_wait(), Ok(None)), "it ended: {}", read(&err));
             let text = read(&out);
-            text.ends_with('\n')
-                .then_some(text)
-                .ok_or_else(|| read(&err))
+            text.ends_with('\n').then_some(text).ok_or_else(|| read(&err))
         });
         assert_eq!(line.lines().count(), 1, "one line: {line}");
         let ready: Value = serde_json::from_str(&line).expect("a line of JSON");
         let reported = ready["nodes"].as_array().expect("nodes").clone();
         assert_eq!(reported.len(), usize::from(nodes), "{line}");
-        Self {
-            child,
-            files: Some(files),
-            base_port,
-            nodes: reported,
-        }
+        Self { child, files: Some(files), base_port, nodes: reported }
     }
 
     fn files(&self) -> &Files {
-        self.files
-            .as_ref()
-            .expect("it has its files until it is stopped")
+        self.files.as_ref().expect("it has its files until it is stopped")
     }
 
     /// The process id of node `id`.
     fn pid(&self, id: usize) -> Pid {
-        let pid = self.nodes[id - 1]["pid"]
-            .as_i64()
-            .and_then(|pid| i32::try_from(pid).ok());
-        pid.and_then(Pid::from_raw)
-            .unwrap_or_else(|| panic!("no pid in {}", self.nodes[id - 1]))
+        let pid = self.nodes[id - 1]["pid"].as_i64().and_then(|pid| i32::try_from(pid).ok());
+        pid.and_then(Pid::from_raw).unwrap_or_else(|| panic!("no pid in {}", self.nodes[id - 1]))
     }
 
     /// Sends SIGKILL to node `id`.
@@ -138,10 +120,8 @@ impl Demo {
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id())
-            .ok()
-            .and_then(Pid::from_raw)
-            .expect("a process id");
+        let pid =
+            i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process id");
         kill_process(pid, signal).expect("a signal reaches the demo");
     }
 
@@ -181,16 +161,10 @@ impl Demo {
     /// of the machine, another node may lead for a while.
     #[track_caller]
     fn wait_for_leads(&self, via: usize, expected: &[(u64, u64)]) {
-        wait_until(
-            READY_WITHIN,
-            "each node leads the expected number of shards",
-            || {
-                let leads = self.leads(via);
-                (leads == expected)
-                    .then_some(())
-                    .ok_or_else(|| format!("{leads:?}"))
-            },
-        );
+        wait_until(READY_WITHIN, "each node leads the expected number of shards", || {
+            let leads = self.leads(via);
+            (leads == expected).then_some(()).ok_or_else(|| format!("{leads:?}"))
+        });
     }
 
     /// The number of shards that each node leads, according to node `via`.
@@ -198,10 +172,7 @@ impl Demo {
         let cluster = self.cluster(via);
         let nodes = cluster["nodes"].as_array().expect("nodes");
         let number = |node: &Value, field: &str| node[field].as_u64().expect("a number");
-        nodes
-            .iter()
-            .map(|node| (number(node, "id"), number(node, "leads")))
-            .collect()
+        nodes.iter().map(|node| (number(node, "id"), number(node, "leads"))).collect()
     }
 
     /// Retries a grab on node `id` until it is granted. Retries are idempotent.
@@ -209,18 +180,13 @@ impl Demo {
         let client = self.client(id);
         wait_until(FAILS_OVER_WITHIN, "the grab is granted", || {
             let response = client.grab(order, "alice").of(promotion, 1).response();
-            (response.status == 200)
-                .then_some(())
-                .ok_or_else(|| response.to_string())
+            (response.status == 200).then_some(()).ok_or_else(|| response.to_string())
         });
     }
 
     fn wait_end(&mut self) -> ExitStatus {
         wait_until(ENDS_WITHIN, "the demo ends", || {
-            self.child
-                .try_wait()
-                .expect("a child")
-                .ok_or("it is still running".to_owned())
+            self.child.try_wait().expect("a child").ok_or("it is still running".to_owned())
         })
     }
 
@@ -228,17 +194,11 @@ impl Demo {
     fn stop(mut self) -> Files {
         self.signal(Signal::INT);
         let status = self.wait_end();
-        assert_eq!(
-            status.code(),
-            Some(0),
-            "a demo must exit with 0 on Ctrl-C: {status}"
-        );
+        assert_eq!(status.code(), Some(0), "a demo must exit with 0 on Ctrl-C: {status}");
         for id in 1..=self.nodes.len() {
             assert!(is_gone(self.pid(id)), "node {id} outlived the demo");
         }
-        self.files
-            .take()
-            .expect("it has its files until it is stopped")
+        self.files.take().expect("it has its files until it is stopped")
     }
 }
 
@@ -298,10 +258,7 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
         }
         assert_eq!(node["dc"], dc, "{node}");
     }
-    assert!(
-        (1..=4).all(|id| !is_gone(demo.pid(id))),
-        "each node must be a running process"
-    );
+    assert!((1..=4).all(|id| !is_gone(demo.pid(id))), "each node must be a running process");
     // Nodes share the cores. If each used all of them, they would compete.
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let share = format!("QIANG_RUNTIME__THREADS={}\0", (cores / 4).max(1));
@@ -314,15 +271,9 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
     for via in [1, 4] {
         demo.wait_for_leads(via, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     }
-    let promotions = demo
-        .client(1)
-        .get("/v1/promotions?state=active")
-        .expect(200);
+    let promotions = demo.client(1).get("/v1/promotions?state=active").expect(200);
     let mut active = promotions["promotions"].as_array().expect("a list").iter();
-    assert!(
-        active.all(|sale| sale["ends_at"].is_string()),
-        "{promotions}"
-    );
+    assert!(active.all(|sale| sale["ends_at"].is_string()), "{promotions}");
     let first = promotions["promotions"][0]["promotion_id"].as_str();
     let first = first.unwrap_or_else(|| panic!("no active sample promotion: {promotions}"));
     demo.client(4).grab("o-1", "alice").of(first, 1).granted();
@@ -333,29 +284,14 @@ fn a_demo_is_a_cluster_with_sample_promotions_that_stops_on_ctrl_c() {
 #[test]
 fn the_redis_command_that_a_demo_prints_is_granted_at_the_printed_port() {
     let files = Files::new();
-    let (out, data) = (
-        files.home.path().join("out"),
-        files.home.path().join("data"),
-    );
+    let (out, data) = (files.home.path().join("out"), files.home.path().join("data"));
     let base_port = free_port_range(1).to_string();
     let data = data.to_str().expect("a UTF-8 path");
-    let arguments = [
-        "demo",
-        "--nodes",
-        "1",
-        "--base-port",
-        &base_port,
-        "--data-dir",
-        data,
-    ];
+    let arguments = ["demo", "--nodes", "1", "--base-port", &base_port, "--data-dir", data];
     let _demo = ExtraProcess::start(&arguments.map(str::to_owned), &out);
     let printed = wait_until(READY_WITHIN, "the demo has printed its examples", || {
         let printed = read(&out);
-        if printed.contains("Ctrl-C stops the demo.") {
-            Ok(printed)
-        } else {
-            Err(printed)
-        }
+        if printed.contains("Ctrl-C stops the demo.") { Ok(printed) } else { Err(printed) }
     });
     let console = format!("Web console: http://127.0.0.1:{base_port}\n");
     assert!(printed.contains(&console), "{printed}");
@@ -376,10 +312,7 @@ fn no_node_outlives_a_demo_that_is_killed() {
     demo.child.wait().expect("a killed child ends");
     for id in 1..=2 {
         let pid = demo.pid(id);
-        assert!(
-            comes_true(ENDS_WITHIN, || is_gone(pid)),
-            "node {id} outlived the demo"
-        );
+        assert!(comes_true(ENDS_WITHIN, || is_gone(pid)), "node {id} outlived the demo");
     }
 }
 
@@ -390,10 +323,7 @@ fn a_single_node_demo_exits_when_its_node_dies_and_reports_it() {
     let status = demo.wait_end();
     assert_eq!(status.code(), Some(5), "{status}");
     let reported = demo.files().err();
-    assert!(
-        reported.contains("node 1"),
-        "the message does not name the node: {reported}"
-    );
+    assert!(reported.contains("node 1"), "the message does not name the node: {reported}");
 }
 
 #[test]
@@ -407,15 +337,11 @@ fn a_node_that_is_killed_does_not_end_a_demo_and_comes_back_by_the_printed_comma
     let reported = wait_until(ENDS_WITHIN, "the death is reported", || {
         let reported = demo.files().err();
         let line = reported.lines().find(|line| line.contains(" serve "));
-        line.map(|line| line.trim().to_owned())
-            .ok_or(reported.clone())
+        line.map(|line| line.trim().to_owned()).ok_or(reported.clone())
     });
     // Splitting at spaces works, because the test's folder needs no shell quoting.
     let arguments: Vec<String> = reported.split(' ').skip(1).map(str::to_owned).collect();
-    assert!(
-        arguments.contains(&"--node-id".to_owned()),
-        "a command line: {reported}"
-    );
+    assert!(arguments.contains(&"--node-id".to_owned()), "a command line: {reported}");
     let _back = ExtraProcess::start(&arguments, &demo.files().home.path().join("back.log"));
     demo.wait_for_leads(2, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     demo.client(1).grab("o-2", "alice").of("open", 1).replayed();
@@ -447,18 +373,8 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     let status = demo.status(1, &[]);
     let head = status.ok().lines().next().unwrap_or_default();
     let columns: Vec<&str> = head.split_whitespace().collect();
-    let expected = [
-        "ID",
-        "NAME",
-        "DC",
-        "ADDRESS",
-        "STATE",
-        "VOTER",
-        "ROLE",
-        "COMMIT",
-        "LAG",
-        "DISK-FREE",
-    ];
+    let expected =
+        ["ID", "NAME", "DC", "ADDRESS", "STATE", "VOTER", "ROLE", "COMMIT", "LAG", "DISK-FREE"];
     assert_eq!(columns, expected, "{status}");
     assert_eq!(status.stdout.lines().count(), 5, "{status}");
     let reported = demo.status(3, &["-o", "json"]);
@@ -466,28 +382,22 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
 
     demo.raft(3, &["drain", "1"]).ok();
     demo.wait_for_leads(1, &[(1, 0), (2, 16), (3, 0), (4, 0)]);
-    demo.raft(3, &["drain", "1"])
-        .fails_naming(1, &["cluster_refused"]);
+    demo.raft(3, &["drain", "1"]).fails_naming(1, &["cluster_refused"]);
     demo.raft(3, &["drain", "1", "--undo"]).ok();
     demo.raft(1, &["move-leaders", "--dc", "b"]).ok();
     demo.wait_for_leads(4, &[(1, 0), (2, 0), (3, 16), (4, 0)]);
-    demo.raft(1, &["move-leaders", "--dc", "nowhere"])
-        .fails_naming(1, &["nowhere"]);
+    demo.raft(1, &["move-leaders", "--dc", "nowhere"]).fails_naming(1, &["nowhere"]);
     let moved = demo.raft(2, &["transfer-leader", "3", "1"]);
     assert_eq!(moved.ok().trim(), "node 1 leads all shards");
     assert!(moved.stderr.ends_with("to node 1: done\n"), "{moved}");
     assert!(!moved.stderr.contains("shards"), "{moved}");
     demo.wait_for_leads(4, &[(1, 16), (2, 0), (3, 0), (4, 0)]);
     assert_eq!(demo.cluster(4)["shards"][3]["leader"], 1);
-    demo.raft(2, &["transfer-leader", "3", "9"])
-        .fails_naming(1, &["node_not_found"]);
+    demo.raft(2, &["transfer-leader", "3", "9"]).fails_naming(1, &["node_not_found"]);
     let planned = demo.raft(2, &["rebalance", "--dry-run", "-o", "json"]);
     planned.ok();
     let moves = planned.json()["moves"].as_array().cloned();
-    let moved = moves
-        .into_iter()
-        .flatten()
-        .map(|planned| planned["group"].clone());
+    let moved = moves.into_iter().flatten().map(|planned| planned["group"].clone());
     let all = (0..16).map(|number: u8| json!(number.to_string()));
     assert!(moved.eq(all), "{planned}");
     demo.raft(2, &["rebalance"]).ok();
@@ -497,8 +407,7 @@ fn the_cluster_of_a_demo_is_operated_from_the_command_line() {
     demo.client(1).grab("o-1", "alice").of("open", 1).granted();
     demo.kill(4);
     let to_the_dead = wait_until(FAILS_OVER_WITHIN, "the transfer is accepted", || {
-        demo.raft(2, &["transfer-leader", "0", "4", "--no-wait"])
-            .if_ok()
+        demo.raft(2, &["transfer-leader", "0", "4", "--no-wait"]).if_ok()
     });
     let has_reason = to_the_dead.stderr.contains("node 4 is unreachable");
     assert!(has_reason, "{to_the_dead}");
@@ -537,36 +446,28 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
     let serve: Vec<String> = serve.iter().map(|word| (*word).to_owned()).collect();
     let _five = ExtraProcess::start(&serve, &demo.files().home.path().join("five.log"));
     let client = Client::new(&http);
-    wait_until(READY_WITHIN, "node 5 waits to be added", || {
-        match client.try_get("/readyz") {
-            Ok(response) if response.text.contains("add-node") => Ok(()),
-            Ok(response) => Err(response.to_string()),
-            Err(error) => Err(error.to_string()),
-        }
+    wait_until(READY_WITHIN, "node 5 waits to be added", || match client.try_get("/readyz") {
+        Ok(response) if response.text.contains("add-node") => Ok(()),
+        Ok(response) => Err(response.to_string()),
+        Err(error) => Err(error.to_string()),
     });
     add(&["--dc", "a"]).fails_naming(1, &["data centre"]);
     add(&["--dc", "c"]).fails_naming(1, &["third"]);
     let added = add(&["--dc", "b"]);
     assert!(added.ok().contains("node 5 serves"), "{added}");
-    assert!(
-        added.stderr.contains("node 5 joins: done"),
-        "no progress was printed: {added}"
-    );
+    assert!(added.stderr.contains("node 5 joins: done"), "no progress was printed: {added}");
     client.get("/readyz");
     client.grab("o-1", "alice").of("open", 1).granted();
     let repeated = add(&["--dc", "b"]);
     assert!(repeated.ok().contains("node 5 serves"), "{repeated}");
     add(&["--dc", "b", "--learner"]).fails_naming(1, &["already a member"]);
 
-    demo.raft(1, &["remove-node", "4"])
-        .fails_naming(2, &["--yes"]);
-    demo.raft(4, &["remove-node", "4", "--yes"])
-        .fails_naming(2, &["--server"]);
+    demo.raft(1, &["remove-node", "4"]).fails_naming(2, &["--yes"]);
+    demo.raft(4, &["remove-node", "4", "--yes"]).fails_naming(2, &["--server"]);
     demo.raft(1, &["remove-node", "4", "--yes"]).ok();
     let ids: Vec<u64> = demo.leads(1).into_iter().map(|(id, _)| id).collect();
     assert_eq!(ids, [1, 2, 3, 5]);
-    demo.raft(1, &["remove-node", "4", "--yes"])
-        .fails_naming(1, &["node_not_found"]);
+    demo.raft(1, &["remove-node", "4", "--yes"]).fails_naming(1, &["node_not_found"]);
     client.grab("o-1", "alice").of("open", 1).replayed();
     demo.stop();
 }
@@ -575,8 +476,7 @@ fn a_node_is_added_to_a_demo_and_another_removed() {
 fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     let demo = Demo::start(4);
     demo.grab_until_granted(1, "o-1", "open");
-    demo.raft(3, &["recover", "--dc", "b", "--yes"])
-        .fails_naming(1, &["recovery_refused"]);
+    demo.raft(3, &["recover", "--dc", "b", "--yes"]).fails_naming(1, &["recovery_refused"]);
     demo.kill(1);
     demo.kill(2);
     let status = demo.raft(3, &["status"]);
@@ -585,24 +485,16 @@ fn a_lost_data_centre_is_shown_and_recovered_from_the_command_line() {
     let mut status_unread = Command::new(binary());
     status_unread.args(["raft", "status", "--server", demo.address(3)]);
     run_with_closed_stdout(&mut status_unread).fails_naming(6, &["2 of 2 groups"]);
-    let silent = status
-        .stdout
-        .lines()
-        .filter(|line| line.contains("unreachable"));
+    let silent = status.stdout.lines().filter(|line| line.contains("unreachable"));
     assert_eq!(silent.count(), 2, "{status}");
     let planned = demo.raft(3, &["rebalance", "--dry-run"]);
     assert!(planned.ok().contains("node 2 is unreachable"), "{planned}");
-    demo.raft(3, &["recover", "--dc", "b"])
-        .fails_naming(2, &["nodes 1 and 2", "--yes"]);
+    demo.raft(3, &["recover", "--dc", "b"]).fails_naming(2, &["nodes 1 and 2", "--yes"]);
     let recovered = demo.raft(3, &["recover", "--dc", "b", "--yes", "-o", "json"]);
     recovered.ok();
     let reported = recovered.json();
     assert_eq!(
-        (
-            &reported["survivors"],
-            &reported["abandoned"],
-            &reported["groups"]
-        ),
+        (&reported["survivors"], &reported["abandoned"], &reported["groups"]),
         (&json!([3, 4]), &json!([1, 2]), &json!(17)),
         "{recovered}"
     );
@@ -626,20 +518,11 @@ fn a_stale_read_returns_the_replica_state_and_its_lag() {
         }
         let view = response.expect(200);
         let stale = &view["stale"];
-        assert!(
-            stale["applied_index"].is_u64() && stale["lag_entries"].is_u64(),
-            "{view}"
-        );
-        (view["remaining"] == 999)
-            .then_some(())
-            .ok_or_else(|| view.to_string())
+        assert!(stale["applied_index"].is_u64() && stale["lag_entries"].is_u64(), "{view}");
+        (view["remaining"] == 999).then_some(()).ok_or_else(|| view.to_string())
     });
-    client
-        .get("/v1/promotions/nowhere?consistency=stale")
-        .refused(404, "promotion_not_found");
-    client
-        .get("/v1/promotions/open?consistency=fresh")
-        .invalid_field("consistency");
+    client.get("/v1/promotions/nowhere?consistency=stale").refused(404, "promotion_not_found");
+    client.get("/v1/promotions/open?consistency=fresh").invalid_field("consistency");
     demo.stop();
 }
 
@@ -651,9 +534,7 @@ fn simulated_buyers_use_only_their_own_promotion_and_outlast_a_node() {
         wait_until(READY_WITHIN, counter, || {
             let live = client.get("/v1/promotions/live");
             let value = live.json()[counter].as_u64();
-            value
-                .filter(|value| *value > than)
-                .ok_or_else(|| live.to_string())
+            value.filter(|value| *value > than).ok_or_else(|| live.to_string())
         })
     };
     wait_for_more("confirmed", 0);

@@ -157,9 +157,7 @@ fn a_reader_gets_every_flow_once_although_its_nodes_freeze_and_die() {
     );
     let mut expected = Vec::new();
     let mut sell_and_read = |order: &str| {
-        wait_until(WITHIN, "the grab is granted", || {
-            qiang(&servers, &grab(order, "A:1")).if_ok()
-        });
+        wait_until(WITHIN, "the grab is granted", || qiang(&servers, &grab(order, "A:1")).if_ok());
         expected.push(Value::from(order));
         wait_until(WITHIN, "the reader has printed each grant once", || {
             let text = fs::read_to_string(&printed).expect("the reader's output");

@@ -15,9 +15,7 @@ fn import(node: &Node, query: &str, lines: &str) -> Vec<Value> {
     let media = response.header("content-type");
     assert_eq!(media, Some("application/x-ndjson"), "{response}");
     let results = response.text.lines().map(serde_json::from_str);
-    results
-        .collect::<Result<_, _>>()
-        .expect("a line of JSON for each")
+    results.collect::<Result<_, _>>().expect("a line of JSON for each")
 }
 
 fn offer(id: &str, quantity: u64) -> String {
@@ -62,25 +60,17 @@ fn a_wrong_line_fails_alone_and_is_named_by_its_number() {
     let statuses: Vec<&Value> = results.iter().map(|result| &result["status"]).collect();
     assert_eq!(statuses, [201, 400, 409, 400, 201]);
     assert_eq!(node.promotion_by_id("C").view()["remaining"], 3);
-    node.promotion_by_id("B")
-        .response()
-        .refused(404, "promotion_not_found");
+    node.promotion_by_id("B").response().refused(404, "promotion_not_found");
 }
 
 #[test]
 fn importing_the_same_again_leaves_everything_as_it_is() {
     let node = Node::start();
     let lines = format!("{}\n{}\n", offer("A", 5), offer("B", 5));
-    assert_eq!(
-        summary(&import(&node, "", &lines)),
-        [(1, "created"), (2, "created")]
-    );
+    assert_eq!(summary(&import(&node, "", &lines)), [(1, "created"), (2, "created")]);
     node.grab("o-1", "alice").of("A", 2).granted();
     let before = node.promotion_by_id("A").view();
-    assert_eq!(
-        summary(&import(&node, "", &lines)),
-        [(1, "exists"), (2, "exists")]
-    );
+    assert_eq!(summary(&import(&node, "", &lines)), [(1, "exists"), (2, "exists")]);
     assert_eq!(node.promotion_by_id("A").view(), before);
 }
 
@@ -111,9 +101,7 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
         (7, "invalid_request"),
     ];
     assert_eq!(summary(&predicted), expected, "{predicted:?}");
-    node.promotion_by_id("new")
-        .response()
-        .refused(404, "promotion_not_found");
+    node.promotion_by_id("new").response().refused(404, "promotion_not_found");
     let imported = import(&node, "", &lines);
     let refusals = |results: &[Value]| results[2..].to_vec();
     assert_eq!(summary(&imported)[0], (1, "created"));
@@ -123,9 +111,7 @@ fn a_dry_run_says_what_an_import_would_and_changes_nothing() {
 #[test]
 fn an_import_has_as_many_lines_and_bytes_as_it_may_and_otherwise_does_nothing() {
     let node = Node::builder().patient().start();
-    let many: Vec<String> = (0..8192)
-        .map(|number| offer(&format!("P-{number}"), 1))
-        .collect();
+    let many: Vec<String> = (0..8192).map(|number| offer(&format!("P-{number}"), 1)).collect();
     let results = import(&node, "", &many.join("\n"));
     let in_order = results.iter().zip(1..).all(|(result, line)| {
         result["line"] == line && result["promotion_id"] == format!("P-{}", line - 1)
@@ -133,16 +119,11 @@ fn an_import_has_as_many_lines_and_bytes_as_it_may_and_otherwise_does_nothing() 
     assert!(in_order && results.len() == 8192);
     assert!(results.iter().all(|result| result["outcome"] == "created"));
     let more = format!("{}\n{}", offer("first", 1), many.join("\n"));
-    node.post_text("/v1/promotions/import", &more)
-        .invalid_field("8192 lines");
+    node.post_text("/v1/promotions/import", &more).invalid_field("8192 lines");
     let long = format!("{}\n{}", offer("first", 1), " ".repeat(1 << 20));
-    node.post_text("/v1/promotions/import", &long)
-        .refused(400, "body_too_large");
-    node.promotion_by_id("first")
-        .response()
-        .refused(404, "promotion_not_found");
-    node.post_text("/v1/promotions/import?dry_run=maybe", "")
-        .invalid_field("dry_run");
+    node.post_text("/v1/promotions/import", &long).refused(400, "body_too_large");
+    node.promotion_by_id("first").response().refused(404, "promotion_not_found");
+    node.post_text("/v1/promotions/import?dry_run=maybe", "").invalid_field("dry_run");
 }
 
 #[test]
@@ -151,10 +132,7 @@ fn a_promotion_named_import_is_one_like_others() {
     let sale = node.promotion("import").quantity(3).create();
     assert_eq!(sale.view()["remaining"], 3);
     sale.patch(&json!({"add_quantity": 1})).expect(200);
-    assert_eq!(
-        summary(&import(&node, "", &offer("A", 1))),
-        [(1, "created")]
-    );
+    assert_eq!(summary(&import(&node, "", &offer("A", 1))), [(1, "created")]);
     sale.delete().expect(200);
 }
 
@@ -164,26 +142,13 @@ fn the_command_imports_a_file_of_any_length_and_exits_with_1_where_a_line_is_ref
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
     // More lines than one request accepts.
-    let mut lines: Vec<String> = (0..9000)
-        .map(|number| offer(&format!("P-{number}"), 1))
-        .collect();
+    let mut lines: Vec<String> = (0..9000).map(|number| offer(&format!("P-{number}"), 1)).collect();
     fs::write(&file, lines.join("\n")).expect("a scratch file");
     let dry = node.cli(&["promo", "import", name, "--dry-run"]);
-    assert!(
-        dry.ok()
-            .lines()
-            .any(|line| line.starts_with("   9000   valid ")),
-        "{dry}"
-    );
+    assert!(dry.ok().lines().any(|line| line.starts_with("   9000   valid ")), "{dry}");
     assert!(dry.stderr.contains("9000 would be created"), "{dry}");
     let first = node.cli(&["promo", "import", name]);
-    assert!(
-        first
-            .ok()
-            .lines()
-            .any(|line| line.starts_with("   9000   created ")),
-        "{first}"
-    );
+    assert!(first.ok().lines().any(|line| line.starts_with("   9000   created ")), "{first}");
     lines[8500] = offer("P-8500", 2);
     fs::write(&file, lines.join("\n")).expect("a scratch file");
     let again = node.cli(&["promo", "import", name, "-o", "json"]);
@@ -203,9 +168,7 @@ fn the_command_imports_the_whole_file_also_when_nobody_reads_the_results() {
     let file = node.scratch("promotions.ndjson");
     let name = file.to_str().expect("a path in ASCII");
     // More lines than one request accepts, with an invalid line in the last request.
-    let mut lines: Vec<String> = (0..9000)
-        .map(|number| offer(&format!("P-{number}"), 1))
-        .collect();
+    let mut lines: Vec<String> = (0..9000).map(|number| offer(&format!("P-{number}"), 1)).collect();
     lines[8500] = "no JSON".to_owned();
     fs::write(&file, lines.join("\n")).expect("a scratch file");
     for (format, summary) in [("table", "8999 created"), ("json", "8999 there already")] {

@@ -7,10 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 fn init(dir: &Path, flags: &str) -> Run {
-    run(Command::new(binary())
-        .arg("init")
-        .arg(dir)
-        .args(flags.split(' ')))
+    run(Command::new(binary()).arg("init").arg(dir).args(flags.split(' ')))
 }
 
 #[test]
@@ -19,10 +16,7 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
     let dir = home.path().join("cluster");
     for (flags, cause) in [
         ("--node a=one --node b=one", "already has a node"),
-        (
-            "--node a=one --node b=two --node c=three",
-            "write witness=three instead of c=three",
-        ),
+        ("--node a=one --node b=two --node c=three", "write witness=three instead of c=three"),
         ("--node witness=one", "one or two"),
         ("--archiver one", "authority.pem"),
         ("--refresh", "authority.pem"),
@@ -56,15 +50,9 @@ fn init_overwrites_nothing_and_keeps_its_secrets() {
         let text = text.replace(",https://spare:7400", "");
         text.replace("fd00::2 spare'", "fd00::2'")
     };
-    assert_eq!(
-        files().iter().map(without_spare).collect::<Vec<_>>(),
-        before
-    );
+    assert_eq!(files().iter().map(without_spare).collect::<Vec<_>>(), before);
     let added = fs::read_to_string(dir.join("spare/node.toml")).expect("its settings");
-    assert!(
-        added.contains("[fd00::2]:7500") && !added.contains("expect"),
-        "{added}"
-    );
+    assert!(added.contains("[fd00::2]:7500") && !added.contains("expect"), "{added}");
 }
 
 #[test]
@@ -93,8 +81,7 @@ fn every_machine_s_folder_follows_the_list_of_tokens() {
 fn add(dir: &Path, dc: &str, host: &str) -> Option<u64> {
     init(dir, &format!("--add-node {dc}={host}")).ok();
     let text = fs::read_to_string(dir.join(host).join("node.toml")).expect("its settings");
-    text.lines()
-        .find_map(|line| line.strip_prefix("id = ")?.parse().ok())
+    text.lines().find_map(|line| line.strip_prefix("id = ")?.parse().ok())
 }
 
 #[test]
@@ -110,10 +97,7 @@ fn no_two_machines_get_the_same_id() {
     assert_eq!(add(&dir, "b", "five"), Some(5));
     assert_eq!(add(&dir, "b", "four"), Some(4), "it replaces itself");
     fs::remove_dir_all(dir.join("one")).expect("its folder");
-    run(Command::new("find")
-        .arg(dir.join("replaced"))
-        .args(["-path", "*/one/*", "-delete"]))
-    .ok();
+    run(Command::new("find").arg(dir.join("replaced")).args(["-path", "*/one/*", "-delete"])).ok();
     assert_eq!(add(&dir, "a", "one"), None, "the cluster knows its address");
     edit(&dir, "s/^id = 5/id = 4/", "five/node.toml");
     init(&dir, "--add-node a=six").fails_naming(2, &["both have the id 4"]);
@@ -128,12 +112,7 @@ fn a_removed_machine_is_only_in_the_replaced_files() {
     add(&dir, "a", "10.0.0.11");
     init(&dir, "--remove-node 10.0.0.1").ok();
     assert_eq!(naming(&dir, "10.0.0.1"), "");
-    for file in [
-        "admin.env",
-        "archive.env",
-        "sink.env",
-        "110.0.0.1/node.toml",
-    ] {
+    for file in ["admin.env", "archive.env", "sink.env", "110.0.0.1/node.toml"] {
         assert!(naming(&dir, "10.0.0.11").contains(file), "{file}");
     }
     assert!(!dir.join("10.0.0.1").exists());
@@ -162,11 +141,7 @@ fn naming(dir: &Path, word: &str) -> String {
 fn the_archiver_and_the_sink_move_with_their_secrets() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let dir = home.path().join("cluster");
-    init(
-        &dir,
-        "--node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1",
-    )
-    .ok();
+    init(&dir, "--node a=10.0.0.1 --node a=10.0.0.2 --node b=10.1.0.1").ok();
     init(&dir, "--sink mysql://q@db/q").ok();
     init(&dir, "--sink webhook").fails_naming(2, &["has a sink already"]);
     assert!(text(&dir, "tokens").contains("\nsink feed "));
@@ -180,13 +155,7 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
 
     init(&dir, "--archiver 10.0.0.2").ok();
     assert_eq!(files("10.0.0.2"), before);
-    assert_eq!(
-        fs::read_dir(dir.join("10.1.0.1"))
-            .expect("a folder")
-            .count(),
-        5,
-        "a node's files"
-    );
+    assert_eq!(fs::read_dir(dir.join("10.1.0.1")).expect("a folder").count(), 5, "a node's files");
     assert_eq!(init(&dir, "--archiver 10.0.0.2").ok(), "");
 
     init(&dir, "--remove-node 10.0.0.2").ok();
@@ -195,10 +164,7 @@ fn the_archiver_and_the_sink_move_with_their_secrets() {
     assert!(!dir.join("10.0.0.2").exists());
     assert!(text(&dir, "admin.env").contains("\narchiver='fd00::9'\n"));
     assert_eq!(files("fd00::9")[..3], before[..3]);
-    assert_eq!(
-        text(&dir, "fd00::9/authority.pem"),
-        text(&dir, "authority.pem")
-    );
+    assert_eq!(text(&dir, "fd00::9/authority.pem"), text(&dir, "authority.pem"));
     assert!(text(&dir, "fd00::9/archive.env").contains("--metrics [::]:7420"));
     assert!(text(&dir, "prometheus/qiang-archiver.yml").contains("[fd00::9]:7420"));
     assert!(text(&dir, "prometheus/qiang-sink.yml").contains("[fd00::9]:7410"));
@@ -211,11 +177,7 @@ fn an_added_node_gets_the_common_settings_and_is_in_every_list() {
     init(&dir, "--node a=one --node b=two").ok();
     for (host, budget) in [("one", 1_u64 << 32), ("two", 1 << 33)] {
         let file = format!("{host}/node.toml");
-        edit(
-            &dir,
-            "/^expect/d; /^.http/a availability_public = true",
-            &file,
-        );
+        edit(&dir, "/^expect/d; /^.http/a availability_public = true", &file);
         let more = format!("[log]\naccess_sample = 7\n[memory]\nbudget_bytes = {budget}\n");
         fs::write(dir.join(&file), text(&dir, &file) + &more).expect("a file");
     }
@@ -283,19 +245,12 @@ fn the_archiver_is_on_a_witness_only_on_request() {
 /// `tests/data/init` has what releases wrote, without the keys, the tokens and the alerts.
 #[test]
 fn a_directory_of_an_earlier_release_is_refreshed() {
-    for (release, has_script) in [
-        ("0.3.0", false),
-        ("0.4.0", false),
-        ("0.5.0", true),
-        ("0.6.0", true),
-    ] {
+    for (release, has_script) in
+        [("0.3.0", false), ("0.4.0", false), ("0.5.0", true), ("0.6.0", true)]
+    {
         let home = tempfile::tempdir().expect("a temporary directory");
         let dir = home.path().join("cluster");
-        init(
-            &dir,
-            "--node a=10.0.0.1 --node b=10.1.0.2 --sink mysql://q@db/q",
-        )
-        .ok();
+        init(&dir, "--node a=10.0.0.1 --node b=10.1.0.2 --sink mysql://q@db/q").ok();
         add(&dir, "b", "10.1.0.3");
         let generated = [
             "install.sh",
@@ -322,10 +277,7 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         let variables = "archiver='10.1.0.2'\nmachines='10.0.0.1 10.1.0.2 10.1.0.3'\n";
         assert!(text(&dir, "admin.env").ends_with(variables));
         run(Command::new(dir.join("install.sh")).arg("--help")).ok();
-        run(Command::new("grep")
-            .args(["-r", "old alerts"])
-            .arg(dir.join("replaced")))
-        .ok();
+        run(Command::new("grep").args(["-r", "old alerts"]).arg(dir.join("replaced"))).ok();
         assert_eq!(init(&dir, "--refresh").ok(), "");
 
         assert_eq!(add(&dir, "a", "10.0.0.2"), Some(4));
@@ -333,13 +285,7 @@ fn a_directory_of_an_earlier_release_is_refreshed() {
         init(&dir, "--archiver 10.1.0.3").ok();
         assert_eq!(naming(&dir, "10.1.0.2"), "");
         let founding = ["-rl", "^expect"];
-        assert_eq!(
-            run(Command::new("grep")
-                .args(founding)
-                .arg(dir.join("replaced")))
-            .stdout,
-            ""
-        );
+        assert_eq!(run(Command::new("grep").args(founding).arg(dir.join("replaced"))).stdout, "");
     }
 }
 

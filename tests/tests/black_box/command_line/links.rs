@@ -94,10 +94,7 @@ fn mentioned_pages(text: &str) -> Vec<&str> {
         .filter(|word| !word.contains("://"))
         .filter_map(|word| word.find("docs/").map(|start| &word[start..]))
         // A heading can be Chinese. After a file's name, Chinese is the next word.
-        .filter_map(|path| {
-            path.split(|c: char| !c.is_ascii() && !path.contains('#'))
-                .next()
-        })
+        .filter_map(|path| path.split(|c: char| !c.is_ascii() && !path.contains('#')).next())
         .map(|path| path.trim_end_matches(['.', ':']))
         .filter(|path| is_markdown(Path::new(path)) || path.contains(".md#"))
         .collect()
@@ -144,13 +141,11 @@ fn the_index_lists_every_page() {
     let index = docs.join("README.md");
     let files = text_files();
     let links = relative_links(&files[&index]);
-    let pages = files
-        .keys()
-        .filter(|path| path.starts_with(&docs) && is_markdown(path) && **path != index);
+    let pages =
+        files.keys().filter(|path| path.starts_with(&docs) && is_markdown(path) && **path != index);
     // A link to a directory covers the pages in it.
-    let unlisted: Vec<_> = pages
-        .filter(|page| !links.iter().any(|link| page.starts_with(docs.join(link))))
-        .collect();
+    let unlisted: Vec<_> =
+        pages.filter(|page| !links.iter().any(|link| page.starts_with(docs.join(link)))).collect();
     assert!(unlisted.is_empty(), "not in the index: {unlisted:?}");
 }
 
@@ -169,9 +164,6 @@ fn a_missing_file_or_heading_is_detected() {
         mentioned_pages(
             "See ../docs/comparison.md. Or `docs/comparison.md#when-not-to-use-qiang`, not docs/node.toml"
         ),
-        [
-            "docs/comparison.md",
-            "docs/comparison.md#when-not-to-use-qiang"
-        ]
+        ["docs/comparison.md", "docs/comparison.md#when-not-to-use-qiang"]
     );
 }

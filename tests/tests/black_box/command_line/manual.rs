@@ -30,17 +30,9 @@ pub(super) fn examples(text: &str) -> Vec<Example> {
         let (commands, below) = rest.split_once("```\n").expect("the end of a block");
         let printed = below.strip_prefix("```").map(|block| {
             let (block, _) = block.split_once("```").expect("the end of a block");
-            block
-                .replace("\n ", "")
-                .lines()
-                .skip(1)
-                .map(str::to_owned)
-                .collect()
+            block.replace("\n ", "").lines().skip(1).map(str::to_owned).collect()
         });
-        Example {
-            commands: commands.to_owned(),
-            printed,
-        }
+        Example { commands: commands.to_owned(), printed }
     };
     text.split("```sh\n").skip(1).map(example).collect()
 }
@@ -61,9 +53,7 @@ impl Example {
     pub(super) fn compare(&self, run: &Run, code: i32) -> Result<(), String> {
         let is_printed = |printed: &Vec<String>| matches_printed(printed, &run.stdout);
         let is_so = run.code == Some(code) && self.printed.as_ref().is_none_or(is_printed);
-        is_so
-            .then_some(())
-            .ok_or_else(|| format!("expected {:?} of {run}", self.printed))
+        is_so.then_some(()).ok_or_else(|| format!("expected {:?} of {run}", self.printed))
     }
 }
 
@@ -89,9 +79,7 @@ impl Sandbox {
     /// Reads a page or a section, with the addresses of this sandbox.
     fn read(&self, page: &str) -> String {
         let addresses = self.addresses.iter();
-        addresses.fold(read(page), |text, (printed, real)| {
-            text.replace(printed, real)
-        })
+        addresses.fold(read(page), |text, (printed, real)| text.replace(printed, real))
     }
 
     /// Runs every `sh` block of a page in order, and compares the output.
@@ -107,10 +95,7 @@ impl Sandbox {
             let attempt = || {
                 let mut shell = Command::new("bash");
                 shell.args(["-ec", &format!("{curl}\n{}", example.commands)]);
-                shell
-                    .current_dir(self.authority.file(""))
-                    .env("TOKEN", TOKEN)
-                    .env("no_proxy", "*");
+                shell.current_dir(self.authority.file("")).env("TOKEN", TOKEN).env("no_proxy", "*");
                 example.compare(&run(&mut shell), code)
             };
             // These examples only read, and may run before the node is ready for them.
@@ -161,14 +146,9 @@ fn the_authentication_example_works_as_printed() {
 #[test]
 fn the_cluster_api_examples_work_as_printed() {
     let mut sandbox = Sandbox::new();
-    let mut fifth = Node::builder()
-        .node_id(5, "a")
-        .join(&sandbox.node.peer_address())
-        .prepare();
+    let mut fifth = Node::builder().node_id(5, "a").join(&sandbox.node.peer_address()).prepare();
     fifth.launch(false);
-    wait_until(WITHIN, "node 5 runs", || {
-        fifth.cli(&["health", "--live"]).if_ok()
-    });
+    wait_until(WITHIN, "node 5 runs", || fifth.cli(&["health", "--live"]).if_ok());
     let address = ("127.0.0.1:7504", fifth.peer_address());
     sandbox.addresses.push(address);
     // The other changes of the cluster need several nodes or a disaster. `route_examples.rs`
@@ -205,11 +185,7 @@ fn a_node_is_set_up_on_a_clean_machine_as_operations_says() {
     let set_up = run(Command::new("unshare")
         .env_clear()
         .args(["--mount", "--net", "--pid", "--kill-child", "bash", "-ec"])
-        .args([
-            include_str!("clean_machine.sh"),
-            "clean_machine.sh",
-            &commands,
-        ])
+        .args([include_str!("clean_machine.sh"), "clean_machine.sh", &commands])
         .args([&binary(), root(), home.path()]));
     if !set_up.stdout.contains("the machine is clean") {
         return skip(&format!(

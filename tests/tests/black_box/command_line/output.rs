@@ -9,12 +9,9 @@ fn control_characters_in_json_are_escaped() {
     let title = "a\u{7f}\u{85}\u{9b}2J\u{a0}限";
     let node = Node::start();
     node.promotion("A").with("title", title).create();
-    for command in [
-        "promo get A -o json",
-        "promo list -o json",
-        "flows tail -o json",
-        "flows export",
-    ] {
+    for command in
+        ["promo get A -o json", "promo list -o json", "flows tail -o json", "flows export"]
+    {
         let run = node.cli(&command.split(' ').collect::<Vec<_>>());
         let escaped = "a\\u007f\\u0085\\u009b2J\u{a0}限";
         assert!(run.ok().contains(escaped), "{run}");
@@ -59,8 +56,7 @@ fn tables_show_local_times_and_json_shows_utc() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
-    node.cli(&["order", "update", "o-1", "--pay-by", "+1h"])
-        .ok();
+    node.cli(&["order", "update", "o-1", "--pay-by", "+1h"]).ok();
     let qiang = |line: &str| {
         let mut command = Command::new(binary());
         command.args(line.split(' ')).env("TZ", "CST-8");
@@ -76,17 +72,11 @@ fn tables_show_local_times_and_json_shows_utc() {
         "audit",
     ] {
         let shown = qiang(line);
-        let has_utc = shown
-            .ok()
-            .split_whitespace()
-            .any(|word| word.ends_with('Z'));
+        let has_utc = shown.ok().split_whitespace().any(|word| word.ends_with('Z'));
         assert!(shown.stdout.contains("+08:00") && !has_utc, "{shown}");
     }
     let order = qiang("order get o-1 -o json").json();
-    assert_eq!(
-        order["pay_by"].as_str().map(|at| at.ends_with('Z')),
-        Some(true)
-    );
+    assert_eq!(order["pay_by"].as_str().map(|at| at.ends_with('Z')), Some(true));
 }
 
 #[test]
@@ -97,32 +87,25 @@ fn a_paid_order_is_cancelled_only_by_a_refund() {
     node.order("o-1").confirm().expect(200);
     node.cli(&["order", "cancel", "o-1"])
         .fails_naming(1, &["use `qiang order refund`", "(order_confirmed)"]);
-    for (action, flag) in [
-        ("cancel", "--no-restock"),
-        ("cancel", "--missing=A"),
-        ("update", "--keep=A:0"),
-    ] {
+    for (action, flag) in
+        [("cancel", "--no-restock"), ("cancel", "--missing=A"), ("update", "--keep=A:0")]
+    {
         node.cli(&["order", action, "o-1", flag])
             .fails_naming(1, &["add --refund", "(order_confirmed)"]);
     }
-    let order = node
-        .cli(&["order", "refund", "o-1", "--reason", "stock", "-o", "json"])
-        .json();
+    let order = node.cli(&["order", "refund", "o-1", "--reason", "stock", "-o", "json"]).json();
     assert_eq!([&order["state"], &order["reason"]], ["returned", "stock"]);
 
     node.grab("o-2", "bob").of("A", 1).granted();
-    node.cli(&["order", "refund", "o-2"])
-        .fails_naming(0, &["was not paid"]);
+    node.cli(&["order", "refund", "o-2"]).fails_naming(0, &["was not paid"]);
 }
 
 #[test]
 fn status_has_no_warning_until_degraded_is_on() {
     let node = Node::start();
     assert_eq!(node.cli(&["status"]).stderr, "");
-    node.cli(&["config", "set", "degraded=true", "degraded_percent=30"])
-        .ok();
-    node.cli(&["status"])
-        .fails_naming(0, &["`degraded` is on", "at 30 %"]);
+    node.cli(&["config", "set", "degraded=true", "degraded_percent=30"]).ok();
+    node.cli(&["status"]).fails_naming(0, &["`degraded` is on", "at 30 %"]);
 }
 
 #[test]

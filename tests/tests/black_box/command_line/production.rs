@@ -31,14 +31,7 @@ fn seven_commands_make_a_cluster_on_which_the_runbooks_work() {
     let mut unshare = Command::new("unshare");
     unshare
         .env_clear()
-        .args([
-            "--mount-proc",
-            "--net",
-            "--pid",
-            "--kill-child",
-            "bash",
-            "-e",
-        ])
+        .args(["--mount-proc", "--net", "--pid", "--kill-child", "bash", "-e"])
         .arg(Path::new(ROOT).join("tests/machines/stand-ins.sh"))
         .arg(RUNBOOKS)
         .args([&binary(), Path::new(ROOT), home.path()])
@@ -46,9 +39,7 @@ fn seven_commands_make_a_cluster_on_which_the_runbooks_work() {
     let set_up = run_within(&mut unshare, Duration::from_mins(10));
     if !set_up.stdout.contains("machines can be made") {
         let why = &set_up.stderr;
-        return skip(&format!(
-            "the machines need root, namespaces and overlays: {why}"
-        ));
+        return skip(&format!("the machines need root, namespaces and overlays: {why}"));
     }
     assert_eq!(set_up.code, Some(0), "{}\n{}", set_up.stdout, set_up.stderr);
     let checked = set_up.stdout.split("CHECK\n").nth(1).expect("the check");

@@ -26,10 +26,7 @@ fn saved(node: &Node, name: &str, content: &str) -> String {
 fn the_promotion_commands_work_after_a_slow_answer() {
     let node = Node::start();
     let sale = node.promotion_by_id("A");
-    confirm(
-        &node,
-        "promo create A --quantity 5 --price 1 --original-price 4",
-    );
+    confirm(&node, "promo create A --quantity 5 --price 1 --original-price 4");
     confirm(&node, "promo update A --price 2 --add-quantity 1");
     assert_eq!(sale.remaining(), 6);
 

@@ -41,10 +41,7 @@ const COMES_UP_WITHIN: Duration = Duration::from_mins(1);
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("tests/ lies in the root")
-        .to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the root").to_owned()
 }
 
 fn read(page: &str) -> String {
@@ -86,41 +83,21 @@ fn the_tutorials_work_one_after_the_other_on_one_demo_cluster() {
 fn the_chinese_pages_show_only_tested_examples() {
     let translations: [(&str, &[&str], &[&str]); 6] = [
         ("README.zh-CN.md", &["README.md"], &["console"]),
-        (
-            "docs/zh-CN/getting-started.md",
-            &["docs/getting-started.md"],
-            &["console"],
-        ),
-        (
-            "docs/zh-CN/checkout.md",
-            &["docs/guides/checkout.md"],
-            &["sh", "json"],
-        ),
-        (
-            "docs/zh-CN/checkout-refunds.md",
-            &["docs/guides/checkout-refunds.md"],
-            &["sh", "json"],
-        ),
+        ("docs/zh-CN/getting-started.md", &["docs/getting-started.md"], &["console"]),
+        ("docs/zh-CN/checkout.md", &["docs/guides/checkout.md"], &["sh", "json"]),
+        ("docs/zh-CN/checkout-refunds.md", &["docs/guides/checkout-refunds.md"], &["sh", "json"]),
         (
             "docs/zh-CN/production.md",
-            &[
-                "docs/operations/production.md",
-                "docs/operations/membership.md",
-            ],
+            &["docs/operations/production.md", "docs/operations/membership.md"],
             &["sh"],
         ),
-        (
-            "docs/zh-CN/from-redis.md",
-            &["docs/guides/from-redis.md"],
-            &["sh", "python"],
-        ),
+        ("docs/zh-CN/from-redis.md", &["docs/guides/from-redis.md"], &["sh", "python"]),
     ];
     for (translation, originals, tested) in translations {
         let chinese = read(translation);
         let english: String = originals.iter().map(|page| read(page)).collect();
-        let blocks = chinese
-            .split("```")
-            .filter(|block| tested.iter().any(|info| block.starts_with(info)));
+        let blocks =
+            chinese.split("```").filter(|block| tested.iter().any(|info| block.starts_with(info)));
         assert!(blocks.clone().next().is_some(), "{translation}");
         for block in blocks {
             assert!(english.contains(block), "{originals:?} lack {block}");
@@ -236,34 +213,24 @@ impl Reader {
             .stderr(out)
             .process_group(0);
         self.serving.push(command.spawn().expect("a shell"));
-        let mut printed: Vec<String> = step
-            .printed
-            .iter()
-            .map(|line| self.on_my_ports(line))
-            .collect();
+        let mut printed: Vec<String> =
+            step.printed.iter().map(|line| self.on_my_ports(line)).collect();
         printed.push("…".to_owned());
         let child = self.serving.last_mut().expect("it was just started");
-        wait_until(
-            COMES_UP_WITHIN,
-            &format!("the output of `{}`", step.command),
-            || {
-                let exited = child.try_wait().expect("a child can be waited for");
-                let seen = fs::read_to_string(&log).expect("its output");
-                assert!(exited.is_none(), "`{}` exited:\n{seen}", step.command);
-                matches_printed(&printed, &seen)
-                    .then_some(())
-                    .ok_or(format!("printed\n{seen}\nexpected\n{}", printed.join("\n")))
-            },
-        );
+        wait_until(COMES_UP_WITHIN, &format!("the output of `{}`", step.command), || {
+            let exited = child.try_wait().expect("a child can be waited for");
+            let seen = fs::read_to_string(&log).expect("its output");
+            assert!(exited.is_none(), "`{}` exited:\n{seen}", step.command);
+            matches_printed(&printed, &seen)
+                .then_some(())
+                .ok_or(format!("printed\n{seen}\nexpected\n{}", printed.join("\n")))
+        });
     }
 
     fn shell(&self, command: &str) -> Command {
         let bin = binary();
-        let folder = bin
-            .parent()
-            .expect("a binary lies in a folder")
-            .to_string_lossy()
-            .into_owned();
+        let folder =
+            bin.parent().expect("a binary lies in a folder").to_string_lossy().into_owned();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("bash");
         shell
@@ -330,10 +297,8 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         for child in &mut self.serving {
-            let group = i32::try_from(child.id())
-                .ok()
-                .and_then(Pid::from_raw)
-                .expect("a process id");
+            let group =
+                i32::try_from(child.id()).ok().and_then(Pid::from_raw).expect("a process id");
             let interrupted = kill_process_group(group, Signal::INT);
             let ended = interrupted.is_ok()
                 && comes_true(ENDS_WITHIN, || !matches!(child.try_wait(), Ok(None)));

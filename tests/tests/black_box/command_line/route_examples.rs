@@ -50,10 +50,7 @@ fn every_route_has_an_example_with_its_response() {
         let id = operation_id(&method, &path);
         missing.remove(id.unwrap_or_else(|| panic!("{method} {path} is not a route")));
     }
-    assert!(
-        missing.is_empty(),
-        "no example in docs/reference: {missing:?}"
-    );
+    assert!(missing.is_empty(), "no example in docs/reference: {missing:?}");
 }
 
 #[test]

@@ -11,10 +11,7 @@ fn a_new_node_is_ready_although_another_one_is_dead() {
     cluster.node_mut(3).kill();
     cluster.add(4, "a");
     let wait = |flags: &str| {
-        let arguments: Vec<&str> = ["raft", "wait"]
-            .into_iter()
-            .chain(flags.split(' '))
-            .collect();
+        let arguments: Vec<&str> = ["raft", "wait"].into_iter().chain(flags.split(' ')).collect();
         cluster.node(1).cli(&arguments)
     };
     assert_eq!(wait("--node 4").ok().trim_end(), "node 4 is ready");

@@ -30,8 +30,7 @@ fn a_promotion_shows_who_changed_it_in_both_languages() {
     page.sees("订单退款 o-1");
 
     page.press("English").press("admin (admin)");
-    page.fill("Access token", &token("merchandiser"))
-        .press("Sign in");
+    page.fill("Access token", &token("merchandiser")).press("Sign in");
     page.sees("merchandiser (merchandiser)").reload();
     page.sees("Sale price: 5.00 → 4.50").does_not_see("o-1");
 }

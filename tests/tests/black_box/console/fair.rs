@@ -70,15 +70,11 @@ fn a_change_keeps_the_terms_that_it_does_not_edit(page: &Browser, node: &Node) {
 }
 
 fn an_exchange_serves_the_waiting_list(page: &Browser, node: &Node) {
-    node.promotion("medium")
-        .quantity(1)
-        .with("waiting_list", json!({"max": 10}))
-        .create();
+    node.promotion("medium").quantity(1).with("waiting_list", json!({"max": 10})).create();
     node.grab("o-1", "ann").of("medium", 1).granted();
     assert_eq!(node.grab("o-2", "bob").of("medium", 1).waits(), Some(1));
     assert_eq!(node.grab("o-3", "cy").of("medium", 1).waits(), Some(2));
-    page.open(node, "orders?state=waiting")
-        .sees("o-3 Waiting Position 2");
+    page.open(node, "orders?state=waiting").sees("o-3 Waiting Position 2");
 
     page.open(node, "orders?order=o-1")
         .sees("Customer ID ann")
@@ -87,9 +83,7 @@ fn an_exchange_serves_the_waiting_list(page: &Browser, node: &Node) {
         .fill("Promotion ID of the new item", "hall")
         .fill("Quantity of the new item", "3");
     page.press("Save").sees("hall does not have enough stock");
-    page.fill("Quantity of the new item", "2")
-        .press("Save")
-        .sees("Changes to o-1 saved");
+    page.fill("Quantity of the new item", "2").press("Save").sees("Changes to o-1 saved");
     assert_eq!(node.promotion_by_id("hall").view()["held"], 2);
     assert_eq!(node.order("o-2").view()["state"], "held");
 
@@ -104,30 +98,20 @@ fn support_moves_and_shrinks_an_entry(page: &Browser, node: &Node) {
     assert_eq!(node.grab("o-4", "di").of("medium", 1).waits(), Some(1));
     assert_eq!(node.grab("o-5", "ed").of("medium", 3).waits(), Some(2));
     page.open(node, "promotion?id=medium").press("Waiting list");
-    page.sees("Joined Actions o-4 1 di 1 20")
-        .sees("o-5 2 ed 3 20");
-    page.press("Move to front")
-        .sees("before 1 order that is")
-        .press("Move to front");
+    page.sees("Joined Actions o-4 1 di 1 20").sees("o-5 2 ed 3 20");
+    page.press("Move to front").sees("before 1 order that is").press("Move to front");
     page.sees("Joined Actions o-5 1 ed 3").sees("o-4 2 di 1");
-    page.press("Reduce quantity")
-        .fill("Quantity", "2")
-        .press("Save");
+    page.press("Reduce quantity").fill("Quantity", "2").press("Save");
     page.sees("Joined Actions o-5 1 ed 2");
 }
 
 fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
     for (id, title, cents) in [("small", "Shirt S", 3000), ("large", "Shirt L", 7000)] {
-        node.promotion(id)
-            .with("title", title)
-            .price(9000, cents)
-            .create();
+        node.promotion(id).with("title", title).price(9000, cents).create();
     }
     node.grab("o-6", "flo").of("small", 1).granted();
     node.order("o-6").confirm().expect(200);
-    page.open(node, "orders?order=o-6")
-        .sees("Customer ID flo")
-        .press("Edit");
+    page.open(node, "orders?order=o-6").sees("Customer ID flo").press("Edit");
     page.press("Exchange or add an item")
         .fill("Promotion ID of the new item", "shirt l")
         .until("return front.querySelector('datalist option').value === 'large'");
@@ -136,15 +120,11 @@ fn a_paid_unit_is_swapped_at_its_price(page: &Browser, node: &Node) {
         .press("Swap at the price paid")
         .press("Save");
     page.sees("Add exactly as many units as you remove");
-    page.fill("Shirt S (small)", "0")
-        .press("Save")
-        .sees("large 1 CN¥30.00");
+    page.fill("Shirt S (small)", "0").press("Save").sees("large 1 CN¥30.00");
 
     // A colleague exchanges the same unit while the form is open.
     node.promotion("huge").price(9000, 7000).create();
-    page.press("Edit")
-        .fill("Shirt L (large)", "0")
-        .fill("Promotion ID of the new item", "small");
+    page.press("Edit").fill("Shirt L (large)", "0").fill("Promotion ID of the new item", "small");
     let exchange = json!({
         "items": [{"promotion_id": "large", "quantity": 0}],
         "take": [{"promotion_id": "huge", "quantity": 1}],

@@ -38,11 +38,9 @@ fn a_sale_is_shown_with_its_revenue_activity_hours_and_latency() {
 }
 
 fn the_list_shows_titles_and_sorts_by_activity(page: &Browser, node: &Node) {
-    page.open(node, "promotions")
-        .sees("Green tea tea On sale 4 of 10 2 4 66% CN¥78.00");
+    page.open(node, "promotions").sees("Green tea tea On sale 4 of 10 2 4 66% CN¥78.00");
     assert_eq!(page.until(FIRST_ROW), "apple");
-    page.fill("Sort by", "activity")
-        .until(&format!("{FIRST_ROW} === 'Green tea'"));
+    page.fill("Sort by", "activity").until(&format!("{FIRST_ROW} === 'Green tea'"));
     // `apple` gets no reserved units, so only its recent grabs can move it up.
     let mut orders = 0;
     wait_until(WITHIN, "the selling promotion is first", || {
@@ -64,13 +62,8 @@ fn the_day_opens_on_its_selling_hours(page: &Browser) {
 }
 
 fn the_revenue_keeps_the_prices_paid(page: &Browser, node: &Node) {
-    page.open(node, "promotion?id=tea")
-        .sees("Revenue CN¥78.00")
-        .sees("Payment rate 66%");
-    assert_eq!(
-        page.until("return front.querySelector('h1').textContent"),
-        "Green tea"
-    );
+    page.open(node, "promotion?id=tea").sees("Revenue CN¥78.00").sees("Payment rate 66%");
+    assert_eq!(page.until("return front.querySelector('h1').textContent"), "Green tea");
     let change = json!({"price": {"promotion_cents": 1000}});
     node.promotion_by_id("tea").merge(&change).expect(200);
     let refund = json!({"reason": "user", "refund": true});
@@ -95,10 +88,8 @@ fn a_paid_swap_does_not_lower_the_payment_rate(page: &Browser, node: &Node) {
         {"promotion_id": "medium", "quantity": 0}, {"promotion_id": "large", "quantity": 1},
     ]});
     node.patch("/v1/orders/swapped", &swap).expect(200);
-    page.open(node, "promotions")
-        .sees("medium On sale 8 of 10 1 1 50%");
-    page.open(node, "promotion?id=medium")
-        .sees("Payment rate 50%");
+    page.open(node, "promotions").sees("medium On sale 8 of 10 1 1 50%");
+    page.open(node, "promotion?id=medium").sees("Payment rate 50%");
 }
 
 fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
@@ -113,14 +104,12 @@ fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
         }}));
         requests.push(json!({"cancel": {"order_id": id, "reason": "user"}}));
     }
-    node.post("/v1/batch", &json!({"requests": requests}))
-        .expect(200);
+    node.post("/v1/batch", &json!({"requests": requests})).expect(200);
     node.grab("late", "bob").of("A", 1).granted();
     node.order("late").confirm().expect(200);
     let refund = json!({"reason": "user", "refund": true});
     node.post("/v1/orders/late/cancel", &refund).expect(200);
-    page.open(&node, "orders?state=refunded")
-        .sees("late Refunded");
+    page.open(&node, "orders?state=refunded").sees("late Refunded");
     page.open(&node, "orders")
         .sees("Payment due late Refunded")
         .sees("Next page")
@@ -135,9 +124,7 @@ fn a_refund_is_found_behind_a_thousand_other_orders(page: &Browser) {
             ? Response.json(problem, { status: 503 })
             : real(url, options)",
     );
-    page.sees("are sorted")
-        .press("Next page")
-        .sees("late Refunded");
+    page.sees("are sorted").press("Next page").sees("late Refunded");
 }
 
 fn the_cluster_page_draws_latency_and_disk(page: &Browser, node: &Node) {
@@ -168,8 +155,5 @@ fn quantiles_come_from_the_difference_of_two_readings(page: &Browser) {
         return JSON.stringify([0.5, 0.9].map((quantile) => perStep(all, 0, (before, after) =>
             quantileMs(quantile, before.requests, after.requests)).slice(0, 5).map((ms) => ms && +ms.toFixed(2))))";
     // The steps have 100 requests, none, one beyond the last bucket, a restart, and no reading.
-    assert_eq!(
-        page.until(script),
-        "[[6.25,null,20,null,null],[15,null,20,null,null]]"
-    );
+    assert_eq!(page.until(script), "[[6.25,null,20,null,null],[15,null,20,null,null]]");
 }

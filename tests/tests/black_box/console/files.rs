@@ -24,10 +24,7 @@ fn the_console_is_served_with_every_file_that_it_references() {
         assert_eq!(file.header("content-type"), Some(expected), "{path}");
         assert_eq!(file.header("x-content-type-options"), Some("nosniff"));
         let policy = file.header("content-security-policy").unwrap_or_default();
-        assert!(
-            policy.starts_with("default-src 'none';"),
-            "{path}: {policy}"
-        );
+        assert!(policy.starts_with("default-src 'none';"), "{path}: {policy}");
         assert!(!policy.contains("unsafe"), "{path}: {policy}");
     }
 }
@@ -60,9 +57,7 @@ fn the_console_refers_to_no_other_host() {
         // These two are harmless: an XML namespace, and a URL built from an address that the node
         // reports.
         let own = ["\"http://www.w3.org/2000/svg\"", "${location.protocol}//"];
-        let text = own
-            .iter()
-            .fold(file.text, |text, own| text.replace(own, ""));
+        let text = own.iter().fold(file.text, |text, own| text.replace(own, ""));
         for foreign in ["://", "\"//", "'//", "`//", "(//"] {
             assert!(!text.contains(foreign), "{path} has {foreign}");
         }
@@ -84,10 +79,7 @@ fn every_request_of_the_console_has_its_route() {
         let response = raw(&node, "OPTIONS", &path);
         response.refused(405, "method_not_allowed");
         let allowed = response.header("allow").unwrap_or_default();
-        assert!(
-            allowed.split(", ").any(|allowed| allowed == method),
-            "{method} {path}: {allowed}"
-        );
+        assert!(allowed.split(", ").any(|allowed| allowed == method), "{method} {path}: {allowed}");
     }
 }
 
@@ -101,11 +93,7 @@ pub(super) fn files(node: &Node) -> BTreeMap<String, Response> {
         }
         let file = node.get(&path);
         assert_eq!(file.status, 200, "{file}");
-        wanted.extend(
-            file.text
-                .split('"')
-                .filter_map(|text| referred(&path, text)),
-        );
+        wanted.extend(file.text.split('"').filter_map(|text| referred(&path, text)));
         files.insert(path, file);
     }
     files
@@ -132,23 +120,14 @@ fn requests(script: &str) -> Vec<(String, String)> {
         let (path, _) = path.split_once('?').unwrap_or((path, ""));
         let mut parts = path.split("${");
         let first = parts.next().unwrap_or_default().to_owned();
-        let filled = parts.map(|part| {
-            part.split_once('}')
-                .expect("the end of what is filled in")
-                .1
-        });
-        (
-            method.to_owned(),
-            filled.fold(first, |path, part| path + "1" + part),
-        )
+        let filled =
+            parts.map(|part| part.split_once('}').expect("the end of what is filled in").1);
+        (method.to_owned(), filled.fold(first, |path, part| path + "1" + part))
     };
     call.map(request).collect()
 }
 
 fn raw(node: &Node, method: &str, path: &str) -> Response {
     let mut connection = RawConnection::connect(&node.http_address());
-    connection
-        .request(method, path, "")
-        .read(RESPONSE_WITHIN)
-        .response()
+    connection.request(method, path, "").read(RESPONSE_WITHIN).response()
 }

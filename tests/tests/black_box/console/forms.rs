@@ -11,43 +11,20 @@ fn a_browser_shows_every_view_in_the_language_that_was_chosen() {
         return;
     };
     let node = Node::start();
-    node.promotion("phone")
-        .quantity(50)
-        .with("title", "<b>Phone</b>")
-        .create();
+    node.promotion("phone").quantity(50).with("title", "<b>Phone</b>").create();
     node.grab("o-1", "alice").of("phone", 2).granted();
     let views = [
-        (
-            "promotions",
-            "<b>Phone</b> phone On sale",
-            "<b>Phone</b> phone 抢购中",
-        ),
+        ("promotions", "<b>Phone</b> phone On sale", "<b>Phone</b> phone 抢购中"),
         ("promotion?id=phone", "Remaining 48 of 50", "剩余数 48 / 50"),
-        (
-            "day?date=2099-11-11",
-            "plus 1 already running",
-            "另有 1 场此前已开始",
-        ),
+        ("day?date=2099-11-11", "plus 1 already running", "另有 1 场此前已开始"),
         (
             "orders?pin=alice",
             "Awaiting payment alice <b>Phone</b> × 2 phone",
             "待支付 alice <b>Phone</b> × 2 phone",
         ),
-        (
-            "orders?order=o-1",
-            "Customer ID alice",
-            "用户账号（pin） alice",
-        ),
-        (
-            "orders?order=o-2",
-            "Order not found. order_not_found",
-            "订单不存在。",
-        ),
-        (
-            "cluster",
-            "no archiver has reported a backup",
-            "没有归档程序上报过备份",
-        ),
+        ("orders?order=o-1", "Customer ID alice", "用户账号（pin） alice"),
+        ("orders?order=o-2", "Order not found. order_not_found", "订单不存在。"),
+        ("cluster", "no archiver has reported a backup", "没有归档程序上报过备份"),
         ("config", "per node 20,000", "流水保留 90 天"),
     ];
     for (view, english, _) in views {
@@ -66,34 +43,22 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     };
     let node = Node::start();
     page.open(&node, "promotions").press("Create promotion");
-    page.fill("Promotion ID", "tea")
-        .fill("Quantity", "5")
-        .fill("SKUs", "红色-XL，2, 3");
+    page.fill("Promotion ID", "tea").fill("Quantity", "5").fill("SKUs", "红色-XL，2, 3");
     page.fill("Original price", "9.999")
         .press("Create")
         .sees("Currency: Enter a three-letter code");
-    page.fill("Currency", "CNY")
-        .press("Create")
-        .sees("Sale price: Enter a sale price");
-    page.fill("Sale price", "19.99")
-        .press("Create")
-        .sees("CNY allows 2 decimal places");
+    page.fill("Currency", "CNY").press("Create").sees("Sale price: Enter a sale price");
+    page.fill("Sale price", "19.99").press("Create").sees("CNY allows 2 decimal places");
     // A double click does not confirm the warnings.
-    page.fill("Original price", "9.9")
-        .press("Create")
-        .press("Create");
-    page.sees("There is no start date")
-        .sees("There is no end date")
-        .sees("no limit per customer");
+    page.fill("Original price", "9.9").press("Create").press("Create");
+    page.sees("There is no start date").sees("There is no end date").sees("no limit per customer");
     page.sees("(CN¥19.99) is higher than the original price (CN¥9.90)");
     // A confirmation does not carry over to changed values.
     page.press(CONFIRMATION)
         .fill("Starts", "2020-11-11T00:00")
         .press("Create")
         .sees("The start date, 2020-11-11 00:00:00, was");
-    node.promotion_by_id("tea")
-        .response()
-        .refused(404, "promotion_not_found");
+    node.promotion_by_id("tea").response().refused(404, "promotion_not_found");
 
     // The node's import rules apply to the form too.
     page.fill("Starts", "2099-11-11T20:00")
@@ -115,9 +80,7 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
     assert_eq!(tea["price"]["promotion_cents"], 1999);
     assert_eq!(tea["limits"]["ipv6_prefix"], 64);
 
-    page.press("Duplicate")
-        .fill("Starts", "2099-11-11T00:00")
-        .fill("Promotion ID", "tea");
+    page.press("Duplicate").fill("Starts", "2099-11-11T00:00").fill("Promotion ID", "tea");
     page.press("Create").sees("Choose another ID");
     page.fill("Promotion ID", "tea-2")
         .press("Create")
@@ -149,21 +112,17 @@ fn the_form_of_a_promotion_catches_mistakes_before_they_sell() {
             url.pathname.endsWith('/preview') ? new Response('', {status: 429}) : real(url, options)",
     );
     page.press("Edit").fill("Sale price", "24").press("Save");
-    page.sees("could not check these values")
-        .press(CONFIRMATION)
-        .press("Save");
+    page.sees("could not check these values").press(CONFIRMATION).press("Save");
     page.sees("Sale price CN¥24.00");
 
     page.press("Promotions").sees("Starts tea-2 Scheduled");
     page.fill("Sort by", "id").sees("Starts tea Scheduled");
-    page.fill("Sort by", "earliest")
-        .sees("Starts tea-2 Scheduled");
+    page.fill("Sort by", "earliest").sees("Starts tea-2 Scheduled");
     page.press("Calendar")
         .fill("Calendar", "2099-11-11")
         .sees("2 promotions start")
         .sees("Ends tea-2 Scheduled Overlaps another sale of this SKU 00:00:00");
-    page.press("‹ Previous day")
-        .sees("No promotions on this day");
+    page.press("‹ Previous day").sees("No promotions on this day");
 }
 
 #[test]
@@ -174,42 +133,27 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
     };
     let node = Node::start();
     let sale = node.promotion("红色/XL").quantity(10).per_pin(3).create();
-    node.grab(ORDER, "+8613800138000")
-        .of("红色/XL", 3)
-        .granted();
+    node.grab(ORDER, "+8613800138000").of("红色/XL", 3).granted();
     node.grab("o-2", "bob").of("红色/XL", 3).granted();
     node.order("o-2").confirm().expect(200);
 
-    page.open(&node, "orders?due=2020-01-01T00:00")
-        .sees("No orders found");
+    page.open(&node, "orders?due=2020-01-01T00:00").sees("No orders found");
     page.fill("Payment due before", "2099-01-01T00:00")
         .fill("Customer ID", "+8613800138000")
         .press("Search");
-    page.press(ORDER)
-        .press("Edit")
-        .fill("红色/XL", "1")
-        .press("Restock removed items");
-    page.fill("Customer ID", "bob")
-        .press("Save")
-        .sees("exceeds the limit per customer");
-    page.fill("Customer ID", "李雷")
-        .press("Save")
-        .sees("Customer ID 李雷");
+    page.press(ORDER).press("Edit").fill("红色/XL", "1").press("Restock removed items");
+    page.fill("Customer ID", "bob").press("Save").sees("exceeds the limit per customer");
+    page.fill("Customer ID", "李雷").press("Save").sees("Customer ID 李雷");
     assert_eq!((sale.number("added"), sale.remaining()), (-2, 4));
 
-    page.press("红色/XL")
-        .press("Adjust stock")
-        .fill("Adjust by", "5");
+    page.press("红色/XL").press("Adjust stock").fill("Adjust by", "5");
     sale.patch(&json!({"add_quantity": 5})).expect(200);
-    page.press("Adjust")
-        .sees("Someone else has made changes")
-        .press("Close");
+    page.press("Adjust").sees("Someone else has made changes").press("Close");
     assert_eq!(sale.remaining(), 9);
 
     page.press("Edit").fill("Limit per IP address", "7");
     sale.merge(&json!({"limits": {"per_pin": 4}})).expect(200);
-    page.press("Save")
-        .sees("Limit per customer 4 Limit per order No limit Limit per IP address 7");
+    page.press("Save").sees("Limit per customer 4 Limit per order No limit Limit per IP address 7");
 
     a_price_that_a_colleague_corrects_meanwhile_stays(&page, &node);
 
@@ -219,20 +163,13 @@ fn orders_and_sales_are_corrected_without_undoing_what_others_did() {
         .sees("qiang moves no money and stops no shipment")
         .press("Also cancel paid orders");
     page.press("Call off sale").sees("Remaining 13 of 13");
-    page.press("Reopen")
-        .press("Reopen")
-        .sees("There is no end date");
-    page.press(CONFIRMATION)
-        .press("Reopen")
-        .sees("Delete On sale");
+    page.press("Reopen").press("Reopen").sees("There is no end date");
+    page.press(CONFIRMATION).press("Reopen").sees("Delete On sale");
 }
 
 fn a_price_that_a_colleague_corrects_meanwhile_stays(page: &Browser, node: &Node) {
     let tea = node.promotion("tea").price(2900, 99).create();
-    let correct = |cents: u64| {
-        tea.merge(&json!({"price": {"promotion_cents": cents}}))
-            .expect(200)
-    };
+    let correct = |cents: u64| tea.merge(&json!({"price": {"promotion_cents": cents}})).expect(200);
     page.open(node, "promotion?id=tea")
         .sees("Sale price CN¥0.99")
         .press("Edit")
@@ -247,10 +184,7 @@ fn a_price_that_a_colleague_corrects_meanwhile_stays(page: &Browser, node: &Node
 
     page.press("Edit").fill("Original price", "");
     correct(890);
-    page.press("Save")
-        .press(CONFIRMATION)
-        .press("Save")
-        .sees("Sale price CN¥8.90 Current price");
+    page.press("Save").press(CONFIRMATION).press("Save").sees("Sale price CN¥8.90 Current price");
     assert_eq!(tea.view()["price"]["original_cents"], 890);
 
     page.press("Edit").fill("Sale price", "5");
@@ -282,9 +216,7 @@ fn a_duplicate_keeps_the_duration_of_the_original_and_rejects_truncated_skus() {
         .fill("Starts", "2099-11-11T09:00")
         .fill("SKUs", "7，1.00012E+11");
     page.press("Create").sees("SKUs: The spreadsheet shortened");
-    page.fill("SKUs", "7")
-        .press("Create")
-        .sees("Ends 2099-11-11 10:00:00");
+    page.fill("SKUs", "7").press("Create").sees("Ends 2099-11-11 10:00:00");
     page.press("Duplicate")
         .fill("Promotion ID", "long")
         .fill("Ends", "2099-11-12T00:00")

@@ -10,9 +10,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         return;
     };
     let node = Node::start();
-    page.open(&node, "sheet")
-        .upload("tea.csv", FILE.as_bytes())
-        .sees("Missing: SKU");
+    page.open(&node, "sheet").upload("tea.csv", FILE.as_bytes()).sees("Missing: SKU");
     page.fill("Aktion", "sku_ids")
         .sees("Review the column mapping below")
         .sees("Ignore A1: Amounts in cents")
@@ -34,10 +32,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
         .press("Create")
         .sees("1 created");
     let tea = node.promotion_by_id("tea").view();
-    assert_eq!(
-        [&tea["quantity"], &tea["price"]["promotion_cents"]],
-        [50, 4900]
-    );
+    assert_eq!([&tea["quantity"], &tea["price"]["promotion_cents"]], [50, 4900]);
 
     // The same headings get the same mapping, and only a new column warns.
     let corrected = "Aktion,Approved stock,Stock,List price,Sale price,Daily limit,OK\n\
@@ -57,10 +52,7 @@ fn unclear_columns_and_notes_are_resolved_before_the_preview() {
 
     // The choices do not carry over to other headings.
     page.press("中文")
-        .upload(
-            "rice.csv",
-            "单位：打\n活动编号,数量,核定库存\nrice,7,3\n".as_bytes(),
-        )
+        .upload("rice.csv", "单位：打\n活动编号,数量,核定库存\nrice,7,3\n".as_bytes())
         .sees("表格中有需要你确认的内容");
     page.fill("核定库存", "ignore")
         .press("忽略 A1：单位：打")

@@ -21,11 +21,8 @@ fn a_form_saves_the_number_that_was_meant_or_says_why_not() {
 }
 
 fn the_wheel_changes_no_field(page: &Browser) {
-    let fields = [
-        ("Sale price", "11.90"),
-        ("Limit per customer", "5"),
-        ("Ends", "2099-11-11T20:00"),
-    ];
+    let fields =
+        [("Sale price", "11.90"), ("Limit per customer", "5"), ("Ends", "2099-11-11T20:00")];
     for (label, value) in fields {
         page.fill(label, value).turn_wheel_over(label);
         let shown = page.until(&format!("return field('{label}').value"));
@@ -35,9 +32,7 @@ fn the_wheel_changes_no_field(page: &Browser) {
 
 fn amounts_are_read_in_their_currency(page: &Browser, node: &Node) {
     let enter = |currency: &str, typed: &str| {
-        page.fill("Currency", currency)
-            .fill("Sale price", typed)
-            .press("Save")
+        page.fill("Currency", currency).fill("Sale price", typed).press("Save")
     };
     page.fill("Original price", "");
     for (currency, typed, shown) in [
@@ -76,8 +71,7 @@ fn amounts_are_read_in_their_currency(page: &Browser, node: &Node) {
 fn counts_and_durations_are_read(page: &Browser, node: &Node) {
     let tea = node.promotion_by_id("tea");
     // The form shows this as 1.125 minutes, which it would refuse if somebody typed it.
-    tea.patch(&json!({"payment_timeout_ms": 67_500}))
-        .expect(200);
+    tea.patch(&json!({"payment_timeout_ms": 67_500})).expect(200);
     page.reload().press("Edit");
     for (typed, shown) in [
         ("1,5", "Limit per order: Enter a whole number"),
@@ -85,9 +79,7 @@ fn counts_and_durations_are_read(page: &Browser, node: &Node) {
         ("0", "Enter at least 1."),
         ("3 000 000 000", "Enter at most 2,147,483,648."),
     ] {
-        page.fill("Limit per order", typed)
-            .press("Save")
-            .sees(shown);
+        page.fill("Limit per order", typed).press("Save").sees(shown);
     }
     page.fill("Limit per order", "２")
         .fill("Limit period (hours)", "1,5")
@@ -99,31 +91,21 @@ fn counts_and_durations_are_read(page: &Browser, node: &Node) {
     assert_eq!(saved["limits"]["per_key"], json!({"card": 1}));
     assert_eq!(saved["payment_timeout_ms"], 67_500);
 
-    page.press("Adjust stock")
-        .fill("Adjust by", "1,000")
-        .press("Adjust")
-        .sees("Remaining 1,100");
+    page.press("Adjust stock").fill("Adjust by", "1,000").press("Adjust").sees("Remaining 1,100");
 }
 
 fn the_other_forms_read_numbers_in_chinese_too(page: &Browser, node: &Node) {
     node.promotion("cups").create();
     node.grab("o-1", "alice").of("cups", 3).granted();
-    page.press("中文")
-        .open(node, "orders?order=o-1")
-        .sees("alice")
-        .press("修改");
+    page.press("中文").open(node, "orders?order=o-1").sees("alice").press("修改");
     // A space must not count as 0, which would remove the item.
     page.fill("cups", " ").press("保存").sees("此项必填");
     page.fill("cups", "２").press("保存").sees("o-1 已保存");
     assert_eq!(node.order("o-1").view()["items"][0]["quantity"], 2);
 
     page.open(node, "config").sees("流水保留").press("修改");
-    page.fill("流水保留天数", "1，000")
-        .press("发布")
-        .sees("“1，000”可能是 1000，也可能是 1.000");
-    page.fill("流水保留天数", "９０，５")
-        .press("发布")
-        .sees("已生效");
+    page.fill("流水保留天数", "1，000").press("发布").sees("“1，000”可能是 1000，也可能是 1.000");
+    page.fill("流水保留天数", "９０，５").press("发布").sees("已生效");
     let config = node.get("/v1/config").expect(200);
     assert_eq!(config["flow_retention_ms"], 7_819_200_000_u64);
 }

@@ -10,9 +10,7 @@ const READS_FAIL_WITHIN: Duration = Duration::from_secs(30);
 /// moment keeps showing its data.
 fn wait_until_reads_fail(node: &Node) {
     wait_until(READS_FAIL_WITHIN, "reads fail", || {
-        let response = node
-            .try_get("/v1/promotions")
-            .map_err(|error| error.to_string())?;
+        let response = node.try_get("/v1/promotions").map_err(|error| error.to_string())?;
         let has_failed = response.status == 503;
         has_failed.then_some(()).ok_or(response.to_string())
     });
@@ -40,15 +38,11 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
         .sees("No redundancy left")
         .does_not_see("Moving leadership");
 
-    page.open(cluster.node(3), "day")
-        .sees("Missed demand ≥ 0")
-        .press("Cluster");
+    page.open(cluster.node(3), "day").sees("Missed demand ≥ 0").press("Cluster");
 
     cluster.node_mut(2).kill();
     wait_until_reads_fail(cluster.node(3));
-    page.sees("No quorum")
-        .press("Promotions")
-        .sees("unavailable until the cluster has a quorum");
+    page.sees("No quorum").press("Promotions").sees("unavailable until the cluster has a quorum");
     page.press("How to fix this")
         .sees("Node 1, 2: Unreachable")
         .sees("Node 3, 4: Not serving")
@@ -56,20 +50,10 @@ fn the_console_reports_a_dead_leader_and_guides_recovery_from_a_lost_quorum() {
 
     let command = page.until("return front.querySelector('pre').innerText");
     let survivor = cluster.node(3);
-    assert_eq!(
-        command,
-        format!(
-            "qiang raft recover --dc b --server {}",
-            survivor.http_address()
-        )
-    );
-    survivor
-        .cli(&["raft", "recover", "--dc", "b", "--yes"])
-        .ok();
+    assert_eq!(command, format!("qiang raft recover --dc b --server {}", survivor.http_address()));
+    survivor.cli(&["raft", "recover", "--dc", "b", "--yes"]).ok();
     page.press("Promotions").sees("phone On sale");
-    page.press("Cluster")
-        .sees("Node 3")
-        .sees("No redundancy left");
+    page.press("Cluster").sees("Node 3").sees("No redundancy left");
 }
 
 #[test]
@@ -82,11 +66,8 @@ fn a_follower_reports_a_lost_quorum_although_it_reaches_its_leader() {
         cluster.node_mut(id).kill();
     }
     wait_until_reads_fail(cluster.node(2));
-    page.open(cluster.node(2), "promotions")
-        .sees("unavailable until the cluster has a quorum");
-    page.press("How to fix this")
-        .sees("Node 1, 2: Not serving")
-        .sees("Restore node 3, 4");
+    page.open(cluster.node(2), "promotions").sees("unavailable until the cluster has a quorum");
+    page.press("How to fix this").sees("Node 1, 2: Not serving").sees("Restore node 3, 4");
     page.open(cluster.node(2), "sheet")
         .upload("sale.csv", b"id,quantity\ntea,5\n")
         .sees("The cluster is temporarily unavailable.")
@@ -113,9 +94,7 @@ fn a_node_that_knows_no_voters_reports_the_lost_quorum_without_advice() {
         };
         return true;",
     );
-    page.sees("No quorum")
-        .sees("Not serving: Shards 0")
-        .does_not_see("qiang raft recover --dc");
+    page.sees("No quorum").sees("Not serving: Shards 0").does_not_see("qiang raft recover --dc");
 }
 
 #[test]
@@ -148,8 +127,7 @@ fn the_console_sets_a_primary_and_shows_when_it_is_alone() {
         .press("Make a the primary")
         .sees("Clear primary");
     cluster.settle();
-    page.sees("all nodes are reachable")
-        .does_not_see("is a learner");
+    page.sees("all nodes are reachable").does_not_see("is a learner");
 
     cluster.node_mut(3).kill();
     cluster.node_mut(4).kill();

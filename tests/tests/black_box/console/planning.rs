@@ -23,20 +23,13 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
         .press("Import as Sale price")
         .sees("Unit or time zone")
         .until("return !front.innerText.includes('looks like') && front.innerText.includes('Optional: cents')");
-    page.press("Confirm and preview")
-        .sees("5 CN¥49.00 CN¥79.00 1 2099-11-11 10:00:00");
-    page.press("Create 2 promotions")
-        .press("Create")
-        .sees("2 created");
+    page.press("Confirm and preview").sees("5 CN¥49.00 CN¥79.00 1 2099-11-11 10:00:00");
+    page.press("Create 2 promotions").press("Create").sees("2 created");
 
     upload(18);
-    page.sees("New sale or correction?")
-        .does_not_see("Update 2");
-    page.fill("Meaning of tea", "new")
-        .fill("Meaning of rice", "correction");
-    page.sees("no longer describes 1 sale")
-        .press("Keep 1 sale")
-        .press("Keep");
+    page.sees("New sale or correction?").does_not_see("Update 2");
+    page.fill("Meaning of tea", "new").fill("Meaning of rice", "correction");
+    page.sees("no longer describes 1 sale").press("Keep 1 sale").press("Keep");
     page.sees("Ends rice SKU rice 3 Modified")
         .press("Update 1 and create 1")
         .press("Import")
@@ -47,8 +40,7 @@ fn a_new_layout_is_confirmed_once_and_next_weeks_rows_are_asked_about() {
         [11, 18, 18].map(|day| json!(format!("2099-11-{day}T02:00:00.000Z")))
     );
     upload(18);
-    page.sees("2 unchanged")
-        .does_not_see("New sale or correction?");
+    page.sees("2 unchanged").does_not_see("New sale or correction?");
 }
 
 #[test]
@@ -60,19 +52,12 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     let upload = |name: &str, rows: &str| {
         page.upload(
             name,
-            format!("SKU,Qty,Limit,Price,Start\n{rows}")
-                .replace("10:00", "10:00-12:00")
-                .as_bytes(),
+            format!("SKU,Qty,Limit,Price,Start\n{rows}").replace("10:00", "10:00-12:00").as_bytes(),
         );
     };
     page.open(&node, "sheet");
-    upload(
-        "week.csv",
-        "tea,5,1,9,2099-11-11 10:00\nrice,5,1,9,2099-11-11 10:00\n",
-    );
-    page.press("Create 2 promotions")
-        .press("Create")
-        .sees("2 created");
+    upload("week.csv", "tea,5,1,9,2099-11-11 10:00\nrice,5,1,9,2099-11-11 10:00\n");
+    page.press("Create 2 promotions").press("Create").sees("2 created");
     let limit = json!({"limits": {"per_pin": 2}});
     node.promotion_by_id("tea").patch(&limit).expect(200);
 
@@ -80,25 +65,16 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
     page.press("Use the plan “week”")
         .sees("no longer describes 1 sale")
         .does_not_see("Update 1 promotion");
-    page.press("Discard 1 sale")
-        .press("Discard")
-        .sees("1 sale discarded");
-    page.press("Update 1 promotion")
-        .press("Update")
-        .sees("1 updated");
+    page.press("Discard 1 sale").press("Discard").sees("1 sale discarded");
+    page.press("Update 1 promotion").press("Update").sees("1 updated");
     let tea = node.promotion_by_id("tea").view();
-    assert_eq!(
-        [&tea["price"]["promotion_cents"], &tea["limits"]["per_pin"]],
-        [800, 2]
-    );
+    assert_eq!([&tea["price"]["promotion_cents"], &tea["limits"]["per_pin"]], [800, 2]);
     assert_eq!(node.promotion_by_id("rice").response().status, 404);
 
     page.sees("Limit per customer: 2, but the sheet says 1 5 CN¥8.00 2 ");
 
     upload("new (2).csv", "tea,5,3,8,2099-11-11 10:00\n");
-    page.sees("Overrides an edit by hand")
-        .press("Update 1 promotion")
-        .press("Update");
+    page.sees("Overrides an edit by hand").press("Update 1 promotion").press("Update");
     let limit = json!({"limits": {"per_pin": 4}});
     node.promotion_by_id("tea").patch(&limit).expect(200);
     page.press("I have reviewed these warnings")
@@ -112,21 +88,14 @@ fn a_plan_keeps_an_edit_by_hand_and_asks_about_a_removed_row() {
 
 fn a_renamed_file_and_a_price_of_0_are_asked_about(page: &Browser, node: &Node) {
     let row = |id, price| format!("{id}-2,{id},5,1,{price},2099-11-11 14:00-16:00\n");
-    let sheet = format!(
-        "ID,SKU,Qty,Limit,Price,Start\n{}{}",
-        row("tea", 8),
-        row("mug", 0)
-    );
+    let sheet = format!("ID,SKU,Qty,Limit,Price,Start\n{}{}", row("tea", 8), row("mug", 0));
     page.upload("final.csv", sheet.as_bytes())
         .sees("Another plan already sells these SKUs on the same days")
         .sees("Use the plan “week”")
         .press("No, sell both")
         .sees("The new sale price of 1 promotion is 0")
         .does_not_see("Create 2");
-    page.press("Skip these rows")
-        .press("Create 1 promotion")
-        .press("Create")
-        .sees("1 created");
+    page.press("Skip these rows").press("Create 1 promotion").press("Create").sees("1 created");
     let status = |id| node.promotion_by_id(id).response().status;
     assert_eq!(["tea-2", "mug-2"].map(status), [200, 404]);
 }
@@ -144,14 +113,8 @@ fn a_sheet_is_imported_without_a_plan_until_an_upgrade_is_final() {
             ? Response.json(problem, { status: 503 })
             : real(url, options)",
     );
-    page.upload(
-        "week.csv",
-        b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00-12:00\n",
-    );
-    page.sees("Without a plan")
-        .press("Create 1 promotion")
-        .press("Create")
-        .sees("1 created");
+    page.upload("week.csv", b"SKU,Qty,Limit,Price,Start\ntea,5,1,9,2099-11-11 10:00-12:00\n");
+    page.sees("Without a plan").press("Create 1 promotion").press("Create").sees("1 created");
 }
 
 #[test]
@@ -160,10 +123,7 @@ fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discard
         return;
     };
     let node = Node::start();
-    node.promotion("tea")
-        .per_pin(1)
-        .with("title", "Tea")
-        .create();
+    node.promotion("tea").per_pin(1).with("title", "Tea").create();
     page.open(&node, "promotion?id=tea").press("Duplicate");
     page.fill("Promotion ID", "t")
         .fill("Starts", "2099-11-11T10:00")
@@ -180,30 +140,18 @@ fn a_duplicate_repeats_in_slots_that_the_calendar_shows_and_a_mistake_is_discard
     );
 
     node.promotion("oops").with("title", "Oops").create();
-    page.open(&node, "day")
-        .sees("Oops On sale · 100 left No limit per customer");
-    page.open(&node, "promotion?id=oops")
-        .sees("Details")
-        .does_not_see("Shard");
-    page.press("Discard")
-        .press("Discard promotion")
-        .sees("oops discarded");
+    page.open(&node, "day").sees("Oops On sale · 100 left No limit per customer");
+    page.open(&node, "promotion?id=oops").sees("Details").does_not_see("Shard");
+    page.press("Discard").press("Discard promotion").sees("oops discarded");
     assert_eq!(node.promotion_by_id("oops").response().status, 404);
 
-    node.promotion("a-over")
-        .create()
-        .call_off(false)
-        .expect(200);
-    page.open(&node, "promotions")
-        .sees("Starts Tea tea On sale");
+    node.promotion("a-over").create().call_off(false).expect(200);
+    page.open(&node, "promotions").sees("Starts Tea tea On sale");
     page.until("return [...front.querySelectorAll('tbody a')].at(-1).textContent === 'a-over'");
 
     node.cli(&["promo", "delete", "tea", "--yes"]).ok();
-    page.open(&node, "promotions?state=deleted")
-        .sees("Tea tea Deleted");
-    page.open(&node, "promotions")
-        .sees("t-20991112-2000")
-        .does_not_see("Tea tea");
+    page.open(&node, "promotions?state=deleted").sees("Tea tea Deleted");
+    page.open(&node, "promotions").sees("t-20991112-2000").does_not_see("Tea tea");
 }
 
 #[test]
@@ -212,10 +160,7 @@ fn orders_show_their_amounts_and_how_they_ended() {
         return;
     };
     let node = Node::start();
-    node.promotion("tea")
-        .price(900, 500)
-        .with("title", "Tea")
-        .create();
+    node.promotion("tea").price(900, 500).with("title", "Tea").create();
     for (order, units) in [("o-1", 1), ("o-2", 3)] {
         node.grab(order, order).of("tea", units).granted();
     }
@@ -233,6 +178,5 @@ fn orders_show_their_amounts_and_how_they_ended() {
     page.open(&node, "orders?state=cancelled")
         .sees("Payment due o-1 Cancelled")
         .does_not_see("CN¥15.00");
-    page.open(&node, "orders?to=2020-01-01")
-        .sees("No orders found");
+    page.open(&node, "orders?to=2020-01-01").sees("No orders found");
 }

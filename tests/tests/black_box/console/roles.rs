@@ -53,15 +53,10 @@ fn each_role_sees_its_own_tabs_and_buttons() {
     sign_in("monitor");
     offers("header nav", "Promotions, Calendar, Cluster, Configuration");
     page.sees("Version").does_not_see("Turn on load shedding");
-    page.press("Cluster")
-        .sees("Node 1")
-        .does_not_see("Rebalance");
+    page.press("Cluster").sees("Node 1").does_not_see("Rebalance");
 
     sign_in("admin");
-    offers(
-        "header nav",
-        "Promotions, Calendar, Orders, Cluster, Configuration",
-    );
+    offers("header nav", "Promotions, Calendar, Orders, Cluster, Configuration");
     page.sees("Rebalance");
 }
 
@@ -74,14 +69,10 @@ fn support_erases_a_buyer_from_the_list_of_its_orders() {
     let admin = node.with_token(&token("admin"));
     admin.grab("o-1", "alice").of("A", 1).granted();
     page.open(&node, "orders?pin=alice");
-    page.fill("Access token", &token("support"))
-        .press("Sign in");
-    page.sees("o-1")
-        .press("Erase personal data")
-        .press("Erase permanently");
+    page.fill("Access token", &token("support")).press("Sign in");
+    page.sees("o-1").press("Erase personal data").press("Erase permanently");
     page.sees("has unpaid orders");
     admin.order("o-1").confirm().expect(200);
-    page.press("Erase permanently")
-        .sees("Personal data erased.");
+    page.press("Erase permanently").sees("Personal data erased.");
     assert!(admin.order("o-1").view()["pin"].is_null());
 }

@@ -31,10 +31,7 @@ fn the_translation_keys_are_exactly_those_that_the_scripts_use() {
     let scripts: String = files.into_values().map(|file| file.text).collect();
     for (at, call) in scripts.match_indices("t(\"") {
         let is_other_function = scripts[..at].ends_with(char::is_alphabetic);
-        let key = scripts[at + call.len()..]
-            .split('"')
-            .next()
-            .unwrap_or_default();
+        let key = scripts[at + call.len()..].split('"').next().unwrap_or_default();
         assert!(
             is_other_function || texts.contains_key(key) || fields.contains(&format!("\"{key}\":")),
             "{key} is missing"
@@ -43,15 +40,8 @@ fn the_translation_keys_are_exactly_those_that_the_scripts_use() {
     for key in texts.keys() {
         let (topic, name) = key.split_once('.').expect("a key has two parts");
         // A script uses the complete key, or interpolates one of its two parts.
-        let usages = [
-            format!("\"{key}\""),
-            format!("`{topic}.${{"),
-            format!("}}.{name}`"),
-        ];
-        assert!(
-            usages.iter().any(|usage| scripts.contains(usage)),
-            "{key} is not used"
-        );
+        let usages = [format!("\"{key}\""), format!("`{topic}.${{"), format!("}}.{name}`")];
+        assert!(usages.iter().any(|usage| scripts.contains(usage)), "{key} is not used");
     }
 }
 
@@ -84,7 +74,5 @@ fn texts(file: &str) -> BTreeMap<&str, &str> {
 /// The placeholder names in `{name}` and `{name|one|many}`.
 fn placeholders(text: &str) -> BTreeSet<&str> {
     let placeholders = text.split('{').skip(1);
-    placeholders
-        .filter_map(|gap| gap.split(['|', '}']).next())
-        .collect()
+    placeholders.filter_map(|gap| gap.split(['|', '}']).next()).collect()
 }

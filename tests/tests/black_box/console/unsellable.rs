@@ -25,9 +25,7 @@ fn the_form_remembers_the_currency_and_whether_the_shop_uses_skus() {
     };
     let node = Node::start();
     let currency = |id| node.promotion_by_id(id).view()["price"]["currency"].clone();
-    new_sale(&page, &node, "cap")
-        .press("Create")
-        .sees("Currency: Enter a three-letter code");
+    new_sale(&page, &node, "cap").press("Create").sees("Currency: Enter a three-letter code");
     page.fill("Currency", "usd").press("Create").sees(NO_SKU);
     page.press(CONFIRMATION).press("Create").sees("cap created");
 
@@ -49,10 +47,7 @@ fn the_form_remembers_the_currency_and_whether_the_shop_uses_skus() {
     page.press("Edit").fill("SKUs", "cap-1").press("Save");
     page.sees("SKUs cap-1").press("Edit").fill("SKUs", "");
     page.press("Save").sees(NO_SKU).press("Close");
-    new_sale(&page, &node, "sock")
-        .fill("SKUs", "sock-1")
-        .press("Create")
-        .sees("sock created");
+    new_sale(&page, &node, "sock").fill("SKUs", "sock-1").press("Create").sees("sock created");
     assert_eq!(currency("sock"), "EUR");
 }
 
@@ -87,19 +82,11 @@ fn the_forms_and_the_preview_warn_of_a_pool_that_runs_at_another_time() {
         .does_not_see(ENDED)
         .press("Create")
         .sees(ENDED);
-    page.press(CONFIRMATION)
-        .press("Create")
-        .sees(&format!("Please check: {ENDED}"));
+    page.press(CONFIRMATION).press("Create").sees(&format!("Please check: {ENDED}"));
 
     let sheet = "promotion_id,quantity,pools,starts_at\nchild,5,hall,2099-11-18 12:00\n";
-    page.reload()
-        .open(&node, "sheet")
-        .upload("sale.csv", sheet.as_bytes())
-        .sees(ENDED);
-    page.press("Create 1 promotion")
-        .press("Create")
-        .sees(CONFIRMATION)
-        .sees(ENDED);
+    page.reload().open(&node, "sheet").upload("sale.csv", sheet.as_bytes()).sees(ENDED);
+    page.press("Create 1 promotion").press("Create").sees(CONFIRMATION).sees(ENDED);
 }
 
 #[test]

@@ -16,39 +16,24 @@ fn an_exchange_is_one_decision_and_safe_to_retry() {
     let before = order.confirm().expect(200);
     let swap = |units, refund| json!({"items": [item("M", 0)], "take": [item(&large, units)], "refund": refund});
     order.change(&swap(2, true)).refused(409, "sold_out");
-    order
-        .change(&swap(1, false))
-        .refused(409, "order_confirmed");
+    order.change(&swap(1, false)).refused(409, "order_confirmed");
     let unknown = json!({"take": [item("nowhere", 1)]});
     order.change(&unknown).refused(404, "promotion_not_found");
     assert_eq!(order.view(), before);
 
     let after = order.change(&swap(1, true)).expect(200);
     assert_eq!(order.change(&swap(1, true)).expect(200), after);
-    assert_eq!(
-        fields(&after["items"][0], "promotion_id quantity"),
-        json!([large, 1])
-    );
-    assert_eq!(
-        (medium.number("confirmed"), larger.number("confirmed")),
-        (0, 1)
-    );
+    assert_eq!(fields(&after["items"][0], "promotion_id quantity"), json!([large, 1]));
+    assert_eq!((medium.number("confirmed"), larger.number("confirmed")), (0, 1));
     let changes = node.changes("&type=order.changed");
     let moved = [0, 1].map(|at| fields(&changes[0]["items"][at], "quantity released taken"));
-    assert_eq!(
-        (changes.len(), json!(moved)),
-        (1, json!([[0, 1, null], [1, 0, 1]]))
-    );
+    assert_eq!((changes.len(), json!(moved)), (1, json!([[0, 1, null], [1, 0, 1]])));
     wait_until(WITHIN, "the timeline has the exchange", || {
         let totals = &node.get("/v1/timeline").expect(200)["totals"];
         let counts = fields(totals, "orders granted confirmed refunded exchanged");
-        (counts == json!([1, 2, 2, 0, 1]))
-            .then_some(())
-            .ok_or(counts.to_string())
+        (counts == json!([1, 2, 2, 0, 1])).then_some(()).ok_or(counts.to_string())
     });
-    order
-        .cancel_with(&json!({"reason": "user", "refund": true}))
-        .expect(200);
+    order.cancel_with(&json!({"reason": "user", "refund": true})).expect(200);
     assert_eq!(larger.remaining(), 1);
     assert_flows_add_up(node);
 }
@@ -95,24 +80,14 @@ fn new_units_have_the_current_price_and_count_towards_limits() {
     let node = Node::start();
     let sale = node.promotion("A").per_pin(3).price(900, 500).create();
     node.grab("o-1", "alice").of("A", 1).granted();
-    sale.merge(&json!({"price": {"promotion_cents": 700}}))
-        .expect(200);
-    let take = |units| {
-        node.order("o-1")
-            .change(&json!({"take": [item("A", units)]}))
-    };
+    sale.merge(&json!({"price": {"promotion_cents": 700}})).expect(200);
+    let take = |units| node.order("o-1").change(&json!({"take": [item("A", units)]}));
     take(4).refused(409, "pin_limit");
     let grown = &take(3).expect(200)["items"][0];
     assert_eq!(fields(grown, "quantity price_cents"), json!([3, 500]));
-    assert_eq!(
-        fields(&grown["added"][0], "quantity price_cents"),
-        json!([2, 700])
-    );
+    assert_eq!(fields(&grown["added"][0], "quantity price_cents"), json!([2, 700]));
     let csv = node.get("/v1/orders.csv").text;
-    assert!(
-        csv.contains(",A,1,5.00,CNY,") && csv.contains(",A,2,7.00,CNY,"),
-        "{csv}"
-    );
+    assert!(csv.contains(",A,1,5.00,CNY,") && csv.contains(",A,2,7.00,CNY,"), "{csv}");
     assert_eq!(take(0).expect(200)["state"], "returned");
     assert_flows_add_up(node);
 }
@@ -120,16 +95,8 @@ fn new_units_have_the_current_price_and_count_towards_limits() {
 #[test]
 fn checkout_may_exchange_units_and_change_nothing_else() {
     let RoleNode { node, .. } = RoleNode::start(Node::builder());
-    let status = |role, change| {
-        node.with_token(&token(role))
-            .order("o-1")
-            .change(&change)
-            .status
-    };
-    node.with_token(&token("checkout"))
-        .grab("o-1", "alice")
-        .of("A", 1)
-        .granted();
+    let status = |role, change| node.with_token(&token(role)).order("o-1").change(&change).status;
+    node.with_token(&token("checkout")).grab("o-1", "alice").of("A", 1).granted();
     let take = json!([item("A", 2)]);
     for (change, of_checkout) in [
         (json!({"take": take}), 200),

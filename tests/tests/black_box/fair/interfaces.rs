@@ -13,32 +13,18 @@ fn cli(node: &Node, line: &str) -> Run {
 fn redis_clients_wait_send_keys_and_exchange() {
     let (node, address) = serving(Node::builder());
     node.promotion("A").quantity(1).waiting_list(9).create();
-    node.promotion("B")
-        .with("limits", json!({"per_key": {"card": 1}}))
-        .create();
+    node.promotion("B").with("limits", json!({"per_key": {"card": 1}})).create();
     let mut redis = RedisClient::connect(&address);
     for (command, reply) in [
         ("GRAB o-1 alice ::1 app A 1 WAIT", r#""outcome":"granted""#),
-        (
-            "GRAB o-2 bob ::1 app A 1 wait",
-            r#""outcome":"waiting","position":1"#,
-        ),
+        ("GRAB o-2 bob ::1 app A 1 wait", r#""outcome":"waiting","position":1"#),
         ("GRAB.CONFIRM o-2", "-ORDER_WAITING"),
         ("GRAB.TAKE o-1 A 0 B 1", "-INVALID_REQUEST keys.card"),
-        (
-            "GRAB.TAKE o-1 A 0 A 1",
-            "-INVALID_REQUEST take[1].promotion_id",
-        ),
-        (
-            "GRAB.TAKE o-1 A 0 B 1 KEY card 7",
-            r#""promotion_id":"B","quantity":1"#,
-        ),
+        ("GRAB.TAKE o-1 A 0 A 1", "-INVALID_REQUEST take[1].promotion_id"),
+        ("GRAB.TAKE o-1 A 0 B 1 KEY card 7", r#""promotion_id":"B","quantity":1"#),
         ("GRAB.ORDER o-2", r#""state":"held""#),
         ("GRAB o-3 eve ::1 app B 1 KEY card 7", "-KEY_LIMIT"),
-        (
-            "GRAB o-3 eve ::1 app B 1 KEY card 8",
-            r#""outcome":"granted""#,
-        ),
+        ("GRAB o-3 eve ::1 app B 1 KEY card 8", r#""outcome":"granted""#),
     ] {
         let found = redis.call(command);
         assert!(found.contains(reply), "{command}: {found}");
@@ -51,11 +37,7 @@ fn the_command_line_sets_every_term_waits_and_exchanges() {
     node.promotion("hall").create();
     let terms = "--waiting-list 5 --pool hall --per-key card=1 --limit-period-ms 60000 \
         --unpaid-counts-cancels --rate-window-ms 1000 --rate-per-pin 9 --rate-per-ip 99";
-    let created = cli(
-        &node,
-        &format!("promo create A --quantity 1 {terms} -o json"),
-    )
-    .json();
+    let created = cli(&node, &format!("promo create A --quantity 1 {terms} -o json")).json();
     let limits = json!({"per_order": null, "per_pin": null, "per_ip": null,
         "per_key": {"card": 1}, "period_ms": 60000, "unpaid_counts_cancels": true});
     let expected =
@@ -66,16 +48,9 @@ fn the_command_line_sets_every_term_waits_and_exchanges() {
     assert!(cli(&node, "promo get B").ok().contains("draw.commitment"));
 
     cli(&node, "grab --order o-1 --pin a --ip ::1 --key card=1 A").ok();
-    let waiting = cli(
-        &node,
-        "grab --order o-2 --pin b --ip ::1 --key card=2 --wait A",
-    );
+    let waiting = cli(&node, "grab --order o-2 --pin b --ip ::1 --key card=2 --wait A");
     assert!(waiting.ok().contains("POSITION"), "{waiting}");
-    assert!(
-        cli(&node, "order list --state waiting")
-            .ok()
-            .contains("o-2")
-    );
+    assert!(cli(&node, "order list --state waiting").ok().contains("o-2"));
     cli(&node, "order update o-1 --keep A:0 --take hall:2").ok();
     assert_eq!(states(&node, "o-1 o-2"), "held held");
 
@@ -83,10 +58,7 @@ fn the_command_line_sets_every_term_waits_and_exchanges() {
         --unpaid-counts-cancels=false --rate-per-pin none --rate-per-ip none";
     let changed = cli(&node, &format!("promo update A {removals} -o json")).json();
     let limits = json!({"per_order": null, "per_pin": null, "per_ip": null});
-    assert_eq!(
-        fields(&changed, "waiting_list limits rate"),
-        json!([null, limits, null])
-    );
+    assert_eq!(fields(&changed, "waiting_list limits rate"), json!([null, limits, null]));
 }
 
 #[test]
@@ -94,31 +66,17 @@ fn an_export_restores_all_terms_although_a_pool_comes_after_its_member() {
     let (node, other) = (Node::start(), Node::start());
     node.promotion("hall").create();
     let limits = json!({"per_key": {"card": 1, "device": 2}, "period_ms": 5000, "unpaid_counts_cancels": true});
-    let member = node
-        .promotion("A")
-        .waiting_list(7)
-        .draw_in_ms(HOUR_MS)
-        .pools(&["hall"]);
+    let member = node.promotion("A").waiting_list(7).draw_in_ms(HOUR_MS).pools(&["hall"]);
     let member = member
         .with("limits", limits)
         .with("rate", json!({"window_ms": 9, "per_pin": 1, "per_ip": 2}));
-    let terms = |view: &Value| {
-        (
-            fields(view, "waiting_list pools limits rate"),
-            view["draw"]["at"].clone(),
-        )
-    };
+    let terms =
+        |view: &Value| (fields(view, "waiting_list pools limits rate"), view["draw"]["at"].clone());
     let expected = terms(&member.create().view());
     let file = other.scratch("sale.csv");
-    let import = [
-        "promo",
-        "import",
-        file.to_str().expect("a path that is text"),
-    ];
+    let import = ["promo", "import", file.to_str().expect("a path that is text")];
     for (language, outcome) in [("zh", "2 created"), ("en", "2 there already")] {
-        let csv = node
-            .get(&format!("/v1/promotions.csv?language={language}"))
-            .text;
+        let csv = node.get(&format!("/v1/promotions.csv?language={language}")).text;
         std::fs::write(&file, csv).expect("a scratch file");
         other.cli(&import).fails_naming(0, &[outcome]);
     }
@@ -129,11 +87,6 @@ fn an_export_restores_all_terms_although_a_pool_comes_after_its_member() {
     let codes = [0, 1, 2, 3].map(|row| preview["rows"][row]["problems"][0]["code"].clone());
     assert_eq!(
         codes,
-        [
-            "promotion_not_found",
-            "invalid_request",
-            "not_key_limits",
-            "not_yes_or_no"
-        ]
+        ["promotion_not_found", "invalid_request", "not_key_limits", "not_yes_or_no"]
     );
 }

@@ -9,54 +9,31 @@ const CARD: &str = "4111-1111-1111-1111";
 #[test]
 fn a_key_is_required_and_limited_and_never_shown() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .with("limits", json!({"per_key": {"card": 1}}))
-        .create();
+    let sale = node.promotion("A").with("limits", json!({"per_key": {"card": 1}})).create();
     let grab = |order: &str, keys| node.grab(order, order).of("A", 1).with("keys", keys);
     grab("o-1", json!({"card": CARD, "device": "d"})).granted();
     let refused = grab("o-2", json!({"card": CARD})).refused(409, "key_limit");
     assert_eq!(fields(&refused, "key promotion_id"), json!(["card", "A"]));
-    grab("o-2", json!({"device": "d"}))
-        .response()
-        .invalid_field("keys.card");
-    grab("o-2", json!({"card": ""}))
-        .response()
-        .invalid_field("keys.card");
+    grab("o-2", json!({"device": "d"})).response().invalid_field("keys.card");
+    grab("o-2", json!({"card": ""})).response().invalid_field("keys.card");
     let five = json!({"a": "1", "b": "1", "c": "1", "d": "1", "card": "1"});
     grab("o-2", five).response().invalid_field("keys");
-    assert_eq!(
-        node.changes("&type=order.granted")[0]["key_hashes"][0]["name"],
-        "card"
-    );
-    for path in [
-        "orders/o-1",
-        "changes",
-        "changes?view=flows",
-        "changes/snapshot",
-    ] {
-        assert!(
-            !node.get(&format!("/v1/{path}")).text.contains(CARD),
-            "{path}"
-        );
+    assert_eq!(node.changes("&type=order.granted")[0]["key_hashes"][0]["name"], "card");
+    for path in ["orders/o-1", "changes", "changes?view=flows", "changes/snapshot"] {
+        assert!(!node.get(&format!("/v1/{path}")).text.contains(CARD), "{path}");
     }
     node.order("o-1").cancel("user").expect(200);
     grab("o-2", json!({"card": CARD})).granted();
     let changed = sale.merge(&json!({"limits": {"per_key": {"card": null, "device": 2}}}));
-    assert_eq!(
-        changed.expect(200)["limits"]["per_key"],
-        json!({"device": 2})
-    );
+    assert_eq!(changed.expect(200)["limits"]["per_key"], json!({"device": 2}));
     assert_flows_add_up(node);
 }
 
 #[test]
 fn a_limit_with_a_period_counts_only_recent_grants() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .with("limits", json!({"per_pin": 1, "period_ms": HOUR_MS}))
-        .create();
+    let sale =
+        node.promotion("A").with("limits", json!({"per_pin": 1, "period_ms": HOUR_MS})).create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let second = node.grab("o-2", "alice").of("A", 1);
     second.refused(409, "pin_limit");
@@ -74,9 +51,7 @@ fn a_cancel_can_count_as_unpaid() {
     node.promotion("A").with("limits", limits).create();
     node.grab("o-1", "alice").of("A", 1).granted();
     node.order("o-1").cancel("user").expect(200);
-    node.grab("o-2", "alice")
-        .of("A", 1)
-        .refused(409, "unpaid_limit");
+    node.grab("o-2", "alice").of("A", 1).refused(409, "unpaid_limit");
 }
 
 #[test]
@@ -90,10 +65,7 @@ fn one_caller_cannot_use_up_the_shared_rate_limit() {
     assert_eq!(statuses, [200, 200, 429, 429]);
     node.grab("o-5", "alice").of("A", 1).granted();
     let shared = json!({"window_ms": HOUR_MS, "attempts": 9});
-    assert_eq!(
-        sale.patch(&json!({"rate": shared})).expect(200)["rate"],
-        shared
-    );
+    assert_eq!(sale.patch(&json!({"rate": shared})).expect(200)["rate"], shared);
     let merged = |patch| sale.merge(&json!({"rate": patch})).expect(200)["rate"].clone();
     assert_eq!(
         merged(json!({"attempts": null, "per_ip": 1})),
@@ -106,14 +78,8 @@ fn one_caller_cannot_use_up_the_shared_rate_limit() {
 fn a_rate_limited_grab_learns_that_the_promotion_or_its_pool_is_sold_out() {
     let node = Node::start();
     node.promotion("hall").quantity(2).create();
-    node.promotion("own")
-        .quantity(1)
-        .rate(3_600_000, 1)
-        .create();
-    node.promotion("seat")
-        .pools(&["hall"])
-        .rate(3_600_000, 1)
-        .create();
+    node.promotion("own").quantity(1).rate(3_600_000, 1).create();
+    node.promotion("seat").pools(&["hall"]).rate(3_600_000, 1).create();
     let is_sold_out = |id| {
         let late = node.grab("late", "bob").of(id, 1);
         late.refused(429, "rate_limited").get("sold_out").cloned()

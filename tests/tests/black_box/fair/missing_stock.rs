@@ -93,10 +93,7 @@ fn only_the_missing_items_of_a_cart_and_their_pools_lose_stock() {
     let seat = node.promotion("seat").pools(&["hall"]).create();
     let mugs = node.promotion(&mug).create();
     for order in ["single", "batch", "redis"] {
-        node.grab(order, "alice")
-            .of("seat", 2)
-            .of(&mug, 1)
-            .granted();
+        node.grab(order, "alice").of("seat", 2).of(&mug, 1).granted();
     }
     let single = |body| node.order("single").cancel_with(&body);
     single(json!({"reason": "stock", "missing": ["hall"]})).refused(422, "order_mismatch");
@@ -105,20 +102,13 @@ fn only_the_missing_items_of_a_cart_and_their_pools_lose_stock() {
         .invalid_field("restock");
     single(json!({"reason": "stock", "missing": ["seat"], "restock": false})).expect(200);
     let cancel = json!({"order_id": "batch", "reason": "stock", "missing": ["seat"]});
-    node.post("/v1/batch", &json!({"requests": [{"cancel": cancel}]}))
-        .expect(200);
+    node.post("/v1/batch", &json!({"requests": [{"cancel": cancel}]})).expect(200);
     RedisClient::connect(&address).call("GRAB.CANCEL redis stock MISSING seat");
 
-    assert_eq!(
-        states(&node, "single batch redis"),
-        "returned returned returned"
-    );
+    assert_eq!(states(&node, "single batch redis"), "returned returned returned");
     let counters = [&hall, &seat, &mugs].map(|it| fields(&it.view(), "added held"));
     assert_eq!(json!(counters), json!([[-6, 0], [-6, 0], [0, 0]]));
     let change = &node.changes("&type=order.returned")[0];
-    assert_eq!(
-        fields(change, "restocked missing"),
-        json!([false, ["seat"]])
-    );
+    assert_eq!(fields(change, "restocked missing"), json!([false, ["seat"]]));
     assert_flows_add_up(node);
 }

@@ -16,10 +16,7 @@ fn is_buyable(node: &Node, id: &str) -> bool {
 #[test]
 fn an_entry_above_the_total_quantity_is_passed_over_until_stock_is_added() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(2)
-        .with("waiting_list", strict());
+    let sale = node.promotion("A").quantity(2).with("waiting_list", strict());
     let created = sale.response().expect(201);
     assert_eq!(created["warnings"], json!(["strict_without_per_order"]));
     assert_eq!(node.grab("large", "ann").of("A", 3).waits(), Some(1));
@@ -30,10 +27,7 @@ fn an_entry_above_the_total_quantity_is_passed_over_until_stock_is_added() {
     assert!(is_buyable(&node, "A"));
     let sale = node.promotion_by_id("A");
     sale.patch(&json!({"add_quantity": 1})).expect(200);
-    assert_eq!(
-        fields(&sale.view()["kept"], "units order_id"),
-        json!([2, "large"])
-    );
+    assert_eq!(fields(&sale.view()["kept"], "units order_id"), json!([2, "large"]));
     node.order("small").cancel("user").expect(200);
     assert_eq!(states(&node, "large"), "held");
     assert_eq!(sale.view().get("kept"), None);
@@ -54,12 +48,8 @@ fn an_entry_keeps_the_free_units_of_each_pool_and_every_reader_sees_them() {
     let mut node = Node::start();
     for day in ["saturday", "sunday"] {
         node.promotion(day).quantity(2).create();
-        node.promotion(&format!("{day}-ticket"))
-            .pools(&[day])
-            .create();
-        node.grab(day, "ann")
-            .of(&format!("{day}-ticket"), 2)
-            .granted();
+        node.promotion(&format!("{day}-ticket")).pools(&[day]).create();
+        node.grab(day, "ann").of(&format!("{day}-ticket"), 2).granted();
     }
     let pass = node.promotion("pass").pools(&["saturday", "sunday"]);
     pass.with("waiting_list", strict()).create();
@@ -92,14 +82,8 @@ fn a_shrunk_entry_reports_the_units_that_it_was_served() {
     node.promotion("A").quantity(2).waiting_list(9).create();
     let grab = || node.grab("o-1", "ann").of("A", 3);
     grab().waits();
-    let keep = |units| {
-        node.order("o-1")
-            .change(&json!({"items": [item("A", units)]}))
-    };
-    assert_eq!(
-        fields(&keep(2).expect(200), "state position"),
-        json!(["held", null])
-    );
+    let keep = |units| node.order("o-1").change(&json!({"items": [item("A", units)]}));
+    assert_eq!(fields(&keep(2).expect(200), "state position"), json!(["held", null]));
     keep(1).expect(200);
     let retry = grab().with("wait", true).response().expect(200);
     assert_eq!(retry["items"][0]["quantity"], 2);

@@ -27,10 +27,7 @@ fn a_freed_unit_goes_to_the_oldest_entry_that_fits() {
     let expected =
         json!({"order_id": "new", "outcome": "waiting", "position": 3, "replayed": true});
     assert_eq!(retry, expected);
-    let shown = fields(
-        &node.order("old").view(),
-        "state position pay_by granted_at served",
-    );
+    let shown = fields(&node.order("old").view(), "state position pay_by granted_at served");
     assert_eq!(shown, json!(["waiting", 2, null, null, false]));
 
     node.order("first").cancel("user").expect(200);
@@ -39,17 +36,8 @@ fn a_freed_unit_goes_to_the_oldest_entry_that_fits() {
     let granted = join("old", 1).with("wait", true).replayed();
     assert_eq!(granted["pay_by"], node.order("old").view()["pay_by"]);
     let changes = node.changes("&order_id=old");
-    let changes: Vec<Value> = changes
-        .iter()
-        .map(|change| fields(change, "type served"))
-        .collect();
-    assert_eq!(
-        changes,
-        [
-            json!(["order.waiting", false]),
-            json!(["order.granted", true])
-        ]
-    );
+    let changes: Vec<Value> = changes.iter().map(|change| fields(change, "type served")).collect();
+    assert_eq!(changes, [json!(["order.waiting", false]), json!(["order.granted", true])]);
 
     node.order("large").cancel("user").expect(200);
     let listed = node.get("/v1/orders?state=waiting").expect(200);
@@ -57,11 +45,7 @@ fn a_freed_unit_goes_to_the_oldest_entry_that_fits() {
     assert_eq!(listed["orders"][0]["position"], 1);
     for path in ["/v1/promotions/A", "/v1/promotions/A?consistency=stale"] {
         let view = node.get(path).expect(200);
-        assert_eq!(
-            fields(&view, "waiting held available"),
-            json!([1, 1, 0]),
-            "{path}"
-        );
+        assert_eq!(fields(&view, "waiting held available"), json!([1, 1, 0]), "{path}");
     }
     assert_flows_add_up(node);
 }
@@ -74,17 +58,12 @@ fn a_waiting_order_counts_towards_limits_and_cannot_be_paid_or_exchanged() {
     assert_eq!(more.refused(409, "pin_limit")["orders"], json!(["w"]));
     let order = node.order("w");
     order.confirm().refused(409, "order_waiting");
-    order
-        .change(&json!({"take": [item("A", 1)]}))
-        .refused(409, "order_waiting");
+    order.change(&json!({"take": [item("A", 1)]})).refused(409, "order_waiting");
     order.cancel("not_served").invalid_field("reason");
     order.cancel("user").expect(200);
     assert_eq!(more.waits(), Some(1));
     let returned = node.changes("&order_id=w&type=order.returned");
-    assert_eq!(
-        fields(&returned[0]["items"][0], "quantity released"),
-        json!([2, 0])
-    );
+    assert_eq!(fields(&returned[0]["items"][0], "quantity released"), json!([2, 0]));
     node.promotion("B").create();
     let cart = node.grab("cart", "eve").of("A", 1).of("B", 1);
     cart.with("wait", true).response().invalid_field("wait");
@@ -102,10 +81,7 @@ fn a_stopped_sale_serves_nobody_and_a_call_off_returns_the_list() {
     sale.resume().expect(200);
     wait_for_states(&node, "w-1 w-2", "held waiting");
     let called_off = sale.call_off(false).expect(200);
-    assert_eq!(
-        fields(&called_off, "done waiting held"),
-        json!([true, 0, 0])
-    );
+    assert_eq!(fields(&called_off, "done waiting held"), json!([true, 0, 0]));
     let shown = fields(&node.order("w-2").view(), "state reason granted_at");
     assert_eq!(shown, json!(["returned", "not_served", null]));
     assert_flows_add_up(node);
@@ -117,46 +93,26 @@ fn waiting_grabs_of_batches_count_as_neither_granted_nor_refused() {
     let grab = |order: &str| node.grab(order, order).of("A", 1).with("wait", true).body();
     let batch = node.post("/v1/grabs/batch", &json!({"grabs": [grab("w-1")]}));
     let result = &batch.expect(200)["results"][0];
-    assert_eq!(
-        fields(result, "status outcome position"),
-        json!([202, "waiting", 1])
-    );
+    assert_eq!(fields(result, "status outcome position"), json!([202, "waiting", 1]));
     let requests =
         json!([{"grab": grab("w-2")}, {"confirm": {"order_id": "w-2"}}, {"grab": grab("w-3")}]);
-    let batch = node
-        .post("/v1/batch", &json!({"requests": requests}))
-        .expect(200);
+    let batch = node.post("/v1/batch", &json!({"requests": requests})).expect(200);
     let results = batch["results"].as_array().expect("results").iter();
-    let results: Value = results
-        .map(|result| fields(result, "status code"))
-        .collect();
-    assert_eq!(
-        results,
-        json!([
-            [202, null],
-            [409, "order_waiting"],
-            [409, "waiting_list_full"]
-        ])
-    );
-    wait_until(
-        WITHIN,
-        "the timeline and the metrics have the grabs",
-        || {
-            let totals = &node.get("/v1/timeline?promotion_id=A").expect(200)["totals"];
-            let metrics = node.get("/metrics").text;
-            let lines = [
-                "qiang_grabs_total{result=\"waiting\"} 2\n",
-                "qiang_grabs_total{result=\"granted\"} 1\n",
-                "qiang_promotion_waiting{promotion=\"A\"} 2\n",
-            ];
-            let is_counted =
-                fields(totals, "orders waiting refused") == json!([1, 2, {"waiting_list_full": 1}]);
-            let is_exported = lines.iter().all(|line| metrics.contains(line));
-            (is_counted && is_exported)
-                .then_some(())
-                .ok_or(format!("{totals}\n{metrics}"))
-        },
-    );
+    let results: Value = results.map(|result| fields(result, "status code")).collect();
+    assert_eq!(results, json!([[202, null], [409, "order_waiting"], [409, "waiting_list_full"]]));
+    wait_until(WITHIN, "the timeline and the metrics have the grabs", || {
+        let totals = &node.get("/v1/timeline?promotion_id=A").expect(200)["totals"];
+        let metrics = node.get("/metrics").text;
+        let lines = [
+            "qiang_grabs_total{result=\"waiting\"} 2\n",
+            "qiang_grabs_total{result=\"granted\"} 1\n",
+            "qiang_promotion_waiting{promotion=\"A\"} 2\n",
+        ];
+        let is_counted =
+            fields(totals, "orders waiting refused") == json!([1, 2, {"waiting_list_full": 1}]);
+        let is_exported = lines.iter().all(|line| metrics.contains(line));
+        (is_counted && is_exported).then_some(()).ok_or(format!("{totals}\n{metrics}"))
+    });
 }
 
 #[test]
@@ -164,33 +120,19 @@ fn support_shrinks_and_moves_an_entry_of_a_draw_and_both_are_reported() {
     let node = Node::start();
     let create = "promo create A --quantity 0 --waiting-list 9 --waiting-list-strict \
         --waiting-list-payment-timeout-ms 1d --count-waiting=false --draw-at +1h";
-    let cli = |line: &str| {
-        node.cli(&line.split_whitespace().collect::<Vec<_>>())
-            .ok()
-            .to_owned()
-    };
+    let cli = |line: &str| node.cli(&line.split_whitespace().collect::<Vec<_>>()).ok().to_owned();
     cli(create);
-    let shown = fields(
-        &node.get("/v1/promotions/A").expect(200),
-        "waiting_list limits",
-    );
+    let shown = fields(&node.get("/v1/promotions/A").expect(200), "waiting_list limits");
     let list = json!({"max": 9, "strict": true, "payment_timeout_ms": 86_400_000});
-    assert_eq!(
-        (&shown[0], &shown[1]["count_waiting"]),
-        (&list, &json!(false))
-    );
+    assert_eq!((&shown[0], &shown[1]["count_waiting"]), (&list, &json!(false)));
     for order in ["a", "b", "c"] {
         node.grab(order, order).of("A", 2).waits();
     }
     let move_to = |position| node.order("a").change(&json!({"position": position}));
     move_to(1).refused(409, "draw_pending");
     move_to(2).invalid_field("position");
-    node.promotion_by_id("A")
-        .patch(&json!({"draw": {"at": "2020-01-01T00:00:00Z"}}))
-        .expect(200);
-    let listed = node
-        .get("/v1/orders?promotion_id=A&state=waiting")
-        .expect(200);
+    node.promotion_by_id("A").patch(&json!({"draw": {"at": "2020-01-01T00:00:00Z"}})).expect(200);
+    let listed = node.get("/v1/orders?promotion_id=A&state=waiting").expect(200);
     let last = listed["orders"][2]["order_id"].as_str().unwrap();
 
     cli(&format!("order update {last} --keep A:1 --position 1"));
@@ -203,14 +145,9 @@ fn support_shrinks_and_moves_an_entry_of_a_draw_and_both_are_reported() {
     let changes = json!([{"field": "items.A", "old": 2, "new": 1}, {"field": "position", "old": null, "new": 1}]);
     assert_eq!(audit["entries"][0]["changes"], changes);
 
-    node.promotion_by_id("A")
-        .patch(&json!({"add_quantity": 1}))
-        .expect(200);
+    node.promotion_by_id("A").patch(&json!({"add_quantity": 1})).expect(200);
     assert_eq!(node.order(last).state(), "held");
     let verified = cli("promo verify-draw A");
-    assert!(
-        verified.contains(&format!("Order {last} was moved to the front")),
-        "{verified}"
-    );
+    assert!(verified.contains(&format!("Order {last} was moved to the front")), "{verified}");
     assert_flows_add_up(node);
 }

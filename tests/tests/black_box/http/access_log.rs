@@ -43,10 +43,7 @@ fn valid_request_ids_are_echoed_and_others_are_ignored() {
     let node = builder.start();
     node.promotion("A").create();
     let grab = node.grab("o-1", "alice").of("A", 1).body().to_string();
-    let invalid = format!(
-        "x-request-id: {}\r\ntraceparent: 00-{TRACE}",
-        "x".repeat(201)
-    );
+    let invalid = format!("x-request-id: {}\r\ntraceparent: 00-{TRACE}", "x".repeat(201));
     for path in PATHS {
         for (request, body, status) in [
             ("POST /v1/grabs", &*grab, 200),
@@ -55,26 +52,17 @@ fn valid_request_ids_are_echoed_and_others_are_ignored() {
             ("GET /v1/promotions/A", "", 200),
             ("GET /nowhere", "", 404),
         ] {
-            for (headers, echoed) in [
-                (&ids("r-1"), [Some("r-1"), Some(TRACE)]),
-                (&invalid, [None, None]),
-            ] {
+            for (headers, echoed) in
+                [(&ids("r-1"), [Some("r-1"), Some(TRACE)]), (&invalid, [None, None])]
+            {
                 let response = send(&node, request, &format!("{path}\r\n{headers}"), body);
                 let found = ["x-request-id", "x-trace-id"].map(|name| response.header(name));
                 assert_eq!((response.status, found), (status, echoed), "{request}");
             }
         }
     }
-    let cacheable = send(
-        &node,
-        "GET /v1/availability?promotion_id=A",
-        &ids("r-1"),
-        "",
-    );
-    assert_eq!(
-        (cacheable.status, cacheable.header("x-request-id")),
-        (200, None)
-    );
+    let cacheable = send(&node, "GET /v1/availability?promotion_id=A", &ids("r-1"), "");
+    assert_eq!((cacheable.status, cacheable.header("x-request-id")), (200, None));
 
     // Each pipelined request gets its own id back.
     let mut connection = RawConnection::connect(&node.http_address());
@@ -86,10 +74,7 @@ fn valid_request_ids_are_echoed_and_others_are_ignored() {
     });
     connection.send(requests.concat());
     for id in expected {
-        assert_eq!(
-            connection.read(WITHIN).response().header("x-request-id"),
-            id
-        );
+        assert_eq!(connection.read(WITHIN).response().header("x-request-id"), id);
     }
 }
 
@@ -104,14 +89,10 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
     fs::rename(&log, folder.path().join("access.log.1")).expect("renamed");
     wait_until(WITHIN, "the line of the promotion is written", || {
         let old = fs::read_to_string(folder.path().join("access.log.1")).expect("the old file");
-        old.contains(r#""route":"promotions""#)
-            .then_some(())
-            .ok_or(old)
+        old.contains(r#""route":"promotions""#).then_some(()).ok_or(old)
     });
     node.send_sighup();
-    wait_until(WITHIN, "the file is reopened", || {
-        log.exists().then_some(()).ok_or(String::new())
-    });
+    wait_until(WITHIN, "the file is reopened", || log.exists().then_some(()).ok_or(String::new()));
 
     let mut expected = Vec::new();
     for (number, path) in PATHS.into_iter().enumerate() {
@@ -122,33 +103,16 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
         let payment = r#"{"items":[{"promotion_id":"A","quantity":1}]}"#;
         let read = format!("GET /v1/orders/{order}");
         for (role, request, body, route, status, code) in [
-            (
-                "checkout",
-                "POST /v1/grabs",
-                &*grab,
-                "grabs",
-                200,
-                "granted",
-            ),
+            ("checkout", "POST /v1/grabs", &*grab, "grabs", 200, "granted"),
             ("checkout", &confirm, "", "order_confirm", 200, "ok"),
             ("checkout", &settle, payment, "order_settle", 200, "ok"),
             ("monitor", &read, "", "order", 403, "forbidden"),
             ("unknown", &read, "", "order", 401, "unauthorised"),
             ("client", "GET /v1/promotions/A", "", "promotion", 200, "ok"),
-            (
-                "support",
-                "GET /v1/orders?pin=alice",
-                "",
-                "orders",
-                200,
-                "ok",
-            ),
+            ("support", "GET /v1/orders?pin=alice", "", "orders", 200, "ok"),
         ] {
-            let headers = format!(
-                "{path}\r\n{}\r\nauthorization: Bearer {}",
-                ids("r-1"),
-                token(role)
-            );
+            let headers =
+                format!("{path}\r\n{}\r\nauthorization: Bearer {}", ids("r-1"), token(role));
             assert_eq!(send(node, request, &headers, body).status, status);
             let mut line = json!({
                 "protocol": "http", "method": request.split(' ').next(), "route": route,
@@ -167,19 +131,9 @@ fn the_access_log_names_the_token_and_the_order_but_no_secret_or_buyer() {
     }
     let mut redis = roles_node.redis_client("checkout");
     for (command, route, status, code) in [
-        (
-            "GRAB o-9 alice 203.0.113.9 app A 1",
-            "grabs",
-            200,
-            "granted",
-        ),
+        ("GRAB o-9 alice 203.0.113.9 app A 1", "grabs", 200, "granted"),
         ("GRAB.CONFIRM o-9", "order_confirm", 200, "ok"),
-        (
-            "GRAB.CANCEL o-9 user",
-            "order_cancel",
-            409,
-            "order_confirmed",
-        ),
+        ("GRAB.CANCEL o-9 user", "order_cancel", 409, "order_confirmed"),
         ("HGET C_A_0 b", "promotion", 200, "ok"),
     ] {
         redis.call(command);
@@ -200,9 +154,7 @@ fn an_access_log_that_cannot_be_written_is_reported() {
     let run = missing.prepare().serve_and_fail(true);
     run.fails_naming(2, &["log.access", "/no/such/folder"]);
     // Every write to this device fails as on a full disk.
-    let node = Node::builder()
-        .env("QIANG_LOG__ACCESS", "/dev/full")
-        .start();
+    let node = Node::builder().env("QIANG_LOG__ACCESS", "/dev/full").start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     wait_until(WITHIN, "a warning", || {
@@ -221,15 +173,11 @@ fn the_line_of_a_batch_names_as_many_orders_as_configured() {
         .env("QIANG_LOG__ACCESS_BATCH_ORDERS_MAX", "2")
         .start();
     let grabs = ["o-1", "o-2", "o-3"].map(|order| node.grab(order, "alice").of("A", 1).body());
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     let requests = json!([{"confirm": {"order_id": "o-4"}}, {}, {"grab": grabs[0]}]);
-    node.post("/v1/batch", &json!({"requests": requests}))
-        .expect(200);
+    node.post("/v1/batch", &json!({"requests": requests})).expect(200);
     wait_until(WITHIN, "both batches are logged", || {
-        let named = lines(&log, 2)
-            .into_iter()
-            .filter_map(|line| line.get("order_ids").cloned());
+        let named = lines(&log, 2).into_iter().filter_map(|line| line.get("order_ids").cloned());
         let named: Value = named.collect();
         let is_expected = named == json!([["o-1", "o-2"], ["o-4", "o-1"]]);
         is_expected.then_some(()).ok_or_else(|| named.to_string())

@@ -45,9 +45,7 @@ fn every_change_of_a_promotion_has_its_token_and_its_old_and_new_values() {
     let price = json!({"original_cents": 900, "promotion_cents": 400, "currency": "CNY"});
     let change = json!({"add_quantity": 5, "price": price});
     promotion.patch(&change).expect(200);
-    promotion
-        .merge(&json!({"limits": {"per_pin": 9}}))
-        .expect(200);
+    promotion.merge(&json!({"limits": {"per_pin": 9}})).expect(200);
     promotion.patch(&json!({"add_quantity": -99})).problem(409);
     promotion.stop().expect(200);
     promotion.resume().expect(200);
@@ -79,10 +77,7 @@ fn every_change_of_a_promotion_has_its_token_and_its_old_and_new_values() {
     assert!(created.contains(&changed("price.promotion_cents", (), 500)));
     let changes: Vec<&Value> = found[1..].iter().map(|entry| &entry["changes"]).collect();
     let expected = json!([
-        [
-            changed("price.promotion_cents", 500, 400),
-            changed("stock", 10, 15)
-        ],
+        [changed("price.promotion_cents", 500, 400), changed("stock", 10, 15)],
         [changed("limits.per_pin", (), 9)],
         [changed("stopped", false, true)],
         [changed("stopped", true, false)],
@@ -100,12 +95,7 @@ fn every_change_of_a_promotion_has_its_token_and_its_old_and_new_values() {
     let events = admin.changes("&promotion_id=B");
     let names: Vec<_> = events.iter().map(|event| event["by"].as_str()).collect();
     let [planner, admin] = [Some("merchandiser"), Some("admin")];
-    let expected = [
-        &[planner; 5][..],
-        &[None; 3],
-        &[admin; 3],
-        &[planner, admin],
-    ];
+    let expected = [&[planner; 5][..], &[None; 3], &[admin; 3], &[planner, admin]];
     assert_eq!(names, expected.concat());
 }
 
@@ -139,10 +129,7 @@ fn refunds_by_every_protocol_and_hand_overs_are_recorded_without_the_buyer() {
     }
     let kept = json!([{"promotion_id": "B", "quantity": 1}]);
     for (order, change) in [
-        (
-            "part",
-            json!({"items": kept, "refund": true, "restock": false}),
-        ),
+        ("part", json!({"items": kept, "refund": true, "restock": false})),
         ("gift", json!({"pin": "bob"})),
         ("late", json!({"pay_by": rfc3339(60_000)})),
     ] {
@@ -165,18 +152,12 @@ fn refunds_by_every_protocol_and_hand_overs_are_recorded_without_the_buyer() {
         "support order.cancelled unpaid",
     ];
     assert_eq!(summary(&found), expected);
-    let returned = [
-        changed("items.B", 2, 0),
-        changed("state", "confirmed", "returned"),
-    ];
+    let returned = [changed("items.B", 2, 0), changed("state", "confirmed", "returned")];
     assert_eq!(found[0]["changes"], json!(returned));
     let item = json!({
         "promotion_id": "B", "quantity": 1, "released": 1, "price_cents": 500, "currency": "CNY",
     });
-    assert_eq!(
-        (&found[5]["items"][0], &found[5]["restocked"]),
-        (&item, &json!(false))
-    );
+    assert_eq!((&found[5]["items"][0], &found[5]["restocked"]), (&item, &json!(false)));
     assert_eq!(found[7]["changes"][0]["field"], "pay_by");
     let text = json!(found).to_string();
     for secret in ["alice", "bob", "203.0.113.77"] {
@@ -267,19 +248,9 @@ fn pages_merge_both_groups_and_continue_in_either_direction() {
     let restored = changed("grab_concurrency", 103, 100);
     assert_eq!(newer[0]["changes"], json!([restored]));
 
-    for query in [
-        "after=x",
-        "after=1-",
-        "by=",
-        "action=order.x",
-        "order=up",
-        "limit=0",
-        "pin=a",
-    ] {
+    for query in ["after=x", "after=1-", "by=", "action=order.x", "order=up", "limit=0", "pin=a"] {
         let (field, _) = query.split_once('=').expect("a parameter");
-        admin
-            .get(&format!("/v1/audit?{query}"))
-            .invalid_field(field);
+        admin.get(&format!("/v1/audit?{query}")).invalid_field(field);
     }
 
     let cli = |arguments: &str| {
@@ -323,10 +294,7 @@ fn support_sees_only_the_history_of_one_order_and_a_merchandiser_that_of_one_pro
     admin.order("changed").change(&handed_over).expect(200);
     let refund = json!({"reason": "user", "refund": true});
     support.order("changed").cancel_with(&refund).expect(200);
-    let expected = [
-        "admin order.handed_over changed",
-        "support order.refunded changed",
-    ];
+    let expected = ["admin order.handed_over changed", "support order.refunded changed"];
     assert_eq!(summary(&entries(&support, "order_id=changed")), expected);
     admin.promotion_by_id("B").call_off(true).expect(200);
     let called_off = entries(&support, "order_id=called-off");

@@ -215,10 +215,7 @@ fn a_grab_without_a_token_takes_nothing_however_large_it_is() {
     // This is more than a node buffers of a body, but the response must still arrive.
     let large = " ".repeat(900_000);
     unauthorised(&node.post_text("/v1/grabs", &large));
-    admin
-        .order("o-1")
-        .response()
-        .refused(404, "order_not_found");
+    admin.order("o-1").response().refused(404, "order_not_found");
     let client = node.with_token(CLIENT);
     client.grab("o-1", "alice").of("A", 1).granted();
     assert_eq!(client.promotion_by_id("A").remaining(), 9);
@@ -243,9 +240,7 @@ fn tokens_are_rotated_while_the_node_sells() {
         wait_until(RENEWED_WITHIN, "the token file is reloaded", || {
             let response = client.get("/v1/promotions/A");
             let expected = if known { 200 } else { 401 };
-            (response.status == expected)
-                .then_some(())
-                .ok_or(response.text)
+            (response.status == expected).then_some(()).ok_or(response.text)
         });
     };
     write(&[CLIENT, WRONG]);
@@ -262,9 +257,7 @@ fn tokens_are_rotated_while_the_node_sells() {
     node.send_sighup();
     wait_until(RENEWED_WITHIN, "a line in the log", || {
         let log = node.log();
-        log.contains("the previous ones stay in use")
-            .then_some(())
-            .ok_or(log)
+        log.contains("the previous ones stay in use").then_some(()).ok_or(log)
     });
     new.grab("o-5", "alice").of("A", 1).granted();
     assert!(!node.log().contains(WRONG) && !node.log().contains(CLIENT));
@@ -272,10 +265,7 @@ fn tokens_are_rotated_while_the_node_sells() {
 
 #[test]
 fn with_tokens_a_public_address_is_served_and_the_log_warns_of_plaintext() {
-    let node = Node::builder()
-        .public()
-        .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
-        .start();
+    let node = Node::builder().public().env("QIANG_HTTP__ADMIN_TOKENS", ADMIN).start();
     assert!(node.log().contains("tokens are sent unencrypted"));
     let admin = node.with_token(ADMIN);
     admin.promotion("A").create();
@@ -290,25 +280,16 @@ fn invalid_tokens_stop_the_start_and_are_not_printed() {
     let clients = "QIANG_HTTP__CLIENT_TOKENS";
     let cases = [
         (clients, "0123456789abcdef", "16 characters"),
-        (
-            clients,
-            "0123456789abcdef 0123456789abcdef",
-            "characters other",
-        ),
+        (clients, "0123456789abcdef 0123456789abcdef", "characters other"),
         (clients, "@/no/such/file", "/no/such/file"),
         (clients, ADMIN, "http.admin_tokens"),
     ];
     for (variable, value, named) in cases {
-        let node = Node::builder()
-            .env("QIANG_HTTP__ADMIN_TOKENS", ADMIN)
-            .env(variable, value)
-            .prepare();
+        let node =
+            Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", ADMIN).env(variable, value).prepare();
         let run = node.serve_and_fail(true);
         run.fails_naming(2, &["http.client_tokens", named]);
-        assert!(
-            value.starts_with('@') || !run.stderr.contains(value),
-            "{run}"
-        );
+        assert!(value.starts_with('@') || !run.stderr.contains(value), "{run}");
         assert!(!node.data_dir().exists(), "nothing was created");
     }
 }
@@ -321,26 +302,18 @@ fn the_command_line_sends_its_token_and_exits_with_4_if_it_is_rejected() {
     fs::write(&file, format!("{ADMIN}\n")).expect("written");
     let in_file = format!("@{}", file.display());
 
-    node.cli(&["promo", "list"])
-        .fails_naming(4, &["unauthorised", "--token"]);
-    node.cli(&["promo", "list", "--token", WRONG])
-        .fails_naming(4, &["unauthorised"]);
-    node.cli_with_token(&in_file, &["promo", "create", "A", "--quantity", "3"])
-        .ok();
-    let grab = [
-        "grab", "--order", "o-1", "--pin", "alice", "--ip", "::1", "A:1",
-    ];
+    node.cli(&["promo", "list"]).fails_naming(4, &["unauthorised", "--token"]);
+    node.cli(&["promo", "list", "--token", WRONG]).fails_naming(4, &["unauthorised"]);
+    node.cli_with_token(&in_file, &["promo", "create", "A", "--quantity", "3"]).ok();
+    let grab = ["grab", "--order", "o-1", "--pin", "alice", "--ip", "::1", "A:1"];
     node.cli_with_token(CLIENT, &grab).ok();
-    node.cli_with_token(CLIENT, &["promo", "stop", "A"])
-        .fails_naming(4, &["forbidden"]);
+    node.cli_with_token(CLIENT, &["promo", "stop", "A"]).fails_naming(4, &["forbidden"]);
     // A flag overrides the environment.
-    node.cli_with_token(CLIENT, &["promo", "stop", "A", "--token", ADMIN])
-        .ok();
+    node.cli_with_token(CLIENT, &["promo", "stop", "A", "--token", ADMIN]).ok();
     // Commands that stream their response use a different code path.
     let backup = home.path().join("backup");
     let backup = backup.to_str().expect("a UTF-8 path");
-    node.cli_with_token(ADMIN, &["raft", "snapshot", "save", backup])
-        .ok();
+    node.cli_with_token(ADMIN, &["raft", "snapshot", "save", backup]).ok();
     node.cli_with_token(ADMIN, &["flows", "verify"]).ok();
 }
 
@@ -363,9 +336,7 @@ fn printed_settings_and_file_errors_contain_no_token() {
         run
     };
     let write = |text: &str| fs::write(&file, text).expect("written");
-    write(&format!(
-        "[http]\nlisten = \"0.0.0.0:7400\"\nadmin_tokens = [\"{ADMIN}\"]\n"
-    ));
+    write(&format!("[http]\nlisten = \"0.0.0.0:7400\"\nadmin_tokens = [\"{ADMIN}\"]\n"));
     let print = ["serve", "--print-config", "--config", path];
     assert!(qiang(&print).ok().contains("admin_tokens = \"<hidden>\""));
     qiang(&[&print[..], &["-o", "json"]].concat()).ok();

@@ -90,9 +90,7 @@ fn a_member_is_not_buyable_while_its_pool_is_not_on_sale() {
     let member = node.promotion("A").pools(&["pool"]).channels(&["app"]);
     let member = member.waiting_list(9).price(900, 500).create();
     assert_refused_as_shown(&node, "channel_closed");
-    member
-        .patch(&json!({"channels": ["app", "web"]}))
-        .expect(200);
+    member.patch(&json!({"channels": ["app", "web"]})).expect(200);
     assert_eq!(node.get(PATH).expect(200)["buyable"], true);
     pool.stop().expect(200);
     assert_refused_as_shown(&node, "stopped");
@@ -161,11 +159,9 @@ fn only_the_configured_origins_are_allowed_and_they_still_need_a_token() {
         .start();
     node.with_token(ADMIN).promotion("A").create();
     let token = format!("\r\nauthorization: Bearer {ADMIN}");
-    for (method, token, status) in [
-        ("OPTIONS", "", 204),
-        ("GET", "", 401),
-        ("GET", token.as_str(), 200),
-    ] {
+    for (method, token, status) in
+        [("OPTIONS", "", 204), ("GET", "", 401), ("GET", token.as_str(), 200)]
+    {
         for (origin, allowed) in [(SHOP, Some(SHOP)), ("https://shop.example.org", None)] {
             let headers = format!("host: node\r\norigin: {origin}{token}");
             let response = send(&node, method, PATH, &headers);
@@ -189,10 +185,7 @@ fn by_default_no_origin_and_no_domain_name_is_allowed() {
     node.promotion("A").create();
     for method in ["GET", "OPTIONS"] {
         let headers = format!("host: node\r\norigin: {SHOP}");
-        assert_eq!(
-            send(&node, method, PATH, &headers).header(ALLOW_ORIGIN),
-            None
-        );
+        assert_eq!(send(&node, method, PATH, &headers).header(ALLOW_ORIGIN), None);
         send(&node, method, PATH, "host: cdn.example").refused(403, "foreign_page");
     }
 }
@@ -205,10 +198,7 @@ fn without_tokens_public_availability_keeps_the_guards_of_other_routes() {
         .start();
     node.promotion("A").create();
     let public = send(&node, "GET", PATH, "host: cdn.example");
-    assert_eq!(
-        public.header("cache-control"),
-        Some("public, max-age=1, stale-if-error=300")
-    );
+    assert_eq!(public.header("cache-control"), Some("public, max-age=1, stale-if-error=300"));
     let unknown = node.get("/v1/availability?promotion_id=B");
     assert_eq!(unknown.header("cache-control"), Some("public, max-age=1"));
     send(&node, "GET", PATH, "host: a b").invalid_field("Host");
@@ -255,11 +245,9 @@ fn a_restarted_replica_never_shows_the_stock_from_before_its_restart() {
     let grab = cluster.node(1).grab("o-1", "alice").of("A", 1);
     grab.granted_within(WITHIN);
     cluster.node_mut(4).launch(false);
-    let shown = wait_until(WITHIN, "the node serves", || {
-        match cluster.node(4).try_get(PATH) {
-            Ok(response) if response.status != 503 => Ok(response.expect(200)),
-            other => Err(format!("{other:?}")),
-        }
+    let shown = wait_until(WITHIN, "the node serves", || match cluster.node(4).try_get(PATH) {
+        Ok(response) if response.status != 503 => Ok(response.expect(200)),
+        other => Err(format!("{other:?}")),
     });
     assert_eq!(shown["remaining"], 4);
 }

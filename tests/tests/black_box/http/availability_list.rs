@@ -67,11 +67,7 @@ fn a_list_has_each_promotion_once_by_start_time_with_the_skus_that_found_it() {
     let query = "sku_id=soon&sku_id=tea&sku_id=salt&sku_id=tea&promotion_id=now&promotion_id=none";
     assert_eq!(
         shown(&list(&node, query), &["promotion_id", "sku_ids"]),
-        json!([
-            ["now", ["tea"]],
-            ["soon", ["soon", "tea"]],
-            ["tomorrow", ["tea"]]
-        ])
+        json!([["now", ["tea"]], ["soon", ["soon", "tea"]], ["tomorrow", ["tea"]]])
     );
     assert!(ids(&node, "sku_id=salt").is_empty());
 
@@ -89,33 +85,20 @@ fn a_page_can_ask_for_its_channel_and_for_only_the_running_and_next_sales() {
     sell_tea(&node);
     let tea = |id: &str| node.promotion(id).with("sku_ids", json!(["tea"]));
     tea("app").channels(&["app"]).price(900, 100).create();
-    tea("pooled")
-        .pools(&["app"])
-        .starts_in_ms(HOUR_MS / 2)
-        .create();
+    tea("pooled").pools(&["app"]).starts_in_ms(HOUR_MS / 2).create();
     let found = |query: &str| ids(&node, &format!("sku_id=tea&{query}"));
     assert_eq!(found("channel=web"), ["now", "soon", "tomorrow"]);
     assert_eq!(found("channel=web&current=true"), ["now", "soon"]);
     assert_eq!(found("channel=app&current=true"), ["app", "now", "pooled"]);
     let two_skus = list(&node, "sku_id=tea&sku_id=tomorrow&channel=web&current=true");
-    assert_eq!(
-        shown(&two_skus, &["sku_ids"]),
-        json!([[["tea"]], [["tea"]], [["tomorrow"]]])
-    );
-    for (channel, expected) in [
-        ("web", json!([["channel_closed", 900]])),
-        ("app", json!([[null, 100]])),
-    ] {
+    assert_eq!(shown(&two_skus, &["sku_ids"]), json!([[["tea"]], [["tea"]], [["tomorrow"]]]));
+    for (channel, expected) in
+        [("web", json!([["channel_closed", 900]])), ("app", json!([[null, 100]]))]
+    {
         let query = format!("promotion_id=app&channel={channel}");
-        assert_eq!(
-            shown(&list(&node, &query), &["reason", "current_price_cents"]),
-            expected
-        );
+        assert_eq!(shown(&list(&node, &query), &["reason", "current_price_cents"]), expected);
         let one = node.get(&format!("/v1/availability?{query}")).expect(200);
-        assert_eq!(
-            json!([[one["reason"], one["current_price_cents"]]]),
-            expected
-        );
+        assert_eq!(json!([[one["reason"], one["current_price_cents"]]]), expected);
     }
 }
 
@@ -162,11 +145,7 @@ fn the_list_of_all_sales_equals_the_list_that_names_every_sku() {
     let current = list(&node, "all=true&channel=web&current=true");
     assert_eq!(
         shown(&current, &["promotion_id", "sku_ids"]),
-        json!([
-            ["now", ["tea", "now"]],
-            ["soon", ["tea", "soon"]],
-            ["tomorrow", ["tomorrow"]]
-        ])
+        json!([["now", ["tea", "now"]], ["soon", ["tea", "soon"]], ["tomorrow", ["tomorrow"]]])
     );
     assert_eq!(current.json().get("next"), Some(&Value::Null));
 }
@@ -230,10 +209,7 @@ fn the_etag_of_a_list_changes_with_its_entries_and_their_skus() {
     sale.patch(&json!({"title": "not shown"})).expect(200);
     let request = format!("GET /v1/availability/list?{query}");
     let status = |tag: &String| send(&node, &request, &format!("if-none-match: {tag}"), "").status;
-    assert_eq!(
-        tags.iter().map(status).collect::<Vec<_>>(),
-        [200, 200, 200, 304]
-    );
+    assert_eq!(tags.iter().map(status).collect::<Vec<_>>(), [200, 200, 200, 304]);
 }
 
 #[test]
@@ -245,12 +221,7 @@ fn the_fast_path_and_hyper_give_the_same_responses() {
             let headers = format!("origin: https://shop.example\r\nconnection: {connection}");
             let response = send(&node, &request, &headers, "");
             let time = response.header("qiang-server-time").expect("a time");
-            let names = [
-                "etag",
-                "cache-control",
-                "vary",
-                "access-control-allow-origin",
-            ];
+            let names = ["etag", "cache-control", "vary", "access-control-allow-origin"];
             let headers = names.map(|name| response.header(name).expect(name).to_owned());
             (headers, response.text.replace(time, ""))
         });
@@ -294,10 +265,7 @@ fn by_default_the_public_finds_nothing_by_sku_and_sees_no_coming_price() {
     assert_eq!(response.header("vary"), Some("authorization"));
     list(&node.with_token("unknown"), query).refused(401, "unauthorised");
     let response = list(&node.with_token(ADMIN), query);
-    assert_eq!(
-        shown(&response, &["price"]),
-        json!([[price], [price], [price]])
-    );
+    assert_eq!(shown(&response, &["price"]), json!([[price], [price], [price]]));
     assert_eq!(response.header("cache-control"), Some("private, max-age=1"));
 }
 
@@ -321,11 +289,7 @@ fn a_preview_reveals_only_the_sales_that_start_within_it() {
     let price = json!({"original_cents": 900, "promotion_cents": 500, "currency": "CNY"});
     assert_eq!(
         shown(&response, &["promotion_id", "sku_ids", "price"]),
-        json!([
-            ["now", ["tea"], price],
-            ["soon", ["tea"], price],
-            ["tomorrow", [], null]
-        ])
+        json!([["now", ["tea"], price], ["soon", ["tea"], price], ["tomorrow", [], null]])
     );
 }
 
@@ -334,21 +298,12 @@ fn a_sale_stays_secret_until_its_pool_starts_and_if_it_was_stopped_before_it_sol
     let node = public_node(&[("PREVIEW_MS", "0")]);
     let admin = node.with_token(ADMIN);
     let member = admin.promotion("member").pools(&["tomorrow"]);
-    member
-        .with("sku_ids", json!(["tea"]))
-        .price(900, 500)
-        .create();
+    member.with("sku_ids", json!(["tea"])).price(900, 500).create();
     admin.promotion_by_id("now").stop().expect(200);
     assert!(ids(&node, "sku_id=tea").is_empty());
     let by_id = list(&node, "sku_id=tea&promotion_id=member&promotion_id=now");
-    assert_eq!(
-        shown(&by_id, &["sku_ids", "price"]),
-        json!([[[], null], [[], null]])
-    );
-    assert_eq!(
-        ids(&admin, "sku_id=tea"),
-        ["member", "now", "soon", "tomorrow"]
-    );
+    assert_eq!(shown(&by_id, &["sku_ids", "price"]), json!([[[], null], [[], null]]));
+    assert_eq!(ids(&admin, "sku_id=tea"), ["member", "now", "soon", "tomorrow"]);
 }
 
 #[test]
@@ -462,18 +417,13 @@ fn a_learner_answers_by_itself_asks_the_leader_while_it_lags_and_is_stale_withou
         let is_late = cut_off_at.elapsed() > VOTER_LOST_AFTER;
         let response = list(&learner, "sku_id=now");
         let is_fresh = ids_in(&response.expect(200)) == ["late", "now"];
-        (is_late && is_fresh)
-            .then_some(())
-            .ok_or(response.to_string())
+        (is_late && is_fresh).then_some(()).ok_or(response.to_string())
     });
 
     cluster.node_mut(1).kill();
     let stale = wait_for_list(&learner, "sku_id=now", true, &["now"]);
     assert_eq!(
-        shown(
-            &stale,
-            &["stale", "buyable", "reason", "current_price_cents"]
-        ),
+        shown(&stale, &["stale", "buyable", "reason", "current_price_cents"]),
         json!([[true, false, "unavailable", 500]])
     );
     wait_for_list(&learner, "sku_id=none", true, &[]);
@@ -517,12 +467,8 @@ fn after_edits_restarts_and_failovers_the_index_of_every_node_equals_a_full_scan
     }
     let all = cluster.any().get("/v1/promotions").expect(200);
     for sku_id in (0..4).map(|sku| format!("sku-{sku}")) {
-        let has_sku = |it: &&Value| {
-            it["sku_ids"]
-                .as_array()
-                .expect("SKUs")
-                .contains(&json!(sku_id))
-        };
+        let has_sku =
+            |it: &&Value| it["sku_ids"].as_array().expect("SKUs").contains(&json!(sku_id));
         let promotions = all["promotions"].as_array().expect("promotions");
         let mut scan: Vec<&Value> = promotions.iter().filter(has_sku).collect();
         let in_any_state = ids_in(&json!({"promotions": scan}));

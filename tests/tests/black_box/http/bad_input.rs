@@ -17,10 +17,7 @@ struct Untouched {
 impl Untouched {
     fn start() -> Self {
         let node = Node::start();
-        node.promotion("A")
-            .quantity(10)
-            .rate(3_600_000, 1_000_000)
-            .create();
+        node.promotion("A").quantity(10).rate(3_600_000, 1_000_000).create();
         node.grab("held", "alice").of("A", 1).granted();
         let view = without_attempts(node.promotion_by_id("A").view());
         let flows = business_flows(&node);
@@ -30,10 +27,7 @@ impl Untouched {
     /// Asserts that the promotion and its flows are unchanged, and that the node still grants.
     #[track_caller]
     fn is_unchanged(&self) {
-        assert_eq!(
-            without_attempts(self.node.promotion_by_id("A").view()),
-            self.view
-        );
+        assert_eq!(without_attempts(self.node.promotion_by_id("A").view()), self.view);
         assert_eq!(business_flows(&self.node), self.flows);
         self.node.grab("held", "alice").of("A", 1).replayed();
         self.node.grab("fresh", "bob").of("A", 1).granted();
@@ -48,10 +42,7 @@ fn without_attempts(mut view: Value) -> Value {
 
 fn business_flows(node: &Node) -> usize {
     let flows = node.flows(shard_of("A"));
-    flows
-        .iter()
-        .filter(|flow| flow.kind != qiang_tests::FlowKind::Other)
-        .count()
+    flows.iter().filter(|flow| flow.kind != qiang_tests::FlowKind::Other).count()
 }
 
 fn grab() -> Value {
@@ -98,17 +89,9 @@ fn ids_of_64_bytes_with_every_allowed_byte_are_fine() {
 fn a_body_that_is_not_json_is_refused() {
     let untouched = Untouched::start();
     let node = &untouched.node;
-    for body in [
-        "",
-        "{",
-        "null",
-        "[]",
-        "5",
-        "\"grab\"",
-        "{\"order_id\":",
-        "{} {}",
-        "{'order_id':1}",
-    ] {
+    for body in
+        ["", "{", "null", "[]", "5", "\"grab\"", "{\"order_id\":", "{} {}", "{'order_id':1}"]
+    {
         node.post_text("/v1/grabs", body).problem(400);
         node.post_text("/v1/grabs/batch", body).problem(400);
         node.post_text("/v1/promotions", body).problem(400);
@@ -122,19 +105,12 @@ fn a_body_that_is_not_json_is_refused() {
 fn invalid_promotion_is_rejected_and_not_created() {
     let untouched = Untouched::start();
     let node = &untouched.node;
-    let bad_offset = node
-        .promotion("B")
-        .with("starts_at", "2030-01-01T00:00:00+25:00");
+    let bad_offset = node.promotion("B").with("starts_at", "2030-01-01T00:00:00+25:00");
     bad_offset.response().invalid_field("starts_at");
-    node.promotion("a\nb")
-        .response()
-        .invalid_field("promotion_id");
+    node.promotion("a\nb").response().invalid_field("promotion_id");
     let repeated_field = r#"{"promotion_id":"B","quantity":1,"quantity":2}"#;
-    node.post_text("/v1/promotions", repeated_field)
-        .invalid_field("quantity");
-    node.promotion_by_id("B")
-        .response()
-        .refused(404, "promotion_not_found");
+    node.post_text("/v1/promotions", repeated_field).invalid_field("quantity");
+    node.promotion_by_id("B").response().refused(404, "promotion_not_found");
     untouched.is_unchanged();
 }
 
@@ -142,11 +118,9 @@ fn invalid_promotion_is_rejected_and_not_created() {
 fn invalid_promotion_change_is_rejected_and_changes_nothing() {
     let untouched = Untouched::start();
     let sale = untouched.node.promotion_by_id("A");
-    sale.patch(&json!({"remaining": 5}))
-        .invalid_field("remaining");
+    sale.patch(&json!({"remaining": 5})).invalid_field("remaining");
     sale.patch(&json!({"title": 5})).invalid_field("title");
-    sale.patch(&json!({"add_quantity": -10}))
-        .refused(409, "insufficient_remaining");
+    sale.patch(&json!({"add_quantity": -10})).refused(409, "insufficient_remaining");
     untouched.is_unchanged();
 }
 
@@ -155,8 +129,7 @@ fn an_end_before_the_start_is_refused_in_a_change_too() {
     let node = Node::start();
     let sale = node.promotion("A").starts_in_ms(3_600_000).create();
     let before = sale.view();
-    sale.patch(&json!({"ends_at": rfc3339(1_800_000)}))
-        .invalid_field("ends_at");
+    sale.patch(&json!({"ends_at": rfc3339(1_800_000)})).invalid_field("ends_at");
     assert_eq!(sale.view(), before);
 }
 
@@ -166,19 +139,13 @@ fn bad_ids_in_paths_and_queries_are_named() {
     node.promotion("A").create();
     let long = "x".repeat(129);
     for id in [long.as_str(), "a%20", "a%0Ab", "a%00b", "%ff"] {
-        node.get(&format!("/v1/orders/{id}"))
-            .invalid_field("order_id");
-        node.post_text(&format!("/v1/orders/{id}/confirm"), "")
-            .invalid_field("order_id");
-        node.get(&format!("/v1/promotions/{id}"))
-            .invalid_field("promotion_id");
-        node.get(&format!("/v1/orders/o-1?promotion_id={id}"))
-            .invalid_field("promotion_id");
+        node.get(&format!("/v1/orders/{id}")).invalid_field("order_id");
+        node.post_text(&format!("/v1/orders/{id}/confirm"), "").invalid_field("order_id");
+        node.get(&format!("/v1/promotions/{id}")).invalid_field("promotion_id");
+        node.get(&format!("/v1/orders/o-1?promotion_id={id}")).invalid_field("promotion_id");
     }
-    node.get("/v1/orders/o-1?promotion=A")
-        .invalid_field("promotion");
-    node.get("/v1/promotions?after=a%0Ab")
-        .invalid_field("after");
+    node.get("/v1/orders/o-1?promotion=A").invalid_field("promotion");
+    node.get("/v1/promotions?after=a%0Ab").invalid_field("after");
 }
 
 #[test]
@@ -199,9 +166,7 @@ fn unknown_routes_are_not_found() {
     ] {
         let problem = node.get(path).problem(404);
         assert!(
-            problem["code"]
-                .as_str()
-                .is_some_and(|code| code != "promotion_not_found"),
+            problem["code"].as_str().is_some_and(|code| code != "promotion_not_found"),
             "{problem}"
         );
     }

@@ -27,12 +27,7 @@ fn start(authority: &TestCa, node: NodeBuilder) -> Node {
         .prepare();
     node.launch(true);
     wait_until(WITHIN, "the node takes a promotion over TLS", || {
-        cli_over_tls(
-            &node,
-            authority,
-            &["promo", "create", "A", "--quantity", "9"],
-        )
-        .if_ok()
+        cli_over_tls(&node, authority, &["promo", "create", "A", "--quantity", "9"]).if_ok()
     });
     node
 }
@@ -59,11 +54,8 @@ fn only_a_client_that_trusts_the_ca_connects_and_sends_its_token() {
     let elsewhere = node.http_address().replace("127.0.0.1", "localhost");
     let elsewhere = format!("https://{elsewhere}");
     let ca = authority.file("authority.pem");
-    node.cli_with_token(
-        TOKEN,
-        &["promo", "list", "--server", &elsewhere, "--ca", &ca],
-    )
-    .fails_naming(3, &["certificate"]);
+    node.cli_with_token(TOKEN, &["promo", "list", "--server", &elsewhere, "--ca", &ca])
+        .fails_naming(3, &["certificate"]);
 }
 
 #[test]

@@ -55,8 +55,7 @@ fn a_body_just_within_the_limit_is_read() {
     let padding = " ".repeat((1 << 20) - GRAB.len());
     let response = node.post_text("/v1/grabs", &format!("{GRAB}{padding}"));
     assert_eq!(response.expect(200)["outcome"], "granted");
-    node.post_text("/v1/grabs", &format!("{GRAB}{padding} "))
-        .problem(400);
+    node.post_text("/v1/grabs", &format!("{GRAB}{padding} ")).problem(400);
 }
 
 #[test]
@@ -113,9 +112,7 @@ fn slow_connections_do_not_keep_others_from_grabbing() {
         slow.push(raw);
     }
     for number in 0..20 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     drop(slow);
     node.grab("o-20", "alice").of("A", 1).granted();
@@ -123,14 +120,11 @@ fn slow_connections_do_not_keep_others_from_grabbing() {
 
 #[test]
 fn connections_over_the_limit_are_closed_immediately_and_the_others_are_served() {
-    let node = Node::builder()
-        .env("QIANG_HTTP__CONNECTIONS_MAX", "20")
-        .start();
+    let node = Node::builder().env("QIANG_HTTP__CONNECTIONS_MAX", "20").start();
     node.promotion("A").create();
     // The test's own client holds one or two connections. These use the rest and exceed the limit.
-    let mut held: Vec<RawConnection> = (0..25)
-        .map(|_| RawConnection::connect(node.address()))
-        .collect();
+    let mut held: Vec<RawConnection> =
+        (0..25).map(|_| RawConnection::connect(node.address())).collect();
     let mut closed = 0;
     for raw in &mut held {
         raw.request("GET", "/v1/promotions/A", "");
@@ -140,10 +134,7 @@ fn connections_over_the_limit_are_closed_immediately_and_the_others_are_served()
             RawRead::Silent(seen) => panic!("left waiting: {seen:?}"),
         }
     }
-    assert!(
-        (5..=8).contains(&closed),
-        "{closed} of 25 were closed where 20 are allowed"
-    );
+    assert!((5..=8).contains(&closed), "{closed} of 25 were closed where 20 are allowed");
     drop(held);
     qiang_tests::wait_until(RESPONSE_WITHIN, "a new connection is served", || {
         let mut raw = RawConnection::connect(node.address());
@@ -252,13 +243,7 @@ fn request_headers_are_limited_to_64_kib_on_new_and_reused_connections() {
         for before in [0, 100, 30_000, 60_000] {
             let mut raw = RawConnection::connect(node.address());
             if before > 0 {
-                assert_eq!(
-                    raw.send(head(before))
-                        .read(RESPONSE_WITHIN)
-                        .response()
-                        .status,
-                    200
-                );
+                assert_eq!(raw.send(head(before)).read(RESPONSE_WITHIN).response().status, 200);
             }
             let response = raw.send(head(bytes)).read(RESPONSE_WITHIN).response();
             assert_eq!(response.status, status, "{bytes} bytes after {before}");
@@ -269,19 +254,12 @@ fn request_headers_are_limited_to_64_kib_on_new_and_reused_connections() {
 #[test]
 fn a_host_that_is_missing_twice_or_invalid_is_refused() {
     let node = selling();
-    let hosts = [
-        "",
-        "host: a\r\nhost: a\r\n",
-        "host: a b\r\n",
-        "host: a:b\r\n",
-    ];
+    let hosts = ["", "host: a\r\nhost: a\r\n", "host: a b\r\n", "host: a:b\r\n"];
     for host in hosts {
         for (line, body) in [("POST /v1/grabs", GRAB), ("GET /v1/promotions/A", "")] {
             let mut raw = RawConnection::connect(node.address());
             let length = body.len();
-            raw.send(format!(
-                "{line} HTTP/1.1\r\n{host}content-length: {length}\r\n\r\n{body}"
-            ));
+            raw.send(format!("{line} HTTP/1.1\r\n{host}content-length: {length}\r\n\r\n{body}"));
             raw.read(RESPONSE_WITHIN).response().invalid_field("Host");
         }
     }
@@ -357,10 +335,7 @@ fn a_malformed_request_and_those_before_it_all_get_a_response() {
     let mut raw = RawConnection::connect(node.address());
     raw.request("POST", "/v1/grabs", GRAB);
     raw.send("GET / nonsense\r\n\r\n");
-    assert_eq!(
-        raw.read(RESPONSE_WITHIN).response().expect(200)["outcome"],
-        "granted"
-    );
+    assert_eq!(raw.read(RESPONSE_WITHIN).response().expect(200)["outcome"], "granted");
     assert_eq!(raw.read(RESPONSE_WITHIN).response().status, 400);
 }
 
@@ -376,10 +351,7 @@ fn expect_100_continue_is_honoured() {
     let first = raw.read(RESPONSE_WITHIN).response();
     assert_eq!(first.status, 100, "{first}");
     raw.send(GRAB);
-    assert_eq!(
-        raw.read(RESPONSE_WITHIN).response().expect(200)["outcome"],
-        "granted"
-    );
+    assert_eq!(raw.read(RESPONSE_WITHIN).response().expect(200)["outcome"], "granted");
 }
 
 #[test]

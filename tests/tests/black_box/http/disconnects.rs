@@ -22,9 +22,8 @@ const CONNECTIONS_MAX: usize = CLIENTS + 3;
 /// clients are served.
 #[track_caller]
 fn assert_slots_freed_after(requests: &[&str]) {
-    let node = Node::builder()
-        .env("QIANG_HTTP__CONNECTIONS_MAX", &CONNECTIONS_MAX.to_string())
-        .start();
+    let node =
+        Node::builder().env("QIANG_HTTP__CONNECTIONS_MAX", &CONNECTIONS_MAX.to_string()).start();
     node.promotion("A").create();
     let connect = |_| RawConnection::connect(node.address());
     let mut leaving: Vec<RawConnection> = (0..CLIENTS).map(connect).collect();
@@ -76,10 +75,7 @@ fn a_half_closed_client_still_gets_its_long_poll_response() {
     node.promotion("A").create();
     let mut raw = RawConnection::connect(node.address());
     raw.request("GET", LONG_POLL, "");
-    assert!(matches!(
-        raw.read(Duration::from_millis(100)),
-        RawRead::Silent(_)
-    ));
+    assert!(matches!(raw.read(Duration::from_millis(100)), RawRead::Silent(_)));
     raw.request("GET", "/livez", "").finish_sending();
     wait_until(RESPONSE_WITHIN, "it is probed three times", || {
         match raw.read(Duration::from_millis(50)) {
@@ -101,11 +97,9 @@ fn a_half_closed_client_still_receives_events() {
     raw.request("GET", "/v1/events", "").finish_sending();
     assert_eq!(raw.read(RESPONSE_WITHIN).response().status, 200);
     let mut wait_for_text = |text: &str, times: usize| {
-        wait_until(RESPONSE_WITHIN, text, || {
-            match raw.read(Duration::from_millis(50)) {
-                RawRead::Silent(seen) if seen.matches(text).count() >= times => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
+        wait_until(RESPONSE_WITHIN, text, || match raw.read(Duration::from_millis(50)) {
+            RawRead::Silent(seen) if seen.matches(text).count() >= times => Ok(()),
+            other => Err(format!("{other:?}")),
         });
     };
     wait_for_text(":\n\n", 3);

@@ -74,17 +74,9 @@ impl Server {
     fn call(&self, method: &str, path: &str, body: &str) -> Response {
         wait_until(RESPONSE_WITHIN, "the node has a leader", || {
             let mut raw = self.connect();
-            let response = raw
-                .request(method, path, body)
-                .read(RESPONSE_WITHIN)
-                .response();
-            assert!(
-                response.status < 300 || response.status == 503,
-                "{response:?}"
-            );
-            (response.status < 300)
-                .then_some(response)
-                .ok_or("503".to_owned())
+            let response = raw.request(method, path, body).read(RESPONSE_WITHIN).response();
+            assert!(response.status < 300 || response.status == 503, "{response:?}");
+            (response.status < 300).then_some(response).ok_or("503".to_owned())
         })
     }
 }
@@ -220,10 +212,7 @@ fn request(random: &mut Random, first_order: u64) -> String {
         3 => post("connection: keep-alive\r\naccept: */*\r\n", &body),
         4 => post("sec-fetch-site: cross-site\r\n", &body),
         5 => post("host: shop.example.com\r\n", &body),
-        6 => post(
-            "authorization: Bearer nobody\r\nexpect: 100-continue\r\n",
-            &body,
-        ),
+        6 => post("authorization: Bearer nobody\r\nexpect: 100-continue\r\n", &body),
         7 => post("", &body).replace("host: test", "host: shop.example.com"),
         8 => post("", &body).replace("/v1/grabs", "/v1/grabs?dry=true"),
         9 => post("", &body).replace("POST", "PUT"),
@@ -264,10 +253,7 @@ fn sent(random: &mut Random, connection: u64) -> Sent {
     if is_closed {
         requests.push(last_request(random));
     }
-    Sent {
-        requests,
-        is_closed,
-    }
+    Sent { requests, is_closed }
 }
 
 /// Sends the requests in randomly split chunks and reads every response.
@@ -301,10 +287,8 @@ fn responses(server: &Server, sent: &Sent, tag: &str, mut random: Random) -> Vec
 /// Masks the path's tag, and what depends on it or on the time.
 fn comparable(mut response: Response, tag: &str) -> Response {
     response.text = response.text.replace(tag, TAG);
-    while let Some(at) = response
-        .text
-        .find("_at\":\"2")
-        .or_else(|| response.text.find("pay_by\":\"2"))
+    while let Some(at) =
+        response.text.find("_at\":\"2").or_else(|| response.text.find("pay_by\":\"2"))
     {
         let time = at + response.text[at..].find("\"2").expect("it was found") + 1;
         let end = time + response.text[time..].find('"').expect("texts end");
@@ -356,10 +340,7 @@ fn compare_paths(server: &Server) {
         let by_hyper = responses(server, &sent, HYPER, pieces);
         for (position, (fast, hyper)) in by_fast_path.iter().zip(&by_hyper).enumerate() {
             let reported = |response: &Response| {
-                format!(
-                    "{} {:?} {}",
-                    response.status, response.headers, response.text
-                )
+                format!("{} {:?} {}", response.status, response.headers, response.text)
             };
             assert_eq!(
                 reported(fast),
@@ -369,9 +350,7 @@ fn compare_paths(server: &Server) {
             );
         }
         assert_eq!(by_fast_path.len(), by_hyper.len(), "{:#?}", sent.requests);
-        let succeeded = by_fast_path
-            .iter()
-            .filter(|response| response.status == 200);
+        let succeeded = by_fast_path.iter().filter(|response| response.status == 200);
         successes.extend(succeeded.map(|response| response.text.as_str()));
     }
     for shown in [
@@ -391,11 +370,7 @@ fn compare_paths(server: &Server) {
 #[test]
 fn a_connection_returns_to_the_fast_path_after_another_route() {
     for server in [false, true].map(Server::start) {
-        server.call(
-            "POST",
-            "/v1/promotions",
-            r#"{"promotion_id":"A","quantity":999}"#,
-        );
+        server.call("POST", "/v1/promotions", r#"{"promotion_id":"A","quantity":999}"#);
         server.call("PUT", "/v1/config", r#"{"version":0,"grab_concurrency":1}"#);
         let grab = |order: usize| {
             let body = format!(
@@ -437,11 +412,7 @@ fn the_batches_of_the_libraries_keep_a_connection_on_the_fast_path() {
         raw.send(post_to("/v1/batch", headers, &batch.to_string()));
         let response = raw.read(RESPONSE_WITHIN).response();
         assert_eq!(response.text.matches("granted").count(), 2, "{response:?}");
-        raw.send(
-            [(); 2]
-                .map(|()| post("", &next_grab().to_string()))
-                .concat(),
-        );
+        raw.send([(); 2].map(|()| post("", &next_grab().to_string())).concat());
         let statuses = [(); 2].map(|()| raw.read(RESPONSE_WITHIN).response().status);
         assert_eq!(statuses, [200, 429], "{headers}");
     }
@@ -505,9 +476,7 @@ fn both_paths_authorize_count_and_log_a_batch_alike() {
 fn a_shutdown_delivers_every_response_to_a_slow_reader_that_keeps_sending() {
     const QUANTITY: i64 = 1_000_000;
     let mut node = Node::start();
-    node.promotion("A")
-        .quantity(QUANTITY.cast_unsigned())
-        .create();
+    node.promotion("A").quantity(QUANTITY.cast_unsigned()).create();
     let mut raw = RawConnection::connect(node.address());
     let mut orders = 0..;
     let mut send_grabs = |raw: &mut RawConnection, count| {

@@ -19,10 +19,7 @@ fn the_health_command_reports_readiness_in_its_exit_code() {
     let mut node = Node::start();
     assert_eq!(node.cli(&["health"]).ok(), "ready\n");
     // This node is alive, but has not been added to the cluster.
-    let mut waiting = Node::builder()
-        .node_id(2, "b")
-        .join(&node.peer_address())
-        .prepare();
+    let mut waiting = Node::builder().node_id(2, "b").join(&node.peer_address()).prepare();
     waiting.launch(false);
     wait_until(Duration::from_secs(30), "the second node responds", || {
         waiting.cli(&["health", "--live"]).if_ok()
@@ -68,26 +65,19 @@ fn a_ready_node_accepts_the_first_write_on_every_shard() {
 fn the_cluster_names_its_nodes_and_the_leader_of_every_shard() {
     let node = Node::start();
     let cluster = node.get("/v1/cluster").expect(200);
-    let nodes = cluster["nodes"]
-        .as_array()
-        .unwrap_or_else(|| panic!("no nodes: {cluster}"));
+    let nodes = cluster["nodes"].as_array().unwrap_or_else(|| panic!("no nodes: {cluster}"));
     assert_eq!(nodes.len(), 1, "{cluster}");
     assert_eq!(
         (&nodes[0]["id"], &nodes[0]["dc"]),
         (&Value::from(1), &Value::from("a")),
         "{cluster}"
     );
-    let shards = cluster["shards"]
-        .as_array()
-        .unwrap_or_else(|| panic!("no shards: {cluster}"));
+    let shards = cluster["shards"].as_array().unwrap_or_else(|| panic!("no shards: {cluster}"));
     assert_eq!(shards.len() as u64, SHARDS, "{cluster}");
     for (number, shard) in shards.iter().enumerate() {
         assert_eq!(shard["shard"], number, "{cluster}");
         assert_eq!(shard["leader"], 1, "{cluster}");
-        assert!(
-            shard["term"].as_u64().is_some_and(|term| term > 0),
-            "{cluster}"
-        );
+        assert!(shard["term"].as_u64().is_some_and(|term| term > 0), "{cluster}");
     }
 }
 
@@ -103,16 +93,10 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
             );
             continue;
         }
-        let (name, value) = line
-            .rsplit_once(' ')
-            .unwrap_or_else(|| panic!("not a sample: {line:?}"));
-        let value = value
-            .parse()
-            .unwrap_or_else(|error| panic!("{line:?}: {error}"));
-        assert!(
-            found.insert(name.to_owned(), value).is_none(),
-            "twice: {line:?}"
-        );
+        let (name, value) =
+            line.rsplit_once(' ').unwrap_or_else(|| panic!("not a sample: {line:?}"));
+        let value = value.parse().unwrap_or_else(|error| panic!("{line:?}: {error}"));
+        assert!(found.insert(name.to_owned(), value).is_none(), "twice: {line:?}");
     }
     found
 }
@@ -133,26 +117,20 @@ fn metrics_count_granted_and_rejected_grabs() {
     };
     let grown = |before: &BTreeMap<String, f64>, after: &BTreeMap<String, f64>, words: &[&str]| {
         let sum = |page: &BTreeMap<String, f64>| -> f64 {
-            let of_words = page
-                .iter()
-                .filter(|(name, _)| words.iter().all(|word| name.contains(word)));
+            let of_words =
+                page.iter().filter(|(name, _)| words.iter().all(|word| name.contains(word)));
             of_words.map(|(_, value)| value).sum()
         };
         sum(after) - sum(before)
     };
     let before = page(&node);
     for number in 0..5 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .response();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).response();
     }
     let after = page(&node);
     let exactly = |words: &[&str], expected: f64| {
         let grown = grown(&before, &after, words);
-        assert!(
-            (grown - expected).abs() < 0.5,
-            "{words:?} grew by {grown}: {after:#?}"
-        );
+        assert!((grown - expected).abs() < 0.5, "{words:?} grew by {grown}: {after:#?}");
     };
     exactly(&["requests_total", "grab", "granted"], 3.0);
     exactly(&["requests_total", "grab", "sold_out"], 2.0);
@@ -166,9 +144,7 @@ fn metrics_count_granted_and_rejected_grabs() {
 
 #[test]
 fn metrics_show_which_shard_is_hot() {
-    let node = Node::builder()
-        .env("QIANG_RUNTIME__SHARD_THREADS", "4")
-        .start();
+    let node = Node::builder().env("QIANG_RUNTIME__SHARD_THREADS", "4").start();
     let hot = id_on_shard("hot", 5);
     node.promotion(&hot).quantity(100).create();
     let before = samples(&node.get("/metrics").text);
@@ -183,10 +159,7 @@ fn metrics_show_which_shard_is_hot() {
             after[&name] - before[&name]
         };
         let expected = if shard == 5 { 20.0 } else { 0.0 };
-        assert!(
-            (growth("decisions") - expected).abs() < 0.5,
-            "shard {shard}: {after:#?}"
-        );
+        assert!((growth("decisions") - expected).abs() < 0.5, "shard {shard}: {after:#?}");
         assert_eq!(growth("busy_seconds") > 0.0, shard == 5, "shard {shard}");
     }
 }

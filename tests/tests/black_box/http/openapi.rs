@@ -12,13 +12,9 @@ fn a_node_serves_its_openapi_document() {
     let served = node.get("/openapi.json").expect(200);
     let committed: Value =
         serde_json::from_str(include_str!("../../../../server/openapi.json")).expect("JSON");
-    assert!(
-        served == committed,
-        "the binary was built from another openapi.json"
-    );
+    assert!(served == committed, "the binary was built from another openapi.json");
     assert_eq!(served["openapi"], "3.1.0");
-    node.post_text("/openapi.json", "")
-        .refused(405, "method_not_allowed");
+    node.post_text("/openapi.json", "").refused(405, "method_not_allowed");
 }
 
 #[test]
@@ -39,8 +35,7 @@ fn the_examples_of_the_document_make_a_sale() {
     };
     let (order, sale) = (node.order("o-1001"), node.promotion_by_id("A"));
     order.change(example("/v1/orders/{order_id}")).expect(200);
-    sale.patch(example("/v1/promotions/{promotion_id}"))
-        .expect(200);
+    sale.patch(example("/v1/promotions/{promotion_id}")).expect(200);
     assert_eq!((sale.number("confirmed"), sale.remaining()), (1, 149));
 }
 

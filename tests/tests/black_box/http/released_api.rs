@@ -60,12 +60,8 @@ struct Comparison<'a> {
 
 /// What a client of the `old` document cannot rely on in the `new` one.
 fn breaks(old: &Value, new: &Value) -> Vec<String> {
-    let mut comparison = Comparison {
-        old,
-        new,
-        breaks: BTreeSet::new(),
-        compared: BTreeSet::new(),
-    };
+    let mut comparison =
+        Comparison { old, new, breaks: BTreeSet::new(), compared: BTreeSet::new() };
     for (path, operations) in members(&old["paths"]) {
         for (method, operation) in members(operations) {
             let route = format!("{} {path}", method.to_uppercase());
@@ -100,13 +96,10 @@ impl<'a> Comparison<'a> {
         let required = |document: &'a Value, operation: &'a Value| {
             let all = elements(&operation["parameters"]).map(|it| resolved(document, it));
             let required = all.filter(|it| it["required"] == true);
-            required
-                .map(|it| text(&it["name"]))
-                .collect::<BTreeSet<_>>()
+            required.map(|it| text(&it["name"])).collect::<BTreeSet<_>>()
         };
         for name in &required(self.new, new) - &required(self.old, old) {
-            self.breaks
-                .insert(format!("{route}: parameter {name} is required"));
+            self.breaks.insert(format!("{route}: parameter {name} is required"));
         }
         let (old_body, new_body) = (&old["requestBody"], &new["requestBody"]);
         if !old_body.is_null() {
@@ -155,13 +148,9 @@ impl<'a> Comparison<'a> {
         }
         self.lists(&old, &new, direction);
         self.types_and_demands(&old, &new, direction);
-        let properties = old
-            .iter()
-            .flat_map(|(_, schema)| members(&schema["properties"]));
+        let properties = old.iter().flat_map(|(_, schema)| members(&schema["properties"]));
         for field in properties.map(|(field, _)| field).collect::<BTreeSet<_>>() {
-            let (suffix, child) = (format!(".{field}"), |of: &'a Value| {
-                &of["properties"][field]
-            });
+            let (suffix, child) = (format!(".{field}"), |of: &'a Value| &of["properties"][field]);
             self.children(&old, &new, &suffix, child, direction);
         }
         for key in ["items", "additionalProperties"] {
@@ -172,8 +161,7 @@ impl<'a> Comparison<'a> {
             for named in &old {
                 let required = values(std::slice::from_ref(named), &["required"]);
                 for field in required.difference(&still_required) {
-                    self.breaks
-                        .insert(format!("{}.{field} may be absent", named.0));
+                    self.breaks.insert(format!("{}.{field} may be absent", named.0));
                 }
             }
         }
@@ -188,9 +176,7 @@ impl<'a> Comparison<'a> {
         direction: Direction,
     ) {
         let [old, new] = [old, new].map(|parents| {
-            let found = parents
-                .iter()
-                .filter(|(_, parent)| child(parent).is_object());
+            let found = parents.iter().filter(|(_, parent)| child(parent).is_object());
             let named = found.map(|(name, parent)| (format!("{name}{suffix}"), child(parent)));
             named.collect::<Vec<_>>()
         });
@@ -250,13 +236,8 @@ impl<'a> Comparison<'a> {
 fn variants<'a>(document: &'a Value, schemas: Vec<Named<'a>>) -> Vec<Named<'a>> {
     let mut found = Vec::new();
     for (name, schema) in schemas {
-        let target = schema["$ref"]
-            .as_str()
-            .and_then(|path| path.rsplit('/').next());
-        let (name, schema) = (
-            target.map_or(name, str::to_owned),
-            resolved(document, schema),
-        );
+        let target = schema["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+        let (name, schema) = (target.map_or(name, str::to_owned), resolved(document, schema));
         let unions = ["anyOf", "oneOf", "allOf", "x-anyOf"].map(|key| &schema[key]);
         let inner = unions.into_iter().flat_map(elements);
         let inner = variants(document, inner.map(|inner| (name.clone(), inner)).collect());
@@ -268,13 +249,10 @@ fn variants<'a>(document: &'a Value, schemas: Vec<Named<'a>>) -> Vec<Named<'a>> 
 
 /// The values that the schemas have under these keywords.
 fn values(schemas: &[Named], keywords: &[&str]) -> BTreeSet<String> {
-    let rules = schemas
-        .iter()
-        .flat_map(|(_, schema)| keywords.iter().filter_map(|key| schema.get(key)));
-    let values = rules.flat_map(|rule| {
-        rule.as_array()
-            .map_or(std::slice::from_ref(rule), Vec::as_slice)
-    });
+    let rules =
+        schemas.iter().flat_map(|(_, schema)| keywords.iter().filter_map(|key| schema.get(key)));
+    let values =
+        rules.flat_map(|rule| rule.as_array().map_or(std::slice::from_ref(rule), Vec::as_slice));
     values.map(text).collect()
 }
 
@@ -294,9 +272,7 @@ fn elements(array: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn text(value: &Value) -> String {
-    value
-        .as_str()
-        .map_or_else(|| value.to_string(), str::to_owned)
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 fn read(path: &str) -> Value {
@@ -312,13 +288,10 @@ fn released(version: &str) -> Value {
 fn versions() -> Vec<String> {
     let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/data/releases"));
     let folders = folders.expect("a readable folder").flatten();
-    let mut versions: Vec<String> = folders
-        .map(|folder| folder.file_name().display().to_string())
-        .collect();
+    let mut versions: Vec<String> =
+        folders.map(|folder| folder.file_name().display().to_string()).collect();
     versions.sort_by_key(|version| {
-        let numbers = version
-            .split('.')
-            .map(|number| number.parse().expect("a number"));
+        let numbers = version.split('.').map(|number| number.parse().expect("a number"));
         numbers.collect::<Vec<u32>>()
     });
     versions
@@ -337,9 +310,7 @@ fn the_document_breaks_no_client_of_the_last_release() {
 #[test]
 fn the_releases_have_exactly_the_recorded_breaks() {
     for pair in versions().windows(2) {
-        let recorded = RELEASED_BREAKS
-            .iter()
-            .find(|(version, _)| *version == pair[1]);
+        let recorded = RELEASED_BREAKS.iter().find(|(version, _)| *version == pair[1]);
         let recorded = recorded.map_or(&[][..], |(_, breaks)| breaks);
         let found = breaks(&released(&pair[0]), &released(&pair[1]));
         assert_eq!(found, recorded, "{pair:?}");
@@ -365,16 +336,8 @@ fn planted(changes: &[(&str, Value)]) -> Value {
 fn each_planted_break_is_found() {
     let (old, gone) = (released("0.5.0"), Value::Null);
     for (pointer, value, expected) in [
-        (
-            "/paths/~1v1~1grabs/post",
-            gone.clone(),
-            "POST /v1/grabs is gone",
-        ),
-        (
-            "/paths/~1v1~1grabs/post/responses/409",
-            gone.clone(),
-            "POST /v1/grabs: 409 is gone",
-        ),
+        ("/paths/~1v1~1grabs/post", gone.clone(), "POST /v1/grabs is gone"),
+        ("/paths/~1v1~1grabs/post/responses/409", gone.clone(), "POST /v1/grabs: 409 is gone"),
         (
             "/paths/~1v1~1audit/get/parameters/0",
             gone.clone(),
@@ -386,31 +349,15 @@ fn each_planted_break_is_found() {
             "GET /v1/audit: parameter promotion_id is required",
         ),
         ("#Grab/properties/pin", gone.clone(), "Grab.pin is gone"),
-        (
-            "#Refund/properties/currency",
-            gone.clone(),
-            "Refund.currency is gone",
-        ),
-        (
-            "#ImportResult/properties/outcome",
-            gone.clone(),
-            "ImportResult.outcome is gone",
-        ),
-        (
-            "#ExpiryHold/required",
-            json!(["until"]),
-            "ExpiryHold.reason may be absent",
-        ),
+        ("#Refund/properties/currency", gone.clone(), "Refund.currency is gone"),
+        ("#ImportResult/properties/outcome", gone.clone(), "ImportResult.outcome is gone"),
+        ("#ExpiryHold/required", json!(["until"]), "ExpiryHold.reason may be absent"),
         (
             "#Refund/properties/currency/type",
             json!(["string", "null"]),
             "Refund.currency may be null",
         ),
-        (
-            "#Cancel/required",
-            json!(["reason", "refund"]),
-            "Cancel.refund is required",
-        ),
+        ("#Cancel/required", json!(["reason", "refund"]), "Cancel.refund is required"),
         (
             "#Cancel/properties/reason/enum",
             json!(["user", "stock"]),
@@ -421,11 +368,7 @@ fn each_planted_break_is_found() {
             json!(["ok", "warning", "failed", "odd"]),
             "Check.status gains odd",
         ),
-        (
-            "#Check/properties/status/enum",
-            gone.clone(),
-            "Check.status gains any value",
-        ),
+        ("#Check/properties/status/enum", gone.clone(), "Check.status gains any value"),
     ] {
         assert_eq!(breaks(&old, &planted(&[(pointer, value)])), [expected]);
     }

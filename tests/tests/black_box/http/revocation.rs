@@ -119,10 +119,7 @@ fn an_open_connection_does_not_keep_a_revoked_token_alive() {
 
     fs::write(&file, "").expect("written");
     reload(&node);
-    late.send(body)
-        .read(WITHIN)
-        .response()
-        .refused(401, "unauthorised");
+    late.send(body).read(WITHIN).response().refused(401, "unauthorised");
     for connection in [&mut fast, &mut by_hyper] {
         assert_eq!(send_grab(connection, "checkout", "o-3"), 401);
     }
@@ -140,18 +137,11 @@ fn a_redis_connection_is_closed_with_its_token_and_follows_its_roles() {
     // A failed attempt leaves the present token in effect.
     let failed = kept.call(&format!("AUTH {}", token("unknown")));
     assert!(failed.starts_with("-WRONGPASS "), "{failed}");
-    fs::write(
-        &roles_node.file,
-        format!("admin monitor {}", token("admin")),
-    )
-    .expect("written");
+    fs::write(&roles_node.file, format!("admin monitor {}", token("admin"))).expect("written");
     reload(&roles_node.node);
 
     let executed = in_transaction.call("EXEC");
-    assert!(
-        executed == "closed" || executed.starts_with("[-NOAUTH "),
-        "{executed}"
-    );
+    assert!(executed == "closed" || executed.starts_with("[-NOAUTH "), "{executed}");
     assert_eq!(idle.read(), "closed");
     assert_eq!(in_transaction.read(), "closed");
     let refused = demoted.call(grab);

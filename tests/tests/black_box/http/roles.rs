@@ -18,14 +18,7 @@ use tempfile::NamedTempFile;
 /// Long enough for a busy machine.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
-const NAMED_ROLES: [&str; 6] = [
-    "monitor",
-    "checkout",
-    "support",
-    "merchandiser",
-    "feed",
-    "admin",
-];
+const NAMED_ROLES: [&str; 6] = ["monitor", "checkout", "support", "merchandiser", "feed", "admin"];
 
 /// Needs no token.
 const PUBLIC: &str = "public";
@@ -317,10 +310,7 @@ fn each_element_of_a_batch_needs_the_role_of_its_route() {
             {"cancel": {"order_id": paid, "reason": "user"}},
             {"cancel": {"order_id": paid, "reason": "user", "refund": true}},
         ]});
-        let response = roles_node
-            .client(role)
-            .post("/v1/batch", &batch)
-            .expect(200);
+        let response = roles_node.client(role).post("/v1/batch", &batch).expect(200);
         let results = response["results"].as_array().expect("results");
         let statuses: Vec<&Value> = results.iter().map(|result| &result["status"]).collect();
         assert_eq!(json!(statuses), json!(expected), "{role}: {response}");
@@ -342,17 +332,9 @@ fn checkout_cancels_no_paid_order_by_any_protocol() {
     }
     checkout.order("paid").confirm().expect(200);
     let cancel = |role: &str, connection: &str, order: &str, refund: bool| {
-        let headers = format!(
-            "connection: {connection}\r\nauthorization: Bearer {}",
-            token(role)
-        );
+        let headers = format!("connection: {connection}\r\nauthorization: Bearer {}", token(role));
         let body = json!({"reason": "user", "refund": refund}).to_string();
-        send(
-            node,
-            &format!("POST /v1/orders/{order}/cancel"),
-            &headers,
-            &body,
-        )
+        send(node, &format!("POST /v1/orders/{order}/cancel"), &headers, &body)
     };
     for connection in ["keep-alive", "close"] {
         cancel("checkout", connection, "paid", false).refused(409, "order_confirmed");
@@ -363,10 +345,7 @@ fn checkout_cancels_no_paid_order_by_any_protocol() {
     let refund = "GRAB.CANCEL paid user REFUND";
     for (command, reply) in [
         ("GRAB.CANCEL paid user", "-ORDER_CONFIRMED "),
-        (
-            &format!("EVALSHA {rollback} {KEYS} paid"),
-            "-ORDER_CONFIRMED ",
-        ),
+        (&format!("EVALSHA {rollback} {KEYS} paid"), "-ORDER_CONFIRMED "),
         (refund, "-NOPERM "),
         ("MULTI", "OK"),
         (refund, "-NOPERM "),
@@ -409,11 +388,8 @@ fn the_roles_are_enough_for_their_commands() {
 fn a_generated_token_has_its_name_and_roles_and_is_stored_only_as_a_hash() {
     let file = NamedTempFile::new().expect("a temporary file");
     let path = file.path().to_str().expect("a UTF-8 path");
-    let new = |arguments: &[&str]| {
-        run(Command::new(binary())
-            .args(["token", "new"])
-            .args(arguments))
-    };
+    let new =
+        |arguments: &[&str]| run(Command::new(binary()).args(["token", "new"]).args(arguments));
     let printed = new(&["shop", "--role", "checkout"]);
     let (shop, line) = printed.ok().trim().split_once('\n').expect("two lines");
     // The file ends without a line break.
@@ -421,10 +397,7 @@ fn a_generated_token_has_its_name_and_roles_and_is_stored_only_as_a_hash() {
     let appended = new(&["alice", "--role", "support,monitor", "--append-to", path]);
     let alice = appended.ok().trim();
     let stored = fs::read_to_string(&file).expect("the file");
-    assert!(
-        !stored.contains(shop) && !stored.contains(alice),
-        "{stored}"
-    );
+    assert!(!stored.contains(shop) && !stored.contains(alice), "{stored}");
     new(&["alice", "--role", "root"]).fails_naming(2, &["unknown role", "merchandiser"]);
     new(&["a b", "--role", "admin"]).fails_naming(2, &["name must have"]);
 
@@ -433,14 +406,8 @@ fn a_generated_token_has_its_name_and_roles_and_is_stored_only_as_a_hash() {
     let shown = node.cli_with_token(alice, &["token", "show", "-o", "json"]);
     assert_eq!(shown.json()["name"], "alice");
     assert_eq!(shown.json()["roles"], json!(["monitor", "support"]));
-    let permissions = [
-        "grab",
-        "confirm_orders",
-        "cancel_orders",
-        "read_order",
-        "read_promotions",
-        "read_token",
-    ];
+    let permissions =
+        ["grab", "confirm_orders", "cancel_orders", "read_order", "read_promotions", "read_token"];
     assert_eq!(
         node.with_token(shop).get("/v1/token").expect(200),
         json!({"name": "shop", "roles": ["checkout"], "permissions": permissions})
@@ -456,10 +423,7 @@ fn an_invalid_line_stops_the_start_and_is_named_but_not_printed() {
     let secret = token("secret");
     fs::write(&file, format!("# tokens\nshop {secret} checkout\n")).expect("written");
     for (setting, cause) in [
-        (
-            format!("@{}", file.path().display()),
-            "line 2: unknown role",
-        ),
+        (format!("@{}", file.path().display()), "line 2: unknown role"),
         (secret.clone(), "write @ and the path"),
     ] {
         let builder = Node::builder().env("QIANG_HTTP__TOKENS", &setting);

@@ -41,9 +41,7 @@ fn a_stream_that_the_node_aborts_ends_with_a_reset() {
     let file = home.path().join("tokens");
     std::fs::write(&file, TOKEN).expect("a file");
     let tokens = format!("@{}", file.display());
-    let node = Node::builder()
-        .env("QIANG_HTTP__ADMIN_TOKENS", &tokens)
-        .start();
+    let node = Node::builder().env("QIANG_HTTP__ADMIN_TOKENS", &tokens).start();
     let stream = begin(&node, "/v1/events");
     std::fs::write(&file, TOKEN.replace("admin", "other")).expect("a file");
     node.send_sighup();

@@ -72,9 +72,7 @@ fn saved() -> (Node, PathBuf) {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     for number in 0..40 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     let file = node.scratch("backup.qiang");
     save(&node, &file);
@@ -86,10 +84,7 @@ fn saved() -> (Node, PathBuf) {
 fn assert_not_compared(verify: &Run, promotion: &str) {
     assert!(verify.ok().contains("0 promotions"), "{}", verify.ok());
     let note = &verify.stderr;
-    assert!(
-        note.contains("not compared") && note.contains(promotion),
-        "{note}"
-    );
+    assert!(note.contains("not compared") && note.contains(promotion), "{note}");
 }
 
 #[test]
@@ -99,14 +94,7 @@ fn counters_are_rebuilt_from_a_snapshot_once_the_first_flows_are_gone() {
     let mut node = restored(&file, &dir);
     node.grab("later", "bob").of("A", 2).granted();
     node.kill();
-    let rebuild = [
-        "flows",
-        "rebuild",
-        "--data-dir",
-        path_str(&dir),
-        "-o",
-        "json",
-    ];
+    let rebuild = ["flows", "rebuild", "--data-dir", path_str(&dir), "-o", "json"];
     let rebuilt = offline(&rebuild);
     rebuilt.ok();
     assert!(rebuilt.stderr.contains("from the snapshot"), "{rebuilt}");
@@ -143,10 +131,7 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     node.promotion(&first).quantity(100).per_pin(2).create();
     node.promotion(&second).quantity(50).create();
     node.grab("held", "alice").of(&first, 2).granted();
-    node.grab("cart", "bob")
-        .of(&first, 1)
-        .of(&second, 3)
-        .granted();
+    node.grab("cart", "bob").of(&first, 1).of(&second, 3).granted();
     node.grab("paid", "carol").of(&second, 1).granted();
     assert_eq!(node.order("paid").confirm().status, 200);
     node.grab("returned", "dave").of(&second, 1).granted();
@@ -171,14 +156,8 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     assert_eq!(status["incarnation"], 1);
     let groups = status["groups"].as_array().expect("groups");
     assert_eq!(groups.len(), 17);
-    assert_eq!(
-        (&groups[3]["orders"], &groups[3]["promotions"]),
-        (&2.into(), &1.into())
-    );
-    assert_eq!(
-        (&groups[11]["orders"], &groups[11]["promotions"]),
-        (&3.into(), &1.into())
-    );
+    assert_eq!((&groups[3]["orders"], &groups[3]["promotions"]), (&2.into(), &1.into()));
+    assert_eq!((&groups[11]["orders"], &groups[11]["promotions"]), (&3.into(), &1.into()));
     // Each log is listed once, so the sizes add up to the file's size minus its header and
     // checksums.
     let table = offline(&["raft", "snapshot", "status", path_str(&file)]);
@@ -202,18 +181,11 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
         assert_eq!(again.promotion_by_id(&first).remaining(), 97);
         assert_eq!(again.promotion_by_id(&second).remaining(), 46);
         again.grab("held", "alice").of(&first, 2).replayed();
-        again
-            .grab("cart", "bob")
-            .of(&first, 1)
-            .of(&second, 3)
-            .replayed();
+        again.grab("cart", "bob").of(&first, 1).of(&second, 3).replayed();
         assert_eq!(again.order("paid").state(), "confirmed");
         assert_eq!(again.order("returned").state(), "returned");
         // Limits include the orders from before the backup.
-        again
-            .grab("more", "alice")
-            .of(&first, 1)
-            .refused(409, "pin_limit");
+        again.grab("more", "alice").of(&first, 1).refused(409, "pin_limit");
         assert_eq!(again.get("/v1/config").json()["grab_concurrency"], 777);
         // The restored state survives a restart.
         assert!(again.stop_gracefully().success());
@@ -235,14 +207,7 @@ fn orders_granted_before_a_backup_exist_after_a_restore() {
     assert!(again.stop_gracefully().success());
     let verify = ["flows", "verify", "--data-dir", path_str(&data_dir)];
     assert_not_compared(&offline(&verify), &first);
-    let export = [
-        "flows",
-        "export",
-        "--shard",
-        "3",
-        "--data-dir",
-        path_str(&data_dir),
-    ];
+    let export = ["flows", "export", "--shard", "3", "--data-dir", path_str(&data_dir)];
     let export = offline(&export);
     let begins_at = Flow::parse_all(export.ok()).remove(0).json["at"].clone();
     let whole_from = format!("complete from {} on", begins_at.as_str().expect("a time"));
@@ -256,11 +221,7 @@ fn verifying_a_restored_directory_reports_that_nothing_was_compared() {
     let data_dir = home.path().join("new");
     restore(&file, &data_dir).ok();
     let verify = offline(&["flows", "verify", "--data-dir", path_str(&data_dir)]);
-    assert!(
-        verify.ok().contains("nothing to compare"),
-        "{}",
-        verify.ok()
-    );
+    assert!(verify.ok().contains("nothing to compare"), "{}", verify.ok());
 }
 
 #[test]
@@ -321,9 +282,7 @@ fn save_under_load(clients: &[Client; 4], shards: &[String; 3], node: &Node) -> 
         let ended = StopOnDrop(&stop);
         wait_until(SETTLES_WITHIN, "carts are granted", || {
             let granted = granted.load(Ordering::Relaxed);
-            (granted >= CARTS_BEFORE)
-                .then_some(())
-                .ok_or_else(|| granted.to_string())
+            (granted >= CARTS_BEFORE).then_some(()).ok_or_else(|| granted.to_string())
         });
         // Keep only backups during which a cart was granted. A quick backup may miss that by
         // chance, but one that blocked carts always would.
@@ -374,16 +333,13 @@ fn check_carts(node: &Node, shards: &[String; 3]) {
                     _ => response.json()["state"].as_str().unwrap_or("?").to_owned(),
                 }
             };
-            let states = wait_until(
-                SETTLES_WITHIN,
-                "the cart has the same state on both shards",
-                || {
+            let states =
+                wait_until(SETTLES_WITHIN, "the cart has the same state on both shards", || {
                     let states = [state(&shards[at]), state(&shards[(at + 1) % 3])];
                     (states[0] == states[1])
                         .then(|| states[0].clone())
                         .ok_or_else(|| format!("{order}: {states:?}"))
-                },
-            );
+                });
             if states == "not there" {
                 absent += 1;
             } else {
@@ -422,20 +378,12 @@ fn a_truncated_or_damaged_backup_is_refused_and_creates_nothing() {
     for at in [20, 300, whole.len() / 2, whole.len() - 30, whole.len() - 1] {
         let mut damaged = whole.clone();
         damaged[at] ^= 0x10;
-        refused(
-            "damaged.qiang",
-            &damaged,
-            path_str(&node.scratch("damaged.qiang")),
-        );
+        refused("damaged.qiang", &damaged, path_str(&node.scratch("damaged.qiang")));
     }
     let mut newer = whole.clone();
     newer[8] = 9;
     refused("newer.qiang", &newer, "version 9");
-    refused(
-        "thesis.txt",
-        b"ten years of work, and no backup",
-        "not a backup",
-    );
+    refused("thesis.txt", b"ten years of work, and no backup", "not a backup");
     let absent = node.scratch("absent.qiang");
     offline(&["raft", "snapshot", "status", path_str(&absent)])
         .fails_naming(5, &[path_str(&absent)]);
@@ -451,8 +399,7 @@ fn backup_and_restore_overwrite_no_existing_data() {
     let (node, file) = saved();
     let before = fs::read(&file).expect("a backup");
     let save_again = ["raft", "snapshot", "save", path_str(&file)];
-    node.cli(&save_again)
-        .fails_naming(2, &[path_str(&file), "--yes"]);
+    node.cli(&save_again).fails_naming(2, &[path_str(&file), "--yes"]);
     assert_eq!(fs::read(&file).expect("a backup"), before);
     node.cli(&[&save_again[..], &["--yes"]].concat()).ok();
 
@@ -511,20 +458,11 @@ fn a_restore_with_invalid_node_settings_is_refused() {
     let (_node, file) = saved();
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("new");
-    for (flag, value) in [
-        ("--dc", "witness"),
-        ("--dc", "not a name"),
-        ("--peer", "nowhere"),
-        ("--node-id", "0"),
-    ] {
-        let arguments = [
-            "raft",
-            "snapshot",
-            "restore",
-            path_str(&file),
-            "--data-dir",
-            path_str(&data_dir),
-        ];
+    for (flag, value) in
+        [("--dc", "witness"), ("--dc", "not a name"), ("--peer", "nowhere"), ("--node-id", "0")]
+    {
+        let arguments =
+            ["raft", "snapshot", "restore", path_str(&file), "--data-dir", path_str(&data_dir)];
         offline(&[&arguments[..], &[flag, value]].concat()).exits(2);
         assert!(!data_dir.exists(), "{flag} {value}");
     }

@@ -32,9 +32,7 @@ fn change(node: &Client, fields: &Value) -> Value {
 }
 
 fn version(read_config: &Value) -> u64 {
-    read_config["version"]
-        .as_u64()
-        .unwrap_or_else(|| panic!("no version in {read_config}"))
+    read_config["version"].as_u64().unwrap_or_else(|| panic!("no version in {read_config}"))
 }
 
 #[test]
@@ -88,8 +86,7 @@ fn known_fields_from_a_newer_version_take_effect_and_unknown_ones_are_kept() {
     // Use the CLI, because the newer version's responses do not match this version's OpenAPI
     // document.
     let config = |node: &Node, arguments: &[&str]| -> Value {
-        node.cli(&[&["--output", "json", "config"], arguments].concat())
-            .json()
+        node.cli(&[&["--output", "json", "config"], arguments].concat()).json()
     };
     let retention = format!("order_retention_ms={TEN_YEARS_MS}");
     let put = config(&node, &["set", &retention, "degraded_permill=70"]);
@@ -116,8 +113,7 @@ fn known_fields_from_a_newer_version_take_effect_and_unknown_ones_are_kept() {
     let replaced = config(&node, &["set", "--file", whole]);
     assert_eq!(replaced["degraded_permill"], 70, "{replaced}");
     assert_eq!(replaced["rate"]["window_ms"], 2000, "{replaced}");
-    node.cli(&["config", "set", "degraded_permill=71"])
-        .fails_naming(2, &["degraded_permill"]);
+    node.cli(&["config", "set", "degraded_permill=71"]).fails_naming(2, &["degraded_permill"]);
 }
 
 #[test]
@@ -132,21 +128,10 @@ fn exactly_one_of_several_concurrent_updates_wins() {
                 scope.spawn(move || node.put("/v1/config", &next).status)
             })
             .collect();
-        operators
-            .into_iter()
-            .map(|operator| operator.join().expect("an operator"))
-            .collect()
+        operators.into_iter().map(|operator| operator.join().expect("an operator")).collect()
     });
-    assert_eq!(
-        responses.iter().filter(|status| **status == 200).count(),
-        1,
-        "{responses:?}"
-    );
-    assert_eq!(
-        responses.iter().filter(|status| **status == 409).count(),
-        7,
-        "{responses:?}"
-    );
+    assert_eq!(responses.iter().filter(|status| **status == 200).count(), 1, "{responses:?}");
+    assert_eq!(responses.iter().filter(|status| **status == 409).count(), 7, "{responses:?}");
 }
 
 #[test]
@@ -165,9 +150,8 @@ fn history_lists_every_version_and_rollback_restores_one() {
     let one = change(&node, &json!({"grab_concurrency": 111}));
     let two = change(&node, &json!({"grab_concurrency": 222}));
     let history = node.get("/v1/config/history").expect(200);
-    let versions = history["versions"]
-        .as_array()
-        .unwrap_or_else(|| panic!("no versions: {history}"));
+    let versions =
+        history["versions"].as_array().unwrap_or_else(|| panic!("no versions: {history}"));
     let reported = |wanted: &Value| {
         versions.iter().any(|old| {
             old["version"] == wanted["version"]
@@ -176,19 +160,12 @@ fn history_lists_every_version_and_rollback_restores_one() {
     };
     assert!(reported(&one) && reported(&two), "{history}");
 
-    let back = node
-        .post("/v1/config/rollback", &json!({"version": version(&one)}))
-        .expect(200);
+    let back = node.post("/v1/config/rollback", &json!({"version": version(&one)})).expect(200);
     assert_eq!(back["grab_concurrency"], 111);
-    assert!(
-        version(&back) > version(&two),
-        "a rollback is a new version: {back}"
-    );
+    assert!(version(&back) > version(&two), "a rollback is a new version: {back}");
     assert_eq!(read_config(&node), back);
-    node.post("/v1/config/rollback", &json!({"version": 4711}))
-        .problem(404);
-    node.post("/v1/config/rollback", &json!({}))
-        .invalid_field("version");
+    node.post("/v1/config/rollback", &json!({"version": 4711})).problem(404);
+    node.post("/v1/config/rollback", &json!({})).invalid_field("version");
 
     node.kill();
     node.restart();
@@ -208,16 +185,10 @@ fn a_restarted_node_is_ready_only_once_the_configuration_is_in_effect() {
                 for number in 0..4 {
                     node.kill();
                     node.restart();
-                    assert_eq!(
-                        read_config(&node),
-                        put,
-                        "immediately after readyz returned 200"
-                    );
+                    assert_eq!(read_config(&node), put, "immediately after readyz returned 200");
                     // The configuration allows one attempt per window. The defaults would allow any
                     // number.
-                    node.grab(&format!("o-{number}"), "alice")
-                        .of("A", 1)
-                        .granted();
+                    node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
                     let second = node.grab(&format!("p-{number}"), "alice").of("A", 1);
                     second.refused(429, "rate_limited");
                 }
@@ -231,17 +202,11 @@ fn a_default_rate_limit_takes_effect_within_a_second_for_promotions_without_one(
     let node = Node::start();
     node.promotion("A").create();
     node.promotion("own").rate(3_600_000, 1_000_000).create();
-    change(
-        &node,
-        &json!({"rate": {"window_ms": 3_600_000, "attempts": 2}}),
-    );
+    change(&node, &json!({"rate": {"window_ms": 3_600_000, "attempts": 2}}));
     let mut number = 0;
     wait_until(IN_EFFECT_WITHIN, "grabs of A are limited", || {
         number += 1;
-        let response = node
-            .grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .response();
+        let response = node.grab(&format!("o-{number}"), "alice").of("A", 1).response();
         match response.status {
             429 => Ok(response.refused(429, "rate_limited")),
             200 => Err(response.text),
@@ -249,9 +214,7 @@ fn a_default_rate_limit_takes_effect_within_a_second_for_promotions_without_one(
         }
     });
     for number in 0..5 {
-        node.grab(&format!("own-{number}"), "alice")
-            .of("own", 1)
-            .granted();
+        node.grab(&format!("own-{number}"), "alice").of("own", 1).granted();
     }
     change(&node, &json!({"rate": null}));
     wait_until(IN_EFFECT_WITHIN, "grabs of A are free again", || {
@@ -264,10 +227,7 @@ fn a_default_rate_limit_takes_effect_within_a_second_for_promotions_without_one(
 fn degraded_mode_lowers_rate_limits_within_a_second() {
     let node = Node::start();
     change(&node, &json!({"degraded_percent": 1}));
-    node.promotion("A")
-        .quantity(2000)
-        .rate(3_600_000, 1000)
-        .create();
+    node.promotion("A").quantity(2000).rate(3_600_000, 1000).create();
     let mut number = 0;
     let mut grab = || {
         number += 1;
@@ -316,9 +276,7 @@ fn grabs_over_the_concurrency_limit_are_rejected_without_effect() {
                     if refused.load(Ordering::Relaxed) {
                         return;
                     }
-                    let grab = client
-                        .grab(&format!("o-{buyer}-{number}"), "alice")
-                        .of("A", 1);
+                    let grab = client.grab(&format!("o-{buyer}-{number}"), "alice").of("A", 1);
                     let response = grab.response();
                     if response.status != 429 {
                         response.expect(200);
@@ -363,19 +321,13 @@ fn grabs_over_the_concurrency_limit_are_rejected_without_effect() {
 #[test]
 fn the_command_line_changes_the_configuration() {
     let node = Node::start();
-    node.cli(&["config", "set", "grab_concurrency=321", "degraded=true"])
-        .ok();
+    node.cli(&["config", "set", "grab_concurrency=321", "degraded=true"]).ok();
     let now = read_config(&node);
-    assert_eq!(
-        (&now["grab_concurrency"], &now["degraded"]),
-        (&json!(321), &json!(true))
-    );
-    node.cli(&["config", "set", "grab_concurrency=0"])
-        .fails_naming(2, &["grab_concurrency"]);
+    assert_eq!((&now["grab_concurrency"], &now["degraded"]), (&json!(321), &json!(true)));
+    node.cli(&["config", "set", "grab_concurrency=0"]).fails_naming(2, &["grab_concurrency"]);
     node.cli(&["config", "set", "rate=5"])
         .fails_naming(2, &["rate", "an object with window_ms and attempts"]);
-    node.cli(&["config", "set", "grab_concurrency=1", "--version", "0"])
-        .exits(1);
+    node.cli(&["config", "set", "grab_concurrency=1", "--version", "0"]).exits(1);
     let before = version(&read_config(&node)).to_string();
     node.cli(&["config", "set", "grab_concurrency=999"]).ok();
     assert!(node.cli(&["config", "history"]).ok().contains("321"));

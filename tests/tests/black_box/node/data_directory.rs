@@ -36,9 +36,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = contents(folder);
     all.retain(|path, _| {
-        let name = path
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned());
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
         name.is_some_and(|name| !name.starts_with("LOG") && name != "LOCK" && name != "lock")
     });
     all
@@ -70,10 +68,7 @@ fn a_directory_in_use_is_refused_and_its_owner_keeps_running() {
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let second = Node::builder().data_dir(node.data_dir()).prepare();
-    refused_naming(
-        &second.serve_and_fail(false),
-        &[path_str(node.data_dir()), "in use"],
-    );
+    refused_naming(&second.serve_and_fail(false), &[path_str(node.data_dir()), "in use"]);
     refused_naming(&second.serve_and_fail(true), &[path_str(node.data_dir())]);
     node.grab("o-2", "alice").of("A", 1).granted();
     audit(&node);
@@ -92,13 +87,8 @@ fn a_rebuild_after_a_crash_has_the_last_acknowledged_grab_or_warns() {
     let data_dir = path_str(node.data_dir());
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
     let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
-    let warns = rebuilt
-        .stderr
-        .contains("acknowledged changes may be missing");
-    assert!(
-        warns || reported["promotions"][0]["granted"] == 1,
-        "{rebuilt}"
-    );
+    let warns = rebuilt.stderr.contains("acknowledged changes may be missing");
+    assert!(warns || reported["promotions"][0]["granted"] == 1, "{rebuilt}");
 }
 
 #[test]
@@ -120,10 +110,7 @@ fn a_second_bootstrap_of_the_same_data_is_refused_or_harmless() {
     assert!(node.stop_gracefully().success());
     node.launch(true);
     let ended = wait_until(Duration::from_mins(1), "it serves or it refuses", || {
-        if node
-            .try_get("/readyz")
-            .is_ok_and(|response| response.status == 200)
-        {
+        if node.try_get("/readyz").is_ok_and(|response| response.status == 200) {
             return Ok(false);
         }
         let log = node.log();
@@ -145,14 +132,8 @@ fn a_first_start_without_bootstrap_explains_what_to_do() {
     let node = Node::builder().prepare();
     let run = node.serve_and_fail(false);
     assert!(matches!(run.code, Some(2 | 5)), "{run}");
-    assert!(
-        run.stderr.contains("--bootstrap"),
-        "the error does not suggest --bootstrap: {run}"
-    );
-    assert!(
-        !node.data_dir().exists() || data(node.data_dir()).is_empty(),
-        "left something behind"
-    );
+    assert!(run.stderr.contains("--bootstrap"), "the error does not suggest --bootstrap: {run}");
+    assert!(!node.data_dir().exists() || data(node.data_dir()).is_empty(), "left something behind");
 }
 
 #[test]
@@ -163,15 +144,7 @@ fn a_directory_of_another_node_is_refused() {
     let before = data(node.data_dir());
     let data_dir = path_str(node.data_dir()).to_owned();
     let other = run(Command::new(binary())
-        .args([
-            "serve",
-            "--data-dir",
-            &data_dir,
-            "--node-id",
-            "2",
-            "--dc",
-            "a",
-        ])
+        .args(["serve", "--data-dir", &data_dir, "--node-id", "2", "--dc", "a"])
         .args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]));
     refused_naming(&other, &[&data_dir]);
     assert_eq!(data(node.data_dir()), before);
@@ -186,10 +159,7 @@ fn a_file_in_the_place_of_the_directory_is_refused() {
     fs::write(&path, "not a directory").expect("a file");
     let node = Node::builder().data_dir(&path).prepare();
     refused_naming(&node.serve_and_fail(true), &[path_str(&path)]);
-    assert_eq!(
-        fs::read(&path).expect("it is still there"),
-        b"not a directory"
-    );
+    assert_eq!(fs::read(&path).expect("it is still there"), b"not a directory");
 }
 
 #[test]
@@ -238,19 +208,13 @@ fn start_after(damage: impl FnOnce(&Path)) -> (Node, Run) {
     let mut node = Node::start();
     node.promotion("A").create();
     for number in 0..49 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     kill_after_grab(&mut node, "o-49");
     damage(node.data_dir());
     let before = data(node.data_dir());
     let run = node.serve_and_fail(false);
-    assert_eq!(
-        data(node.data_dir()),
-        before,
-        "a refused start changed the data: {run}"
-    );
+    assert_eq!(data(node.data_dir()), before, "a refused start changed the data: {run}");
     (node, run)
 }
 
@@ -296,9 +260,7 @@ fn a_damaged_record_is_named_and_never_skipped() {
 fn granted(export: &Run) -> BTreeSet<String> {
     let flows = Flow::parse_all(&export.stdout).into_iter();
     let granted = flows.filter(|flow| flow.kind == FlowKind::Granted);
-    granted
-        .filter_map(|flow| flow.order_id().map(str::to_owned))
-        .collect()
+    granted.filter_map(|flow| flow.order_id().map(str::to_owned)).collect()
 }
 
 #[test]
@@ -325,9 +287,7 @@ fn salvage_exports_every_intact_flow_and_reports_the_missing_ones() {
 
 #[test]
 fn without_the_database_a_rebuild_uses_the_newest_snapshot() {
-    let mut node = Node::builder()
-        .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10")
-        .start();
+    let mut node = Node::builder().env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10").start();
     node.promotion("A").create();
     for number in 0..50 {
         let order = format!("o-{number}");
@@ -357,9 +317,7 @@ fn without_the_database_a_rebuild_uses_the_newest_snapshot() {
     let rebuilt = node.cli(&[&rebuild[..], &["--out", path_str(&file)]].concat());
     rebuilt.fails_naming(5, &["all log entries from", "from the snapshot of entry"]);
     let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
-    let granted = reported["promotions"][0]["granted"]
-        .as_u64()
-        .expect("a number");
+    let granted = reported["promotions"][0]["granted"].as_u64().expect("a number");
     assert!((1..=50).contains(&granted), "{rebuilt}");
     let states = fs::read_to_string(&file).expect("written");
     let mut states = states.lines().map(|line| {
@@ -416,8 +374,7 @@ fn offline_commands_run_as_root_keep_the_owner_of_the_directory() {
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
     let backup = home.path().join("backup");
-    node.cli(&["raft", "snapshot", "save", path_str(&backup)])
-        .ok();
+    node.cli(&["raft", "snapshot", "save", path_str(&backup)]).ok();
     assert!(node.stop_gracefully().success());
     let data_dir = node.data_dir().to_owned();
     let paths = || contents(&data_dir).into_keys().chain(folders(&data_dir));
@@ -426,18 +383,10 @@ fn offline_commands_run_as_root_keep_the_owner_of_the_directory() {
     }
     fs::remove_file(data_dir.join("lock")).expect("a lock");
     for command in ["verify", "rebuild", "export"] {
-        node.cli(&["flows", command, "--data-dir", path_str(&data_dir)])
-            .ok();
+        node.cli(&["flows", command, "--data-dir", path_str(&data_dir)]).ok();
     }
-    let restore = [
-        "raft",
-        "snapshot",
-        "restore",
-        path_str(&backup),
-        "--data-dir",
-    ];
-    node.cli(&[&restore[..], &[path_str(&restored)]].concat())
-        .ok();
+    let restore = ["raft", "snapshot", "restore", path_str(&backup), "--data-dir"];
+    node.cli(&[&restore[..], &[path_str(&restored)]].concat()).ok();
     let made = contents(&restored).into_keys().chain(folders(&restored));
     for path in paths().chain(made) {
         let owner = fs::metadata(&path).expect("it is there").uid();
@@ -498,9 +447,7 @@ fn one_flipped_bit_in_the_last_grab_stops_the_node() {
 
 #[test]
 fn a_database_or_a_snapshot_of_another_cluster_is_refused_by_name() {
-    let mut other = Node::builder()
-        .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10")
-        .start();
+    let mut other = Node::builder().env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "10").start();
     other.promotion("theirs").create();
     for number in 0..30 {
         let id = format!("o-{number}");
@@ -562,9 +509,7 @@ fn a_node_killed_at_any_point_of_its_first_start_works_after_a_restart() {
 #[track_caller]
 pub fn damage_record(data_dir: &Path, needle: &[u8]) -> PathBuf {
     for (path, mut bytes) in data(&data_dir.join("db")) {
-        let found = bytes
-            .windows(needle.len())
-            .position(|window| window == needle);
+        let found = bytes.windows(needle.len()).position(|window| window == needle);
         if let Some(at) = found {
             bytes[at] ^= 0x55;
             fs::write(&path, bytes).expect("written");

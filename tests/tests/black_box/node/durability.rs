@@ -25,12 +25,7 @@ fn create_promotions(client: &Client) -> Vec<String> {
         promotion.price(1990, 990).create();
     }
     client.promotion(&ids[4]).quantity(200).create();
-    client
-        .promotion(&ids[5])
-        .quantity(1_000_000)
-        .per_pin(5)
-        .per_ip(20)
-        .create();
+    client.promotion(&ids[5]).quantity(1_000_000).per_pin(5).per_ip(20).create();
     ids
 }
 
@@ -43,19 +38,12 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
     let mut retried: Vec<(Value, bool)> = Vec::new();
     let mut rounds = random.fork(1000);
     for round in 0..KILLS {
-        let load = Load::start(
-            &node,
-            &format!("r{round}"),
-            &promotions,
-            BUYERS,
-            &random.fork(round),
-        );
+        let load =
+            Load::start(&node, &format!("r{round}"), &promotions, BUYERS, &random.fork(round));
         let enough = usize::try_from(20 + rounds.below(150)).expect("a small number");
         wait_until(Duration::from_mins(1), "the load is running", || {
             let count = load.acknowledged();
-            (count >= enough)
-                .then_some(())
-                .ok_or(format!("{count} of {enough} acknowledged"))
+            (count >= enough).then_some(()).ok_or(format!("{count} of {enough} acknowledged"))
         });
         node.kill();
         let (mut acknowledged, unknown) = load.stop();
@@ -74,10 +62,7 @@ fn twenty_kills_under_load_lose_nothing_and_grant_nothing_twice() {
         // Retry the grabs with an unknown outcome. A retry must not reserve units twice.
         for body in unknown {
             let response = node.post("/v1/grabs", &body);
-            assert!(
-                matches!(response.status, 200 | 409),
-                "round {round}: {response}"
-            );
+            assert!(matches!(response.status, 200 | 409), "round {round}: {response}");
             retried.push((body, response.status == 200));
         }
         for one in all.iter().rev().take(20) {
@@ -145,12 +130,8 @@ fn assert_in_flows(audited: &Audit, one: &Acknowledged) {
         let held = audited.order(promotion, one.order_id());
         let held =
             held.unwrap_or_else(|| panic!("acknowledged but not in the flows: {}", one.body));
-        let units: i64 = held
-            .items
-            .iter()
-            .filter(|(id, _)| id == promotion)
-            .map(|(_, units)| units)
-            .sum();
+        let units: i64 =
+            held.items.iter().filter(|(id, _)| id == promotion).map(|(_, units)| units).sum();
         let asked: i64 = items
             .iter()
             .filter(|item| item["promotion_id"] == promotion)
@@ -180,42 +161,28 @@ fn replayed_as_before(node: &Node, one: &Acknowledged) {
 /// Asserts that each grab that a kill interrupted holds all its items or none, as the result of its
 /// retry says.
 fn assert_carts_atomic(node: &Node, retried: &[(Value, bool)]) {
-    wait_until(
-        Duration::from_secs(30),
-        "all shards agree on every cart",
-        || {
-            let audited = audit(node);
-            let torn = retried.iter().find(|(body, granted)| {
-                let order = body["order_id"].as_str().expect("an id");
-                let items = body["items"].as_array().expect("items");
-                items.iter().any(|item| {
-                    let promotion = item["promotion_id"].as_str().expect("an id");
-                    let held = audited
-                        .order(promotion, order)
-                        .is_some_and(|part| part.state == "held");
-                    held != *granted
-                })
-            });
-            torn.map_or(Ok(()), |(body, granted)| {
-                Err(format!(
-                    "granted is {granted}, but some shard disagrees: {body}"
-                ))
+    wait_until(Duration::from_secs(30), "all shards agree on every cart", || {
+        let audited = audit(node);
+        let torn = retried.iter().find(|(body, granted)| {
+            let order = body["order_id"].as_str().expect("an id");
+            let items = body["items"].as_array().expect("items");
+            items.iter().any(|item| {
+                let promotion = item["promotion_id"].as_str().expect("an id");
+                let held = audited.order(promotion, order).is_some_and(|part| part.state == "held");
+                held != *granted
             })
-        },
-    );
+        });
+        torn.map_or(Ok(()), |(body, granted)| {
+            Err(format!("granted is {granted}, but some shard disagrees: {body}"))
+        })
+    });
 }
 
 #[test]
 fn every_kind_of_change_survives_a_kill() {
     let mut node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(10)
-        .per_pin(2)
-        .price(2, 1)
-        .create();
-    sale.patch(&json!({"add_quantity": 5, "title": "changed"}))
-        .expect(200);
+    let sale = node.promotion("A").quantity(10).per_pin(2).price(2, 1).create();
+    sale.patch(&json!({"add_quantity": 5, "title": "changed"})).expect(200);
     node.promotion("stopped").create().stop().expect(200);
     assert_eq!(node.promotion("gone").create().delete().status / 100, 2);
     node.grab("held", "alice").of("A", 1).granted();
@@ -223,13 +190,10 @@ fn every_kind_of_change_survives_a_kill() {
     node.order("paid").confirm().expect(200);
     node.grab("left", "carol").of("A", 1).granted();
     node.order("left").cancel("stock").expect(200);
-    node.order("early")
-        .cancel_with(&json!({"reason": "user", "promotion_ids": ["A"]}))
-        .expect(200);
+    node.order("early").cancel_with(&json!({"reason": "user", "promotion_ids": ["A"]})).expect(200);
     let everything = |node: &Node| {
-        let mut seen: Vec<Value> = ["A", "stopped"]
-            .map(|id| node.promotion_by_id(id).view())
-            .into();
+        let mut seen: Vec<Value> =
+            ["A", "stopped"].map(|id| node.promotion_by_id(id).view()).into();
         for view in &mut seen {
             view["attempts"] = Value::Null;
         }
@@ -242,22 +206,12 @@ fn every_kind_of_change_survives_a_kill() {
         node.restart();
         assert_eq!(everything(&node), before);
     }
-    node.grab("early", "dave")
-        .of("A", 1)
-        .refused(409, "order_returned");
-    node.grab("left", "carol")
-        .of("A", 1)
-        .refused(409, "order_returned");
+    node.grab("early", "dave").of("A", 1).refused(409, "order_returned");
+    node.grab("left", "carol").of("A", 1).refused(409, "order_returned");
     node.grab("held", "alice").of("A", 1).replayed();
-    node.grab("more", "bob")
-        .of("A", 1)
-        .refused(409, "pin_limit");
-    node.grab("o-1", "erin")
-        .of("stopped", 1)
-        .refused(409, "stopped");
-    node.grab("o-1", "erin")
-        .of("gone", 1)
-        .refused(409, "deleted");
+    node.grab("more", "bob").of("A", 1).refused(409, "pin_limit");
+    node.grab("o-1", "erin").of("stopped", 1).refused(409, "stopped");
+    node.grab("o-1", "erin").of("gone", 1).refused(409, "deleted");
     audit(&node);
 }
 
@@ -270,28 +224,18 @@ fn known_orders_and_buyers_take_precedence_over_sold_out_after_a_kill() {
     node.grab("o-1", "alice").of("A", 2).granted();
     node.grab("o-2", "bob").of("A", 1).granted();
     for _ in 0..2 {
-        node.grab("o-3", "carol")
-            .of("A", 1)
-            .refused(409, "sold_out");
+        node.grab("o-3", "carol").of("A", 1).refused(409, "sold_out");
         // These checks take precedence over the stock check.
         node.grab("o-1", "alice").of("A", 2).replayed();
-        node.grab("o-1", "alice")
-            .of("A", 1)
-            .refused(422, "order_mismatch");
-        node.grab("o-4", "alice")
-            .of("A", 1)
-            .refused(409, "pin_limit");
-        node.grab("o-5", "carol")
-            .of("A", 3)
-            .refused(409, "pin_limit");
+        node.grab("o-1", "alice").of("A", 1).refused(422, "order_mismatch");
+        node.grab("o-4", "alice").of("A", 1).refused(409, "pin_limit");
+        node.grab("o-5", "carol").of("A", 3).refused(409, "pin_limit");
         node.kill();
         node.restart();
     }
     let before = node.promotion_by_id("A").number("attempts");
     for _ in 0..10 {
-        node.grab("o-3", "carol")
-            .of("A", 1)
-            .refused(409, "sold_out");
+        node.grab("o-3", "carol").of("A", 1).refused(409, "sold_out");
     }
     let after = node.promotion_by_id("A").number("attempts");
     assert_eq!(after, before + 10, "every refusal is an attempt");
@@ -324,12 +268,11 @@ fn a_graceful_shutdown_completes_in_flight_requests() {
     let (mut node, mut slow, rest) = wait_until(3 * within, "readyz reports the shutdown", || {
         let (node, slow, rest) = with_partial_request();
         node.send_sigterm();
-        let unready = wait_until(within, "the node is no longer ready", || {
-            match node.try_get("/readyz") {
+        let unready =
+            wait_until(within, "the node is no longer ready", || match node.try_get("/readyz") {
                 Ok(response) if response.status == 200 => Err(response.to_string()),
                 other => Ok(other),
-            }
-        });
+            });
         let unready = unready.map_err(|error| error.to_string())?;
         assert_eq!(unready.status, 503, "{unready}");
         Ok((node, slow, rest))
@@ -352,27 +295,16 @@ fn a_graceful_shutdown_completes_in_flight_requests() {
 fn a_graceful_shutdown_does_not_wait_for_idle_connections_or_long_polls() {
     let mut node = Node::start();
     node.promotion("A").create();
-    let last = node
-        .flows(shard_of("A"))
-        .last()
-        .expect("the creation")
-        .cursor;
+    let last = node.flows(shard_of("A")).last().expect("the creation").cursor;
     let _idle = RawConnection::connect(node.address());
     let mut reader = RawConnection::connect(node.address());
-    let path = format!(
-        "/v1/flows?shard={}&after={last}&wait_ms=30000",
-        shard_of("A")
-    );
+    let path = format!("/v1/flows?shard={}&after={last}&wait_ms=30000", shard_of("A"));
     reader.request("GET", &path, "");
     let within = Duration::from_secs(10);
     let stopping = std::time::Instant::now();
     let status = node.stop_gracefully();
     assert!(status.success(), "{status}");
-    assert!(
-        stopping.elapsed() < within,
-        "the drain took {:?}",
-        stopping.elapsed()
-    );
+    assert!(stopping.elapsed() < within, "the drain took {:?}", stopping.elapsed());
 }
 
 #[test]
@@ -382,18 +314,11 @@ fn a_graceful_shutdown_under_load_loses_no_acknowledged_grab() {
     let promotions = create_promotions(&node);
     let mut all: Vec<Acknowledged> = Vec::new();
     for round in 0..3 {
-        let load = Load::start(
-            &node,
-            &format!("r{round}"),
-            &promotions,
-            BUYERS,
-            &random.fork(round),
-        );
+        let load =
+            Load::start(&node, &format!("r{round}"), &promotions, BUYERS, &random.fork(round));
         wait_until(Duration::from_mins(1), "the load is running", || {
             let count = load.acknowledged();
-            (count >= 300)
-                .then_some(())
-                .ok_or(format!("{count} acknowledged"))
+            (count >= 300).then_some(()).ok_or(format!("{count} acknowledged"))
         });
         let status = node.stop_gracefully();
         assert!(status.success(), "{status}");
@@ -416,20 +341,14 @@ fn a_paused_node_resumes_and_expires_overdue_orders() {
     let node = Node::start();
     let sale = node.promotion("A").payment_timeout_ms(1000).create();
     let granted = node.grab("o-1", "alice").of("A", 1).granted();
-    let due = instant_at(parse_rfc3339_ms(
-        granted["pay_by"].as_str().expect("a time"),
-    ));
+    let due = instant_at(parse_rfc3339_ms(granted["pay_by"].as_str().expect("a time")));
     node.pause();
     // This is longer than any lease or heartbeat interval.
     let late = due + Duration::from_secs(3);
     wait_until_by(
         late + Duration::from_secs(1),
         "the deadline passes while the node is paused",
-        || {
-            (Instant::now() > late)
-                .then_some(())
-                .ok_or("not yet".to_owned())
-        },
+        || (Instant::now() > late).then_some(()).ok_or("not yet".to_owned()),
     );
     node.resume();
     wait_until(Duration::from_secs(10), "o-1 is returned", || {
@@ -437,8 +356,7 @@ fn a_paused_node_resumes_and_expires_overdue_orders() {
         (state == "returned").then_some(()).ok_or(state)
     });
     // The next order must not expire before the stock is read.
-    sale.patch(&json!({"payment_timeout_ms": 600_000}))
-        .expect(200);
+    sale.patch(&json!({"payment_timeout_ms": 600_000})).expect(200);
     node.grab("o-2", "alice").of("A", 1).granted();
     assert_eq!(sale.remaining(), 99);
     audit(&node);
@@ -447,13 +365,8 @@ fn a_paused_node_resumes_and_expires_overdue_orders() {
 #[test]
 fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
     let random = Random::from_environment();
-    let mut node = Node::builder()
-        .env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "300")
-        .start();
-    node.promotion("A")
-        .quantity(100_000_000)
-        .per_pin(1_000_000)
-        .create();
+    let mut node = Node::builder().env("QIANG_STORAGE__SNAPSHOT_ENTRIES", "300").start();
+    node.promotion("A").quantity(100_000_000).per_pin(1_000_000).create();
     let snapshots = node.data_dir().join("snapshots");
     let shard = usize::try_from(shard_of("A")).expect("few shards");
     let log = wait_until(Duration::from_secs(30), "the shard has a log", || {
@@ -467,9 +380,7 @@ fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
     wait_until(Duration::from_mins(3), "two snapshots are written", || {
         let count = load.acknowledged();
         let written = files_below(&snapshots.join(log.to_string())).len();
-        (written > 1)
-            .then_some(())
-            .ok_or(format!("{written} after {count} grabs"))
+        (written > 1).then_some(()).ok_or(format!("{written} after {count} grabs"))
     });
     node.kill();
     let (mut acknowledged, _) = load.stop();
@@ -478,10 +389,7 @@ fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
     for one in &mut acknowledged {
         one.retry_settle(&node);
     }
-    assert!(
-        !files_below(&snapshots).is_empty(),
-        "the restart had a snapshot to start from"
-    );
+    assert!(!files_below(&snapshots).is_empty(), "the restart had a snapshot to start from");
     let counters = |node: &Node| {
         let mut view = node.promotion_by_id("A").view();
         view["attempts"] = Value::Null;
@@ -503,22 +411,13 @@ fn a_start_from_a_snapshot_equals_a_replay_of_all_flows() {
         std::fs::write(&file, bytes).expect("written");
     }
     node.restart();
-    assert_eq!(
-        counters(&node),
-        from_snapshot,
-        "started over damaged snapshots"
-    );
+    assert_eq!(counters(&node), from_snapshot, "started over damaged snapshots");
     assert!(node.stop_gracefully().success());
     assert!(delete_snapshots(node.data_dir()) > 0);
     let data_dir = node.data_dir().to_str().expect("a UTF-8 path").to_owned();
-    node.cli(&["flows", "rebuild", "--data-dir", &data_dir])
-        .ok();
+    node.cli(&["flows", "rebuild", "--data-dir", &data_dir]).ok();
     node.restart();
-    assert_eq!(
-        counters(&node),
-        from_snapshot,
-        "rebuilt from the flows alone"
-    );
+    assert_eq!(counters(&node), from_snapshot, "rebuilt from the flows alone");
     audit(&node);
 }
 
@@ -530,23 +429,15 @@ fn counters_are_rebuilt_from_the_flows_alone() {
     let load = Load::start(&node, "r", &promotions, BUYERS, &random);
     wait_until(Duration::from_mins(1), "some grabs", || {
         let count = load.acknowledged();
-        (count >= 500)
-            .then_some(())
-            .ok_or(format!("{count} acknowledged"))
+        (count >= 500).then_some(()).ok_or(format!("{count} acknowledged"))
     });
     let (settled, unpaid): (Vec<_>, Vec<_>) =
         (load.stop().0.into_iter()).partition(|one| one.settlement.is_some());
     for one in unpaid.iter().step_by(3) {
-        node.order(one.order_id())
-            .at(one.promotion_id())
-            .confirm()
-            .expect(200);
+        node.order(one.order_id()).at(one.promotion_id()).confirm().expect(200);
     }
     for one in unpaid.iter().skip(1).step_by(3) {
-        node.order(one.order_id())
-            .at(one.promotion_id())
-            .cancel("user")
-            .expect(200);
+        node.order(one.order_id()).at(one.promotion_id()).cancel("user").expect(200);
     }
     let counters = |node: &Node| -> Vec<Value> {
         promotions
@@ -565,10 +456,7 @@ fn counters_are_rebuilt_from_the_flows_alone() {
     let data_dir = node.data_dir().to_str().expect("a UTF-8 path").to_owned();
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", &data_dir]);
     rebuilt.ok();
-    eprintln!(
-        "{deleted} snapshot files deleted; rebuild says:\n{}",
-        rebuilt.stdout
-    );
+    eprintln!("{deleted} snapshot files deleted; rebuild says:\n{}", rebuilt.stdout);
     node.cli(&["flows", "verify", "--data-dir", &data_dir]).ok();
     node.restart();
     assert_eq!(counters(&node), before);
@@ -614,10 +502,7 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
         for path in entries.flatten().map(|entry| entry.path()) {
             if path.is_dir() {
                 folders.push(path);
-            } else if path
-                .extension()
-                .is_some_and(|extension| extension == "snapshot")
-            {
+            } else if path.extension().is_some_and(|extension| extension == "snapshot") {
                 found.push(path);
             }
         }

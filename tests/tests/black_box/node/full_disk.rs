@@ -16,20 +16,14 @@ fn grab_many(node: &Node, round: usize) -> (Vec<Value>, Vec<Value>) {
     const BATCH_SIZE: usize = 2000;
     let grabs: Vec<Value> = (0..BATCH_SIZE)
         .map(|number| {
-            node.grab(
-                &format!("o-{round}-{number:0100}"),
-                &format!("{number:0100}"),
-            )
-            .of("A", 1)
-            .body()
+            node.grab(&format!("o-{round}-{number:0100}"), &format!("{number:0100}"))
+                .of("A", 1)
+                .body()
         })
         .collect();
     let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs}));
     let results = match response.status {
-        200 => response.json()["results"]
-            .as_array()
-            .expect("results")
-            .clone(),
+        200 => response.json()["results"].as_array().expect("results").clone(),
         _ => vec![response.problem(503); BATCH_SIZE],
     };
     (grabs, results)
@@ -89,9 +83,7 @@ fn a_sale_stops_while_a_lower_retention_can_still_free_the_disk() {
     node.cli(&["config", "set", "flow_retention_ms=60000"]).ok();
     wait_until(Duration::from_mins(2), "the old flows are deleted", || {
         let response = node.get("/v1/changes?view=flows&after=1");
-        (response.status == 410)
-            .then_some(())
-            .ok_or(response.status.to_string())
+        (response.status == 410).then_some(()).ok_or(response.status.to_string())
     });
     assert_eq!(node.order(&granted[0]).state(), "confirmed");
     assert_eq!(node.get("/readyz").status, 200);
@@ -162,23 +154,15 @@ fn a_disk_without_a_reserve_refuses_all_writes_with_a_reason_and_loses_nothing()
     let refusal = refusal.expect("the disk is full for the node too");
     // A write that was in flight when the disk filled up has an unknown outcome.
     assert!(matches!(refusal.status, 503 | 504), "{refusal}");
-    node.grab("late", "alice")
-        .of("A", 1)
-        .refused(503, "unavailable");
+    node.grab("late", "alice").of("A", 1).refused(503, "unavailable");
     let ready = node.get("/readyz");
     assert_eq!(ready.status, 503, "{ready}");
     let mentions_full_disk = |text: &str| {
         let text = text.to_lowercase();
         text.contains("no space") || text.contains("disk")
     };
-    assert!(
-        mentions_full_disk(&ready.text),
-        "readyz does not mention the full disk: {ready}"
-    );
-    assert!(
-        mentions_full_disk(&node.log()),
-        "the log does not mention the full disk"
-    );
+    assert!(mentions_full_disk(&ready.text), "readyz does not mention the full disk: {ready}");
+    assert!(mentions_full_disk(&node.log()), "the log does not mention the full disk");
     assert_eq!(node.get("/livez").status, 200, "alive, but not ready");
 
     node.stop_gracefully();
@@ -191,17 +175,11 @@ fn a_disk_without_a_reserve_refuses_all_writes_with_a_reason_and_loses_nothing()
     }
     let audited = audit(&node);
     for order in &granted {
-        assert!(
-            audited.order("A", order).is_some(),
-            "{order} was acknowledged and is gone"
-        );
+        assert!(audited.order("A", order).is_some(), "{order} was acknowledged and is gone");
     }
     node.grab("late", "alice").of("A", 1).granted();
     node.grab("first", "alice").of("A", 1).replayed();
-    eprintln!(
-        "{} acknowledged grabs survived the full disk",
-        granted.len()
-    );
+    eprintln!("{} acknowledged grabs survived the full disk", granted.len());
 }
 
 #[test]
@@ -218,10 +196,7 @@ fn a_start_on_a_full_disk_is_refused_with_the_reason() {
     let node = Node::builder().data_dir(&data).prepare();
     let run = node.serve_and_fail(true);
     run.fails_naming(5, &[data.to_str().expect("a UTF-8 path")]);
-    assert!(
-        run.stderr.to_lowercase().contains("space"),
-        "the error does not mention space: {run}"
-    );
+    assert!(run.stderr.to_lowercase().contains("space"), "the error does not mention space: {run}");
 }
 
 #[test]

@@ -34,9 +34,7 @@ const NOW: &str = "2026-12-29T00:00:00Z";
 const SOON: Duration = Duration::from_secs(30);
 
 pub fn data(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("data")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(name)
 }
 
 pub fn copy(from: &Path, to: &Path) {
@@ -84,14 +82,8 @@ fn has_everything(node: &Node) {
         };
         assert_eq!(ended(&format!("o-{number}")), wanted, "o-{number}");
     }
-    for order in [
-        "c-0-1", "c-1-1", "c-2-1", "c-4-1", "c-0-2", "c-3-1", "c-2-2",
-    ] {
-        assert_eq!(
-            ended(order),
-            (json!("returned"), json!("expired")),
-            "{order}"
-        );
+    for order in ["c-0-1", "c-1-1", "c-2-1", "c-4-1", "c-0-2", "c-3-1", "c-2-2"] {
+        assert_eq!(ended(order), (json!("returned"), json!("expired")), "{order}");
     }
     node.get("/v1/orders/c-1-2").refused(404, "order_not_found");
     for promotion in ["A", "B", "C", "D", "E", "F", "G", "H"] {
@@ -116,9 +108,7 @@ fn has_the_same_flows(node: &Node, name: &str) {
         assert_eq!(read[..known.len()], known);
         let last: Value = serde_json::from_str(known[known.len() - 1]).expect("a flow");
         let cursor = last["cursor"].as_str().expect("a cursor");
-        let after = node.get(&format!(
-            "/v1/flows?shard={shard}&limit=10000&after={cursor}"
-        ));
+        let after = node.get(&format!("/v1/flows?shard={shard}&limit=10000&after={cursor}"));
         let after: Vec<&str> = after.text.lines().collect();
         // The leader may count the revenue between the two reads, which adds flows.
         let later = &read[known.len()..];
@@ -131,12 +121,8 @@ fn has_the_same_flows(node: &Node, name: &str) {
 #[track_caller]
 fn changes_explain_the_counters(node: &Node) {
     let changes = node.changes("&type=order.*&limit=7");
-    let grants = changes
-        .iter()
-        .filter(|change| change["type"] == "order.granted");
-    let mut orders: Vec<&str> = grants
-        .filter_map(|grant| grant["order_id"].as_str())
-        .collect();
+    let grants = changes.iter().filter(|change| change["type"] == "order.granted");
+    let mut orders: Vec<&str> = grants.filter_map(|grant| grant["order_id"].as_str()).collect();
     orders.sort_unstable();
     assert!(orders.is_sorted_by(|one, next| one < next), "{orders:?}");
     for promotion in ["A", "B", "C", "D", "E", "F", "G", "H"] {
@@ -177,11 +163,8 @@ fn several_logs_are_merged_without_loss() {
     has_everything(&node);
     has_the_same_flows(&node, FOUR_LOGS);
     let items = [("A", 1), ("B", 1), ("C", 1), ("D", 1), ("E", 1)];
-    let cart = items
-        .iter()
-        .fold(node.grab("new", "alice"), |cart, (id, units)| {
-            cart.of(id, *units)
-        });
+    let cart =
+        items.iter().fold(node.grab("new", "alice"), |cart, (id, units)| cart.of(id, *units));
     cart.granted();
     node.kill();
     node.restart();
@@ -221,11 +204,7 @@ fn has_what_four_nodes_sold(node: &Node) {
         for (order, items) in [(order.to_owned(), 1), (format!("{order}-cart"), 8)] {
             let shown = wait_until(SOON, "the order is over", || {
                 let shown = node.order(&order).view();
-                if shown["state"] == state {
-                    Ok(shown)
-                } else {
-                    Err(shown.to_string())
-                }
+                if shown["state"] == state { Ok(shown) } else { Err(shown.to_string()) }
             });
             assert_eq!(shown["reason"], reason, "{shown}");
             let found = shown["items"].as_array().map(Vec::len);
@@ -267,11 +246,7 @@ fn a_backup_of_several_logs_is_restored_completely() {
     };
     let home = tempfile::tempdir().expect("a temporary directory");
     let builder = clock.apply_to(Node::builder());
-    let node = restored_as(
-        builder,
-        &data("four_logs.backup"),
-        &home.path().join("data"),
-    );
+    let node = restored_as(builder, &data("four_logs.backup"), &home.path().join("data"));
     has_everything(&node);
 }
 
@@ -287,10 +262,7 @@ fn where_an_old_log_is_damaged_counters_are_rebuilt_from_the_snapshot() {
     damage_record(node.data_dir(), b"o-17");
     let data_dir = node.data_dir().to_str().expect("a UTF-8 path");
     let rebuilt = node.cli(&["flows", "rebuild", "--data-dir", data_dir, "-o", "json"]);
-    rebuilt.fails_naming(
-        5,
-        &["log entries are missing", "from the snapshot of entry"],
-    );
+    rebuilt.fails_naming(5, &["log entries are missing", "from the snapshot of entry"]);
     let reported: Value = serde_json::from_str(&rebuilt.stdout).expect("JSON");
     let promotions = reported["promotions"].as_array().expect("a list");
     assert!(promotions.len() >= 8, "{rebuilt}");
@@ -330,11 +302,7 @@ fn merged_logs_soon_have_two_snapshots_and_survive_damage_to_either() {
         node.restart();
         let found = wait_until(SOON, "there is a second snapshot", || {
             let found = snapshots(&node);
-            if found.len() == 2 {
-                Ok(found)
-            } else {
-                Err(format!("{found:?}"))
-            }
+            if found.len() == 2 { Ok(found) } else { Err(format!("{found:?}")) }
         });
         node.kill();
         let mut bytes = fs::read(&found[bad]).expect("a snapshot");
@@ -390,9 +358,7 @@ fn old_orders_get_their_prices_from_the_log_and_count_as_revenue() {
     let promotion = wait_until(SOON, "the revenue is counted", || {
         let promotion = node.promotion_by_id("A").view();
         let is_counted = promotion["revenue_incomplete"] == false;
-        is_counted
-            .then(|| promotion.clone())
-            .ok_or(promotion.to_string())
+        is_counted.then(|| promotion.clone()).ok_or(promotion.to_string())
     });
     let revenue = json!([{"currency": "CNY", "paid_cents": 9_500, "refunded_cents": 0}]);
     assert_eq!(promotion["revenue"], revenue);

@@ -13,21 +13,13 @@ use std::time::Duration;
 fn check(settings: &str) -> Run {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&file, settings).expect("room for it");
-    run(Command::new(binary())
-        .args(["config", "check"])
-        .arg(file.path()))
+    run(Command::new(binary()).args(["config", "check"]).arg(file.path()))
 }
 
 #[test]
 fn log_levels_are_validated() {
     let level = |level| check(&format!("log.level = {level:?}"));
-    for wrong in [
-        "fatal",
-        "debg",
-        "info,openraft=fatal",
-        "info;debug",
-        "openraft=",
-    ] {
+    for wrong in ["fatal", "debg", "info,openraft=fatal", "info;debug", "openraft="] {
         level(wrong).fails_naming(2, &["log.level", "is not a log level", "error, warn, info"]);
     }
     for right in [
@@ -60,10 +52,7 @@ fn errors_are_logged_when_only_another_module_has_a_level() {
     std::fs::write(&tokens, "a".repeat(32)).expect("room for it");
     let node = Node::builder()
         .env("QIANG_LOG__LEVEL", "openraft=off")
-        .env(
-            "QIANG_HTTP__ADMIN_TOKENS",
-            &format!("@{}", tokens.path().display()),
-        )
+        .env("QIANG_HTTP__ADMIN_TOKENS", &format!("@{}", tokens.path().display()))
         .start();
     drop(tokens);
     node.send_sighup();
@@ -77,11 +66,7 @@ fn a_check_warns_of_a_peer_port_on_a_network_without_tls() {
     let open = "[peer]\nlisten = '192.0.2.1:7500'\n";
     check(open).fails_naming(0, &["192.0.2.1:7500", "without TLS"]);
     let authority = TestCa::new();
-    let files = [
-        ("certificate", "node.pem"),
-        ("key", "node.key"),
-        ("authority", "authority.pem"),
-    ];
+    let files = [("certificate", "node.pem"), ("key", "node.key"), ("authority", "authority.pem")];
     let tls = files.map(|(key, file)| format!("tls_{key} = '{}'\n", authority.file(file)));
     for safe in [String::new(), open.to_owned() + &tls.concat()] {
         assert_eq!(check(&safe).stderr, "");
@@ -109,15 +94,7 @@ fn log_under_systemd(format: &str, is_journal: bool) -> String {
     let redirected = File::create(&file).expect("a file");
     let address = || format!("127.0.0.1:{}", free_port());
     let status = Command::new(binary())
-        .args([
-            "serve",
-            "--dc",
-            "b",
-            "--listen",
-            &address(),
-            "--peer-listen",
-            &address(),
-        ])
+        .args(["serve", "--dc", "b", "--listen", &address(), "--peer-listen", &address()])
         .arg("--config")
         .arg(&settings)
         .arg("--data-dir")
@@ -143,10 +120,7 @@ fn lines_have_a_priority_in_the_journal_and_nowhere_else() {
         let journal = log_under_systemd(format, true);
         let lines: Vec<&str> = journal.lines().collect();
         assert!(lines[0].starts_with(&format!("<4>{start}")), "{journal}");
-        assert!(
-            lines[lines.len() - 1].starts_with("<3>error: "),
-            "{journal}"
-        );
+        assert!(lines[lines.len() - 1].starts_with("<3>error: "), "{journal}");
         let file = log_under_systemd(format, false);
         assert!(file.starts_with(start), "{file}");
         assert!(file.lines().all(|line| !line.starts_with('<')), "{file}");

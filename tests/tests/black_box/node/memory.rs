@@ -35,9 +35,7 @@ fn wait_for_status(node: &Node, expected: &[bool]) -> String {
         let shown = node.get("/v1/cluster").expect(200);
         let nodes = shown["nodes"].as_array().expect("nodes").iter();
         let found: Value = nodes.map(|node| node["memory_full"].clone()).collect();
-        (found == json!(expected))
-            .then_some(())
-            .ok_or(found.to_string())
+        (found == json!(expected)).then_some(()).ok_or(found.to_string())
     });
     node.cli(&["raft", "status"]).stderr
 }
@@ -154,10 +152,7 @@ fn a_full_follower_stops_the_sale_until_it_has_more_memory() {
     forwarded.refused(429, "memory_full");
     for node in cluster.running() {
         let warnings = wait_for_status(node, &[false, true]);
-        assert!(
-            warnings.contains("node 2: its memory is full"),
-            "{warnings}"
-        );
+        assert!(warnings.contains("node 2: its memory is full"), "{warnings}");
         assert!(!warnings.contains("node 1: its memory"), "{warnings}");
     }
 

@@ -13,9 +13,7 @@ use serde_json::{Value, json};
 
 fn releases() -> Vec<PathBuf> {
     let folders = fs::read_dir(data("releases")).expect("a readable folder");
-    folders
-        .map(|folder| folder.expect("a readable entry").path())
-        .collect()
+    folders.map(|folder| folder.expect("a readable entry").path()).collect()
 }
 
 fn json_lines(release: &Path, file: &str) -> Vec<Value> {
@@ -38,11 +36,8 @@ fn clock_of(release: &Path) -> Option<FakeClock> {
 /// Version 0.2.0 showed an exchange as a refund and a payment. The change feed and the audit trail
 /// correct that, as `docs/internals/formats.md` describes.
 fn correct_exchanges(line: &mut Value) {
-    let is_exchanged = |event: &Value| {
-        event["order_id"]
-            .as_str()
-            .is_some_and(|id| id.ends_with("-exchanged"))
-    };
+    let is_exchanged =
+        |event: &Value| event["order_id"].as_str().is_some_and(|id| id.ends_with("-exchanged"));
     if line["type"] == "order.changed" && is_exchanged(line) {
         for amount in line["amounts"].as_array_mut().expect("amounts") {
             *amount = if amount["refunded_cents"] == 1980 {
@@ -86,20 +81,13 @@ fn assert_continues(node: &Node, release: &Path) {
         let name = format!("{}: {path}", release.display());
         assert_extends(&node.get(path).expect(200), &response["body"], &name);
     }
-    node.grab("b-paid", "buyer-b-paid")
-        .ip("203.0.113.9")
-        .of("b-tea", 2)
-        .replayed();
+    node.grab("b-paid", "buyer-b-paid").ip("203.0.113.9").of("b-tea", 2).replayed();
     node.grab("new", "ann").of("a-tea", 1).granted();
     node.cli(&["order", "refund", "a-served", "--yes"]).ok();
-    wait_until(
-        Duration::from_secs(30),
-        "the waiting order is served",
-        || {
-            let state = node.order("a-waiting").state();
-            (state == "held").then_some(()).ok_or(state)
-        },
-    );
+    wait_until(Duration::from_secs(30), "the waiting order is served", || {
+        let state = node.order("a-waiting").state();
+        (state == "held").then_some(()).ok_or(state)
+    });
 }
 
 #[track_caller]
@@ -134,8 +122,7 @@ fn the_status_mentions_a_held_upgrade_until_a_person_finalizes_it() {
     let mut node = Node::builder().env("QIANG_UPGRADE__HOLD", "true").prepare();
     copy(&data("releases").join("0.3.0/node"), node.data_dir());
     node.restart();
-    node.cli(&["status"])
-        .fails_naming(0, &["a rollback is possible until `qiang raft finalize"]);
+    node.cli(&["status"]).fails_naming(0, &["a rollback is possible until `qiang raft finalize"]);
     node.cli_with_slow_yes(&["raft", "finalize-upgrade"]).ok();
     let status = node.cli(&["status"]);
     assert!(!status.stderr.contains("protocol"), "{status}");
@@ -160,14 +147,9 @@ fn the_archive_of_each_release_is_restored() {
         let Some(clock) = clock_of(&release) else {
             return;
         };
-        let (archive, mut node) = (
-            release.join("archive"),
-            clock.apply_to(Node::builder()).prepare(),
-        );
-        run(Command::new(binary())
-            .args(["archive", "verify"])
-            .arg(&archive))
-        .ok();
+        let (archive, mut node) =
+            (release.join("archive"), clock.apply_to(Node::builder()).prepare());
+        run(Command::new(binary()).args(["archive", "verify"]).arg(&archive)).ok();
         run(Command::new(binary())
             .arg("restore")
             .arg(&archive)

@@ -29,10 +29,7 @@ fn start_node(home: &Path, hangs_ms: &str) -> (Node, String) {
     let path = |name: &str| home.join(name).display().to_string();
     let [source, library, hangs] = ["disk.c", "disk.so", "hangs"].map(path);
     fs::write(&source, HANGING_DISK).expect("a file");
-    assert!(succeeds(
-        "cc",
-        &["-shared", "-fPIC", &source, "-o", &library]
-    ));
+    assert!(succeeds("cc", &["-shared", "-fPIC", &source, "-o", &library]));
     let builder = Node::builder().env("LD_PRELOAD", &library);
     let builder = builder.env("HANGS_WHILE", &hangs).env("HANGS_MS", hangs_ms);
     (builder.start(), hangs)
@@ -63,10 +60,7 @@ fn a_node_whose_syncs_take_seconds_keeps_selling_and_expiring_orders() {
     }
     let home = tempfile::tempdir().expect("a temporary directory");
     let (node, hangs) = start_node(home.path(), "2100");
-    node.promotion("A")
-        .quantity(1)
-        .payment_timeout_ms(5_000)
-        .create();
+    node.promotion("A").quantity(1).payment_timeout_ms(5_000).create();
     node.grab("unpaid", "alice").of("A", 1).granted();
 
     fs::write(&hangs, "").expect("a file");
@@ -74,9 +68,7 @@ fn a_node_whose_syncs_take_seconds_keeps_selling_and_expiring_orders() {
         let cluster = node.get("/v1/cluster").expect(200);
         let is_selling = cluster["not_selling"].is_null();
         let is_slow = cluster["nodes"][0]["disk_slow"] == true;
-        (is_slow && is_selling)
-            .then_some(())
-            .ok_or(cluster.to_string())
+        (is_slow && is_selling).then_some(()).ok_or(cluster.to_string())
     });
     wait_until(NOTICED_WITHIN, "the order expires", || {
         let state = node.order("unpaid").state();

@@ -31,10 +31,7 @@ fn a_protocol_error_closes_the_connection_with_an_error_reply() {
         redis.send(format!("PING\r\n{wrong}{}", "x".repeat(200_000)));
         assert_eq!(redis.read(), "PONG");
         let refused = redis.read();
-        assert!(
-            refused.starts_with("-ERR Protocol error"),
-            "{wrong:?}: {refused}"
-        );
+        assert!(refused.starts_with("-ERR Protocol error"), "{wrong:?}: {refused}");
         assert_eq!(redis.read(), "closed", "{wrong:?}");
     }
 }
@@ -102,9 +99,7 @@ fn a_client_that_never_reads_is_closed() {
 fn a_client_that_never_stops_sending_is_closed() {
     let (_node, address) = serving(Node::builder());
     let mut endless = TcpStream::connect(&address).expect("a connection");
-    endless
-        .set_write_timeout(Some(CLOSED_WITHIN))
-        .expect("a TCP option");
+    endless.set_write_timeout(Some(CLOSED_WITHIN)).expect("a TCP option");
     let mut other = RedisClient::connect(&address);
     let began = Instant::now();
     let error = loop {

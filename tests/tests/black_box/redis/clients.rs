@@ -154,10 +154,7 @@ fn redis_cli_and_redis_benchmark_work() {
     }
     let cli = |words: &[&str]| run(Command::new("redis-cli").args(["-p", port]).args(words));
     let granted = cli(&["GRAB", "o-1", "alice", "203.0.113.9", "app", "phone", "1"]);
-    assert!(
-        granted.stdout.contains("\"outcome\":\"granted\""),
-        "{granted:?}"
-    );
+    assert!(granted.stdout.contains("\"outcome\":\"granted\""), "{granted:?}");
     let counters = cli(&["-3", "HGETALL", "C_phone_0"]);
     assert_eq!(counters.stdout, "o 100\nb 99\nc 1\n", "{counters:?}");
     // The benchmark rounds up to a whole pipeline. If it draws a random id twice, that grab is a
@@ -205,20 +202,14 @@ fn with_a_certificate_the_redis_port_uses_tls_too() {
     assert!(is_whole, "{benchmark:?}");
     let mut plain = RedisClient::connect(&address);
     let refused = plain.call("PING");
-    assert!(
-        refused.starts_with("-ERR this port requires TLS"),
-        "{refused}"
-    );
+    assert!(refused.starts_with("-ERR this port requires TLS"), "{refused}");
     assert_eq!(plain.read(), "closed");
 }
 
 /// Replays recorded sessions in which two versions of Jedis pipelined grabs.
 #[test]
 fn recorded_jedis_sessions_get_the_same_replies() {
-    for conversation in [
-        include_str!("jedis-2.9.0.txt"),
-        include_str!("jedis-5.2.0.txt"),
-    ] {
+    for conversation in [include_str!("jedis-2.9.0.txt"), include_str!("jedis-5.2.0.txt")] {
         let (node, address) = serving(Node::builder());
         node.promotion("A").quantity(3).create();
         let mut jedis = RedisClient::connect(&address);

@@ -44,17 +44,11 @@ fn an_order_is_grabbed_confirmed_and_cancelled_as_over_http() {
         ("ERR", "SET A 1"),
     ] {
         let refused = redis.call(command);
-        assert!(
-            refused.starts_with(&format!("-{code} ")),
-            "{command}: {refused}"
-        );
+        assert!(refused.starts_with(&format!("-{code} ")), "{command}: {refused}");
     }
     let metrics = node.get("/metrics").text;
     let counted = |line: &str| metrics.lines().any(|found| found == line);
-    assert!(
-        counted("qiang_grabs_total{result=\"granted\"} 1"),
-        "{metrics}"
-    );
+    assert!(counted("qiang_grabs_total{result=\"granted\"} 1"), "{metrics}");
 }
 
 #[test]
@@ -127,10 +121,7 @@ fn connection_setup_commands_are_supported() {
         ("CLIENT GETNAME", "shop"),
         ("CONFIG GET save", "[]"),
         ("COMMAND DOCS", "[]"),
-        (
-            "COMMAND INFO get ping",
-            "[nil, [ping, -1, [fast], 0, 0, 0]]",
-        ),
+        ("COMMAND INFO get ping", "[nil, [ping, -1, [fast], 0, 0, 0]]"),
     ];
     for (command, expected) in responses {
         assert_eq!(redis.call(command), expected, "{command}");
@@ -153,13 +144,7 @@ fn tokens_grant_the_same_access_as_over_http() {
     let grab = "GRAB o-1 alice 203.0.113.9 app A 1";
     let call = "HGETALL C_A_0";
     let mut redis = RedisClient::connect(&address);
-    for command in [
-        grab,
-        call,
-        "GRAB.ORDER o-1",
-        "GRAB.CONFIRM o-1",
-        "GRAB.CANCEL o-1 user",
-    ] {
+    for command in [grab, call, "GRAB.ORDER o-1", "GRAB.CONFIRM o-1", "GRAB.CANCEL o-1 user"] {
         let refused = redis.call(command);
         assert!(refused.starts_with("-NOAUTH "), "{command}: {refused}");
     }
@@ -167,11 +152,7 @@ fn tokens_grant_the_same_access_as_over_http() {
         let refused = redis.call(&format!("AUTH {wrong}"));
         assert!(refused.starts_with("-WRONGPASS "), "{refused}");
     }
-    assert!(
-        redis
-            .call(&format!("AUTH admin {CLIENT}"))
-            .starts_with("-WRONGPASS ")
-    );
+    assert!(redis.call(&format!("AUTH admin {CLIENT}")).starts_with("-WRONGPASS "));
     assert_eq!(redis.call(&format!("AUTH default {CLIENT}")), "OK");
     assert_eq!(redis.call(call), "[]");
     let mut other = RedisClient::connect(&address);
@@ -215,26 +196,18 @@ fn command_info_has_all_ten_fields_in_resp3() {
     let (_node, address) = serving(Node::builder());
     let mut redis = RedisClient::connect(&address);
     assert!(redis.call("HELLO 3").contains("proto: 3"));
-    assert_eq!(
-        redis.call("COMMAND INFO ping"),
-        "[[ping, -1, [fast], 0, 0, 0, [], [], [], []]]"
-    );
+    assert_eq!(redis.call("COMMAND INFO ping"), "[[ping, -1, [fast], 0, 0, 0, [], [], [], []]]");
 }
 
 #[test]
 fn an_idle_connection_has_a_keepalive_timer() {
     let (_node, address) = serving(Node::builder());
     let _idle = RedisClient::connect(&address);
-    let port = address
-        .parse::<std::net::SocketAddr>()
-        .expect("an address")
-        .port();
+    let port = address.parse::<std::net::SocketAddr>().expect("an address").port();
     let port = format!(":{port:04X}");
     qiang_tests::wait_until(std::time::Duration::from_secs(10), "the timer runs", || {
         let sockets = fs::read_to_string("/proc/net/tcp").expect("the kernel's list");
-        let mut rows = sockets
-            .lines()
-            .map(|it| it.split_whitespace().collect::<Vec<_>>());
+        let mut rows = sockets.lines().map(|it| it.split_whitespace().collect::<Vec<_>>());
         let has_timer = rows.any(|row| row[1].ends_with(&port) && row[5].starts_with("02:"));
         has_timer.then_some(()).ok_or(sockets.clone())
     });

@@ -81,9 +81,7 @@ fn a_follower_keeps_the_order_of_mixed_commands_through_a_leader_change() {
     cluster.add(2, "a");
     cluster.add(3, "b");
     // The timeout of a command also covers the election and the commands queued before it.
-    let last = Node::builder()
-        .node_id(4, "b")
-        .env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "15000");
+    let last = Node::builder().node_id(4, "b").env("QIANG_HTTP__REQUEST_TIMEOUT_MS", "15000");
     cluster.add_with(last.env("QIANG_REDIS__LISTEN", &address));
     cluster.settle();
     let name = id_on_shard("P", 5);
@@ -92,15 +90,10 @@ fn a_follower_keeps_the_order_of_mixed_commands_through_a_leader_change() {
     let mut run = |orders: std::ops::Range<usize>| {
         for number in orders.clone() {
             let order = format!("o-{number}");
-            let (take, read) = (
-                grab(&order, &format!("{name} 1")),
-                format!("HGET C_{name}_0 b"),
-            );
+            let (take, read) = (grab(&order, &format!("{name} 1")), format!("HGET C_{name}_0 b"));
             let pay = format!("GRAB.CONFIRM {order}\r\nGRAB.ORDER {order}");
             let refund = format!("GRAB.CANCEL {order} user REFUND");
-            redis.send(format!(
-                "{take}\r\n{read}\r\n{pay}\r\n{refund}\r\n{read}\r\n"
-            ));
+            redis.send(format!("{take}\r\n{read}\r\n{pay}\r\n{refund}\r\n{read}\r\n"));
         }
         for number in orders {
             let replies: [String; 6] = std::array::from_fn(|_| redis.read());
@@ -108,10 +101,7 @@ fn a_follower_keeps_the_order_of_mixed_commands_through_a_leader_change() {
             let is_right = |(reply, part): (&String, &str)| {
                 reply == part || reply.contains(&format!(":\"{part}\""))
             };
-            assert!(
-                replies.iter().zip(expected).all(is_right),
-                "{number}: {replies:?}"
-            );
+            assert!(replies.iter().zip(expected).all(is_right), "{number}: {replies:?}");
         }
     };
     run(0..ORDERS);
@@ -145,10 +135,7 @@ fn a_pipeline_over_the_concurrency_limit_is_rejected_in_order_and_frees_its_capa
         if number < BOUND {
             assert!(is_first_grant(number, response), "{number}: {responses:?}");
         } else {
-            assert!(
-                response.starts_with("-OVERLOADED "),
-                "{number}: {responses:?}"
-            );
+            assert!(response.starts_with("-OVERLOADED "), "{number}: {responses:?}");
         }
     }
     assert_eq!(node.promotion_by_id("A").view()["granted"], BOUND);
@@ -204,8 +191,5 @@ fn a_graceful_shutdown_replies_to_every_grab_that_it_has_started() {
     assert!(node.stop_gracefully().success());
     let granted = buyer.join().expect("the buyer ends");
     node.restart();
-    assert_eq!(
-        node.promotion_by_id("A").remaining(),
-        QUANTITY.cast_signed() - granted
-    );
+    assert_eq!(node.promotion_by_id("A").remaining(), QUANTITY.cast_signed() - granted);
 }

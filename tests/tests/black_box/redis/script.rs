@@ -61,15 +61,10 @@ fn redis_and_a_node_give_the_same_replies_to_the_same_script_calls() {
         assert_eq!(responses[0], responses[1], "{call}");
         reached.insert(responses[0].clone());
     }
-    let counters = both
-        .each_mut()
-        .map(|redis| redis.call("HMGET C_{A}_S o b c"));
+    let counters = both.each_mut().map(|redis| redis.call("HMGET C_{A}_S o b c"));
     assert_eq!(counters[0], counters[1]);
     for number in ["1", "0", "-1", "-2", "-3", "-4", "-6", "-7", "-8"] {
-        assert!(
-            reached.contains(number),
-            "no call returned {number}: {reached:?}"
-        );
+        assert!(reached.contains(number), "no call returned {number}: {reached:?}");
     }
 }
 
@@ -134,14 +129,9 @@ fn a_cart_takes_no_item_of_another_buyer_or_after_its_payment() {
     let sha = load(&mut redis, "grab.lua");
     let mut grab = |id: &str, pin: &str| {
         let keys = KEYS.replace('A', id);
-        redis.call(&format!(
-            "EVALSHA {sha} {keys} o-1 {pin} 203.0.113.9 1 9 9 9"
-        ))
+        redis.call(&format!("EVALSHA {sha} {keys} o-1 {pin} 203.0.113.9 1 9 9 9"))
     };
-    assert_eq!(
-        [grab("A", "ann"), grab("B", "bob"), grab("B", "ann")],
-        ["1", "-6", "1"]
-    );
+    assert_eq!([grab("A", "ann"), grab("B", "bob"), grab("B", "ann")], ["1", "-6", "1"]);
     node.order("o-1").confirm().expect(200);
     assert_eq!([grab("B", "ann"), grab("C", "ann")], ["1", "-6"]);
     assert_eq!(node.promotion_by_id("B").number("confirmed"), 1);
@@ -153,10 +143,7 @@ fn only_the_published_scripts_are_accepted() {
     node.promotion("A").quantity(2).create();
     let mut redis = RedisClient::connect(&address);
     let sha = load(&mut redis, "grab.lua");
-    assert_eq!(
-        redis.call(&format!("SCRIPT EXISTS {sha} {}", "0".repeat(40))),
-        "[1, 0]"
-    );
+    assert_eq!(redis.call(&format!("SCRIPT EXISTS {sha} {}", "0".repeat(40))), "[1, 0]");
     let unknown = redis.call(&format!("EVALSHA {} 0", "0".repeat(40)));
     assert!(unknown.starts_with("-NOSCRIPT "), "{unknown}");
     for other in ["return 1", &text("grab.lua").to_uppercase()] {
@@ -168,17 +155,11 @@ fn only_the_published_scripts_are_accepted() {
     // A shell strips the trailing newline.
     let text = text("grab.lua");
     let call = format!("{KEYS} o-1 alice 203.0.113.9 1 9 9 9");
-    let words: Vec<&str> = ["EVAL", text.trim_end()]
-        .into_iter()
-        .chain(call.split(' '))
-        .collect();
+    let words: Vec<&str> = ["EVAL", text.trim_end()].into_iter().chain(call.split(' ')).collect();
     assert_eq!(redis.call_args(&words), "1");
     let elsewhere = call.replace("{A}", "{B}").replace("o-1", "o-2");
     assert_eq!(redis.call(&format!("EVALSHA {sha} {elsewhere}")), "-5");
-    let wrong = redis.call(&format!(
-        "EVALSHA {sha} {}",
-        call.replace("C_{A}_I", "C_{B}_I")
-    ));
+    let wrong = redis.call(&format!("EVALSHA {sha} {}", call.replace("C_{A}_I", "C_{B}_I")));
     assert!(wrong.starts_with("-INVALID_REQUEST keys: "), "{wrong}");
 }
 
@@ -204,10 +185,7 @@ fn a_rollback_before_the_promotion_exists_blocks_the_grab() {
     let mut redis = RedisClient::connect(&address);
     let [grab, rollback] = ["grab.lua", "rollback.lua"].map(|name| load(&mut redis, name));
     for order in ["o-1", "o-2", "o-2"] {
-        assert_eq!(
-            redis.call(&format!("EVALSHA {rollback} {KEYS} {order}")),
-            "0"
-        );
+        assert_eq!(redis.call(&format!("EVALSHA {rollback} {KEYS} {order}")), "0");
     }
     node.kill();
     node.restart();
@@ -227,8 +205,7 @@ fn an_early_rollback_outlasts_a_short_order_retention() {
         return;
     };
     let (mut node, address) = serving(clock.apply_to(Node::builder()));
-    node.cli(&["config", "set", "order_retention_ms=60000"])
-        .ok();
+    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
     let call = |script: &str, arguments: &str| {
         let mut redis = RedisClient::connect(&address);
         let sha = load(&mut redis, script);
@@ -260,12 +237,7 @@ fn a_script_with_crlf_or_a_byte_order_mark_is_accepted() {
     let mut redis = RedisClient::connect(&address);
     let (lf, crlf) = (text("grab.lua"), text("grab.lua").replace('\n', "\r\n"));
     let mut shas = BTreeSet::new();
-    for source in [
-        lf.as_str(),
-        &crlf,
-        crlf.trim_end(),
-        crlf.trim_end_matches('\n'),
-    ] {
+    for source in [lf.as_str(), &crlf, crlf.trim_end(), crlf.trim_end_matches('\n')] {
         for mark in ["", "\u{feff}"] {
             let sha = redis.call_args(&["SCRIPT", "LOAD", &format!("{mark}{source}")]);
             let call = format!("EVALSHA {sha} {KEYS} o-1 alice 203.0.113.9 1 9 9 9");

@@ -27,18 +27,14 @@ pub(super) fn cluster_of_four() -> (Cluster, [u16; 4], usize) {
         cluster.add_with(on_port(Node::builder().node_id(id, dc), *port));
     }
     cluster.settle();
-    let leader = wait_until(
-        WITHIN,
-        "all nodes name the leader and three replicas",
-        || {
-            let leader = usize::try_from(cluster.leader_of(0)).expect("a small number");
-            let start = format!("[[0, 16383, [127.0.0.1, {}, ", ports[leader - 1]);
-            let slots = ports.map(|port| connect(port).call("CLUSTER SLOTS"));
-            let is_right = |one: &String| one.starts_with(&start) && one.matches('[').count() == 6;
-            let are_right = slots.iter().all(is_right);
-            are_right.then_some(leader).ok_or(format!("{slots:?}"))
-        },
-    );
+    let leader = wait_until(WITHIN, "all nodes name the leader and three replicas", || {
+        let leader = usize::try_from(cluster.leader_of(0)).expect("a small number");
+        let start = format!("[[0, 16383, [127.0.0.1, {}, ", ports[leader - 1]);
+        let slots = ports.map(|port| connect(port).call("CLUSTER SLOTS"));
+        let is_right = |one: &String| one.starts_with(&start) && one.matches('[').count() == 6;
+        let are_right = slots.iter().all(is_right);
+        are_right.then_some(leader).ok_or(format!("{slots:?}"))
+    });
     (cluster, ports, leader)
 }
 
@@ -59,51 +55,22 @@ fn every_node_names_the_leader_as_the_master_and_announces_a_new_one() {
     let (master, other) = (ports[leader - 1], ports[leader % 4]);
     for (command, part) in [
         ("ROLE", format!("[slave, 127.0.0.1, {master}, connected")),
-        (
-            "INFO",
-            format!("role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:{master}\r\n"),
-        ),
-        (
-            "CLUSTER NODES",
-            format!(" 127.0.0.1:{master}@0 master - 0 0 1 connected 0-16383\n"),
-        ),
-        (
-            "CLUSTER NODES",
-            format!(" 127.0.0.1:{other}@0 myself,slave "),
-        ),
-        (
-            "CLUSTER SHARDS",
-            format!("role, master, health, online, port, {master}, "),
-        ),
+        ("INFO", format!("role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:{master}\r\n")),
+        ("CLUSTER NODES", format!(" 127.0.0.1:{master}@0 master - 0 0 1 connected 0-16383\n")),
+        ("CLUSTER NODES", format!(" 127.0.0.1:{other}@0 myself,slave ")),
+        ("CLUSTER SHARDS", format!("role, master, health, online, port, {master}, ")),
         ("CLUSTER INFO", "cluster_known_nodes:4\r\n".to_owned()),
-        (
-            "SENTINEL get-master-addr-by-name qiang",
-            format!("[127.0.0.1, {master}]"),
-        ),
+        ("SENTINEL get-master-addr-by-name qiang", format!("[127.0.0.1, {master}]")),
         ("SENTINEL get-master-addr-by-name other", "nil".to_owned()),
-        (
-            "SENTINEL MASTERS",
-            format!("[[name, qiang, ip, 127.0.0.1, port, {master}, "),
-        ),
-        (
-            "SENTINEL SENTINELS qiang",
-            format!("name, 127.0.0.1:{master}, "),
-        ),
-        (
-            "SENTINEL REPLICAS qiang",
-            format!("name, 127.0.0.1:{other}, "),
-        ),
-        (
-            "COMMAND INFO grab",
-            "[grab, -7, [write], 1, 1, 1]".to_owned(),
-        ),
+        ("SENTINEL MASTERS", format!("[[name, qiang, ip, 127.0.0.1, port, {master}, ")),
+        ("SENTINEL SENTINELS qiang", format!("name, 127.0.0.1:{master}, ")),
+        ("SENTINEL REPLICAS qiang", format!("name, 127.0.0.1:{other}, ")),
+        ("COMMAND INFO grab", "[grab, -7, [write], 1, 1, 1]".to_owned()),
     ] {
         wait_for_reply(other, command, |reply| reply.contains(&part));
     }
     wait_for_reply(master, "ROLE", |reply| reply.starts_with("[master, 0, [["));
-    wait_for_reply(master, "INFO", |reply| {
-        reply.contains("role:master\r\nconnected_slaves:3\r\n")
-    });
+    wait_for_reply(master, "INFO", |reply| reply.contains("role:master\r\nconnected_slaves:3\r\n"));
 
     let mut redis = connect(other);
     for (command, part) in [

@@ -15,11 +15,7 @@ fn grab(order: &str) -> String {
 #[track_caller]
 fn transaction(redis: &mut RedisClient, commands: &[String]) -> String {
     let commands = commands.iter().map(String::as_str);
-    let all: Vec<&str> = ["MULTI"]
-        .into_iter()
-        .chain(commands)
-        .chain(["EXEC"])
-        .collect();
+    let all: Vec<&str> = ["MULTI"].into_iter().chain(commands).chain(["EXEC"]).collect();
     redis.pipeline(&all).pop().expect("a reply to EXEC")
 }
 

@@ -167,19 +167,14 @@ fn a_batch_holds_8192_requests_and_one_mebibyte() {
     let node = Node::builder().patient().start();
     let sale = node.promotion("A").quantity(10_000).create();
     let ids = (0..4096).map(|number| number.to_string());
-    let mut requests: Vec<Value> = ids
-        .flat_map(|id| [grab(&id, &["A"]), confirm(&id)])
-        .collect();
+    let mut requests: Vec<Value> = ids.flat_map(|id| [grab(&id, &["A"]), confirm(&id)]).collect();
     requests.push(cancel("0"));
-    node.post("/v1/batch", &json!({"requests": requests}))
-        .invalid_field("requests");
+    node.post("/v1/batch", &json!({"requests": requests})).invalid_field("requests");
     requests.pop();
     let padded = json!({"requests": requests}).to_string() + &" ".repeat(1 << 20);
-    node.post_text("/v1/batch", &padded)
-        .refused(400, "body_too_large");
+    node.post_text("/v1/batch", &padded).refused(400, "body_too_large");
     node.post("/v1/batch", &json!({})).invalid_field("requests");
-    node.post("/v1/batch?x=1", &json!({"requests": requests}))
-        .invalid_field("x");
+    node.post("/v1/batch?x=1", &json!({"requests": requests})).invalid_field("x");
     assert_eq!(sale.number("granted"), 0);
     send(&node, &[]);
     let results = send(&node, &requests);
@@ -225,15 +220,10 @@ fn the_metrics_and_the_timeline_count_only_the_grabs() {
     );
     let page = node.get("/metrics").text;
     let counts = page.lines().filter(|line| !line.ends_with(" 0"));
-    let mut grabs: Vec<&str> = counts
-        .filter_map(|line| line.strip_prefix("qiang_grabs_total{result="))
-        .collect();
+    let mut grabs: Vec<&str> =
+        counts.filter_map(|line| line.strip_prefix("qiang_grabs_total{result=")).collect();
     grabs.sort_unstable();
-    let expected = [
-        r#""granted"} 1"#,
-        r#""invalid_request"} 1"#,
-        r#""sold_out"} 1"#,
-    ];
+    let expected = [r#""granted"} 1"#, r#""invalid_request"} 1"#, r#""sold_out"} 1"#];
     assert_eq!(grabs, expected);
     let requests = r#"qiang_requests_total{route="batch",status="200",code="ok"} 1"#;
     assert!(page.contains(requests), "{page}");
@@ -341,16 +331,11 @@ fn a_rate_limit_per_caller_counts_the_grabs_that_are_refused_early() {
         let pin = format!("bot-{}", bots.next().expect("it is endless"));
         let case = |at| {
             let grab = node.grab(&format!("{pin}-{at}"), &pin).of("A", 1).body();
-            (
-                json!({"grab": grab}),
-                if at < 20 { "sold_out" } else { "rate_limited" },
-            )
+            (json!({"grab": grab}), if at < 20 { "sold_out" } else { "rate_limited" })
         };
         let before = decisions(&node);
         assert_results(&node, &(0..60).map(case).collect::<Vec<_>>());
         let decided = decisions(&node) - before;
-        (decided <= 3)
-            .then_some(())
-            .ok_or(format!("{decided} of 60"))
+        (decided <= 3).then_some(()).ok_or(format!("{decided} of 60"))
     });
 }

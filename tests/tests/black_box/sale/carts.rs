@@ -33,9 +33,7 @@ fn a_batch_of_carts_and_grabs_across_shards_returns_results_in_request_order() {
         }
     };
     let grabs: Vec<_> = (0..40).map(|number| grab(number).body()).collect();
-    let response = node
-        .post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     let results = response["results"].as_array().expect("results are a list");
     assert_eq!(results.len(), grabs.len(), "{response}");
     for (number, result) in results.iter().enumerate() {
@@ -85,11 +83,7 @@ fn a_cart_over_several_shards_is_all_or_nothing() {
 /// Asserts a promotion's remaining stock.
 #[track_caller]
 fn assert_remaining(node: &Node, promotion: &str, remaining: i64) {
-    assert_eq!(
-        node.promotion_by_id(promotion).remaining(),
-        remaining,
-        "{promotion}"
-    );
+    assert_eq!(node.promotion_by_id(promotion).remaining(), remaining, "{promotion}");
 }
 
 #[test]
@@ -102,18 +96,8 @@ fn the_first_failing_item_in_the_order_given_names_the_code() {
     let sold_out = |order: &str| node.grab(order, "alice").of(&x, 2);
     for (cart, status, code, named) in [
         (sold_out("o-1").of(&y, 1).of(&z, 2), 409, "sold_out", &x),
-        (
-            node.grab("o-2", "alice").of(&y, 1).of(&z, 2).of(&x, 2),
-            409,
-            "stopped",
-            &y,
-        ),
-        (
-            node.grab("o-3", "alice").of(&z, 2).of(&x, 2).of(&y, 1),
-            409,
-            "order_limit",
-            &z,
-        ),
+        (node.grab("o-2", "alice").of(&y, 1).of(&z, 2).of(&x, 2), 409, "stopped", &y),
+        (node.grab("o-3", "alice").of(&z, 2).of(&x, 2).of(&y, 1), 409, "order_limit", &z),
         (
             node.grab("o-4", "alice").of("none", 1).of(&x, 2),
             404,
@@ -150,10 +134,7 @@ fn confirm_and_cancel_of_a_cart_reach_every_shard() {
         assert_remaining(&node, at, remaining);
         assert_eq!(node.promotion_by_id(at).number("confirmed"), confirmed);
     }
-    node.grab("left", "bob")
-        .of(&x, 3)
-        .of(&z, 4)
-        .refused(409, "order_returned");
+    node.grab("left", "bob").of(&x, 3).of(&z, 4).refused(409, "order_returned");
     node.order("left").confirm().refused(409, "order_returned");
     audit(&node);
 }
@@ -162,14 +143,8 @@ fn confirm_and_cancel_of_a_cart_reach_every_shard() {
 fn a_cart_over_several_shards_expires_on_all_of_them() {
     let node = Node::start();
     let [x, _, z] = three_promotions();
-    node.promotion(&x)
-        .quantity(10)
-        .payment_timeout_ms(1000)
-        .create();
-    node.promotion(&z)
-        .quantity(10)
-        .payment_timeout_ms(60_000)
-        .create();
+    node.promotion(&x).quantity(10).payment_timeout_ms(1000).create();
+    node.promotion(&z).quantity(10).payment_timeout_ms(60_000).create();
     node.grab("o-1", "alice").of(&x, 1).of(&z, 2).granted();
     wait_until(Duration::from_secs(10), "the order expires", || {
         let now = node.order("o-1").state();
@@ -191,21 +166,13 @@ fn a_cart_of_32_promotions_over_many_shards_is_one_order() {
         cart = cart.of(id, 1);
     }
     let granted = cart.granted();
-    assert_eq!(
-        granted["items"].as_array().map(Vec::len),
-        Some(32),
-        "{granted}"
-    );
+    assert_eq!(granted["items"].as_array().map(Vec::len), Some(32), "{granted}");
     let order = node.order("o-1").view();
     let listed: Vec<&str> = order["items"]
         .as_array()
         .expect("items are a list")
         .iter()
-        .map(|item| {
-            item["promotion_id"]
-                .as_str()
-                .expect("an item names its promotion")
-        })
+        .map(|item| item["promotion_id"].as_str().expect("an item names its promotion"))
         .collect();
     assert_eq!(listed, ids, "the whole order, as it was given");
     node.order("o-1").cancel("stock").expect(200);
@@ -222,13 +189,8 @@ fn an_order_id_is_one_order_whatever_its_promotions() {
     node.promotion(&x).create();
     node.promotion(&z).create();
     node.grab("o-1", "alice").of(&x, 1).granted();
-    node.grab("o-1", "bob")
-        .of(&z, 2)
-        .refused(422, "order_mismatch");
-    node.grab("o-1", "alice")
-        .of(&z, 1)
-        .of(&x, 1)
-        .refused(422, "order_mismatch");
+    node.grab("o-1", "bob").of(&z, 2).refused(422, "order_mismatch");
+    node.grab("o-1", "alice").of(&z, 1).of(&x, 1).refused(422, "order_mismatch");
     let elsewhere = json!({"reason": "user", "promotion_ids": [z]});
     let cancelled = node.order("o-1").cancel_with(&elsewhere);
     cancelled.refused(422, "order_mismatch");
@@ -303,10 +265,7 @@ fn exactly_one_of_two_carts_gets_the_last_unit_of_both_promotions() {
                     usize::from(cart.response().status == 200)
                 })
             });
-            buyers
-                .map(|buyer| buyer.join().expect("a buyer"))
-                .iter()
-                .sum()
+            buyers.map(|buyer| buyer.join().expect("a buyer")).iter().sum()
         });
         assert_eq!(granted, 1, "in round {round}");
     }
@@ -353,9 +312,8 @@ fn batches_of_large_carts_do_not_starve_single_grabs() {
         }
     };
     let singles = std::thread::scope(|scope| {
-        let floods: Vec<_> = (0..CONNECTIONS)
-            .map(|connection| scope.spawn(move || flood(connection)))
-            .collect();
+        let floods: Vec<_> =
+            (0..CONNECTIONS).map(|connection| scope.spawn(move || flood(connection))).collect();
         let mut singles = 0;
         while singles == 0 || floods.iter().any(|flood| !flood.is_finished()) {
             singles += 1;
@@ -378,13 +336,8 @@ fn a_cancel_before_its_cart_wins_on_every_shard_it_names() {
     let early = json!({"reason": "downstream", "promotion_ids": [x, z]});
     node.order("o-1").cancel_with(&early).expect(200);
     node.order("o-1").cancel_with(&early).expect(200);
-    node.grab("o-1", "alice")
-        .of(&x, 1)
-        .of(&z, 1)
-        .refused(409, "order_returned");
-    node.grab("o-1", "alice")
-        .of(&x, 1)
-        .refused(409, "order_returned");
+    node.grab("o-1", "alice").of(&x, 1).of(&z, 1).refused(409, "order_returned");
+    node.grab("o-1", "alice").of(&x, 1).refused(409, "order_returned");
     assert_remaining(&node, &x, 100);
     assert_remaining(&node, &z, 100);
     audit(&node);
@@ -405,9 +358,8 @@ fn concurrent_duplicates_of_a_cart_are_granted_once_and_otherwise_replayed() {
                     scope.spawn(move || cart.response().expect(200)["replayed"] == false)
                 })
                 .collect();
-            let responses = clients
-                .into_iter()
-                .map(|client| client.join().expect("the client does not panic"));
+            let responses =
+                clients.into_iter().map(|client| client.join().expect("the client does not panic"));
             responses.filter(|first| *first).count()
         });
         assert_eq!(firsts, 1, "{order}");

@@ -12,14 +12,8 @@ const WITHIN: Duration = Duration::from_secs(30);
 fn shop() -> Node {
     let node = Node::start();
     assert_eq!(["A", "C", "D"].map(shard_of), [4, 5, 8]);
-    node.promotion("A")
-        .quantity(10_000)
-        .price(900, 500)
-        .create();
-    node.promotion("C")
-        .quantity(10_000)
-        .price(900, 300)
-        .create();
+    node.promotion("A").quantity(10_000).price(900, 500).create();
+    node.promotion("C").quantity(10_000).price(900, 300).create();
     node.promotion("D").quantity(10_000).create();
     node
 }
@@ -38,10 +32,7 @@ fn changes_of(node: &Node, order: &str) -> Vec<Value> {
 
 fn item(promotion: &str, quantity: u64) -> Value {
     let cents = [("A", 500), ("C", 300)].into_iter();
-    let cents = cents
-        .filter(|(id, _)| *id == promotion)
-        .map(|(_, cents)| cents)
-        .next_back();
+    let cents = cents.filter(|(id, _)| *id == promotion).map(|(_, cents)| cents).next_back();
     json!({
         "promotion_id": promotion, "quantity": quantity,
         "price_cents": cents, "currency": cents.map(|_| "CNY"),
@@ -121,10 +112,7 @@ fn an_expired_cart_is_one_return_with_its_buyer() {
 fn a_call_off_shows_who_is_owed_which_refund() {
     let node = shop();
     node.grab("paid", "alice").of("A", 2).granted();
-    node.grab("paid-cart", "bob")
-        .of("C", 1)
-        .of("A", 3)
-        .granted();
+    node.grab("paid-cart", "bob").of("C", 1).of("A", 3).granted();
     node.grab("unpaid", "carol").of("A", 1).granted();
     for order in ["paid", "paid-cart"] {
         node.order(order).confirm().expect(200);
@@ -204,10 +192,7 @@ fn sell_carts(client: &Client, count: usize) {
     let requests = (0..count).flat_map(|number| {
         let (order, (first, second)) = (format!("o-{number}"), pairs[number % 3]);
         let grab = client.grab(&order, "alice").of(first, 1).of(second, 1);
-        [
-            json!({"grab": grab.body()}),
-            json!({"confirm": {"order_id": order}}),
-        ]
+        [json!({"grab": grab.body()}), json!({"confirm": {"order_id": order}})]
     });
     let body = json!({"requests": requests.collect::<Vec<_>>()});
     client.post("/v1/batch", &body).expect(200);
@@ -304,8 +289,7 @@ fn invalid_parameters_and_another_history_are_refused() {
         ("order_id", "order_id="),
         ("shard", "shard=3"),
     ] {
-        node.get(&format!("/v1/changes?{query}"))
-            .invalid_field(field);
+        node.get(&format!("/v1/changes?{query}")).invalid_field(field);
     }
     let history = node.get("/v1/changes").expect(200)["history"].clone();
     let refused = node.get("/v1/changes?history=93f7");

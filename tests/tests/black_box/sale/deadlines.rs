@@ -20,17 +20,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
     let stall_time = total_stall_time();
     let node = Node::start();
-    node.promotion("A")
-        .quantity(1)
-        .payment_timeout_ms(1500)
-        .create();
+    node.promotion("A").quantity(1).payment_timeout_ms(1500).create();
     let granted = node.grab("o-1", "alice").of("A", 1).granted();
     let due = parse_rfc3339_ms(granted["pay_by"].as_str().expect("a time"));
     wait_until_by(instant_at(due) + WITHIN, "o-1 is returned", || {
         let order = node.order("o-1").view();
-        (order["state"] == "returned")
-            .then_some(())
-            .ok_or(order.to_string())
+        (order["state"] == "returned").then_some(()).ok_or(order.to_string())
     });
     let order = node.order("o-1").view();
     let closed = parse_rfc3339_ms(order["closed_at"].as_str().expect("a time"));
@@ -44,9 +39,7 @@ fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
     assert!(!reason.is_empty() && reason != "user", "{order}");
 
     node.order("o-1").confirm().refused(409, "order_returned");
-    node.grab("o-1", "alice")
-        .of("A", 1)
-        .refused(409, "order_returned");
+    node.grab("o-1", "alice").of("A", 1).refused(409, "order_returned");
     let sale = node.promotion_by_id("A");
     assert_eq!((sale.remaining(), sale.number("returned")), (1, 1));
     node.grab("o-2", "bob").of("A", 1).granted();
@@ -62,12 +55,7 @@ fn an_unpaid_order_is_returned_within_a_second_of_its_deadline_and_once() {
 #[test]
 fn a_buyer_at_the_limit_of_expired_orders_cannot_grab_again() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(1)
-        .payment_timeout_ms(200)
-        .unpaid_per_pin(2)
-        .create();
+    let sale = node.promotion("A").quantity(1).payment_timeout_ms(200).unpaid_per_pin(2).create();
     for order in ["o-1", "o-2"] {
         node.grab(order, "hoarder").of("A", 1).granted();
         wait_until(TIMEOUT, "the order runs out", || {
@@ -76,40 +64,27 @@ fn a_buyer_at_the_limit_of_expired_orders_cannot_grab_again() {
         });
     }
     let refuse = || {
-        node.grab("o-3", "hoarder")
-            .of("A", 1)
-            .refused(409, "unpaid_limit");
+        node.grab("o-3", "hoarder").of("A", 1).refused(409, "unpaid_limit");
     };
     refuse();
-    sale.patch(&json!({"payment_timeout_ms": 60_000}))
-        .expect(200);
+    sale.patch(&json!({"payment_timeout_ms": 60_000})).expect(200);
     node.grab("o-4", "buyer").of("A", 1).granted();
     refuse();
-    node.order("o-4")
-        .change(&json!({"pin": "hoarder"}))
-        .refused(409, "unpaid_limit");
+    node.order("o-4").change(&json!({"pin": "hoarder"})).refused(409, "unpaid_limit");
     node.order("o-4").cancel("user").expect(200);
-    sale.patch(&json!({"limits": {"unpaid_per_pin": 3}}))
-        .expect(200);
+    sale.patch(&json!({"limits": {"unpaid_per_pin": 3}})).expect(200);
     node.grab("o-3", "hoarder").of("A", 1).granted();
 }
 
 #[test]
 fn an_order_that_fell_due_while_the_node_was_down_is_returned_after_its_start() {
     let mut node = Node::start();
-    node.promotion("A")
-        .quantity(1)
-        .payment_timeout_ms(300)
-        .create();
+    node.promotion("A").quantity(1).payment_timeout_ms(300).create();
     let granted = node.grab("o-1", "alice").of("A", 1).granted();
     node.kill();
-    let due = instant_at(parse_rfc3339_ms(
-        granted["pay_by"].as_str().expect("a time"),
-    ));
+    let due = instant_at(parse_rfc3339_ms(granted["pay_by"].as_str().expect("a time")));
     wait_until_by(due + WITHIN, "the deadline passes", || {
-        (Instant::now() > due)
-            .then_some(())
-            .ok_or("not yet".to_owned())
+        (Instant::now() > due).then_some(()).ok_or("not yet".to_owned())
     });
     node.restart();
     wait_until(TIMEOUT, "o-1 is returned", || {
@@ -123,21 +98,13 @@ fn an_order_that_fell_due_while_the_node_was_down_is_returned_after_its_start() 
 #[test]
 fn a_promotion_starts_within_a_second_of_its_time_and_never_before() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .starts_in_ms(3_600_000)
-        .price(200, 100)
-        .create();
+    let sale = node.promotion("A").starts_in_ms(3_600_000).price(200, 100).create();
     let view = sale.view();
     assert_eq!(view["state"], "scheduled", "{view}");
-    node.grab("o-1", "alice")
-        .of("A", 1)
-        .refused(409, "not_started");
+    node.grab("o-1", "alice").of("A", 1).refused(409, "not_started");
     // Move the start close only now, so that it cannot pass during the checks above.
     let view = sale.patch(&json!({"starts_at": rfc3339(1500)})).expect(200);
-    let starts = instant_at(parse_rfc3339_ms(
-        view["starts_at"].as_str().expect("a time"),
-    ));
+    let starts = instant_at(parse_rfc3339_ms(view["starts_at"].as_str().expect("a time")));
     let mut sent_at = Instant::now();
     wait_until_by(starts + WITHIN, "a grab is granted", || {
         sent_at = Instant::now();
@@ -148,26 +115,15 @@ fn a_promotion_starts_within_a_second_of_its_time_and_never_before() {
             Err(response.refused(409, "not_started").to_string())
         }
     });
-    assert!(
-        Instant::now() >= starts,
-        "granted {:?} too early",
-        starts - sent_at
-    );
+    assert!(Instant::now() >= starts, "granted {:?} too early", starts - sent_at);
     let view = sale.view();
-    assert_eq!(
-        (&view["state"], &view["current_price_cents"]),
-        (&json!("active"), &json!(100))
-    );
+    assert_eq!((&view["state"], &view["current_price_cents"]), (&json!("active"), &json!(100)));
 }
 
 #[test]
 fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .ends_in_ms(3_600_000)
-        .price(200, 100)
-        .create();
+    let sale = node.promotion("A").ends_in_ms(3_600_000).price(200, 100).create();
     node.grab("held", "alice").of("A", 1).granted();
     // Move the end close only now, so that it cannot pass before the grab above.
     let view = sale.patch(&json!({"ends_at": rfc3339(1500)})).expect(200);
@@ -175,10 +131,7 @@ fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
     let mut number = 0;
     wait_until_by(ends + WITHIN, "a grab is refused as ended", || {
         number += 1;
-        let response = node
-            .grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .response();
+        let response = node.grab(&format!("o-{number}"), "alice").of("A", 1).response();
         if response.status == 200 {
             return Err(response.text);
         }
@@ -196,10 +149,6 @@ fn a_promotion_ends_within_a_second_of_its_time_and_never_before() {
     });
     assert_eq!(sale.view()["current_price_cents"], 200);
     node.order("held").confirm().expect(200);
-    assert_eq!(
-        node.order("held").state(),
-        "confirmed",
-        "held orders live on"
-    );
+    assert_eq!(node.order("held").state(), "confirmed", "held orders live on");
     audit(&node);
 }

@@ -36,14 +36,10 @@ pub(crate) fn sell_to_leaver(node: &Client) {
     }
     for order in ["received", "passed-on"] {
         node.grab(order, "carol").of(&other, 1).of("A", 1).granted();
-        node.order(order)
-            .change(&json!({"pin": LEAVER}))
-            .expect(200);
+        node.order(order).change(&json!({"pin": LEAVER})).expect(200);
     }
     for order in ["given", "passed-on"] {
-        node.order(order)
-            .change(&json!({"pin": "dave"}))
-            .expect(200);
+        node.order(order).change(&json!({"pin": "dave"})).expect(200);
     }
     let fewer = json!({"items": [{"promotion_id": "A", "quantity": 1}]});
     node.order("cart").change(&fewer).expect(200);
@@ -61,13 +57,8 @@ pub(crate) fn erase(node: &Client, pin: &str) -> Response {
 /// Whether the bytes have the account or one of its addresses, as text or in binary.
 pub(crate) fn has_leaver(bytes: impl AsRef<[u8]>) -> bool {
     let ipv6: Ipv6Addr = IPV6.parse().expect("an address");
-    let parts: [&[u8]; 5] = [
-        MARK.as_bytes(),
-        IPV4.as_bytes(),
-        IPV6.as_bytes(),
-        &[198, 51, 100, 77],
-        &ipv6.octets(),
-    ];
+    let parts: [&[u8]; 5] =
+        [MARK.as_bytes(), IPV4.as_bytes(), IPV6.as_bytes(), &[198, 51, 100, 77], &ipv6.octets()];
     let has = |part: &&[u8]| bytes.as_ref().windows(part.len()).any(|at| at == *part);
     parts.iter().any(has)
 }
@@ -85,11 +76,7 @@ pub(crate) fn paths_with_leaver(node: &Client) -> Vec<String> {
     ];
     let flows = (0..SHARDS).map(|shard| format!("/v1/flows?shard={shard}"));
     let orders = ERASED_ORDERS.map(|order| format!("/v1/orders/{order}"));
-    let paths = lists
-        .map(str::to_owned)
-        .into_iter()
-        .chain(flows)
-        .chain(orders);
+    let paths = lists.map(str::to_owned).into_iter().chain(flows).chain(orders);
     let shows_leaver = |path: &String| {
         let response = node.get(path);
         assert_eq!(response.status, 200, "{path}: {response}");
@@ -106,8 +93,7 @@ pub(crate) fn assert_shows_no_leaver(node: &Client) {
 /// Starts a node on which an order of the account, `purged`, can be [purged](purge) at once.
 pub(crate) fn with_order_to_purge(clock: &FakeClock) -> Node {
     let node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"])
-        .ok();
+    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
     let sale = node.promotion("old").create();
     node.grab("purged", LEAVER).ip(IPV4).of("old", 1).granted();
     node.order("purged").confirm().expect(200);
@@ -155,11 +141,7 @@ fn no_route_command_or_new_snapshot_shows_an_erased_buyer() {
     let builder = snapshotting(Node::builder()).env("QIANG_REDIS__LISTEN", &redis);
     let mut node = builder.env("QIANG_LOG__LEVEL", "debug").start();
     sell_to_leaver(&node);
-    assert_eq!(
-        paths_with_leaver(&node).len(),
-        13,
-        "all but metrics and 14 shards"
-    );
+    assert_eq!(paths_with_leaver(&node).len(), 13, "all but metrics and 14 shards");
     assert!(has_leaver(new_snapshot(&node)));
     let promotion = node.promotion_by_id("A").view();
     let (mut paid, kept) = (node.order("paid").view(), node.order("kept").view());
@@ -193,25 +175,18 @@ fn no_route_command_or_new_snapshot_shows_an_erased_buyer() {
         "{reply}"
     );
     let retry = node.grab("paid", LEAVER).of("A", 1);
-    assert!(!has_leaver(
-        retry.refused(422, "order_mismatch").to_string()
-    ));
+    assert!(!has_leaver(retry.refused(422, "order_mismatch").to_string()));
 
     assert!(!has_leaver(new_snapshot(&node)));
     let backup = node.scratch("backup");
-    node.cli(&["raft", "snapshot", "save", backup.to_str().expect("UTF-8")])
-        .ok();
+    node.cli(&["raft", "snapshot", "save", backup.to_str().expect("UTF-8")]).ok();
     assert!(!has_leaver(fs::read(backup).expect("a backup")));
     let online = node.cli(&["flows", "export"]).ok().to_owned();
     assert!(!has_leaver(node.log()));
     node.kill();
     let offline = |command| {
         let mut qiang = Command::new(binary());
-        run(qiang
-            .args(["flows", command, "--data-dir"])
-            .arg(node.data_dir()))
-        .ok()
-        .to_owned()
+        run(qiang.args(["flows", command, "--data-dir"]).arg(node.data_dir())).ok().to_owned()
     };
     assert_eq!(offline("export"), online);
     offline("verify");
@@ -248,21 +223,12 @@ fn an_account_with_a_held_order_is_not_erased() {
     node.order("paid").confirm().expect(200);
     let refusal = erase(&node, "alice").refused(409, "open_orders");
     assert_eq!(refusal["orders"], json!(["held"]));
-    node.cli(&["erase", "alice", "--yes"])
-        .fails_naming(1, &["open_orders", "held"]);
+    node.cli(&["erase", "alice", "--yes"]).fails_naming(1, &["open_orders", "held"]);
     assert_eq!(node.order("paid").view()["pin"], "alice");
-    assert!(
-        node.changes("&type=order.*")
-            .iter()
-            .all(|change| change["pin"] == "alice")
-    );
+    assert!(node.changes("&type=order.*").iter().all(|change| change["pin"] == "alice"));
     node.order("held").cancel("user").expect(200);
     node.cli(&["erase", "alice"]).fails_naming(2, &["--yes"]);
-    assert!(
-        node.cli(&["erase", "alice", "--yes"])
-            .ok()
-            .contains("2 orders")
-    );
+    assert!(node.cli(&["erase", "alice", "--yes"]).ok().contains("2 orders"));
     let again = erase(&node, "alice").expect(200);
     assert_eq!(again, json!({"erased_orders": 0, "done": true}));
 }
@@ -271,14 +237,9 @@ fn an_account_with_a_held_order_is_not_erased() {
 fn waiting_entries_pools_exchanges_and_keys_are_erased_too() {
     let node = Node::start();
     let by_card = json!({"per_key": {"card": 2}});
-    node.promotion("hall")
-        .with("limits", by_card.clone())
-        .create();
+    node.promotion("hall").with("limits", by_card.clone()).create();
     node.promotion("shirt").with("limits", by_card).create();
-    let seat = node
-        .promotion("seat")
-        .quantity(1)
-        .with("pools", json!(["hall"]));
+    let seat = node.promotion("seat").quantity(1).with("pools", json!(["hall"]));
     seat.with("waiting_list", json!({"max": 5})).create();
     let card = json!({"card": "4111"});
     let grab = |order, pin, promotion| {
@@ -299,32 +260,20 @@ fn waiting_entries_pools_exchanges_and_keys_are_erased_too() {
     node.order("served").confirm().expect(200);
     // The new owner's exchange must not repeat the keys of the former owner.
     grab("given", LEAVER, "shirt").granted();
-    node.order("given")
-        .change(&json!({"pin": "dave"}))
-        .expect(200);
+    node.order("given").change(&json!({"pin": "dave"})).expect(200);
     node.promotion("cap").create();
     node.order("given").change(&take("cap")).expect(200);
     grab("more", "bob", "shirt").refused(409, "key_limit");
 
     let shown = || {
-        let paths = [
-            "/v1/changes",
-            "/v1/changes?view=flows",
-            "/v1/changes/snapshot",
-        ];
+        let paths = ["/v1/changes", "/v1/changes?view=flows", "/v1/changes/snapshot"];
         paths.map(|path| node.get(path).text).concat()
     };
     assert!(has_leaver(shown()) && shown().contains(r#""hash":"#));
     assert_eq!(erase(&node, LEAVER).expect(200)["erased_orders"], 3);
     let shown = shown();
-    assert!(
-        !has_leaver(&shown) && !shown.contains(r#""hash":"#),
-        "{shown}"
-    );
-    assert!(
-        !shown.contains("::ffff"),
-        "the placeholder is shown: {shown}"
-    );
+    assert!(!has_leaver(&shown) && !shown.contains(r#""hash":"#), "{shown}");
+    assert!(!shown.contains("::ffff"), "the placeholder is shown: {shown}");
     grab("more", "bob", "shirt").granted();
     node.cli(&["flows", "verify"]).ok();
 }
@@ -363,10 +312,7 @@ fn the_key_of_an_account_that_received_an_order_and_passed_it_on_is_erased() {
     assert_eq!(erase(&node, LEAVER).expect(200)["erased_orders"], 1);
     let snapshot = node.get("/v1/changes/snapshot").text;
     let owners = r#""pin":"dave","granted_pin":"carol""#;
-    assert!(
-        snapshot.contains(owners) && !snapshot.contains(r#""hash":"#),
-        "{snapshot}"
-    );
+    assert!(snapshot.contains(owners) && !snapshot.contains(r#""hash":"#), "{snapshot}");
     let event = &node.changes("&type=buyer.erased")[0];
     for list in ["order_ids", "handed_over_ids", "received_ids"] {
         assert_eq!(event[list], json!(["o-1"]), "{list}");
@@ -406,26 +352,16 @@ fn the_exchange_of_an_erased_order_is_not_limited_by_other_erased_orders() {
 #[test]
 fn an_erased_account_starts_with_fresh_limits_and_its_orders_can_still_be_changed() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(5)
-        .per_pin(2)
-        .per_ip(2)
-        .create();
+    let sale = node.promotion("A").quantity(5).per_pin(2).per_ip(2).create();
     node.grab("old", "alice").of("A", 2).granted();
     node.order("old").confirm().expect(200);
-    node.grab("new", "alice")
-        .of("A", 1)
-        .refused(409, "pin_limit");
+    node.grab("new", "alice").of("A", 1).refused(409, "pin_limit");
     erase(&node, "alice").expect(200);
     node.grab("new", "alice").of("A", 2).granted();
     assert_eq!(node.changes("&order_id=new")[0]["pin"], "alice");
 
     let fewer = json!({"items": [{"promotion_id": "A", "quantity": 1}], "refund": true});
-    assert_eq!(
-        node.order("old").change(&fewer).expect(200)["pin"],
-        Value::Null
-    );
+    assert_eq!(node.order("old").change(&fewer).expect(200)["pin"], Value::Null);
     let given = node.order("old").change(&json!({"pin": "bob"})).expect(200);
     assert_eq!((&given["pin"], &given["ip"]), (&json!("bob"), &Value::Null));
     let refund = json!({"reason": "user", "refund": true});
@@ -444,17 +380,13 @@ fn the_events_of_an_account_with_many_orders_list_each_order_once() {
         [json!({"grab": grab}), json!({"confirm": {"order_id": id}})]
     });
     let requests: Vec<Value> = requests.collect();
-    node.post("/v1/batch", &json!({"requests": requests}))
-        .expect(200);
+    node.post("/v1/batch", &json!({"requests": requests})).expect(200);
     let erased = node.cli(&["erase", "alice", "--yes", "-o", "json"]).json();
     assert_eq!(erased, json!({"erased_orders": 700, "done": true}));
     let events = node.changes("&type=buyer.erased");
     let list = |event: Value| serde_json::from_value(event["order_ids"].clone()).expect("ids");
     let lists: Vec<Vec<String>> = events.into_iter().map(list).collect();
-    assert_eq!(
-        lists.iter().map(Vec::len).collect::<Vec<_>>(),
-        [256, 256, 188]
-    );
+    assert_eq!(lists.iter().map(Vec::len).collect::<Vec<_>>(), [256, 256, 188]);
     let mut listed = lists.concat();
     listed.sort();
     assert_eq!(listed, ids);
@@ -466,17 +398,9 @@ fn invalid_requests_are_refused_and_the_placeholder_is_no_account() {
     node.promotion("A").create();
     erase(&node, " erased").invalid_field("pin");
     erase(&node, &"x".repeat(129)).invalid_field("pin");
-    node.post("/v1/pins/alice/erase?force=true", &json!({}))
-        .invalid_field("force");
-    node.post("/v1/pins/alice/erase", &json!({"force": true}))
-        .invalid_field("force");
-    node.grab("o-1", " erased")
-        .of("A", 1)
-        .response()
-        .invalid_field("pin");
-    node.grab("o-2", "bob")
-        .ip("::ffff:0.0.0.0")
-        .of("A", 1)
-        .granted();
+    node.post("/v1/pins/alice/erase?force=true", &json!({})).invalid_field("force");
+    node.post("/v1/pins/alice/erase", &json!({"force": true})).invalid_field("force");
+    node.grab("o-1", " erased").of("A", 1).response().invalid_field("pin");
+    node.grab("o-2", "bob").ip("::ffff:0.0.0.0").of("A", 1).granted();
     assert_eq!(node.order("o-2").view()["ip"], "0.0.0.0");
 }

@@ -107,11 +107,7 @@ fn remaining_events_end_at_the_current_stock_and_are_rate_limited() {
 fn every_change_of_what_a_page_shows_is_an_availability_event() {
     let node = Node::start();
     let pool = node.promotion("pool").create();
-    let sale = node
-        .promotion("A")
-        .pools(&["pool"])
-        .price(900, 500)
-        .create();
+    let sale = node.promotion("A").pools(&["pool"]).price(900, 500).create();
     let mut subscriber = Subscriber::new(&node, "promotion_id=A&availability=true", "");
     let mut expect_event = |field: &str, value: Value| {
         let mut event = subscriber.next_availability();
@@ -192,8 +188,7 @@ fn a_discarded_promotion_gets_a_last_availability_event() {
             json!([event["state"], event["buyable"], event["sku_ids"]])
         };
         assert_eq!(next(), json!(["active", true, ["tea"]]));
-        node.post("/v1/promotions/A/discard", &json!({}))
-            .expect(200);
+        node.post("/v1/promotions/A/discard", &json!({})).expect(200);
         assert_eq!(next(), json!(["deleted", false, ["tea"]]));
     }
 }

@@ -37,10 +37,7 @@ fn a_member_sells_out_with_its_pool() {
     }
     node.grab("o-1", "alice").of("A", 1).granted();
     let events: BTreeSet<_> = (0..3).filter_map(|_| listener.next_event()).collect();
-    assert_eq!(
-        Vec::from_iter(events),
-        ["sold_out A", "sold_out B", "sold_out pool"]
-    );
+    assert_eq!(Vec::from_iter(events), ["sold_out A", "sold_out B", "sold_out pool"]);
 }
 
 #[test]
@@ -66,12 +63,7 @@ fn a_subscriber_that_resumes_from_its_last_id_receives_only_the_changes() {
     }
     let mut listener = node.subscribe();
     let first: BTreeSet<_> = [listener.next_event(), listener.next_event()].into();
-    assert_eq!(
-        first,
-        ["active A", "active B"]
-            .map(|it| Some(it.to_owned()))
-            .into()
-    );
+    assert_eq!(first, ["active A", "active B"].map(|it| Some(it.to_owned())).into());
     let id = listener.last_id().to_owned();
     drop(listener);
     node.grab("o-1", "alice").of("A", 1).granted();
@@ -105,10 +97,7 @@ fn live_subscribers_receive_every_end_and_new_ones_only_the_last_thousand() {
             }
         });
         let events: BTreeSet<_> = ids.iter().filter_map(|_| listener.next_event()).collect();
-        assert_eq!(
-            events,
-            ids.iter().map(|id| format!("{event} {id}")).collect()
-        );
+        assert_eq!(events, ids.iter().map(|id| format!("{event} {id}")).collect());
     };
     expect_for_all("active", &|id| drop(node.promotion(id).create()));
     expect_for_all("ended", &|id| {

@@ -56,10 +56,7 @@ fn an_operators_hold_covers_orders_and_offers_and_survives_a_restart() {
     let status = node.cli(&["raft", "status"]);
     assert!(status.stderr.contains("expiry is held until"), "{status:?}");
     let checked = node.cli(&["check"]);
-    assert!(
-        checked.stdout.contains("no unpaid order expires before"),
-        "{checked}"
-    );
+    assert!(checked.stdout.contains("no unpaid order expires before"), "{checked}");
     let remaining = node.metric("qiang_expiry_hold_remaining_seconds");
     assert!((3_000.0..=3_600.0).contains(&remaining), "{remaining}");
     node.order("paid").confirm().expect(200);
@@ -69,10 +66,7 @@ fn an_operators_hold_covers_orders_and_offers_and_survives_a_restart() {
     node.cli(&["config", "set", "expiry_held_until=null"]).ok();
     wait_for_state(&node, "unpaid", "returned");
     wait_for_state(&node, "offer", "returned");
-    assert_eq!(
-        node.get("/v1/cluster").expect(200)["expiry_hold"],
-        Value::Null
-    );
+    assert_eq!(node.get("/v1/cluster").expect(200)["expiry_hold"], Value::Null);
     audit(&node);
 }
 
@@ -127,10 +121,7 @@ fn after_a_restart_expiry_is_held_for_as_long_as_the_node_was_down() {
     for order in ["paid", "unpaid"] {
         node.grab(order, order).of("A", 1).granted();
     }
-    assert_eq!(
-        node.get("/v1/cluster").expect(200)["expiry_hold"],
-        Value::Null
-    );
+    assert_eq!(node.get("/v1/cluster").expect(200)["expiry_hold"], Value::Null);
     wait_until(TIMEOUT, "the node has recorded that it serves", || {
         let text = std::fs::read_to_string(node.data_dir().join("uptime"));
         let is_written = text.is_ok_and(|text| !text.is_empty());

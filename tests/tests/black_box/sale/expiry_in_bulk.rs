@@ -27,8 +27,7 @@ const TIMEOUT_S: u32 = 600;
 #[test]
 fn grabs_continue_while_many_orders_expire_in_the_same_second() {
     let orders = std::env::var("TEST_EXPIRING_ORDERS").map_or(ORDERS_DEFAULT, |text| {
-        text.parse()
-            .expect("TEST_EXPIRING_ORDERS is a whole number")
+        text.parse().expect("TEST_EXPIRING_ORDERS is a whole number")
     });
     let Some(clock) = FakeClock::ahead(0) else {
         return;
@@ -77,10 +76,7 @@ fn grabs_continue_while_many_orders_expire_in_the_same_second() {
     assert_eq!(sale.remaining(), i64::try_from(orders).expect("a count"));
     sale.assert_balanced(0);
     for number in (0..orders).step_by(orders / 200 + 1) {
-        assert_eq!(
-            node.order(&format!("o-{number}")).at("A").state(),
-            "returned"
-        );
+        assert_eq!(node.order(&format!("o-{number}")).at("A").state(), "returned");
     }
     node.cli(&["flows", "verify"]).ok();
 }
@@ -94,9 +90,7 @@ fn grab_batch(node: &Node, numbers: Range<usize>) {
                    "channel": "app", "items": [{"promotion_id": "A", "quantity": 1}]})
         })
         .collect();
-    let response = node
-        .post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    let response = node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     let results = response["results"].as_array().expect("results");
     let refused = results.iter().find(|result| result["outcome"] != "granted");
     assert!(refused.is_none() && results.len() == count, "{refused:?}");
@@ -106,10 +100,7 @@ fn grab_batch(node: &Node, numbers: Range<usize>) {
 fn grab_concurrently(client: &Client, promotion: &str, over: &AtomicBool) -> usize {
     let mut grabs = 0;
     while !over.load(Ordering::Relaxed) {
-        client
-            .grab(&format!("b-{grabs}"), "alice")
-            .of(promotion, 1)
-            .granted();
+        client.grab(&format!("b-{grabs}"), "alice").of(promotion, 1).granted();
         grabs += 1;
         // This sleep only limits the request rate.
         std::thread::sleep(PACE);

@@ -7,11 +7,7 @@ use qiang_tests::{Flow, FlowKind, Node, id_on_another_shard, id_on_shard, shard_
 use std::time::{Duration, Instant};
 
 fn kinds(flows: &[Flow]) -> Vec<FlowKind> {
-    flows
-        .iter()
-        .map(|flow| flow.kind)
-        .filter(|kind| *kind != FlowKind::Other)
-        .collect()
+    flows.iter().map(|flow| flow.kind).filter(|kind| *kind != FlowKind::Other).collect()
 }
 
 #[test]
@@ -21,9 +17,7 @@ fn every_accepted_change_is_a_flow_and_no_refusal_is() {
     node.grab("o-1", "alice").of("A", 2).granted();
     node.grab("o-1", "alice").of("A", 2).replayed();
     node.grab("o-2", "bob").of("A", 2).refused(409, "sold_out");
-    node.grab("o-2", "bob")
-        .of("A", 3)
-        .refused(409, "order_limit");
+    node.grab("o-2", "bob").of("A", 3).refused(409, "order_limit");
     node.order("o-1").confirm().expect(200);
     node.order("o-1").confirm().expect(200);
     node.grab("o-3", "carol").of("A", 1).granted();
@@ -44,10 +38,7 @@ fn every_accepted_change_is_a_flow_and_no_refusal_is() {
             FlowKind::Closed
         ]
     );
-    let grant = flows
-        .iter()
-        .find(|flow| flow.kind == FlowKind::Granted)
-        .expect("a grant");
+    let grant = flows.iter().find(|flow| flow.kind == FlowKind::Granted).expect("a grant");
     assert_eq!(grant.order_id(), Some("o-1"));
     assert_eq!(grant.items(), [("A".to_owned(), 2)]);
     assert_eq!(grant.json["pin"], "alice");
@@ -59,10 +50,7 @@ fn a_cursor_of_another_history_is_refused_and_a_restart_keeps_the_history() {
     node.promotion("A").create();
     let history_of = |node: &Node| {
         let response = node.flow_response(shard_of("A"), None, "");
-        response
-            .header("qiang-history")
-            .expect("a history")
-            .to_owned()
+        response.header("qiang-history").expect("a history").to_owned()
     };
     let history = history_of(&node);
     node.kill();
@@ -72,10 +60,7 @@ fn a_cursor_of_another_history_is_refused_and_a_restart_keeps_the_history() {
     assert_eq!(node.flow_page(shard_of("A"), None, &known).len(), 1);
     let refused = node.flow_response(shard_of("A"), Some(1 << 20), "&history=93f7");
     let problem = refused.json();
-    assert_eq!(
-        (refused.status, &problem["code"]),
-        (409, &"other_history".into())
-    );
+    assert_eq!((refused.status, &problem["code"]), (409, &"other_history".into()));
     assert_eq!(problem["history"], history);
 }
 
@@ -84,9 +69,7 @@ fn flows_are_read_in_pages_that_neither_repeat_nor_skip() {
     let node = Node::start();
     node.promotion("A").create();
     for number in 0..25 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     let shard = shard_of("A");
     let whole = node.flows(shard);
@@ -101,10 +84,7 @@ fn flows_are_read_in_pages_that_neither_repeat_nor_skip() {
     }
     let cursors = |flows: &[Flow]| flows.iter().map(|flow| flow.cursor).collect::<Vec<_>>();
     assert_eq!(cursors(&paged), cursors(&whole));
-    let granted: Vec<_> = whole
-        .iter()
-        .filter(|flow| flow.kind == FlowKind::Granted)
-        .collect();
+    let granted: Vec<_> = whole.iter().filter(|flow| flow.kind == FlowKind::Granted).collect();
     let orders: Vec<_> = granted.iter().filter_map(|flow| flow.order_id()).collect();
     let expected: Vec<String> = (0..25).map(|number| format!("o-{number}")).collect();
     assert_eq!(orders, expected, "in commit order");
@@ -121,10 +101,7 @@ fn cursors_stay_the_same_over_a_restart() {
     node.kill();
     node.restart();
     let pairs = |flows: &[Flow]| {
-        flows
-            .iter()
-            .map(|flow| (flow.cursor, flow.json.clone()))
-            .collect::<Vec<_>>()
+        flows.iter().map(|flow| (flow.cursor, flow.json.clone())).collect::<Vec<_>>()
     };
     assert_eq!(pairs(&node.flows(shard))[..before.len()], pairs(&before));
     node.grab("o-2", "alice").of("A", 1).granted();
@@ -148,12 +125,7 @@ fn flows_can_be_filtered_by_promotion_and_by_order() {
     let orders: Vec<_> = of_a.iter().filter_map(Flow::order_id).collect();
     assert_eq!(
         kinds(&of_a),
-        [
-            FlowKind::Created,
-            FlowKind::Granted,
-            FlowKind::Granted,
-            FlowKind::Returned
-        ]
+        [FlowKind::Created, FlowKind::Granted, FlowKind::Granted, FlowKind::Returned]
     );
     assert_eq!(orders, ["o-1", "o-3", "o-1"], "of A alone");
     let of_order = node.flows_after(shard, None, "&order_id=o-1");
@@ -179,21 +151,13 @@ fn a_reader_that_waits_is_woken_by_the_next_flow() {
         let mut number = 0;
         wait_until(waits * 2, "the reader returns", || {
             number += 1;
-            node.grab(&format!("o-{number}"), "alice")
-                .of("A", 1)
-                .response();
-            reader
-                .is_finished()
-                .then_some(())
-                .ok_or(format!("{number} grabs later it still waits"))
+            node.grab(&format!("o-{number}"), "alice").of("A", 1).response();
+            reader.is_finished().then_some(()).ok_or(format!("{number} grabs later it still waits"))
         });
         reader.join().expect("the reader")
     });
     assert!(waited < waits / 2, "woken only after {waited:?}");
-    assert!(
-        page.iter()
-            .any(|flow| flow.order_id().is_some_and(|order| order.starts_with("o-")))
-    );
+    assert!(page.iter().any(|flow| flow.order_id().is_some_and(|order| order.starts_with("o-"))));
 }
 
 #[test]
@@ -207,10 +171,7 @@ fn a_long_poll_without_new_flows_returns_empty_after_its_timeout() {
     let waited = started.elapsed();
     assert!(kinds(&page).is_empty(), "nothing happened: {page:?}");
     // The shard's own bookkeeping flows may also end the wait.
-    assert!(
-        waited >= Duration::from_millis(700) || !page.is_empty(),
-        "{waited:?}"
-    );
+    assert!(waited >= Duration::from_millis(700) || !page.is_empty(), "{waited:?}");
 }
 
 #[test]
@@ -224,20 +185,14 @@ fn a_change_of_another_shard_does_not_end_the_wait() {
     let (waited, page) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             let started = Instant::now();
-            (
-                node.flow_page(shard, Some(last), "&wait_ms=700"),
-                started.elapsed(),
-            )
+            (node.flow_page(shard, Some(last), "&wait_ms=700"), started.elapsed())
         });
         node.grab("o-1", "alice").of(&elsewhere, 1).granted();
         let (page, waited) = reader.join().expect("the reader");
         (waited, page)
     });
     assert!(kinds(&page).is_empty(), "{page:?}");
-    assert!(
-        waited >= Duration::from_millis(700) || !page.is_empty(),
-        "{waited:?}"
-    );
+    assert!(waited >= Duration::from_millis(700) || !page.is_empty(), "{waited:?}");
 }
 
 #[test]
@@ -259,9 +214,7 @@ fn followers_of_a_busy_shard_see_every_flow_once() {
                 let node = &node;
                 scope.spawn(move || {
                     for number in 0..200 {
-                        node.grab(&format!("o-{buyer}-{number}"), "alice")
-                            .of("A", 1)
-                            .granted();
+                        node.grab(&format!("o-{buyer}-{number}"), "alice").of("A", 1).granted();
                     }
                 })
             })
@@ -274,10 +227,7 @@ fn followers_of_a_busy_shard_see_every_flow_once() {
     });
     let whole = node.flows(shard);
     let orders = |flows: &[Flow]| {
-        flows
-            .iter()
-            .filter_map(|flow| flow.order_id().map(str::to_owned))
-            .collect::<Vec<_>>()
+        flows.iter().filter_map(|flow| flow.order_id().map(str::to_owned)).collect::<Vec<_>>()
     };
     assert_eq!(orders(&followed), orders(&whole));
     assert_eq!(orders(&whole).len(), 601);

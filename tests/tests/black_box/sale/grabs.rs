@@ -10,22 +10,13 @@ use std::time::Duration;
 #[test]
 fn a_grab_is_granted_with_what_remains_and_a_deadline_to_pay() {
     let node = Node::start();
-    node.promotion("A")
-        .quantity(100)
-        .payment_timeout_ms(60_000)
-        .create();
+    node.promotion("A").quantity(100).payment_timeout_ms(60_000).create();
     let before = parse_rfc3339_ms(&rfc3339(0));
     let granted = node.grab("o-1", "alice").of("A", 2).granted();
     let after = parse_rfc3339_ms(&rfc3339(0));
-    assert_eq!(
-        granted["items"],
-        json!([{"promotion_id": "A", "quantity": 2, "remaining": 98}])
-    );
+    assert_eq!(granted["items"], json!([{"promotion_id": "A", "quantity": 2, "remaining": 98}]));
     let pay_by = parse_rfc3339_ms(granted["pay_by"].as_str().expect("pay_by is a time"));
-    assert!(
-        (before + 60_000..=after + 60_000).contains(&pay_by),
-        "{granted}"
-    );
+    assert!((before + 60_000..=after + 60_000).contains(&pay_by), "{granted}");
     assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
@@ -38,10 +29,7 @@ fn an_order_waits_twenty_minutes_unless_the_promotion_says_otherwise() {
     let pay_by = parse_rfc3339_ms(granted["pay_by"].as_str().expect("pay_by is a time"));
     let minutes_20 = 20 * 60 * 1000;
     let after = parse_rfc3339_ms(&rfc3339(0));
-    assert!(
-        (before + minutes_20..=after + minutes_20).contains(&pay_by),
-        "{granted}"
-    );
+    assert!((before + minutes_20..=after + minutes_20).contains(&pay_by), "{granted}");
 }
 
 #[test]
@@ -54,11 +42,7 @@ fn a_retried_grab_is_replayed_with_the_same_response() {
     let again = grab.replayed();
     first["replayed"] = true.into();
     assert_eq!(again, first, "only `replayed` differs");
-    assert_eq!(
-        node.promotion_by_id("A").remaining(),
-        6,
-        "nothing was taken twice"
-    );
+    assert_eq!(node.promotion_by_id("A").remaining(), 6, "nothing was taken twice");
     node.promotion_by_id("A").assert_balanced(0);
 }
 
@@ -85,10 +69,7 @@ fn a_sold_out_refusal_says_what_remains_and_is_refused_again() {
 #[test]
 fn an_unknown_promotion_is_not_found() {
     let node = Node::start();
-    let problem = node
-        .grab("o-1", "alice")
-        .of("nowhere", 1)
-        .refused(404, "promotion_not_found");
+    let problem = node.grab("o-1", "alice").of("nowhere", 1).refused(404, "promotion_not_found");
     assert_eq!(problem["promotion_id"], "nowhere", "{problem}");
     node.order("o-1").response().refused(404, "order_not_found");
 }
@@ -97,30 +78,20 @@ fn an_unknown_promotion_is_not_found() {
 fn each_state_but_active_refuses_with_its_own_code() {
     let node = Node::start();
     node.promotion("later").starts_in_ms(3_600_000).create();
-    node.grab("o-1", "alice")
-        .of("later", 1)
-        .refused(409, "not_started");
+    node.grab("o-1", "alice").of("later", 1).refused(409, "not_started");
 
     node.promotion("stopped").create().stop().expect(200);
-    node.grab("o-1", "alice")
-        .of("stopped", 1)
-        .refused(409, "stopped");
+    node.grab("o-1", "alice").of("stopped", 1).refused(409, "stopped");
     node.promotion_by_id("stopped").resume().expect(200);
     node.grab("o-1", "alice").of("stopped", 1).granted();
 
     node.promotion("over").starts_in_ms(-2000).create();
-    node.promotion_by_id("over")
-        .patch(&json!({"ends_at": rfc3339(-1)}))
-        .expect(200);
-    node.grab("o-2", "alice")
-        .of("over", 1)
-        .refused(409, "ended");
+    node.promotion_by_id("over").patch(&json!({"ends_at": rfc3339(-1)})).expect(200);
+    node.grab("o-2", "alice").of("over", 1).refused(409, "ended");
 
     let gone = node.promotion("gone").create();
     assert_eq!(gone.delete().status / 100, 2);
-    node.grab("o-3", "alice")
-        .of("gone", 1)
-        .refused(409, "deleted");
+    node.grab("o-3", "alice").of("gone", 1).refused(409, "deleted");
 }
 
 #[test]
@@ -128,19 +99,10 @@ fn a_channel_that_is_not_sold_on_is_closed() {
     let node = Node::start();
     node.promotion("A").channels(&["app", "web"]).create();
     for (order, channel) in [("o-1", "wechat"), ("o-2", "qq")] {
-        node.grab(order, "alice")
-            .of("A", 1)
-            .channel(channel)
-            .refused(409, "channel_closed");
+        node.grab(order, "alice").of("A", 1).channel(channel).refused(409, "channel_closed");
     }
-    node.grab("o-3", "alice")
-        .of("A", 1)
-        .channel("app")
-        .granted();
-    node.grab("o-4", "alice")
-        .of("A", 1)
-        .channel("web")
-        .granted();
+    node.grab("o-3", "alice").of("A", 1).channel("app").granted();
+    node.grab("o-4", "alice").of("A", 1).channel("web").granted();
     assert_eq!(node.promotion_by_id("A").remaining(), 98);
 }
 
@@ -149,10 +111,7 @@ fn other_content_under_a_known_order_id_is_a_mismatch() {
     let node = Node::start();
     node.promotion("A").create();
     node.grab("o-1", "alice").of("A", 1).granted();
-    for other in [
-        node.grab("o-1", "bob").of("A", 1),
-        node.grab("o-1", "alice").of("A", 2),
-    ] {
+    for other in [node.grab("o-1", "bob").of("A", 1), node.grab("o-1", "alice").of("A", 2)] {
         let refused = other.refused(422, "order_mismatch");
         assert_eq!(
             refused["order"],
@@ -168,13 +127,7 @@ fn other_content_under_a_known_order_id_is_a_mismatch() {
 #[test]
 fn a_granted_grab_is_replayed_whatever_happened_since() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(1)
-        .per_pin(1)
-        .per_ip(1)
-        .rate(3_600_000, 2)
-        .create();
+    let sale = node.promotion("A").quantity(1).per_pin(1).per_ip(1).rate(3_600_000, 2).create();
     let mut first = node.grab("o-1", "alice").of("A", 1).granted();
     first["replayed"] = true.into();
     let elsewhere = node.grab("o-1", "alice").of("A", 1).ip("198.51.100.1");
@@ -184,9 +137,7 @@ fn a_granted_grab_is_replayed_whatever_happened_since() {
     };
     again("sold out");
     node.grab("o-2", "bob").of("A", 1).response();
-    node.grab("o-3", "bob")
-        .of("A", 1)
-        .refused(429, "rate_limited");
+    node.grab("o-3", "bob").of("A", 1).refused(429, "rate_limited");
     again("the window is used up");
     sale.patch(&json!({"channels": ["app"]})).expect(200);
     again("not sold on the channel any more");
@@ -223,18 +174,12 @@ fn a_refusal_for_a_limit_names_the_orders_that_hold_the_units() {
             node.order(order).cancel("user").expect(200);
         }
     }
-    let refused = node
-        .grab("o-4", "alice")
-        .of("A", 1)
-        .refused(409, "pin_limit");
+    let refused = node.grab("o-4", "alice").of("A", 1).refused(409, "pin_limit");
     assert_eq!(refused["orders"], json!(["o-3", "o-2"]));
     node.grab("o-5", "bob").of("A", 1).granted();
     let refused = node.grab("o-6", "bob").of("A", 1).refused(409, "ip_limit");
     assert_eq!(refused["orders"], json!(["o-5", "o-3", "o-2"]));
-    let alone = node
-        .grab("o-7", "carol")
-        .of("A", 3)
-        .refused(409, "pin_limit");
+    let alone = node.grab("o-7", "carol").of("A", 3).refused(409, "pin_limit");
     assert_eq!(alone["orders"], json!(null), "no order is in the way");
 }
 
@@ -243,18 +188,9 @@ fn the_same_promotion_named_twice_is_summed_before_any_check() {
     let node = Node::start();
     node.promotion("A").quantity(5).per_pin(4).create();
     let granted = node.grab("o-1", "alice").of("A", 1).of("A", 2).granted();
-    assert_eq!(
-        granted["items"],
-        json!([{"promotion_id": "A", "quantity": 3, "remaining": 2}])
-    );
-    node.grab("o-2", "alice")
-        .of("A", 1)
-        .of("A", 1)
-        .refused(409, "pin_limit");
-    node.grab("o-3", "bob")
-        .of("A", 2)
-        .of("A", 1)
-        .refused(409, "sold_out");
+    assert_eq!(granted["items"], json!([{"promotion_id": "A", "quantity": 3, "remaining": 2}]));
+    node.grab("o-2", "alice").of("A", 1).of("A", 1).refused(409, "pin_limit");
+    node.grab("o-3", "bob").of("A", 2).of("A", 1).refused(409, "sold_out");
     assert_eq!(node.promotion_by_id("A").remaining(), 2);
 }
 
@@ -262,18 +198,9 @@ fn the_same_promotion_named_twice_is_summed_before_any_check() {
 fn one_address_written_in_two_ways_is_one_address() {
     let node = Node::start();
     node.promotion("A").per_ip(1).create();
-    node.grab("o-1", "alice")
-        .of("A", 1)
-        .ip("2001:db8::1")
-        .granted();
-    node.grab("o-2", "bob")
-        .of("A", 1)
-        .ip("2001:0db8:0:0:0:0:0:1")
-        .refused(409, "ip_limit");
-    node.grab("o-3", "bob")
-        .of("A", 1)
-        .ip("2001:db8::2")
-        .granted();
+    node.grab("o-1", "alice").of("A", 1).ip("2001:db8::1").granted();
+    node.grab("o-2", "bob").of("A", 1).ip("2001:0db8:0:0:0:0:0:1").refused(409, "ip_limit");
+    node.grab("o-3", "bob").of("A", 1).ip("2001:db8::2").granted();
 }
 
 #[test]
@@ -282,14 +209,9 @@ fn limits_left_out_do_not_limit() {
     node.promotion("quantity-only").quantity(1000).create();
     node.promotion("ip-only").quantity(1000).per_ip(1).create();
     for number in 0..5 {
-        node.grab(&format!("q-{number}"), "alice")
-            .of("quantity-only", 100)
-            .granted();
+        node.grab(&format!("q-{number}"), "alice").of("quantity-only", 100).granted();
         let ip = format!("198.51.100.{number}");
-        node.grab(&format!("i-{number}"), "alice")
-            .of("ip-only", 1)
-            .ip(&ip)
-            .granted();
+        node.grab(&format!("i-{number}"), "alice").of("ip-only", 1).ip(&ip).granted();
     }
 }
 
@@ -321,17 +243,13 @@ fn the_rate_limit_resets_with_each_window() {
     // later window.
     for number in 0..3 {
         let grab = node.grab(&format!("o-{number}"), "alice").of("A", 1);
-        wait_until(
-            Duration::from_secs(5),
-            "a window with an attempt left",
-            || {
-                let response = grab.response();
-                match response.status {
-                    200 => Ok(()),
-                    _ => Err(response.refused(429, "rate_limited").to_string()),
-                }
-            },
-        );
+        wait_until(Duration::from_secs(5), "a window with an attempt left", || {
+            let response = grab.response();
+            match response.status {
+                200 => Ok(()),
+                _ => Err(response.refused(429, "rate_limited").to_string()),
+            }
+        });
     }
     assert_eq!(node.promotion_by_id("A").remaining(), 97);
 }
@@ -352,27 +270,18 @@ fn checks_run_in_the_documented_order() {
         .create();
     node.grab("known", "alice").of("A", 2).granted();
     sale.stop().expect(200);
-    node.grab("known", "alice")
-        .of("A", 3)
-        .channel("web")
-        .refused(422, "order_mismatch");
+    node.grab("known", "alice").of("A", 3).channel("web").refused(422, "order_mismatch");
     let all_wrong = node.grab("new", "alice").of("A", 3).channel("web");
     all_wrong.refused(409, "stopped");
     sale.resume().expect(200);
     all_wrong.refused(409, "channel_closed");
     sale.patch(&json!({"channels": ["app", "web"]})).expect(200);
     all_wrong.refused(429, "rate_limited");
-    sale.patch(&json!({"rate": {"window_ms": 3_600_000, "attempts": 1_000_000}}))
-        .expect(200);
+    sale.patch(&json!({"rate": {"window_ms": 3_600_000, "attempts": 1_000_000}})).expect(200);
     all_wrong.refused(409, "order_limit");
-    node.grab("new", "alice")
-        .of("A", 1)
-        .refused(409, "pin_limit");
+    node.grab("new", "alice").of("A", 1).refused(409, "pin_limit");
     node.grab("new", "bob").of("A", 1).refused(409, "ip_limit");
-    node.grab("new", "bob")
-        .of("A", 1)
-        .ip("198.51.100.1")
-        .refused(409, "sold_out");
+    node.grab("new", "bob").of("A", 1).ip("198.51.100.1").refused(409, "sold_out");
     node.order("new").response().refused(404, "order_not_found");
     assert_eq!(sale.remaining(), 0);
 }
@@ -380,13 +289,7 @@ fn checks_run_in_the_documented_order() {
 #[test]
 fn a_promotion_lives_on_the_shard_of_the_hash_of_its_id() {
     let node = Node::start();
-    let ids = [
-        "A",
-        "C_1001_2",
-        "promotion:with.every-byte_kind",
-        "0123456789abcdef",
-        "手机",
-    ];
+    let ids = ["A", "C_1001_2", "promotion:with.every-byte_kind", "0123456789abcdef", "手机"];
     for id in ids {
         let view = node.promotion(id).create().view();
         assert_eq!(view["shard"], shard_of(id), "{id}");
@@ -412,50 +315,27 @@ fn a_batch_returns_results_in_request_order_and_a_bad_element_fails_alone() {
     let short: Vec<(i64, &str)> = results
         .iter()
         .map(|result| {
-            let word = result["outcome"]
-                .as_str()
-                .or(result["code"].as_str())
-                .unwrap_or_default();
-            (
-                result["status"].as_i64().expect("a result has a status"),
-                word,
-            )
+            let word = result["outcome"].as_str().or(result["code"].as_str()).unwrap_or_default();
+            (result["status"].as_i64().expect("a result has a status"), word)
         })
         .collect();
     assert_eq!(short.len(), 9, "{response}");
     assert_eq!(short[0], (200, "granted"));
     assert_eq!(short[1].0, 400, "an unknown field: {}", results[1]);
-    assert!(
-        results[1]["detail"].to_string().contains("colour"),
-        "{}",
-        results[1]
-    );
+    assert!(results[1]["detail"].to_string().contains("colour"), "{}", results[1]);
     assert_eq!(short[2].0, 400, "a wrong type: {}", results[2]);
-    assert!(
-        results[2]["detail"].to_string().contains("order_id"),
-        "{}",
-        results[2]
-    );
+    assert!(results[2]["detail"].to_string().contains("order_id"), "{}", results[2]);
     assert_eq!(short[3], (200, "granted"));
-    assert_eq!(
-        (&results[0]["replayed"], &results[3]["replayed"]),
-        (&json!(false), &json!(true))
-    );
+    assert_eq!((&results[0]["replayed"], &results[3]["replayed"]), (&json!(false), &json!(true)));
     assert_eq!(short[4].0, 400, "not an object: {}", results[4]);
     assert_eq!(short[5], (404, "promotion_not_found"));
     assert_eq!(short[6], (200, "granted"));
     assert_eq!(short[7], (409, "sold_out"));
     assert_eq!(results[7]["remaining"], 0, "{}", results[7]);
     assert_eq!(short[8].0, 400, "no items: {}", results[8]);
-    assert!(
-        results[8]["detail"].to_string().contains("items"),
-        "{}",
-        results[8]
-    );
+    assert!(results[8]["detail"].to_string().contains("items"), "{}", results[8]);
     assert_eq!(node.promotion_by_id("A").remaining(), 0);
-    node.order("o-odd")
-        .response()
-        .refused(404, "order_not_found");
+    node.order("o-odd").response().refused(404, "order_not_found");
 }
 
 #[test]
@@ -465,15 +345,12 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
     let batch = |count: usize| {
         let grabs: Vec<Value> = (0..count)
             .map(|number| {
-                node.grab(&format!("b-{number}"), &format!("p{number}"))
-                    .of("A", 1)
-                    .body()
+                node.grab(&format!("b-{number}"), &format!("p{number}")).of("A", 1).body()
             })
             .collect();
         json!({"grabs": grabs})
     };
-    node.post("/v1/grabs/batch", &batch(8193))
-        .invalid_field("grabs");
+    node.post("/v1/grabs/batch", &batch(8193)).invalid_field("grabs");
     assert_eq!(
         node.promotion_by_id("A").number("granted"),
         0,
@@ -484,11 +361,7 @@ fn a_batch_holds_8192_grabs_and_not_one_more() {
     assert_eq!(results.len(), 8192);
     for (number, result) in results.iter().enumerate() {
         assert_eq!(result["status"], 200, "{result}");
-        assert_eq!(
-            result["order_id"],
-            format!("b-{number}"),
-            "in the order given"
-        );
+        assert_eq!(result["order_id"], format!("b-{number}"), "in the order given");
     }
     assert_eq!(node.promotion_by_id("A").remaining(), 1_000_000 - 8192);
 }
@@ -516,9 +389,8 @@ fn concurrent_duplicates_of_a_grab_are_granted_once_and_otherwise_replayed() {
                     scope.spawn(move || grab.response().expect(200)["replayed"] == false)
                 })
                 .collect();
-            let responses = clients
-                .into_iter()
-                .map(|thread| thread.join().expect("the client does not panic"));
+            let responses =
+                clients.into_iter().map(|thread| thread.join().expect("the client does not panic"));
             responses.filter(|first| *first).count()
         });
         assert_eq!(firsts, 1, "{order}");
@@ -550,17 +422,11 @@ fn a_stampede_gets_exactly_what_was_offered() {
                 })
             })
             .collect();
-        buyers
-            .into_iter()
-            .map(|buyer| buyer.join().expect("a buyer"))
-            .sum()
+        buyers.into_iter().map(|buyer| buyer.join().expect("a buyer")).sum()
     });
     assert_eq!(granted, 100);
     assert_eq!(
-        (
-            node.promotion_by_id("A").remaining(),
-            node.promotion_by_id("A").state().as_str()
-        ),
+        (node.promotion_by_id("A").remaining(), node.promotion_by_id("A").state().as_str()),
         (0, "sold_out")
     );
     audit(&node);

@@ -24,28 +24,17 @@ fn ids_are_preserved_by_every_interface() {
         assert_eq!(granted["order_id"], id);
         assert_eq!(granted["items"][0]["promotion_id"], id);
         let order = node.order(id).at(id).view();
-        assert_eq!(
-            (&order["order_id"], &order["pin"]),
-            (&json!(id), &json!(id))
-        );
+        assert_eq!((&order["order_id"], &order["pin"]), (&json!(id), &json!(id)));
         node.order(id).confirm().expect(200);
         let sale = node.promotion_by_id(id).view();
-        assert_eq!(
-            (&sale["promotion_id"], &sale["confirmed"]),
-            (&json!(id), &json!(2))
-        );
+        assert_eq!((&sale["promotion_id"], &sale["confirmed"]), (&json!(id), &json!(2)));
         assert_eq!(sale["sku_ids"], json!([id]));
         let refused = node.grab("other", id).of(id, 99).refused(409, "sold_out");
         assert_eq!(refused["promotion_id"], id);
-        let flows = node.get(&format!(
-            "/v1/flows?promotion_id={0}&order_id={0}",
-            url_encode(id)
-        ));
+        let flows = node.get(&format!("/v1/flows?promotion_id={0}&order_id={0}", url_encode(id)));
         let flows = flows.text;
-        let lines: Vec<Value> = flows
-            .lines()
-            .map(|line| serde_json::from_str(line).expect("a flow a line"))
-            .collect();
+        let lines: Vec<Value> =
+            flows.lines().map(|line| serde_json::from_str(line).expect("a flow a line")).collect();
         assert_eq!(lines.len(), 2, "granted and confirmed: {flows}");
         let mut get = Command::new(binary());
         get.args(["order", "get", id, "-o", "json", "--server"]);

@@ -30,18 +30,10 @@ fn refund(id: &str, currency: &str, cents: u64) -> Value {
 /// | `unpaid` | nothing | nothing |
 /// | `cart` | 3 tickets at 100 CNY, 1 mug, 2 tickets at 10 USD | the mug, 1 ticket at 10 USD |
 pub(crate) fn sell(client: &Client) {
-    client
-        .promotion("hall")
-        .quantity(50)
-        .price(700, 700)
-        .create();
+    client.promotion("hall").quantity(50).price(700, 700).create();
     let ticket = client.promotion("ticket").quantity(50).pools(&["hall"]);
     ticket.price(10_000, 10_000).create();
-    client
-        .promotion("mug")
-        .quantity(50)
-        .price(900, 500)
-        .create();
+    client.promotion("mug").quantity(50).price(900, 500).create();
     for order in ["refunded", "unpaid"] {
         client.grab(order, "alice").of("ticket", 2).granted();
     }
@@ -131,9 +123,7 @@ fn the_feed_the_csv_files_and_the_command_line_show_every_amount_once() {
     let node = Node::start();
     sell(&node);
     let changes = node.changes("&order_id=cart");
-    let amounts = changes
-        .iter()
-        .filter_map(|change| change["amounts"].as_array());
+    let amounts = changes.iter().filter_map(|change| change["amounts"].as_array());
     let fields = ["promotion_id", "currency", "paid_cents", "refunded_cents"];
     let line = |amount: &Value| fields.map(|name| amount[name].to_string()).join(" ");
     let mut amounts: Vec<String> = amounts.flatten().map(line).collect();
@@ -148,13 +138,7 @@ fn the_feed_the_csv_files_and_the_command_line_show_every_amount_once() {
     assert_eq!(amounts, expected);
 
     let orders = node.get("/v1/orders.csv").text;
-    let names = [
-        "order_id",
-        "promotion_id",
-        "quantity",
-        "currency",
-        "refunded",
-    ];
+    let names = ["order_id", "promotion_id", "quantity", "currency", "refunded"];
     let expected = [
         "cart,mug,0,CNY,5.00",
         "cart,ticket,1,USD,10.00",
@@ -171,10 +155,7 @@ fn the_feed_the_csv_files_and_the_command_line_show_every_amount_once() {
     assert!(promotions.contains(end), "{promotions}");
 
     for (command, expected) in [
-        (
-            &["promo", "get", "mug"][..],
-            "0.00 CNY (5.00 CNY paid, 5.00 CNY refunded)",
-        ),
+        (&["promo", "get", "mug"][..], "0.00 CNY (5.00 CNY paid, 5.00 CNY refunded)"),
         (&["promo", "list"], "300.00 CNY + 10.00 USD"),
         (&["order", "get", "cart"], "ticket:10.00 USD"),
         (&["order", "list"], "ticket:200.00 CNY"),

@@ -78,19 +78,13 @@ impl Way {
             connection.read(WITHIN).response().json()
         };
         let body = |&(operation, order, units, _): &Step| match operation {
-            "grab" => node
-                .grab(&self.id(order), "ann")
-                .of(&self.id(0), units)
-                .body(),
+            "grab" => node.grab(&self.id(order), "ann").of(&self.id(0), units).body(),
             "cancel" => json!({"reason": "user"}),
             _ => json!({}),
         };
         let single = |step: &Step| match step.0 {
             "grab" => post("/v1/grabs", body(step)),
-            verb => post(
-                &format!("/v1/orders/{}/{verb}", self.id(step.1)),
-                body(step),
-            ),
+            verb => post(&format!("/v1/orders/{}/{verb}", self.id(step.1)), body(step)),
         };
         let element = |step: &Step| {
             let mut fields = body(step);
@@ -100,14 +94,10 @@ impl Way {
         let steps = steps.iter();
         let batch = match self {
             Way::Single | Way::SingleInHyper => return steps.map(single).collect(),
-            Way::BatchOfGrabs => post(
-                "/v1/grabs/batch",
-                json!({"grabs": steps.map(body).collect::<Value>()}),
-            ),
-            _ => post(
-                "/v1/batch",
-                json!({"requests": steps.map(element).collect::<Value>()}),
-            ),
+            Way::BatchOfGrabs => {
+                post("/v1/grabs/batch", json!({"grabs": steps.map(body).collect::<Value>()}))
+            }
+            _ => post("/v1/batch", json!({"requests": steps.map(element).collect::<Value>()})),
         };
         batch["results"].as_array().expect("results").clone()
     }
@@ -142,9 +132,7 @@ impl Way {
 /// The series of these counters that are not zero.
 fn counters(node: &Node, names: &[&str]) -> BTreeMap<String, u64> {
     let page = node.get("/metrics").text;
-    let samples = page
-        .lines()
-        .filter_map(|line| line.strip_prefix("qiang_")?.split_once(' '));
+    let samples = page.lines().filter_map(|line| line.strip_prefix("qiang_")?.split_once(' '));
     samples
         .filter(|(series, count)| names.iter().any(|it| series.starts_with(it)) && *count != "0")
         .map(|(series, count)| (series.to_owned(), count.parse().expect("a count")))
@@ -190,11 +178,7 @@ fn all_seven_ways_give_the_same_results_metrics_and_access_log() {
                 _ => {}
             }
         }
-        let names = [
-            "grabs_total",
-            "order_updates_total",
-            "sale_duration_seconds_count",
-        ];
+        let names = ["grabs_total", "order_updates_total", "sale_duration_seconds_count"];
         assert_eq!(counters(&node, &names), counts, "{way:?}");
     }
     wait_until(WITHIN, "exactly the failures are logged", || {
@@ -209,9 +193,7 @@ fn all_seven_ways_give_the_same_results_metrics_and_access_log() {
 #[test]
 fn sold_out_grabs_do_not_reach_the_actors_in_any_way() {
     let (node, redis) = serving(Node::builder());
-    let late: Vec<Step> = (2..10)
-        .map(|order| ("grab", order, 1, "sold_out"))
-        .collect();
+    let late: Vec<Step> = (2..10).map(|order| ("grab", order, 1, "sold_out")).collect();
     for way in WAYS {
         node.promotion(&way.id(0)).quantity(1).create();
         node.grab(&way.id(1), "bob").of(&way.id(0), 1).granted();
@@ -219,9 +201,7 @@ fn sold_out_grabs_do_not_reach_the_actors_in_any_way() {
         wait_until(WITHIN, "all grabs are refused early", || {
             let before = decisions(&node);
             assert_eq!(way.send(&node, &redis, &late), ["sold_out"; 8]);
-            (decisions(&node) == before)
-                .then_some(())
-                .ok_or(format!("{way:?}"))
+            (decisions(&node) == before).then_some(()).ok_or(format!("{way:?}"))
         });
     }
 }

@@ -33,10 +33,7 @@ fn part_of_a_paid_cart_is_refunded_and_the_rest_stays_sold() {
     for _ in 0..2 {
         let changed = order.change(&keep(&[(case, 0)])).expect(200);
         assert_eq!(changed["state"], "confirmed");
-        assert_eq!(
-            changed["items"],
-            json!([{"promotion_id": "phone", "quantity": 1}])
-        );
+        assert_eq!(changed["items"], json!([{"promotion_id": "phone", "quantity": 1}]));
         let left = [node.promotion_by_id("phone"), node.promotion_by_id(case)]
             .map(|sale| sale.remaining());
         assert_eq!(left, [0, 2], "only the cases are sold again, and once");
@@ -90,10 +87,7 @@ fn units_returned_without_restock_are_not_sold_again() {
         change["restock"] = false.into();
         order.change(&change).expect(200);
         let sale = node.promotion_by_id("A");
-        assert_eq!(
-            (sale.remaining(), sale.view()["added"].clone()),
-            (remaining, json!(added))
-        );
+        assert_eq!((sale.remaining(), sale.view()["added"].clone()), (remaining, json!(added)));
         sale.assert_balanced(added);
     }
     let emptied = order.view();
@@ -123,9 +117,7 @@ fn a_hold_can_be_made_longer_and_shorter() {
     let longer = node.order(&id);
     assert_eq!(changed["pay_by"], later["pay_by"], "{changed}");
     longer.change(&later).expect(200);
-    node.promotion_by_id("A")
-        .patch(&json!({"payment_timeout_ms": 60_000}))
-        .expect(200);
+    node.promotion_by_id("A").patch(&json!({"payment_timeout_ms": 60_000})).expect(200);
     node.grab("shorter", "bob").of("A", 1).granted();
     // The node refuses a deadline that has passed by the time the request arrives.
     wait_until(TIMEOUT, "the hold is shortened", || {
@@ -168,17 +160,13 @@ fn an_order_is_transferred_within_the_limits_of_the_new_buyer() {
         assert_eq!(to("friend").expect(200)["pin"], "friend");
     }
     node.order("o-2").cancel("user").expect(200);
-    node.grab("o-3", "friend")
-        .of("A", 1)
-        .refused(409, "pin_limit");
+    node.grab("o-3", "friend").of("A", 1).refused(409, "pin_limit");
     grab.replayed();
     node.kill();
     node.restart();
     assert_eq!(node.order("o-1").view()["pin"], "friend");
     node.grab("o-1", "ann").of("A", 1).replayed();
-    node.grab("o-1", "friend")
-        .of("A", 1)
-        .refused(422, "order_mismatch");
+    node.grab("o-1", "friend").of("A", 1).refused(422, "order_mismatch");
     node.grab("o-3", "ann").of("A", 1).granted();
     audit(&node);
 }
@@ -195,49 +183,28 @@ fn calling_off_a_promotion_ends_it_and_releases_its_orders() {
         node.grab(&order, &pin).of("phone", 1).body()
     });
     let grabs: Vec<Value> = grabs.collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     node.order("o-0").confirm().expect(200);
-    node.grab("cart", "alice")
-        .of(case, 1)
-        .of("phone", 2)
-        .granted();
+    node.grab("cart", "alice").of(case, 1).of("phone", 2).granted();
     node.order("cart").confirm().expect(200);
 
     let held_ones = node.promotion_by_id("phone").call_off(false).expect(200);
     assert_eq!(
-        (
-            &held_ones["state"],
-            &held_ones["held"],
-            &held_ones["confirmed"]
-        ),
+        (&held_ones["state"], &held_ones["held"], &held_ones["confirmed"]),
         (&json!("ended"), &json!(0), &json!(3))
     );
-    node.grab("late", "bob")
-        .of("phone", 1)
-        .refused(409, "ended");
+    node.grab("late", "bob").of("phone", 1).refused(409, "ended");
     node.kill();
     node.restart();
     for _ in 0..2 {
         let all = node.promotion_by_id("phone").call_off(true).expect(200);
-        assert_eq!(
-            (&all["confirmed"], &all["remaining"]),
-            (&json!(0), &json!(2 * ORDERS))
-        );
+        assert_eq!((&all["confirmed"], &all["remaining"]), (&json!(0), &json!(2 * ORDERS)));
     }
     assert_eq!(node.order("o-0").view()["reason"], "stock");
     let cart = node.order("cart").view();
-    assert_eq!(
-        cart["state"], "confirmed",
-        "the cart's other items stay sold"
-    );
-    assert_eq!(
-        cart["items"],
-        json!([{"promotion_id": case, "quantity": 1}])
-    );
-    node.promotion_by_id("none")
-        .call_off(false)
-        .refused(404, "promotion_not_found");
+    assert_eq!(cart["state"], "confirmed", "the cart's other items stay sold");
+    assert_eq!(cart["items"], json!([{"promotion_id": case, "quantity": 1}]));
+    node.promotion_by_id("none").call_off(false).refused(404, "promotion_not_found");
     audit(&node);
 }
 
@@ -249,23 +216,15 @@ fn a_change_of_several_fields_is_atomic() {
     node.grab("o-2", "bob").of("A", 1).granted();
     let order = node.order("o-1");
     let before = order.view();
-    order
-        .change(&json!({"pin": "bob"}))
-        .refused(409, "pin_limit");
+    order.change(&json!({"pin": "bob"})).refused(409, "pin_limit");
     let mut change = keep(&[("A", 1)]);
     change["pin"] = "bob".into();
     change["pay_by"] = rfc3339(-1).into();
     order.change(&change).invalid_field("pay_by");
-    assert_eq!(
-        (order.view(), node.promotion_by_id("A").remaining()),
-        (before, 1)
-    );
+    assert_eq!((order.view(), node.promotion_by_id("A").remaining()), (before, 1));
     change["pay_by"] = rfc3339(60_000).into();
     let changed = order.change(&change).expect(200);
-    assert_eq!(
-        (&changed["pin"], &changed["items"][0]["quantity"]),
-        (&json!("bob"), &json!(1))
-    );
+    assert_eq!((&changed["pin"], &changed["items"][0]["quantity"]), (&json!("bob"), &json!(1)));
     assert_eq!(node.promotion_by_id("A").remaining(), 2);
     audit(&node);
 }

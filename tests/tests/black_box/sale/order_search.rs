@@ -53,10 +53,7 @@ fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
     // One promotion has more orders than one step of the search scans.
     for batch in 0..5 {
         let grab = |number: usize| {
-            let (id, pin) = (
-                format!("o-{}", number * 5 + batch),
-                format!("p-{}", number % 7),
-            );
+            let (id, pin) = (format!("o-{}", number * 5 + batch), format!("p-{}", number % 7));
             let grab = node.grab(&id, &pin);
             match number % 10 {
                 0 => grab.of(&other, 1),
@@ -66,8 +63,7 @@ fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
             .body()
         };
         let grabs: Vec<Value> = (0..300).map(grab).collect();
-        node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-            .expect(200);
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     }
     for number in [3, 700, 1499] {
         node.order(&format!("o-{number}")).confirm().expect(200);
@@ -85,23 +81,15 @@ fn the_newest_orders_come_first_on_all_shards_and_with_every_filter() {
         let mut keys: Vec<(String, String)> = Vec::new();
         let mut after = Some(String::new());
         while let Some(cursor) = after {
-            let page = node
-                .get(&format!(
-                    "/v1/orders?sort=newest&limit=290&{filter}{cursor}"
-                ))
-                .expect(200);
+            let page =
+                node.get(&format!("/v1/orders?sort=newest&limit=290&{filter}{cursor}")).expect(200);
             let orders = page["orders"].as_array().expect("a list").iter();
             let times = orders.map(|order| order["granted_at"].to_string());
             keys.extend(times.zip(ids_of(&page)));
-            after = page["next"]
-                .as_str()
-                .map(|next| format!("&after={}", url_encode(next)));
+            after = page["next"].as_str().map(|next| format!("&after={}", url_encode(next)));
         }
         assert_eq!(keys.len(), count, "{filter}");
-        assert!(
-            keys.is_sorted_by(|one, next| one > next),
-            "{filter}: {keys:?}"
-        );
+        assert!(keys.is_sorted_by(|one, next| one > next), "{filter}: {keys:?}");
     }
 }
 
@@ -146,16 +134,14 @@ fn sale(node: &Client, orders: usize) -> Vec<String> {
     let ids: Vec<String> = (0..orders).map(|number| format!("o-{number:05}")).collect();
     let grab = |id: &String| node.grab(id, id).of("A", 1).body();
     let grabs: Vec<Value> = ids.iter().map(grab).collect();
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     ids
 }
 
 /// The page after `previous`.
 fn next_page(node: &Client, query: &str, previous: &Value) -> Value {
     let after = url_encode(previous["next"].as_str().expect("a next page"));
-    node.get(&format!("/v1/orders?{query}&after={after}"))
-        .expect(200)
+    node.get(&format!("/v1/orders?{query}&after={after}")).expect(200)
 }
 
 fn ids_of(page: &Value) -> Vec<String> {

@@ -9,11 +9,7 @@ use serde_json::{Value, json};
 fn an_order_is_read_back_with_all_its_fields() {
     let node = Node::start();
     node.promotion("A").payment_timeout_ms(60_000).create();
-    let granted = node
-        .grab("o-1", "alice")
-        .of("A", 2)
-        .channel("wechat")
-        .granted();
+    let granted = node.grab("o-1", "alice").of("A", 2).channel("wechat").granted();
     let order = node.order("o-1").view();
     assert_eq!(order["order_id"], "o-1");
     assert_eq!(order["state"], "held");
@@ -52,9 +48,7 @@ fn a_paid_order_stays_confirmed() {
     assert_eq!(node.order("o-1").state(), "confirmed");
     let sale = node.promotion_by_id("A");
     assert_eq!((sale.remaining(), sale.number("confirmed")), (98, 2));
-    node.order("o-1")
-        .cancel("user")
-        .refused(409, "order_confirmed");
+    node.order("o-1").cancel("user").refused(409, "order_confirmed");
     node.order("o-1")
         .cancel_with(&json!({"reason": "user", "refund": false}))
         .refused(409, "order_confirmed");
@@ -74,10 +68,7 @@ fn a_cancelled_order_releases_its_units_once() {
             node.order(order).cancel(reason).expect(200);
         }
         let view = node.order(order).view();
-        assert_eq!(
-            (&view["state"], &view["reason"]),
-            (&json!("returned"), &json!(reason))
-        );
+        assert_eq!((&view["state"], &view["reason"]), (&json!("returned"), &json!(reason)));
         assert!(parse_rfc3339_ms(view["closed_at"].as_str().expect("a time")) > 0);
         assert_eq!(node.promotion_by_id("A").remaining(), 100);
         node.order(order).confirm().refused(409, "order_returned");
@@ -103,9 +94,7 @@ fn a_refund_releases_the_units_of_a_paid_order() {
     assert_eq!((sale.remaining(), sale.number("confirmed")), (100, 0));
     sale.assert_balanced(0);
     node.order("o-1").confirm().refused(409, "order_returned");
-    node.grab("o-1", "alice")
-        .of("A", 2)
-        .refused(409, "order_returned");
+    node.grab("o-1", "alice").of("A", 2).refused(409, "order_returned");
     audit(&node);
 }
 
@@ -117,9 +106,7 @@ fn a_cancel_before_its_grab_wins() {
     node.order("o-1").cancel_with(&early).expect(200);
     node.order("o-1").cancel_with(&early).expect(200);
     for _ in 0..2 {
-        node.grab("o-1", "alice")
-            .of("A", 1)
-            .refused(409, "order_returned");
+        node.grab("o-1", "alice").of("A", 1).refused(409, "order_returned");
     }
     assert_eq!(node.promotion_by_id("A").remaining(), 1);
     node.promotion_by_id("A").assert_balanced(0);
@@ -144,9 +131,7 @@ fn a_cancel_before_its_grab_wins_where_an_earlier_one_named_another_promotion() 
         order.cancel_with(&corrected).expect(200);
         order.cancel_with(&corrected).expect(200);
         for promotion in [&right, "A"] {
-            node.grab(id, "alice")
-                .of(promotion, 1)
-                .refused(409, "order_returned");
+            node.grab(id, "alice").of(promotion, 1).refused(409, "order_returned");
         }
     }
     audit(&node);
@@ -177,18 +162,11 @@ fn a_cancel_that_names_other_promotions_does_not_release_the_order() {
     node.grab("o-1", "alice").of("A", 1).granted();
     let cancel = |id: &str| json!({"reason": "user", "refund": true, "promotion_ids": [id]});
     for order in [node.order("o-1"), node.order("o-1").at(&beside)] {
-        order
-            .cancel_with(&cancel(&beside))
-            .refused(422, "order_mismatch");
+        order.cancel_with(&cancel(&beside)).refused(422, "order_mismatch");
     }
     let both = json!({"reason": "user", "refund": true, "promotion_ids": [elsewhere, beside]});
-    node.order("o-1")
-        .at(&elsewhere)
-        .cancel_with(&both)
-        .refused(422, "order_mismatch");
-    node.order("o-1")
-        .cancel_with(&cancel(&elsewhere))
-        .refused(422, "order_mismatch");
+    node.order("o-1").at(&elsewhere).cancel_with(&both).refused(422, "order_mismatch");
+    node.order("o-1").cancel_with(&cancel(&elsewhere)).refused(422, "order_mismatch");
     assert_eq!(node.order("o-1").at("A").state(), "held");
     audit(&node);
 }
@@ -205,9 +183,7 @@ fn a_cancel_with_another_reason_than_the_three_is_refused() {
     node.order("o-1")
         .cancel_with(&json!({"reason": "user", "promotion_ids": "A"}))
         .invalid_field("promotion_ids");
-    node.order("o-1")
-        .cancel_with(&json!({"reason": "user", "why": "so"}))
-        .invalid_field("why");
+    node.order("o-1").cancel_with(&json!({"reason": "user", "why": "so"})).invalid_field("why");
     assert_eq!(node.order("o-1").state(), "held");
 }
 
@@ -221,10 +197,7 @@ fn confirm_against_cancel_has_one_winner() {
         let (confirmed, cancelled) = std::thread::scope(|scope| {
             let confirm = scope.spawn(|| node.order(&order).confirm());
             let cancel = scope.spawn(|| node.order(&order).cancel("user"));
-            (
-                confirm.join().expect("confirm"),
-                cancel.join().expect("cancel"),
-            )
+            (confirm.join().expect("confirm"), cancel.join().expect("cancel"))
         });
         match node.order(&order).state().as_str() {
             "confirmed" => {

@@ -50,12 +50,9 @@ fn promo(node: &Node, line: &str) -> Run {
 #[test]
 fn a_preview_and_a_creation_warn_of_a_pool_that_runs_at_another_time() {
     let node = node_with_hall();
-    for (start, end, code) in [
-        (1, 10, Some("not_started")),
-        (1, 11, None),
-        (19, 25, None),
-        (20, 25, Some("ended")),
-    ] {
+    for (start, end, code) in
+        [(1, 10, Some("not_started")), (1, 11, None), (19, 25, None), (20, 25, Some("ended"))]
+    {
         let member = sale(&format!("m-{start}-{end}"), start, end, &["hall"]);
         let expected = about_hall(code);
         let preview = previewed(&node, "", std::slice::from_ref(&member));

@@ -11,9 +11,7 @@ fn the_start_can_be_moved_until_the_sale_has_started() {
     let later = rfc3339(7_200_000);
     let moved = sale.patch(&json!({"starts_at": later})).expect(200);
     assert_eq!(moved["starts_at"], later);
-    node.grab("o-1", "alice")
-        .of("A", 1)
-        .refused(409, "not_started");
+    node.grab("o-1", "alice").of("A", 1).refused(409, "not_started");
     let begun = sale.patch(&json!({"starts_at": null})).expect(200);
     assert_eq!(begun["state"], "active");
     node.grab("o-1", "alice").of("A", 1).granted();
@@ -30,16 +28,11 @@ fn an_ended_sale_resumes_when_its_end_is_moved_later() {
     let sale = node.promotion_by_id("A");
     sale.patch(&json!({"ends_at": rfc3339(-1_000)})).expect(200);
     node.grab("o-2", "alice").of("A", 1).refused(409, "ended");
-    sale.patch(&json!({"add_quantity": 5}))
-        .refused(409, "ended");
-    sale.patch(&json!({"ends_at": rfc3339(-500)}))
-        .refused(409, "ended");
+    sale.patch(&json!({"add_quantity": 5})).refused(409, "ended");
+    sale.patch(&json!({"ends_at": rfc3339(-500)})).refused(409, "ended");
     let change = json!({"ends_at": rfc3339(3_600_000), "add_quantity": 5});
     let on = sale.patch(&change).expect(200);
-    assert_eq!(
-        (&on["state"], &on["remaining"]),
-        (&json!("active"), &json!(104))
-    );
+    assert_eq!((&on["state"], &on["remaining"]), (&json!("active"), &json!(104)));
     node.grab("o-2", "alice").of("A", 1).granted();
     node.kill();
     node.restart();
@@ -67,15 +60,12 @@ fn one_limit_is_changed_and_the_others_stay() {
         (&raised["limits"]["per_pin"], &raised["limits"]["per_ip"]),
         (&json!(1), &json!(500))
     );
-    let lifted = sale
-        .merge(&json!({"limits": {"per_pin": null}}))
-        .expect(200);
+    let lifted = sale.merge(&json!({"limits": {"per_pin": null}})).expect(200);
     assert_eq!(
         (&lifted["limits"]["per_pin"], &lifted["limits"]["per_ip"]),
         (&Value::Null, &json!(500))
     );
-    sale.merge(&json!({"price": {"promotion_cents": 5}}))
-        .invalid_field("price.currency");
+    sale.merge(&json!({"price": {"promotion_cents": 5}})).invalid_field("price.currency");
     let version = sale.number("version");
     let stale = json!({"title": "late", "expected_version": version - 1});
     sale.merge(&stale).refused(409, "version_conflict");
@@ -84,10 +74,7 @@ fn one_limit_is_changed_and_the_others_stay() {
 #[test]
 fn ipv6_addresses_with_the_same_prefix_share_one_limit() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .with("limits", json!({"per_ip": 2, "ipv6_prefix": 64}))
-        .create();
+    let sale = node.promotion("A").with("limits", json!({"per_ip": 2, "ipv6_prefix": 64})).create();
     let from = |order: &str, ip: &str| node.grab(order, order).of("A", 1).ip(ip);
     from("o-1", "2001:db8::1").granted();
     from("o-2", "2001:db8::2").granted();
@@ -95,11 +82,9 @@ fn ipv6_addresses_with_the_same_prefix_share_one_limit() {
     assert_eq!(refused["orders"], json!(["o-1", "o-2"]));
     from("o-3", "2001:db8:0:1::3").granted();
     assert_eq!(node.order("o-2").view()["ip"], "2001:db8::2");
-    sale.merge(&json!({"limits": {"ipv6_prefix": null}}))
-        .expect(200);
+    sale.merge(&json!({"limits": {"ipv6_prefix": null}})).expect(200);
     from("o-4", "2001:db8::4").granted();
-    sale.merge(&json!({"limits": {"ipv6_prefix": 48}}))
-        .expect(200);
+    sale.merge(&json!({"limits": {"ipv6_prefix": 48}})).expect(200);
     from("o-5", "2001:db8:0:2::5").refused(409, "ip_limit");
     node.order("o-1").cancel("user").expect(200);
     from("o-5", "2001:db8:0:2::5").refused(409, "ip_limit");
@@ -114,30 +99,19 @@ fn an_order_keeps_the_price_of_its_grab() {
     let granted = node.grab("o-1", "alice").of("A", 1).of(&other, 1).granted();
     let prices = |response: &Value| {
         let items = response["items"].as_array().expect("items").iter();
-        items
-            .map(|item| item["price_cents"].as_u64())
-            .collect::<Vec<_>>()
+        items.map(|item| item["price_cents"].as_u64()).collect::<Vec<_>>()
     };
     assert_eq!(prices(&granted), [Some(4_000), None]);
     let dearer =
         json!({"price": {"original_cents": 9_000, "promotion_cents": 8_000, "currency": "USD"}});
     node.promotion_by_id("A").patch(&dearer).expect(200);
     let last = node.grab("o-2", "bob").of("A", 1).granted();
-    assert_eq!(
-        (prices(&last), &last["items"][0]["currency"]),
-        (vec![Some(8_000)], &json!("USD"))
-    );
-    node.promotion_by_id("A")
-        .patch(&json!({"price": null}))
-        .expect(200);
+    assert_eq!((prices(&last), &last["items"][0]["currency"]), (vec![Some(8_000)], &json!("USD")));
+    node.promotion_by_id("A").patch(&json!({"price": null})).expect(200);
     for _ in 0..2 {
         assert_eq!(prices(&node.order("o-1").view()), [Some(4_000), None]);
         assert_eq!(prices(&node.order("o-2").view()), [Some(8_000)]);
-        let again = node
-            .grab("o-1", "alice")
-            .of("A", 1)
-            .of(&other, 1)
-            .replayed();
+        let again = node.grab("o-1", "alice").of("A", 1).of(&other, 1).replayed();
         assert_eq!(prices(&again), [Some(4_000), None]);
         node.kill();
         node.restart();

@@ -85,10 +85,7 @@ fn a_list_by_state_continues_after_the_scan_limit_of_a_shard() {
     for id in ["A", "Z", "ZZ"] {
         node.promotion(id).quantity(0).create();
     }
-    assert_eq!(
-        page(&node, "state=sold_out"),
-        json!([["A", "Z", "ZZ"], null])
-    );
+    assert_eq!(page(&node, "state=sold_out"), json!([["A", "Z", "ZZ"], null]));
 }
 
 #[test]

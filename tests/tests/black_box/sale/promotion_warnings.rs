@@ -22,32 +22,15 @@ fn a_change_warns_of_what_it_removes_without_naming_it() {
     for (change, warning) in [
         (json!({"limits": {"per_ip": 5}}), "limit_removed"),
         (limits(json!({"device": 1})), "limit_removed"),
-        (
-            json!({"rate": {"window_ms": 1000, "attempts": 5}}),
-            "rate_limit_removed",
-        ),
-        (
-            json!({"price": {"promotion_cents": 400, "currency": "EUR"}}),
-            "original_price_removed",
-        ),
-        (
-            json!({"waiting_list": {"max": 6}}),
-            "waiting_list_option_removed",
-        ),
+        (json!({"rate": {"window_ms": 1000, "attempts": 5}}), "rate_limit_removed"),
+        (json!({"price": {"promotion_cents": 400, "currency": "EUR"}}), "original_price_removed"),
+        (json!({"waiting_list": {"max": 6}}), "waiting_list_option_removed"),
     ] {
         sale.patch(&terms()).expect(200);
-        assert_eq!(
-            sale.merge(&change).expect(200).get("warnings"),
-            None,
-            "{change}"
-        );
+        assert_eq!(sale.merge(&change).expect(200).get("warnings"), None, "{change}");
         let replaced = sale.patch(&change).expect(200);
         assert_eq!(replaced["warnings"], json!([warning]), "{change}");
-        assert_eq!(
-            sale.patch(&change).expect(200).get("warnings"),
-            None,
-            "{change}"
-        );
+        assert_eq!(sale.patch(&change).expect(200).get("warnings"), None, "{change}");
     }
     for named in [
         limits(Value::Null),
@@ -55,11 +38,7 @@ fn a_change_warns_of_what_it_removes_without_naming_it() {
         json!({"price": {"promotion_cents": 400, "original_cents": null, "currency": "EUR"}}),
     ] {
         sale.patch(&terms()).expect(200);
-        assert_eq!(
-            sale.patch(&named).expect(200).get("warnings"),
-            None,
-            "{named}"
-        );
+        assert_eq!(sale.patch(&named).expect(200).get("warnings"), None, "{named}");
     }
 }
 
@@ -74,11 +53,7 @@ fn the_request_that_sets_an_implausible_price_gets_a_warning() {
     let price = |cents: u64| warnings(json!({"price": {"promotion_cents": cents}}));
     assert_eq!(
         [901, 900, 0].map(price),
-        [
-            json!(["price_above_original"]),
-            Value::Null,
-            json!(["price_near_zero"])
-        ]
+        [json!(["price_above_original"]), Value::Null, json!(["price_near_zero"])]
     );
 }
 
@@ -94,11 +69,7 @@ fn an_idempotency_key_is_ignored_with_a_warning() {
             body.len()
         );
         let mut connection = RawConnection::connect(&node.http_address());
-        let changed = connection
-            .send(request)
-            .read(Duration::from_mins(1))
-            .response()
-            .json();
+        let changed = connection.send(request).read(Duration::from_mins(1)).response().json();
         assert_eq!(changed["warnings"], json!(["idempotency_key_ignored"]));
         assert_eq!(changed["remaining"], remaining);
     }
@@ -108,12 +79,7 @@ fn an_idempotency_key_is_ignored_with_a_warning() {
 fn the_command_line_shows_the_warnings_and_adds_a_missing_end() {
     let node = Node::start();
     let promo = |line: &str| {
-        let run = node.cli(
-            &["promo"]
-                .into_iter()
-                .chain(line.split(' '))
-                .collect::<Vec<_>>(),
-        );
+        let run = node.cli(&["promo"].into_iter().chain(line.split(' ')).collect::<Vec<_>>());
         run.ok();
         run
     };

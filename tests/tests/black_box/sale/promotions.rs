@@ -45,32 +45,20 @@ fn a_promotion_is_read_back_with_all_its_fields() {
     ] {
         assert_eq!(created[field], value, "{field} in {created}");
     }
-    assert!(
-        created["version"].is_u64() && created["shard"].is_u64(),
-        "{created}"
-    );
+    assert!(created["version"].is_u64() && created["shard"].is_u64(), "{created}");
     assert_eq!(node.promotion_by_id("A").view(), created);
 }
 
 #[test]
 fn only_the_id_and_the_quantity_are_required() {
     let node = Node::start();
-    let created = node
-        .post(
-            "/v1/promotions",
-            &json!({"promotion_id": "A", "quantity": 1}),
-        )
-        .expect(201);
+    let created =
+        node.post("/v1/promotions", &json!({"promotion_id": "A", "quantity": 1})).expect(201);
     assert_eq!(created["state"], "active");
-    assert_eq!(
-        created["payment_timeout_ms"], 1_200_000,
-        "twenty minutes: {created}"
-    );
+    assert_eq!(created["payment_timeout_ms"], 1_200_000, "twenty minutes: {created}");
     node.grab("o-1", "alice").of("A", 1).granted();
-    node.post("/v1/promotions", &json!({"promotion_id": "B"}))
-        .invalid_field("quantity");
-    node.post("/v1/promotions", &json!({"quantity": 1}))
-        .invalid_field("promotion_id");
+    node.post("/v1/promotions", &json!({"promotion_id": "B"})).invalid_field("quantity");
+    node.post("/v1/promotions", &json!({"quantity": 1})).invalid_field("promotion_id");
 }
 
 #[test]
@@ -81,15 +69,12 @@ fn creating_a_promotion_is_idempotent_and_different_content_conflicts() {
     node.grab("o-1", "alice").of("A", 1).granted();
     let again = node.post("/v1/promotions", &body).expect(200);
     assert_eq!(again["remaining"], 99, "the promotion as it is: {again}");
-    for (field, value) in [
-        ("quantity", json!(101)),
-        ("title", json!("other")),
-        ("limits", json!({"per_pin": 2})),
-    ] {
+    for (field, value) in
+        [("quantity", json!(101)), ("title", json!("other")), ("limits", json!({"per_pin": 2}))]
+    {
         let mut other = body.clone();
         other[field] = value;
-        node.post("/v1/promotions", &other)
-            .refused(409, "promotion_exists");
+        node.post("/v1/promotions", &other).refused(409, "promotion_exists");
     }
     assert_eq!(node.promotion_by_id("A").view()["title"], "Phone −500");
 }
@@ -115,14 +100,9 @@ fn stock_can_be_added_and_removed_down_to_zero_remaining() {
     let sale = node.promotion("A").quantity(10).create();
     node.grab("o-1", "alice").of("A", 3).granted();
     let added = sale.patch(&json!({"add_quantity": 50})).expect(200);
-    assert_eq!(
-        (&added["remaining"], &added["original"]),
-        (&json!(57), &json!(10))
-    );
+    assert_eq!((&added["remaining"], &added["original"]), (&json!(57), &json!(10)));
     sale.assert_balanced(50);
-    let problem = sale
-        .patch(&json!({"add_quantity": -58}))
-        .refused(409, "insufficient_remaining");
+    let problem = sale.patch(&json!({"add_quantity": -58})).refused(409, "insufficient_remaining");
     assert!(
         problem["detail"].to_string().contains("57"),
         "the error does not give the remaining stock: {problem}"
@@ -154,25 +134,17 @@ fn a_change_is_all_or_nothing_and_makes_a_new_version() {
     let after = sale.patch(&change).expect(200);
     for (field, value) in change.as_object().expect("an object") {
         let same = match value {
-            Value::Object(fields) => fields
-                .iter()
-                .all(|(name, value)| after[field][name] == *value),
+            Value::Object(fields) => {
+                fields.iter().all(|(name, value)| after[field][name] == *value)
+            }
             value => after[field] == *value,
         };
         assert!(same, "{field} in {after}");
     }
-    assert!(
-        after["version"].as_u64() > before["version"].as_u64(),
-        "{after}"
-    );
+    assert!(after["version"].as_u64() > before["version"].as_u64(), "{after}");
     assert_eq!(after["current_price_cents"], 1);
-    node.grab("o-1", "alice")
-        .of("A", 1)
-        .refused(409, "channel_closed");
-    node.grab("o-1", "alice")
-        .of("A", 2)
-        .channel("qq")
-        .refused(409, "order_limit");
+    node.grab("o-1", "alice").of("A", 1).refused(409, "channel_closed");
+    node.grab("o-1", "alice").of("A", 2).channel("qq").refused(409, "order_limit");
     node.grab("o-1", "alice").of("A", 1).channel("qq").granted();
     assert_eq!(node.order("o-1").view()["items"][0]["quantity"], 1);
 }
@@ -183,9 +155,7 @@ fn a_limit_lowered_below_what_is_held_refuses_the_next_grab_only() {
     let sale = node.promotion("A").per_pin(5).create();
     node.grab("o-1", "alice").of("A", 4).granted();
     sale.patch(&json!({"limits": {"per_pin": 2}})).expect(200);
-    node.grab("o-2", "alice")
-        .of("A", 1)
-        .refused(409, "pin_limit");
+    node.grab("o-2", "alice").of("A", 1).refused(409, "pin_limit");
     node.grab("o-1", "alice").of("A", 4).replayed();
     node.order("o-1").cancel("user").expect(200);
     node.grab("o-2", "alice").of("A", 2).granted();
@@ -195,18 +165,10 @@ fn a_limit_lowered_below_what_is_held_refuses_the_next_grab_only() {
 #[test]
 fn the_price_follows_the_state() {
     let node = Node::start();
-    let sale = node
-        .promotion("A")
-        .quantity(1)
-        .price(499_900, 449_900)
-        .create();
+    let sale = node.promotion("A").quantity(1).price(499_900, 449_900).create();
     let price_is = |state: &str, price_state: &str, cents: u64| {
         let view = sale.view();
-        let seen = (
-            &view["state"],
-            &view["price_state"],
-            &view["current_price_cents"],
-        );
+        let seen = (&view["state"], &view["price_state"], &view["current_price_cents"]);
         assert_eq!(seen, (&json!(state), &json!(price_state), &json!(cents)));
     };
     price_is("active", "promotion", 449_900);
@@ -218,18 +180,9 @@ fn the_price_follows_the_state() {
     price_is("stopped", "original", 499_900);
     sale.resume().expect(200);
     price_is("active", "promotion", 449_900);
-    let later = node
-        .promotion("B")
-        .starts_in_ms(3_600_000)
-        .price(200, 100)
-        .create()
-        .view();
+    let later = node.promotion("B").starts_in_ms(3_600_000).price(200, 100).create().view();
     assert_eq!(
-        (
-            &later["state"],
-            &later["price_state"],
-            &later["current_price_cents"]
-        ),
+        (&later["state"], &later["price_state"], &later["current_price_cents"]),
         (&json!("scheduled"), &json!("original"), &json!(200))
     );
 }
@@ -293,10 +246,7 @@ fn promotions_are_listed_in_pages_and_by_state() {
     assert_eq!(whole, ids, "ordered by id");
     let mut paged: Vec<String> = Vec::new();
     loop {
-        let after = paged
-            .last()
-            .map(|id| format!("&after={id}"))
-            .unwrap_or_default();
+        let after = paged.last().map(|id| format!("&after={id}")).unwrap_or_default();
         let page = listed(&node.get(&format!("/v1/promotions?limit=10{after}")));
         assert!(page.len() <= 10);
         if page.is_empty() {
@@ -307,18 +257,13 @@ fn promotions_are_listed_in_pages_and_by_state() {
     assert_eq!(paged, ids);
 
     assert_eq!(listed(&node.get("/v1/promotions?state=stopped")), ids[..3]);
-    wait_until(
-        Duration::from_secs(10),
-        "the sold-out promotion is listed as sold out",
-        || {
-            let found = listed(&node.get("/v1/promotions?state=sold_out"));
-            (found == ["P10"]).then_some(()).ok_or(format!("{found:?}"))
-        },
-    );
+    wait_until(Duration::from_secs(10), "the sold-out promotion is listed as sold out", || {
+        let found = listed(&node.get("/v1/promotions?state=sold_out"));
+        (found == ["P10"]).then_some(()).ok_or(format!("{found:?}"))
+    });
     assert_eq!(listed(&node.get("/v1/promotions?state=active")).len(), 21);
     assert!(listed(&node.get("/v1/promotions?state=ended")).is_empty());
-    node.get("/v1/promotions?state=asleep")
-        .invalid_field("state");
+    node.get("/v1/promotions?state=asleep").invalid_field("state");
 }
 
 #[test]
@@ -342,16 +287,9 @@ fn pagination_continues_when_a_shard_has_more_than_one_page() {
 #[track_caller]
 fn listed(response: &Response) -> Vec<String> {
     let body = response.expect(200);
-    let list = body["promotions"]
-        .as_array()
-        .unwrap_or_else(|| panic!("no list: {response}"));
+    let list = body["promotions"].as_array().unwrap_or_else(|| panic!("no list: {response}"));
     list.iter()
-        .map(|promotion| {
-            promotion["promotion_id"]
-                .as_str()
-                .expect("an id")
-                .to_owned()
-        })
+        .map(|promotion| promotion["promotion_id"].as_str().expect("an id").to_owned())
         .collect()
 }
 

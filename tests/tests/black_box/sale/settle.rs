@@ -48,10 +48,7 @@ fn a_settle_says_what_is_sold_alone_and_in_a_batch_and_after_a_refund() {
 
     let refund = json!({"items": [{"promotion_id": "A", "quantity": 1}], "refund": true});
     order.change(&refund).expect(200);
-    assert_eq!(
-        order.settle(&payment).expect(200)["sold"],
-        json!([line("A", 1, 100)])
-    );
+    assert_eq!(order.settle(&payment).expect(200)["sold"], json!([line("A", 1, 100)]));
     let metrics = node.get("/metrics").text;
     let counted = r#"qiang_order_updates_total{operation="settle",result="ok"} 4"#;
     assert!(metrics.contains(counted), "{metrics}");
@@ -93,17 +90,11 @@ fn the_card_that_pays_counts_and_the_feed_shows_it_until_the_buyer_is_erased() {
         cart(1).with("keys", keys("declined")).granted();
         cart(2).with("keys", keys(id)).granted();
     }
-    assert_eq!(
-        node.order("ann").settle(&payment).expect(200)["unsold"],
-        json!([])
-    );
+    assert_eq!(node.order("ann").settle(&payment).expect(200)["unsold"], json!([]));
     node.kill();
     node.restart();
     let cart = node.grab("bob", "bob").replace(3).of("A", 1);
-    assert_eq!(
-        cart.with("keys", keys("good")).refused(409, "key_limit")["key"],
-        "card"
-    );
+    assert_eq!(cart.with("keys", keys("good")).refused(409, "key_limit")["key"], "card");
     let settled = node.order("bob").settle(&payment).expect(200);
     assert_eq!(settled["sold"], json!([]));
     assert_eq!(settled["unsold_reasons"], json!({"A": "key_limit"}));

@@ -41,29 +41,23 @@ fn the_timeline_shows_the_sell_out_time_rejections_and_expired_orders() {
     let other = id_on_another_shard("B", &["A"]);
     let sale = node.promotion("A").quantity(15).per_order(8).create();
     node.promotion(&other).quantity(100).create();
-    node.grab("greedy", "eve")
-        .of("A", 9)
-        .refused(409, "order_limit");
+    node.grab("greedy", "eve").of("A", 9).refused(409, "order_limit");
     node.grab("paid", "alice").of("A", 8).granted();
     node.grab("paid", "alice").of("A", 8).replayed();
     node.grab("cart", "bob").of(&other, 1).of("A", 4).granted();
     node.grab("last", "carol").of("A", 3).granted();
     // Sold-out rejections through the fast path, through hyper, and in a batch.
     let late = node.grab("late", "dave").of("A", 1);
-    Client::new(node.address())
-        .post("/v1/grabs", &late.body())
-        .refused(409, "sold_out");
+    Client::new(node.address()).post("/v1/grabs", &late.body()).refused(409, "sold_out");
     late.refused(409, "sold_out");
     let nowhere = node.grab("lost", "dave").of("nowhere", 1).body();
-    node.post("/v1/grabs/batch", &json!({"grabs": [late.body(), nowhere]}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": [late.body(), nowhere]})).expect(200);
     node.order("paid").confirm().expect(200);
     let keep =
         json!({"items": [{"promotion_id": "A", "quantity": 7}], "refund": true, "restock": false});
     node.order("paid").change(&keep).expect(200);
     node.order("cart").cancel("user").expect(200);
-    sale.patch(&json!({"add_quantity": 5, "payment_timeout_ms": 1000}))
-        .expect(200);
+    sale.patch(&json!({"add_quantity": 5, "payment_timeout_ms": 1000})).expect(200);
     node.grab("unpaid", "frank").of("A", 2).granted();
 
     let totals = json!({"orders": 4, "granted": 17, "confirmed": 8, "expired": 2, "cancelled": 4,
@@ -76,10 +70,7 @@ fn the_timeline_shows_the_sell_out_time_rejections_and_expired_orders() {
         usize::try_from((ms(&granted_at(order)) - ms(&timeline["from"])) / 1000).expect("a step")
     };
     let remaining = numbers(&timeline["steps"]["remaining"]);
-    assert_eq!(
-        (remaining[step_of("unpaid")], remaining.last()),
-        (7, Some(&9))
-    );
+    assert_eq!((remaining[step_of("unpaid")], remaining.last()), (7, Some(&9)));
     assert_eq!(sale.remaining(), 9);
     let mut granted = vec![0; remaining.len()];
     for (order, units) in [("paid", 8), ("cart", 4), ("last", 3), ("unpaid", 2)] {
@@ -88,26 +79,14 @@ fn the_timeline_shows_the_sell_out_time_rejections_and_expired_orders() {
     assert_eq!(numbers(&timeline["steps"]["granted"]), granted);
 
     let refused = json!({"order_limit": 1, "sold_out": 3, "promotion_not_found": 1});
-    let all = wait_for_totals(
-        &node,
-        "",
-        &json!({"orders": 4, "granted": 18, "refused": refused}),
-    );
+    let all = wait_for_totals(&node, "", &json!({"orders": 4, "granted": 18, "refused": refused}));
     assert_eq!(numbers(&all["steps"]["remaining"]).last(), Some(&109));
 
-    assert_eq!(
-        node.cli(&["timeline", "A", "--steps", "300", "-o", "json"])
-            .json(),
-        timeline
-    );
+    assert_eq!(node.cli(&["timeline", "A", "--steps", "300", "-o", "json"]).json(), timeline);
     let arguments = ["timeline", "A", "--server", node.address()];
     let shown = run(Command::new(binary()).args(arguments).env("TZ", "CST-8"));
     let shown = shown.ok().split_whitespace().collect::<Vec<_>>().join(" ");
-    for part in [
-        "+08:00 orders 4",
-        "expired 2",
-        "refused.sold_out 3 FROM REMAINING",
-    ] {
+    for part in ["+08:00 orders 4", "expired 2", "refused.sold_out 3 FROM REMAINING"] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
 }
@@ -122,17 +101,12 @@ fn all_nodes_report_the_same_timeline_including_new_and_restarted_ones() {
     for id in [1, 2, 2] {
         wait_until(COUNTED_WITHIN, "a refusal", || {
             let response = cluster.node(id).grab("late", "bob").of("A", 1).response();
-            (response.status == 409)
-                .then_some(())
-                .ok_or(response.to_string())
+            (response.status == 409).then_some(()).ok_or(response.to_string())
         });
     }
     let totals = json!({"granted": 2, "refused": {"sold_out": 3}});
     let timeline = wait_for_totals(cluster.node(1), "promotion_id=A", &totals);
-    assert_eq!(
-        wait_for_totals(cluster.node(2), "promotion_id=A", &totals),
-        timeline
-    );
+    assert_eq!(wait_for_totals(cluster.node(2), "promotion_id=A", &totals), timeline);
 
     // Without a quorum, a node returns its own data and lists the missing nodes.
     cluster.node_mut(1).kill();
@@ -150,10 +124,7 @@ fn all_nodes_report_the_same_timeline_including_new_and_restarted_ones() {
     }
     for id in [1, 2] {
         cluster.node_mut(id).wait_ready();
-        assert_eq!(
-            wait_for_totals(cluster.node(id), "promotion_id=A", &totals),
-            timeline
-        );
+        assert_eq!(wait_for_totals(cluster.node(id), "promotion_id=A", &totals), timeline);
     }
 }
 
@@ -167,19 +138,11 @@ fn the_timeline_survives_a_shutdown_and_a_damaged_file_loses_only_rejections() {
     node.stop_gracefully();
     node.restart();
     node.order("o-1").confirm().expect(200);
-    wait_for_totals(
-        &node,
-        "",
-        &json!({"granted": 2, "confirmed": 2, "refused": {"sold_out": 1}}),
-    );
+    wait_for_totals(&node, "", &json!({"granted": 2, "confirmed": 2, "refused": {"sold_out": 1}}));
     node.kill();
     fs::write(node.data_dir().join("timeline"), "something else").expect("a file");
     node.restart();
-    wait_for_totals(
-        &node,
-        "",
-        &json!({"granted": 2, "confirmed": 2, "refused": {}}),
-    );
+    wait_for_totals(&node, "", &json!({"granted": 2, "confirmed": 2, "refused": {}}));
     assert!(node.log().contains("cannot read the timeline file"));
 }
 
@@ -191,15 +154,7 @@ fn the_timeline_of_a_restored_cluster_continues_from_the_remaining_stock() {
     let (file, dir) = (old.scratch("backup"), old.scratch("restored"));
     let [file_name, dir_name] = [&file, &dir].map(|path| path.to_str().expect("a string"));
     old.cli(&["raft", "snapshot", "save", file_name]).ok();
-    old.cli(&[
-        "raft",
-        "snapshot",
-        "restore",
-        file_name,
-        "--data-dir",
-        dir_name,
-    ])
-    .ok();
+    old.cli(&["raft", "snapshot", "restore", file_name, "--data-dir", dir_name]).ok();
     let mut node = Node::builder().data_dir(&dir).prepare();
     node.restart();
     node.grab("o-2", "bob").of("A", 2).granted();

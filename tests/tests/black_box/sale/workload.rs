@@ -64,10 +64,7 @@ fn concurrent_mixed_operations_keep_all_invariants() {
     for (order, observed) in &observed {
         assert_observations_hold(&node, &audited, order, observed);
     }
-    let granted = observed
-        .values()
-        .filter(|observed| observed.granted)
-        .count();
+    let granted = observed.values().filter(|observed| observed.granted).count();
     eprintln!("{} orders, {granted} granted", observed.len());
     assert!(granted > 50, "too few grants to mean anything: {granted}");
 }
@@ -80,41 +77,12 @@ fn create_promotions(client: &Client) -> Vec<String> {
     let third = id_on_another_shard("third", &[&first, &other]);
     let fourth = id_on_another_shard("fourth", &[&first, &other, &third]);
     let beside = id_on_shard("beside", shard_of(&other));
-    client
-        .promotion(&first)
-        .quantity(20)
-        .payment_timeout_ms(400)
-        .create();
-    client
-        .promotion(&same)
-        .quantity(15)
-        .payment_timeout_ms(900)
-        .per_pin(3)
-        .create();
-    client
-        .promotion(&other)
-        .quantity(10)
-        .payment_timeout_ms(600)
-        .per_ip(6)
-        .create();
-    client
-        .promotion(&third)
-        .quantity(25)
-        .payment_timeout_ms(300)
-        .per_order(2)
-        .create();
-    client
-        .promotion(&fourth)
-        .quantity(12)
-        .payment_timeout_ms(700)
-        .per_pin(2)
-        .per_ip(4)
-        .create();
-    client
-        .promotion(&beside)
-        .quantity(30)
-        .payment_timeout_ms(500)
-        .create();
+    client.promotion(&first).quantity(20).payment_timeout_ms(400).create();
+    client.promotion(&same).quantity(15).payment_timeout_ms(900).per_pin(3).create();
+    client.promotion(&other).quantity(10).payment_timeout_ms(600).per_ip(6).create();
+    client.promotion(&third).quantity(25).payment_timeout_ms(300).per_order(2).create();
+    client.promotion(&fourth).quantity(12).payment_timeout_ms(700).per_pin(2).per_ip(4).create();
+    client.promotion(&beside).quantity(30).payment_timeout_ms(500).create();
     vec![first, same, other, third, fourth, beside]
 }
 
@@ -131,9 +99,7 @@ fn change_quantities(
         if change == 0 {
             continue;
         }
-        let response = client
-            .promotion_by_id(id)
-            .patch(&json!({"add_quantity": change}));
+        let response = client.promotion_by_id(id).patch(&json!({"add_quantity": change}));
         match response.status {
             200 => *added.get_mut(id).expect("a known promotion") += change,
             _ => drop(response.refused(409, "insufficient_remaining")),
@@ -192,13 +158,7 @@ impl<'a> Buyer<'a> {
     fn grab_new(&mut self, step: usize) {
         let order = format!("{}-{step}", self.name);
         let body = self.draw_grab(&order);
-        self.observed.insert(
-            order.clone(),
-            Observed {
-                body,
-                ..Observed::default()
-            },
-        );
+        self.observed.insert(order.clone(), Observed { body, ..Observed::default() });
         self.orders.push(order.clone());
         self.send_grab(&order);
     }
@@ -230,13 +190,7 @@ impl<'a> Buyer<'a> {
         }
         let problem = response.problem(response.status);
         let code = problem["code"].as_str().expect("a code");
-        let known = [
-            "sold_out",
-            "pin_limit",
-            "ip_limit",
-            "order_limit",
-            "order_returned",
-        ];
+        let known = ["sold_out", "pin_limit", "ip_limit", "order_limit", "order_returned"];
         assert!(known.contains(&code), "{response}");
         if code == "order_returned" {
             assert!(
@@ -248,10 +202,7 @@ impl<'a> Buyer<'a> {
                 "returned after it was paid: {response}"
             );
         } else {
-            assert!(
-                !observed.granted,
-                "an order that was granted is refused: {response}"
-            );
+            assert!(!observed.granted, "an order that was granted is refused: {response}");
         }
     }
 
@@ -263,19 +214,13 @@ impl<'a> Buyer<'a> {
         let observed = self.observed.get_mut(&order).expect("a known order");
         match response.status {
             200 => {
-                assert!(
-                    observed.granted && !observed.cancelled,
-                    "{response} after {observed:?}"
-                );
+                assert!(observed.granted && !observed.cancelled, "{response} after {observed:?}");
                 observed.confirmed = true;
             }
             404 => assert!(!observed.granted, "{response} after {observed:?}"),
             _ => {
                 response.refused(409, "order_returned");
-                assert!(
-                    !observed.confirmed || observed.refunded,
-                    "{response} after {observed:?}"
-                );
+                assert!(!observed.confirmed || observed.refunded, "{response} after {observed:?}");
             }
         }
     }
@@ -288,14 +233,8 @@ impl<'a> Buyer<'a> {
         let observed = self.observed.get_mut(&order).expect("a known order");
         match response.status {
             200 => {
-                assert!(
-                    observed.granted || observed.early,
-                    "{response} after {observed:?}"
-                );
-                assert!(
-                    !observed.confirmed || observed.refunded,
-                    "{response} after {observed:?}"
-                );
+                assert!(observed.granted || observed.early, "{response} after {observed:?}");
+                assert!(!observed.confirmed || observed.refunded, "{response} after {observed:?}");
                 observed.cancelled = true;
             }
             404 => assert!(!observed.granted, "{response} after {observed:?}"),
@@ -313,17 +252,10 @@ impl<'a> Buyer<'a> {
             let items = body["items"].as_array().expect("items");
             let promotions: Vec<&Value> = items.iter().map(|item| &item["promotion_id"]).collect();
             let cancel = json!({"reason": "downstream", "promotion_ids": promotions});
-            self.client
-                .post(&format!("/v1/orders/{order}/cancel"), &cancel)
-                .expect(200);
+            self.client.post(&format!("/v1/orders/{order}/cancel"), &cancel).expect(200);
             self.observed.insert(
                 order.clone(),
-                Observed {
-                    body,
-                    cancelled: true,
-                    early: true,
-                    ..Observed::default()
-                },
+                Observed { body, cancelled: true, early: true, ..Observed::default() },
             );
             self.orders.push(order);
             return;
@@ -334,10 +266,7 @@ impl<'a> Buyer<'a> {
         let response = self.route(&order, "cancel", &json!({"reason": "user", "refund": true}));
         let observed = self.observed.get_mut(&order).expect("a known order");
         if response.status == 200 {
-            assert!(
-                observed.granted || observed.early,
-                "{response} after {observed:?}"
-            );
+            assert!(observed.granted || observed.early, "{response} after {observed:?}");
             observed.refunded |= observed.confirmed;
             observed.cancelled = true;
         } else {
@@ -349,15 +278,10 @@ impl<'a> Buyer<'a> {
     /// Calls a route of the order, randomly with or without the routing hint.
     fn route(&mut self, order: &str, verb: &str, body: &Value) -> Response {
         let observed = &self.observed[order];
-        let home = observed.body["items"][0]["promotion_id"]
-            .as_str()
-            .expect("a promotion")
-            .to_owned();
-        let query = if self.random.below(2) == 0 {
-            format!("?promotion_id={home}")
-        } else {
-            String::new()
-        };
+        let home =
+            observed.body["items"][0]["promotion_id"].as_str().expect("a promotion").to_owned();
+        let query =
+            if self.random.below(2) == 0 { format!("?promotion_id={home}") } else { String::new() };
         let path = format!("/v1/orders/{order}/{verb}{query}");
         if verb == "confirm" {
             self.client.post_text(&path, "")
@@ -386,31 +310,19 @@ fn wait_until_nothing_held(node: &Node, promotions: &[String]) {
 #[track_caller]
 fn assert_observations_hold(node: &Node, audited: &Audit, order: &str, observed: &Observed) {
     let items = observed.body["items"].as_array().expect("items");
-    let promotions: Vec<&str> = items
-        .iter()
-        .map(|item| item["promotion_id"].as_str().expect("an id"))
-        .collect();
-    let expected = if observed.confirmed && !observed.refunded {
-        "confirmed"
-    } else {
-        "returned"
-    };
+    let promotions: Vec<&str> =
+        items.iter().map(|item| item["promotion_id"].as_str().expect("an id")).collect();
+    let expected = if observed.confirmed && !observed.refunded { "confirmed" } else { "returned" };
     for promotion in &promotions {
         let part = audited.order(promotion, order);
         if !observed.granted {
             let taken = part.is_some_and(|part| part.items.iter().any(|(_, units)| *units > 0));
-            assert!(
-                !taken,
-                "{order} took units without a grant: {part:?} {observed:?}"
-            );
+            assert!(!taken, "{order} took units without a grant: {part:?} {observed:?}");
             continue;
         }
         let part = part
             .unwrap_or_else(|| panic!("{order} was granted and is not in the flows: {observed:?}"));
-        assert_eq!(
-            part.state, expected,
-            "{order} at {promotion}: {part:?} {observed:?}"
-        );
+        assert_eq!(part.state, expected, "{order} at {promotion}: {part:?} {observed:?}");
     }
     if observed.granted {
         for promotion in promotions {

@@ -26,10 +26,7 @@ pub(super) fn in_shanghai(node: &Node, arguments: &str) -> Run {
 /// Runs `qiang ARGUMENTS` in a terminal and types `answer`. All output goes to stdout.
 #[track_caller]
 pub(super) fn typed(node: &Node, arguments: &str, answer: &str) -> Run {
-    shell(
-        node,
-        &format!("echo {answer} | script -qec \"'$BINARY' {arguments}\" /dev/null"),
-    )
+    shell(node, &format!("echo {answer} | script -qec \"'$BINARY' {arguments}\" /dev/null"))
 }
 
 #[track_caller]
@@ -48,10 +45,7 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
     let import = |flags| in_shanghai(&node, &format!("promo import '{file}' {flags}"));
     import("--skip-bad").fails_naming(2, &["C2", "--time-zone Asia/Shanghai"]);
     let held_back = import("--time-zone +08:00 --yes");
-    held_back.fails_naming(
-        1,
-        &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"],
-    );
+    held_back.fails_naming(1, &["0 created", "1 refused", "--skip-bad", "备注 (G1)", "F3"]);
     let seen = [
         "2127-11-11 00:00 (in ",
         "times are in UTC+08",
@@ -65,15 +59,9 @@ fn nothing_is_created_without_a_zone_or_while_a_row_is_bad() {
 
     let skipped = import("--time-zone Asia/Shanghai --skip-bad -o json");
     skipped.fails_naming(0, &["1 created, 0 there already, 1 refused"]);
-    shows(
-        skipped.ok(),
-        &[r#""outcome":"created""#, r#""code":"mangled_number""#],
-    );
+    shows(skipped.ok(), &[r#""outcome":"created""#, r#""code":"mangled_number""#]);
     let phone = node.promotion_by_id("phone").view();
-    assert_eq!(
-        json!([phone["starts_at"], phone["sku_ids"]]),
-        json!([MIDNIGHT, ["1", "2"]])
-    );
+    assert_eq!(json!([phone["starts_at"], phone["sku_ids"]]), json!([MIDNIGHT, ["1", "2"]]));
     assert_eq!(node.promotion_by_id("case").response().status, 404);
 }
 
@@ -96,8 +84,7 @@ fn an_error_about_the_whole_file_is_reported_once() {
     import("").fails_naming(0, &["nothing in it"]);
     let marked = "\u{feff}{\r\n\"promotion_id\":\"A\",\r\n\"quantity\":1}";
     import(marked).fails_naming(0, &["1 created"]);
-    node.cli(&["promo", "create", "--file", &saved(&node, marked)])
-        .ok();
+    node.cli(&["promo", "create", "--file", &saved(&node, marked)]).ok();
 }
 
 #[test]
@@ -106,12 +93,7 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
     let hasty = "promo create A --quantity 5 --price 2 --original-price 1";
     shows(
         typed(&node, hasty, "n").exits(2),
-        &[
-            "begins at once",
-            "costs more",
-            "no limit per person",
-            "2.00 CNY",
-        ],
+        &["begins at once", "costs more", "no limit per person", "2.00 CNY"],
     );
     let late = "promo create A --quantity 5 --per-pin 1 --starts-at 2020-01-01T00:00:00Z";
     shows(
@@ -120,24 +102,15 @@ fn a_person_is_asked_about_likely_mistakes_and_a_script_is_not() {
     );
     for file in ["id,qty\nA,5", r#"{"promotion_id":"A","quantity":5}"#] {
         let import = format!("promo import '{}'", saved(&node, file));
-        shows(
-            typed(&node, &import, "n").exits(2),
-            &["begins at once", "[y/N]"],
-        );
+        shows(typed(&node, &import, "n").exits(2), &["begins at once", "[y/N]"]);
     }
     let unread = format!("promo import '{}'", saved(&node, "id,qty,OK\nA,5,no"));
     let asked = typed(&node, &unread, "n");
-    shows(
-        asked.exits(2),
-        &["SAMPLE", "not read", "that is not read? [y/N]"],
-    );
+    shows(asked.exits(2), &["SAMPLE", "not read", "that is not read? [y/N]"]);
     assert_eq!(asked.stdout.matches("[y/N]").count(), 1);
     assert_eq!(node.promotion_by_id("A").response().status, 404);
     typed(&node, hasty, "y").ok();
-    shows(
-        typed(&node, "promo update A --price 3", "n").exits(2),
-        &["A costs more than before."],
-    );
+    shows(typed(&node, "promo update A --price 3", "n").exits(2), &["A costs more than before."]);
     for unasked in [
         "promo update A --title dear",
         "promo create B --quantity 5 --per-pin 1 --starts-at +1h",
@@ -154,10 +127,7 @@ fn a_person_confirms_or_corrects_the_suggested_columns_first() {
     let sheet = "SKU,Qty,Price,Our price,Promo Start Date\nA,5,79,49,2127-11-11 0:00\n";
     let import = format!("promo import '{}' --time-zone +08:00", saved(&node, sheet));
     let declined = typed(&node, &import, "n");
-    shows(
-        declined.exits(2),
-        &["starts_at (suggested)", "enter promotion_price=D"],
-    );
+    shows(declined.exits(2), &["starts_at (suggested)", "enter promotion_price=D"]);
     assert_eq!(declined.stdout.matches("Promo Start Date").count(), 1);
     let confirmed = typed(&node, &import, "'price=Z\nprice=D\ny\ny'");
     shows(confirmed.ok(), &["no column \"Z\"", "1 created"]);
@@ -197,12 +167,8 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
     let node = Node::start();
     let qiang = |line: &str| in_shanghai(&node, &format!("promo {line} -o json")).json();
     let hours = "--starts-at 2127-11-11T20:00:00+08:00 --ends-at 2127-11-11T22:00:00+08:00";
-    qiang(&format!(
-        "create A --quantity 5 --per-pin 2 --skus 1，2 {hours}"
-    ));
-    let copy = qiang(&format!(
-        "create B --like A --per-ip 3 --starts-at {MIDNIGHT}"
-    ));
+    qiang(&format!("create A --quantity 5 --per-pin 2 --skus 1，2 {hours}"));
+    let copy = qiang(&format!("create B --like A --per-ip 3 --starts-at {MIDNIGHT}"));
     let limits = json!({"per_order": null, "per_pin": 2, "per_ip": 3});
     assert_eq!(
         json!(["quantity", "sku_ids", "limits", "ends_at"].map(|member| &copy[member])),
@@ -212,16 +178,13 @@ fn a_day_of_sales_is_made_of_duplicates_and_listed_by_start() {
     qiang("create D --like A --starts-at 2127-11-12T00:00:00+08:00");
     qiang("create E --quantity 1 --starts-at 2127-11-10T23:00:00+08:00");
     qiang("call-off E --yes");
-    for (flags, expected) in [
-        ("--day 2127-11-11", "BA"),
-        ("--day 2127-11-10", "CE"),
-        ("--sort start --limit 4", "CEBA"),
-    ] {
+    for (flags, expected) in
+        [("--day 2127-11-11", "BA"), ("--day 2127-11-10", "CE"), ("--sort start --limit 4", "CEBA")]
+    {
         let list = qiang(&format!("list {flags}"));
         let listed = list["promotions"].as_array().expect("a list").iter();
-        let ids: String = listed
-            .filter_map(|promotion| promotion["promotion_id"].as_str())
-            .collect();
+        let ids: String =
+            listed.filter_map(|promotion| promotion["promotion_id"].as_str()).collect();
         assert_eq!(ids, expected);
     }
 }
@@ -241,10 +204,7 @@ fn a_promotion_with_one_price_keeps_one_price() {
         let price = &in_shanghai(&node, &format!("promo {line} -o json")).json()["price"];
         json!([price["promotion_cents"], price["original_cents"]])
     };
-    assert_eq!(
-        prices("create A --quantity 5 --price 49"),
-        json!([4900, 4900])
-    );
+    assert_eq!(prices("create A --quantity 5 --price 49"), json!([4900, 4900]));
     assert_eq!(prices("update A --price 59"), json!([5900, 5900]));
     assert_eq!(prices("update A --original-price 99"), json!([5900, 9900]));
     let cents = "update A --promotion-cents 100 --currency CNY";

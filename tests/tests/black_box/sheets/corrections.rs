@@ -27,11 +27,7 @@ fn a_changed_row_shows_its_old_and_new_values_and_keeps_manual_stock() {
     let corrected = "A,150,45,,s2";
     import(&node, corrected, &[]).fails_naming(1, &["add --plan NAME"]);
     let preview = import(&node, corrected, &["--update", "--dry-run"]);
-    for change in [
-        "quantity 100 → 150",
-        "49.00 CNY → 45.00 CNY",
-        "per_pin 2 → none",
-    ] {
+    for change in ["quantity 100 → 150", "49.00 CNY → 45.00 CNY", "per_pin 2 → none"] {
         assert!(preview.ok().contains(change), "{preview}");
     }
     assert!(!preview.ok().contains("original price"), "{preview}");
@@ -61,9 +57,7 @@ fn concurrent_corrections_and_manual_changes_each_count_once() {
             for _ in 0..3 {
                 scope.spawn(|| assert_eq!(update(&node, "", &line)["status"], 200));
                 scope.spawn(|| {
-                    node.promotion_by_id("A")
-                        .patch(&json!({"add_quantity": 1}))
-                        .expect(200)
+                    node.promotion_by_id("A").patch(&json!({"add_quantity": 1})).expect(200)
                 });
             }
         });
@@ -80,18 +74,9 @@ fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
     node.cli(&["promo", "call-off", "over", "--yes"]).ok();
     let later = "2127-11-11T00:00:00Z";
     for (line, code) in [
-        (
-            json!({"promotion_id": "A", "quantity": 1, "title": "x"}),
-            "insufficient_remaining",
-        ),
-        (
-            json!({"promotion_id": "A", "quantity": 9, "starts_at": later}),
-            "already_started",
-        ),
-        (
-            json!({"promotion_id": "over", "quantity": 5, "ends_at": later}),
-            "ended",
-        ),
+        (json!({"promotion_id": "A", "quantity": 1, "title": "x"}), "insufficient_remaining"),
+        (json!({"promotion_id": "A", "quantity": 9, "starts_at": later}), "already_started"),
+        (json!({"promotion_id": "over", "quantity": 5, "ends_at": later}), "ended"),
     ] {
         assert_eq!(update(&node, "&dry_run=true", &line)["code"], code);
         assert_eq!(update(&node, "", &line)["code"], code);
@@ -100,22 +85,15 @@ fn a_correction_that_cannot_apply_is_predicted_and_changes_nothing() {
     }
     assert_eq!(node.promotion_by_id("A").view()["version"], 1);
     let new = json!({"promotion_id": "new", "quantity": 1});
-    let twice = node.post_text(
-        "/v1/promotions/import?update=true",
-        &format!("{new}\n{new}"),
-    );
-    assert!(
-        twice.text.contains("created") && twice.text.contains("earlier line"),
-        "{twice}"
-    );
+    let twice = node.post_text("/v1/promotions/import?update=true", &format!("{new}\n{new}"));
+    assert!(twice.text.contains("created") && twice.text.contains("earlier line"), "{twice}");
 }
 
 #[test]
 fn a_correction_does_not_move_a_price_to_the_default_currency() {
     let node = Node::start();
     let file = saved(&node, "id,qty,price\nA,5,49\n");
-    node.cli(&["promo", "import", &file, "--currency", "USD"])
-        .ok();
+    node.cli(&["promo", "import", &file, "--currency", "USD"]).ok();
     let unstated = node.cli(&["promo", "import", &file, "--update"]);
     unstated.fails_naming(1, &["states no currency", "0 updated", "1 refused"]);
     assert_eq!(node.promotion_by_id("A").view()["price"]["currency"], "USD");
@@ -127,15 +105,10 @@ fn a_correction_does_not_move_a_price_to_the_default_currency() {
 fn a_start_without_a_year_is_unchanged_when_it_is_imported_again_after_that_day() {
     const FILE: &str = "id,qty,Start (UTC)\nA,100,3月15日 12:00\nnew,5,3月15日 12:00\n";
     let node = Node::start();
-    node.promotion("A")
-        .with("starts_at", "2020-03-15T12:00:00Z")
-        .create();
+    node.promotion("A").with("starts_at", "2020-03-15T12:00:00Z").create();
     let preview = node.post_text("/v1/sheets/preview?update=true", FILE);
     let rows = &preview.expect(200)["rows"];
-    assert_eq!(
-        [&rows[0]["outcome"], &rows[1]["outcome"]],
-        ["exists", "valid"]
-    );
+    assert_eq!([&rows[0]["outcome"], &rows[1]["outcome"]], ["exists", "valid"]);
     let import = node.cli(&["promo", "import", &saved(&node, FILE), "--update"]);
     import.fails_naming(0, &["1 created, 0 updated, 1 there already"]);
 }
@@ -153,10 +126,7 @@ fn a_patch_replaces_the_skus_as_a_correction_does() {
     node.cli(&["promo", "update", "A", "--skus", "b,c"]).ok();
     assert_eq!(["a", "b", "c"].map(found), [false, true, true]);
     let cleared = sale.merge(&json!({"sku_ids": null})).expect(200);
-    assert_eq!(
-        json!([cleared["sku_ids"], cleared["remaining"]]),
-        json!([[], 100])
-    );
+    assert_eq!(json!([cleared["sku_ids"], cleared["remaining"]]), json!([[], 100]));
     node.cli(&["promo", "call-off", "A", "--yes"]).ok();
     sale.patch(&json!({"sku_ids": ["a"]})).refused(409, "ended");
 }

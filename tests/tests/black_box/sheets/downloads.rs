@@ -19,34 +19,19 @@ fn promotions_are_imported_again_with_all_their_terms_and_no_cell_is_a_formula()
     });
     let odd = "=1+1|+1|-1|@a|'=b|'c|-|007|100012043978|1E+11|#N/A|total|无|[]|=\"d\"".split('|');
     // More than a page.
-    let texts = odd
-        .map(str::to_owned)
-        .chain((0..284).map(|number| format!("P-{number}")));
+    let texts = odd.map(str::to_owned).chain((0..284).map(|number| format!("P-{number}")));
     let others = texts
         .map(|text| json!({"promotion_id": text, "quantity": 1, "title": text, "sku_ids": [text]}));
     let lines: Vec<String> = others.chain([whole]).map(|line| line.to_string()).collect();
     node.post_text("/v1/promotions/import", &lines.join("\n"));
 
     let printed = in_shanghai(&node, "promo list -o csv").ok().to_owned();
-    assert_eq!(
-        node.get("/v1/promotions.csv?time_zone=Asia/Shanghai").text,
-        printed
-    );
-    let chinese = node
-        .get("/v1/promotions.csv?language=zh&time_zone=-05:00")
-        .text;
-    assert!(
-        chinese.starts_with("\u{feff}活动编号,标题,数量,"),
-        "{chinese}"
-    );
+    assert_eq!(node.get("/v1/promotions.csv?time_zone=Asia/Shanghai").text, printed);
+    let chinese = node.get("/v1/promotions.csv?language=zh&time_zone=-05:00").text;
+    assert!(chinese.starts_with("\u{feff}活动编号,标题,数量,"), "{chinese}");
     for csv in [printed, chinese] {
-        let mut cells = csv
-            .split([',', '\n'])
-            .map(|cell| cell.trim_start_matches('"'));
-        assert_eq!(
-            cells.find(|cell| cell.starts_with(['=', '+', '-', '@'])),
-            None
-        );
+        let mut cells = csv.split([',', '\n']).map(|cell| cell.trim_start_matches('"'));
+        assert_eq!(cells.find(|cell| cell.starts_with(['=', '+', '-', '@'])), None);
         let again = node.cli(&["promo", "import", &saved(&node, csv)]);
         again.fails_naming(0, &["0 created, 300 there already, 0 refused"]);
     }
@@ -55,11 +40,7 @@ fn promotions_are_imported_again_with_all_their_terms_and_no_cell_is_a_formula()
 #[test]
 fn orders_of_a_promotion_have_a_row_each_with_money() {
     let node = Node::start();
-    in_shanghai(
-        &node,
-        "promo create A --quantity 999 --price 39.9 --original-price 59",
-    )
-    .ok();
+    in_shanghai(&node, "promo create A --quantity 999 --price 39.9 --original-price 59").ok();
     node.promotion("B").create();
     let grab = |number: u64| {
         json!({
@@ -70,23 +51,16 @@ fn orders_of_a_promotion_have_a_row_each_with_money() {
     let mut grabs: Vec<_> = (0..300).map(grab).collect();
     let cart = grabs[0]["items"].as_array_mut().expect("items");
     cart.push(json!({"promotion_id": "B", "quantity": 1}));
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
 
-    let csv = node
-        .get("/v1/orders.csv?promotion_id=A&time_zone=Asia/Shanghai")
-        .text;
-    assert_eq!(
-        in_shanghai(&node, "order list --promotion A -o csv").ok(),
-        csv
-    );
+    let csv = node.get("/v1/orders.csv?promotion_id=A&time_zone=Asia/Shanghai").text;
+    assert_eq!(in_shanghai(&node, "order list --promotion A -o csv").ok(), csv);
     assert_eq!(csv.lines().count(), 301);
     assert!(
         csv.contains("\n'202711110000000000,held,'=cmd(),A,2,39.90,CNY,203.0.113.9,app,"),
         "{csv}"
     );
     assert_eq!(node.get("/v1/orders.csv").text.lines().count(), 302);
-    node.cli(&["promo", "import", &saved(&node, csv)])
-        .fails_naming(2, &["a list of orders"]);
+    node.cli(&["promo", "import", &saved(&node, csv)]).fails_naming(2, &["a list of orders"]);
     in_shanghai(&node, "promo stop A -o csv").fails_naming(2, &["promo list"]);
 }

@@ -40,10 +40,7 @@ fn every_encoding_separator_and_line_end_gives_the_same_rows() {
 #[test]
 fn millions_of_empty_cells_are_imported_in_little_memory() {
     let node = Node::start();
-    let file = saved(
-        &node,
-        format!("ID,Quantity\n{}\nA,5\n", ",".repeat(20 << 20)),
-    );
+    let file = saved(&node, format!("ID,Quantity\n{}\nA,5\n", ",".repeat(20 << 20)));
     let mut import = Command::new("sh");
     import.args(["-c", r#"ulimit -d 300000 && exec "$0" "$@""#]);
     import.arg(binary()).args(["promo", "import", &file]);
@@ -64,10 +61,7 @@ fn headings_are_known_by_many_names_and_the_others_are_named() {
     ] {
         let response = preview(&node, format!("{ignored},{headings}\n7,A,9,2,1"));
         assert_eq!(rows(&response)[0][1], expected, "{headings}");
-        assert_eq!(
-            response.json()["ignored"],
-            json!([{"cell": "A1", "heading": ignored}])
-        );
+        assert_eq!(response.json()["ignored"], json!([{"cell": "A1", "heading": ignored}]));
     }
 }
 
@@ -82,11 +76,7 @@ fn json_is_read_as_lines_as_an_array_and_indented() {
         (format!("{a:#}\n{b:#}"), 1, 5),
     ] {
         for file in encodings(&text) {
-            assert_eq!(
-                rows(&preview(&node, file)),
-                json!([[first, a], [second, b]]),
-                "{text}"
-            );
+            assert_eq!(rows(&preview(&node, file)), json!([[first, a], [second, b]]), "{text}");
         }
     }
     let one_wrong = rows(&preview(&node, format!("oops\n{a}")));
@@ -122,8 +112,7 @@ fn a_file_that_cannot_be_read_is_named_as_what_it_is() {
         response.refused(400, code);
         assert!(response.text.contains(named), "{response}");
     }
-    node.post_text("/v1/sheets/preview?time_zone=Mars", "")
-        .invalid_field("time_zone");
+    node.post_text("/v1/sheets/preview?time_zone=Mars", "").invalid_field("time_zone");
 }
 
 #[test]
@@ -142,38 +131,19 @@ fn a_preview_names_every_problem_and_likely_mistake_and_changes_nothing() {
         [9, "- extra_cells"],
         [10, "A10 not_an_id"]
     ]);
-    assert_eq!(
-        json!(rows(&response).as_array().expect("rows")[4..]),
-        refused
-    );
+    assert_eq!(json!(rows(&response).as_array().expect("rows")[4..]), refused);
     assert!(!response.text.contains("PATCH"), "{response}");
     let rows = &response.json()["rows"];
     let results = [0, 1, 2, 3].map(|at| json!([rows[at]["outcome"], rows[at]["warnings"]]));
     let expected = [
         json!(["valid", ["no_sku"]]),
+        json!(["valid", ["starts_at_once", "price_above_original", "no_limit_per_pin", "no_sku"]]),
         json!([
             "valid",
-            [
-                "starts_at_once",
-                "price_above_original",
-                "no_limit_per_pin",
-                "no_sku"
-            ]
-        ]),
-        json!([
-            "valid",
-            [
-                "started_in_the_past",
-                "already_over",
-                "ends_as_day_begins",
-                "no_sku",
-                "no_price"
-            ]
+            ["started_in_the_past", "already_over", "ends_as_day_begins", "no_sku", "no_price"]
         ]),
         json!(["exists", []]),
     ];
     assert_eq!(results, expected);
-    node.promotion_by_id("good")
-        .response()
-        .refused(404, "promotion_not_found");
+    node.promotion_by_id("good").response().refused(404, "promotion_not_found");
 }

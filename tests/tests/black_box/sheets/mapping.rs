@@ -17,10 +17,7 @@ fn the_command_names_what_it_does_not_understand_and_flags_resolve_it() {
         node.cli(&arguments.chain(flags.split(' ')).collect::<Vec<_>>())
     };
     import("--skip-bad").fails_naming(2, &["\"单位：打\" in A1", "--ignore-note A1"]);
-    let unread = [
-        "\"核定库存\" with \"50\" in C3",
-        "\"每日限购\" with \"2\" in D3",
-    ];
+    let unread = ["\"核定库存\" with \"50\" in C3", "\"每日限购\" with \"2\" in D3"];
     import("--ignore-note A1 --dry-run").fails_naming(0, &unread);
     import("--ignore-note A1 --strict").fails_naming(1, &unread);
     import("--column quantity=总量").fails_naming(2, &["no column \"总量\"", "C (核定库存)"]);
@@ -29,11 +26,7 @@ fn the_command_names_what_it_does_not_understand_and_flags_resolve_it() {
 
     import("--column quantity=核定库存 --ignore-column 每日限购 --ignore-note A1").fails_naming(
         0,
-        &[
-            "1 created",
-            "\"库存\" with \"5000\" in B3",
-            "total rows that are skipped: 4",
-        ],
+        &["1 created", "\"库存\" with \"5000\" in B3", "total rows that are skipped: 4"],
     );
     assert_eq!(node.promotion_by_id("a").view()["quantity"], 50);
 }
@@ -62,10 +55,7 @@ fn the_route_reports_every_column_and_accepts_repeated_parameters() {
     assert_eq!(mapped.json()["rows"][0]["unread"], unread);
     let strict = with("ignore_note=A1&ignore_column=C&strict=true");
     assert_eq!(rows(&strict), json!([[3, "- unread"]]));
-    assert_eq!(
-        with("ignore_note=A1&where=D=3").json()["filtered_rows"],
-        json!([3, 4])
-    );
+    assert_eq!(with("ignore_note=A1&where=D=3").json()["filtered_rows"], json!([3, 4]));
     with("mapping=shopify").invalid_field("currency");
     with("column=quantity").invalid_field("column");
     with("ignore_column=Z").invalid_field("ignore_column");
@@ -76,10 +66,7 @@ fn a_refusal_says_which_heading_is_missing() {
     let response = preview(&Node::start(), "活动编号,份额\na,5");
     let refusal = response.refused(400, "headings_missing");
     assert_eq!(refusal["missing"], json!(["quantity"]));
-    assert!(
-        response.text.contains("no column for quantity"),
-        "{response}"
-    );
+    assert!(response.text.contains("no column for quantity"), "{response}");
 }
 
 #[test]
@@ -103,10 +90,7 @@ fn a_saved_mapping_imports_the_next_file_strictly() {
     import(rows, &format!("{flags} --save-mapping MAPPING")).ok();
 
     import(rows, "--mapping MAPPING --strict").fails_naming(0, &["1 created", "filtered out: 3"]);
-    assert_eq!(
-        node.promotion_by_id("a").view()["starts_at"],
-        super::MIDNIGHT
-    );
+    assert_eq!(node.promotion_by_id("a").view()["starts_at"], super::MIDNIGHT);
     assert_eq!(node.promotion_by_id("b").response().status, 404);
     import(rows, "--mapping MAPPING --where 备注=y").fails_naming(0, &["no row matches"]);
     let new_column = "确认价\nc,5,2127-11-11,通过,109\n";

@@ -30,17 +30,11 @@ fn rows(response: &Response) -> Value {
         |problem: &Value| format!("{} {}", text(&problem["cell"]), text(&problem["code"]));
     let row = |row: &Value| match row["problems"].as_array().expect("problems").as_slice() {
         [] => json!([row["row"], row["promotion"]]),
-        problems => json!([
-            row["row"],
-            problems.iter().map(describe).collect::<Vec<_>>().join(", ")
-        ]),
+        problems => {
+            json!([row["row"], problems.iter().map(describe).collect::<Vec<_>>().join(", ")])
+        }
     };
-    response.expect(200)["rows"]
-        .as_array()
-        .expect("rows")
-        .iter()
-        .map(row)
-        .collect()
+    response.expect(200)["rows"].as_array().expect("rows").iter().map(row).collect()
 }
 
 /// Writes a scratch file and returns its path.

@@ -68,9 +68,7 @@ impl Model {
 
     fn leftovers(&self) -> Vec<String> {
         let ids = self.said.keys().filter(|id| !self.sheet.contains_key(*id));
-        ids.filter(|id| self.is_open(id) && !self.kept.contains(*id))
-            .cloned()
-            .collect()
+        ids.filter(|id| self.is_open(id) && !self.kept.contains(*id)).cloned().collect()
     }
 
     /// Returns each row's outcome, and the number of edits by hand that it overrides.
@@ -89,8 +87,7 @@ impl Model {
             }
         }
         let rows = self.sheet.clone().into_iter();
-        rows.map(|(id, row)| (id.clone(), json!(self.import_row(&id, row))))
-            .collect()
+        rows.map(|(id, row)| (id.clone(), json!(self.import_row(&id, row)))).collect()
     }
 
     fn import_row(&mut self, id: &str, row: Cells) -> (&'static str, usize) {
@@ -104,11 +101,7 @@ impl Model {
             if said.is_some() {
                 return ("removed", 0);
             }
-            let sale = Sale {
-                cells: row,
-                has_orders: false,
-                closed: None,
-            };
+            let sale = Sale { cells: row, has_orders: false, closed: None };
             self.sales.insert(id.to_owned(), sale);
             return ("created", 0);
         };
@@ -128,14 +121,7 @@ impl Model {
                 sale.cells[cell] = row[cell];
             }
         }
-        (
-            if sale.cells == before {
-                "exists"
-            } else {
-                "updated"
-            },
-            overrides,
-        )
+        (if sale.cells == before { "exists" } else { "updated" }, overrides)
     }
 }
 
@@ -150,21 +136,12 @@ struct Shop {
 
 impl Shop {
     fn number(&mut self, min: i64, max: i64) -> i64 {
-        min + self
-            .random
-            .below((max - min + 1).cast_unsigned())
-            .cast_signed()
+        min + self.random.below((max - min + 1).cast_unsigned()).cast_signed()
     }
 
     fn add_row(&mut self) {
         let start = self.model.now + 2 * self.number(1, WEEK / 2);
-        let row = [
-            self.number(100, 120),
-            start,
-            start + self.number(2, WEEK),
-            5,
-            10,
-        ];
+        let row = [self.number(100, 120), start, start + self.number(2, WEEK), 5, 10];
         let id = id_of(self.random.pick::<&str>(&["M", "T", "R"]), start);
         if !self.model.sales.contains_key(&id) {
             self.model.sheet.entry(id).or_insert(row);
@@ -173,9 +150,7 @@ impl Shop {
 
     fn edit_sheet(&mut self) {
         let recent = self.model.sheet.clone().into_iter();
-        let rows: Vec<_> = recent
-            .filter(|(_, row)| row[END] > self.model.now - WEEK)
-            .collect();
+        let rows: Vec<_> = recent.filter(|(_, row)| row[END] > self.model.now - WEEK).collect();
         if rows.is_empty() {
             return;
         }
@@ -246,18 +221,8 @@ impl Shop {
         }
         let mut command = Command::new(binary());
         command.args(["promo", "import", &saved(&self.node, lines.join("\n"))]);
-        command.args([
-            "--plan",
-            "weekly",
-            "--id-from",
-            "sku,start",
-            "--strict",
-            "-o",
-            "json",
-        ]);
-        command
-            .args(flags.split_whitespace())
-            .envs(self.clock.environment());
+        command.args(["--plan", "weekly", "--id-from", "sku,start", "--strict", "-o", "json"]);
+        command.args(flags.split_whitespace()).envs(self.clock.environment());
         run(command.env("QIANG_SERVER", self.node.http_address()))
     }
 
@@ -266,11 +231,7 @@ impl Shop {
         let mut flags = "";
         if !leftovers.is_empty() {
             let count = format!("no longer describes {} ", leftovers.len());
-            let named: Vec<&str> = leftovers
-                .iter()
-                .chain([&count])
-                .map(String::as_str)
-                .collect();
+            let named: Vec<&str> = leftovers.iter().chain([&count]).map(String::as_str).collect();
             self.run_import("").fails_naming(1, &named);
             self.compare();
             flags = *self.random.pick(&["--prune", "--keep", "--prune --keep"]);
@@ -282,21 +243,13 @@ impl Shop {
             (id, json!([row["outcome"], overrides]))
         };
         let outcomes: Value = self.run_import(flags).ok().lines().map(outcome).collect();
-        assert_eq!(
-            outcomes,
-            self.model.import(flags),
-            "at {}",
-            time(self.model.now)
-        );
+        assert_eq!(outcomes, self.model.import(flags), "at {}", time(self.model.now));
         self.compare();
     }
 
     fn compare(&self) {
         let page = self.node.get("/v1/promotions?limit=1000").expect(200);
-        let (found, now) = (
-            page["promotions"].as_array().expect("a list"),
-            self.model.now,
-        );
+        let (found, now) = (page["promotions"].as_array().expect("a list"), self.model.now);
         for (own, (id, sale)) in found.iter().zip(&self.model.sales) {
             let [units, start, end, limit, price] = sale.cells;
             let state = ["scheduled", "active", "ended"]
@@ -309,13 +262,7 @@ impl Shop {
                     own["price"]["promotion_cents"]
                 ]),
                 json!([
-                    [
-                        id,
-                        sale.closed.unwrap_or(state),
-                        units,
-                        time(start),
-                        time(end)
-                    ],
+                    [id, sale.closed.unwrap_or(state), units, time(start), time(end)],
                     limit,
                     100 * price
                 ]),
@@ -349,8 +296,7 @@ fn eight_weeks_of_imports_edits_and_purchases_follow_the_model() {
             (0..12).for_each(|_| shop.edit_by_hand_or_buy());
         }
         shop.model.now += WEEK;
-        shop.clock
-            .restart_ahead(&mut shop.node, ahead(shop.model.now));
+        shop.clock.restart_ahead(&mut shop.node, ahead(shop.model.now));
     }
     shop.node.cli(&["flows", "verify"]).ok();
 }

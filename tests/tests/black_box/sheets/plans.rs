@@ -43,16 +43,11 @@ fn the_first_import_asks_before_it_changes_what_it_adopts() {
 fn a_plan_cannot_change_or_prune_the_sales_of_another() {
     let node = Node::start();
     import(&node, SHEET, PLAN).ok();
-    let (other, tea) = (
-        PLAN.replace("weekly", "tea"),
-        SHEET.replace("M,5,9,2127/11/11 10:00\n", ""),
-    );
+    let (other, tea) =
+        (PLAN.replace("weekly", "tea"), SHEET.replace("M,5,9,2127/11/11 10:00\n", ""));
     import(&node, &tea, &other).fails_naming(1, &["belongs to the plan weekly", "--keep"]);
     let prune = json!({"action": "prune", "promotion_ids": [TEA]});
-    assert_eq!(
-        node.post("/v1/plans/tea", &prune).expect(200)["skipped"],
-        json!([TEA])
-    );
+    assert_eq!(node.post("/v1/plans/tea", &prune).expect(200)["skipped"], json!([TEA]));
 
     let milk = SHEET.replace("T,5,9,2127/11/11 10:00\n", "");
     import(&node, &milk, &format!("{PLAN} --keep")).ok();
@@ -76,10 +71,7 @@ fn a_row_can_follow_a_moved_sale_and_another_can_take_its_slot() {
     import(&node, &both, PLAN).fails_naming(0, &["1 created, 0 updated"]);
     import(&node, &both, PLAN).fails_naming(0, &["3 there already"]);
     assert_eq!(ids(&node), json!([MILK, format!("{MILK}-2"), TEA]));
-    assert_eq!(
-        node.promotion_by_id(MILK).view()["starts_at"],
-        later["starts_at"]
-    );
+    assert_eq!(node.promotion_by_id(MILK).view()["starts_at"], later["starts_at"]);
 }
 
 #[test]
@@ -94,15 +86,9 @@ fn shared_slots_move_within_their_pool_and_are_pruned_with_it() {
     assert!(!run.stderr.contains("--id-from"), "{run}");
     import(&node, &moved, flags).fails_naming(0, &["3 there already"]);
     let pool = format!("{MILK}-pool");
-    assert_eq!(
-        node.promotion_by_id("M-21271111-1400").view()["pools"],
-        json!([pool])
-    );
+    assert_eq!(node.promotion_by_id("M-21271111-1400").view()["pools"], json!([pool]));
     let prune = json!({"action": "prune", "promotion_ids": [pool]});
-    assert_eq!(
-        node.post("/v1/plans/weekly", &prune).expect(200)["skipped"],
-        json!([pool])
-    );
+    assert_eq!(node.post("/v1/plans/weekly", &prune).expect(200)["skipped"], json!([pool]));
     import(&node, &moved.replace("11/11", "11/18"), flags)
         .fails_naming(0, &["3 discarded", "3 created"]);
 }
@@ -178,29 +164,16 @@ fn a_past_row_leaves_its_id_to_a_coming_one() {
 fn a_restored_cluster_remembers_the_plan_of_a_saved_mapping() {
     let node = Node::start();
     let [mapping, backup] = ["plan.json", "backup"].map(|name| node.scratch(name));
-    import(
-        &node,
-        SHEET,
-        &format!("{PLAN} --save-mapping {}", mapping.display()),
-    )
-    .ok();
+    import(&node, SHEET, &format!("{PLAN} --save-mapping {}", mapping.display())).ok();
     raise_price(&node, MILK);
     node.cli(&["promo", "discard", TEA, "--yes"]).ok();
-    node.cli(&["raft", "snapshot", "save", &backup.to_string_lossy()])
-        .ok();
+    node.cli(&["raft", "snapshot", "save", &backup.to_string_lossy()]).ok();
     let copy = restored(&backup, &node.scratch("copy"));
     let flags = format!("--mapping {}", mapping.display());
     import(&copy, SHEET, &flags).fails_naming(0, &["0 created, 0 updated"]);
     let preview = import(&copy, &SHEET.replace(",9,", ",8,"), &flags);
-    assert!(
-        preview
-            .ok()
-            .contains("overrides an edit by hand of sale price")
-    );
-    assert_eq!(
-        (ids(&copy), price(&copy, MILK)),
-        (json!([MILK]), json!(800))
-    );
+    assert!(preview.ok().contains("overrides an edit by hand of sale price"));
+    assert_eq!((ids(&copy), price(&copy, MILK)), (json!([MILK]), json!(800)));
 }
 
 #[test]
@@ -229,9 +202,7 @@ fn promotions_are_listed_by_time_and_text() {
     ] {
         let page = node.get(&format!("/v1/promotions?{query}")).expect(200);
         let found = page["promotions"].as_array().expect("a list").iter();
-        let found: String = found
-            .filter_map(|own| own["promotion_id"].as_str())
-            .collect();
+        let found: String = found.filter_map(|own| own["promotion_id"].as_str()).collect();
         assert_eq!(found, expected, "{query}");
     }
 }
@@ -243,9 +214,7 @@ fn a_plan_stores_the_year_of_a_row_until_the_row_is_removed() {
         let listed = node.get("/v1/plans/weekly").json();
         let all = listed["promotions"].as_array().expect("a list").iter();
         let all = all.filter_map(|own| own["promotion_id"].as_str());
-        all.filter(|id| id.starts_with("year:"))
-            .map(str::to_owned)
-            .collect()
+        all.filter(|id| id.starts_with("year:")).map(str::to_owned).collect()
     };
     let act = |action: &str, id: &str| {
         let body = json!({"action": action, "promotion_ids": [id]});

@@ -20,10 +20,7 @@ fn previewed(node: &Node, sheet: &str, query: &str) -> Value {
 
 /// The arguments that import `sheet`.
 fn arguments(node: &Node, sheet: &str, flags: &str) -> String {
-    format!(
-        "promo import '{}' --time-zone +08:00 {flags}",
-        saved(node, sheet)
-    )
+    format!("promo import '{}' --time-zone +08:00 {flags}", saved(node, sheet))
 }
 
 #[test]
@@ -46,10 +43,7 @@ fn a_preview_has_the_values_that_stay_on_sale_and_marks_them() {
         assert_eq!(rows[0]["live"]["limits"]["per_pin"], 3);
         assert_eq!(rows[1]["live"]["differences"], json!([]));
         let kept = "sale price will be 0.99 CNY, but the sheet says 9.90 CNY";
-        shows(
-            import(&node, SHEET, flags).ok(),
-            &["*120", "*0.99 CNY", kept],
-        );
+        shows(import(&node, SHEET, flags).ok(), &["*120", "*0.99 CNY", kept]);
         assert!(!import(&node, SHEET, flags).ok().contains(" 0.99 CNY   "));
         import(&node, SHEET, &format!("{flags} -o json")).fails_naming(0, &[kept]);
     }
@@ -59,10 +53,7 @@ fn a_preview_has_the_values_that_stay_on_sale_and_marks_them() {
     assert_eq!(rows[0].get("live"), None);
     assert_eq!(rows[1]["live"]["differences"], differences(150, 170));
     let run = import(&node, &more, "--plan weekly");
-    shows(
-        run.ok().lines().nth(1).expect("a row"),
-        &["changed", "*170"],
-    );
+    shows(run.ok().lines().nth(1).expect("a row"), &["changed", "*170"]);
     assert_eq!(node.promotion_by_id("M").remaining(), 170);
 }
 
@@ -92,21 +83,14 @@ fn a_person_is_asked_about_a_new_price_of_0_and_a_script_is_warned() {
     let line =
         r#"{"promotion_id":"M","quantity":1,"price":{"promotion_cents":0,"currency":"CNY"}}"#;
     for file in [free.as_str(), line] {
-        shows(
-            typed(&node, &arguments(&node, file, ""), "n").exits(2),
-            &[question],
-        );
+        shows(typed(&node, &arguments(&node, file, ""), "n").exits(2), &[question]);
     }
     assert_eq!(ids(&node), json!([]));
     import(&node, &SHEET.replace("9.90", "0.01"), "").fails_naming(0, &["without an end: M, T"]);
     let update = arguments(&node, &free, "--update");
     shows(typed(&node, &update, "n").exits(2), &[question]);
-    node.cli(&["promo", "update", "M", "--original-price", "9"])
-        .ok();
-    shows(
-        typed(&node, "promo update M --price 0", "n").exits(2),
-        &["M is free"],
-    );
+    node.cli(&["promo", "update", "M", "--original-price", "9"]).ok();
+    shows(typed(&node, "promo update M --price 0", "n").exits(2), &["M is free"]);
     assert_eq!(price(&node, "M"), 1);
     import(&node, &free, "--update -o json").fails_naming(0, &["a new price of 0: M\n"]);
     assert_eq!(price(&node, "M"), 0);
@@ -119,12 +103,7 @@ fn a_new_plan_asks_about_the_sales_of_other_plans_on_the_same_days() {
     let sheet =
         |days: &str, time: &str| format!("SKU,qty,start date,end date,time\nM,100,{days},{time}\n");
     let week = "2127/11/11,2127/11/12";
-    import(
-        &node,
-        &sheet(week, "20:00-24:00"),
-        "--plan week2 --slots each",
-    )
-    .ok();
+    import(&node, &sheet(week, "20:00-24:00"), "--plan week2 --slots each").ok();
     let next_day = sheet("2127/11/13,2127/11/13", "0:00-2:00");
     let rows = previewed(&node, &next_day, "plan=week3&slots=each");
     assert_eq!(rows[0].get("other_sales"), None);
@@ -136,15 +115,8 @@ fn a_new_plan_asks_about_the_sales_of_other_plans_on_the_same_days() {
     let warning =
         "the plan week2 sells the same SKUs on the same days: M-21271111-2000, M-21271112-2000";
     import(&node, &moved, flags).fails_naming(0, &[warning, "2 created"]);
-    let rows = previewed(
-        &node,
-        &sheet(week, "8:00-9:00;10:00-11:00"),
-        "plan=final&slots=each",
-    );
-    assert_eq!(
-        (&rows[1]["outcome"], rows[1].get("other_sales")),
-        (&json!("valid"), None)
-    );
+    let rows = previewed(&node, &sheet(week, "8:00-9:00;10:00-11:00"), "plan=final&slots=each");
+    assert_eq!((&rows[1]["outcome"], rows[1].get("other_sales")), (&json!("valid"), None));
 }
 
 #[test]

@@ -9,11 +9,7 @@ use super::{MIDNIGHT, saved};
 pub(super) fn import(node: &Node, sheet: &str, flags: &str) -> Run {
     let file = saved(node, sheet);
     let arguments = ["promo", "import", &file, "--time-zone", "+08:00"].into_iter();
-    node.cli(
-        &arguments
-            .chain(flags.split_whitespace())
-            .collect::<Vec<_>>(),
-    )
+    node.cli(&arguments.chain(flags.split_whitespace()).collect::<Vec<_>>())
 }
 
 pub(super) fn ids(node: &Node) -> Value {
@@ -42,10 +38,7 @@ fn a_sku_sells_again_and_a_row_with_its_sku_and_start_is_the_existing_promotion(
     let flags = format!("--mapping {} --update", mapping.display());
     import(&node, &sheet(&weeks, 8), &flags).fails_naming(0, &["0 created, 2 updated"]);
     assert_eq!(ids(&node), json!(["M", "M-21271118-1000"]));
-    assert_eq!(
-        node.promotion_by_id("M").view()["price"]["promotion_cents"],
-        800
-    );
+    assert_eq!(node.promotion_by_id("M").view()["price"]["promotion_cents"], 800);
 
     let path = "/v1/sheets/preview?time_zone=%2B08:00&id_from=sku,start";
     let preview = node.post_text(path, &sheet(&[(11, 10), (18, 20), (19, 20)], 9));
@@ -97,9 +90,7 @@ fn the_slots_of_a_row_share_its_quantity_through_a_pool() {
         node.promotion_by_id(id).patch(&start_now).expect(200);
     }
     node.grab("o-1", "ann").of(slots[0], 2).granted();
-    node.grab("o-2", "bob")
-        .of(slots[1], 2)
-        .refused(409, "sold_out");
+    node.grab("o-2", "bob").of(slots[1], 2).refused(409, "sold_out");
 }
 
 #[test]
@@ -120,16 +111,10 @@ fn a_sale_that_started_by_mistake_is_moved_or_discarded_until_it_has_an_order() 
     node.restart();
     for id in ["A", "B"] {
         assert_eq!(node.promotion_by_id(id).view()["starts_at"], MIDNIGHT);
-        node.grab("o-2", "bob")
-            .of(id, 1)
-            .refused(409, "not_started");
+        node.grab("o-2", "bob").of(id, 1).refused(409, "not_started");
     }
     let trail = node.get("/v1/audit?promotion_id=B");
-    assert_eq!(
-        trail.text.matches("promotion.deleted").count(),
-        1,
-        "{trail}"
-    );
+    assert_eq!(trail.text.matches("promotion.deleted").count(), 1, "{trail}");
     node.cli(&["flows", "verify"]).ok();
     audit(&node);
 }
@@ -145,8 +130,5 @@ fn a_shops_export_does_not_subtract_the_sold_units_again() {
     };
     assert_eq!(remaining_after(45), 45);
     node.grab("o-1", "ann").of("T", 20).granted();
-    assert_eq!(
-        [45, 25, 25, 30, 10].map(remaining_after),
-        [25, 25, 25, 30, 10]
-    );
+    assert_eq!([45, 25, 25, 30, 10].map(remaining_after), [25, 25, 25, 30, 10]);
 }

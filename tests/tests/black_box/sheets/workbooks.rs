@@ -34,26 +34,11 @@ fn workbook(rows: &str, text: &str, styles: &str) -> Vec<u8> {
     let sheets = r#"<sheets><sheet name="S" sheetId="1" r:id="r"/></sheets>"#;
     let texts = ["id", "qty", text, "sku"].map(|text| format!("<si><t>{text}</t></si>"));
     archive(&[
-        (
-            "_rels/.rels",
-            &relation("officeDocument", "xl/workbook.xml"),
-        ),
-        (
-            "xl/_rels/workbook.xml.rels",
-            &relation("worksheet", "worksheets/s.xml"),
-        ),
-        (
-            "xl/workbook.xml",
-            &format!(r#"<workbook xmlns:r="{RELATIONS}">{sheets}</workbook>"#),
-        ),
-        (
-            "xl/sharedStrings.xml",
-            &format!("<sst>{}</sst>", texts.concat()),
-        ),
-        (
-            "xl/styles.xml",
-            &format!("<styleSheet>{styles}</styleSheet>"),
-        ),
+        ("_rels/.rels", &relation("officeDocument", "xl/workbook.xml")),
+        ("xl/_rels/workbook.xml.rels", &relation("worksheet", "worksheets/s.xml")),
+        ("xl/workbook.xml", &format!(r#"<workbook xmlns:r="{RELATIONS}">{sheets}</workbook>"#)),
+        ("xl/sharedStrings.xml", &format!("<sst>{}</sst>", texts.concat())),
+        ("xl/styles.xml", &format!("<styleSheet>{styles}</styleSheet>")),
         (
             "xl/worksheets/s.xml",
             &format!("<worksheet><sheetData>{HEAD}{rows}</sheetData></worksheet>"),
@@ -69,21 +54,14 @@ fn a_workbook_is_read_as_it_is_seen() {
     let file = include_bytes!("../../../data/sale.xlsx");
     let unchosen = preview(&node, file).refused(400, "sheet_needed");
     assert_eq!(unchosen["sheets"], json!(["双11", "双12"]));
-    let response = node.post_bytes(
-        "/v1/sheets/preview?time_zone=+08:00&sheet=%E5%8F%8C11",
-        file,
-    );
+    let response = node.post_bytes("/v1/sheets/preview?time_zone=+08:00&sheet=%E5%8F%8C11", file);
     let phone = json!({
         "promotion_id": "phone", "quantity": 1200, "sku_ids": ["100012043978"],
         "starts_at": MIDNIGHT, "ends_at": "2127-11-11T15:59:59.000Z",
         "price": {"original_cents": 1990, "promotion_cents": 1393, "currency": "CNY"}
     });
     let case = json!({"promotion_id": "1002", "quantity": 5, "starts_at": MIDNIGHT});
-    let expected = json!([
-        [5, phone],
-        [6, case],
-        [8, "C8 error_cell, H8 mangled_number"]
-    ]);
+    let expected = json!([[5, phone], [6, case], [8, "C8 error_cell, H8 mangled_number"]]);
     assert_eq!(rows(&response), expected);
 }
 
@@ -99,11 +77,7 @@ fn an_end_typed_as_24_o_clock_is_that_of_the_day() {
         texts(&["A", "1", "2127/11/10"]) + r#"<c s="0"><v>0.5</v></c><c s="1"><v>1</v></c>"#;
     // h:mm and [h]:mm:ss
     let styles = r#"<cellXfs><xf numFmtId="20"/><xf numFmtId="46"/></cellXfs>"#;
-    let file = workbook(
-        &format!("<row>{headings}</row><row>{cells}</row>"),
-        "",
-        styles,
-    );
+    let file = workbook(&format!("<row>{headings}</row><row>{cells}</row>"), "", styles);
     let read = &rows(&preview(&node, file))[0][1];
     assert_eq!(read["starts_at"], "2127-11-10T04:00:00.000Z", "{read}");
     assert_eq!(read["ends_at"], MIDNIGHT);
@@ -122,33 +96,13 @@ fn a_small_file_cannot_exhaust_the_memory_of_a_node() {
     let outside = r#"<row><c r="A4294967295"><v>1</v></c></row>"#;
     let skus = r#"<row><c/><c/><c t="s"><v>2</v></c></row>"#.repeat(200);
     for (file, code, named) in [
-        (
-            workbook(&skus, &"a,".repeat(1000), ""),
-            "file_too_large",
-            "SKUs",
-        ),
-        (
-            workbook(row, &long.repeat(170), ""),
-            "file_too_large",
-            "unpacked",
-        ),
-        (
-            workbook(&row.repeat(200), &long, ""),
-            "file_too_large",
-            "in its cells",
-        ),
+        (workbook(&skus, &"a,".repeat(1000), ""), "file_too_large", "SKUs"),
+        (workbook(row, &long.repeat(170), ""), "file_too_large", "unpacked"),
+        (workbook(&row.repeat(200), &long, ""), "file_too_large", "in its cells"),
         (workbook(row, "A", &styles), "file_too_large", "16 MiB"),
         (workbook(outside, "A", ""), "file_damaged", "XLSX"),
-        (
-            archive(&[("content.xml", "")]),
-            "file_of_other_kind",
-            ".ods",
-        ),
-        (
-            archive(&[("sale.csv", "")]),
-            "file_of_other_kind",
-            "zip archive",
-        ),
+        (archive(&[("content.xml", "")]), "file_of_other_kind", ".ods"),
+        (archive(&[("sale.csv", "")]), "file_of_other_kind", "zip archive"),
     ] {
         let response = preview(&node, file);
         response.refused(400, code);

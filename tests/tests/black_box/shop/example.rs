@@ -37,11 +37,7 @@ impl Shop {
             .process_group(0)
             .spawn()
             .expect("the script starts");
-        let mut shop = Self {
-            child,
-            log,
-            temporary,
-        };
+        let mut shop = Self { child, log, temporary };
         wait_until(STARTS_WITHIN, "the shop is open", || {
             let log = shop.log();
             assert!(shop.is_running(), "the shop ended: {log}");
@@ -79,9 +75,7 @@ impl Shop {
     fn buy(&self, buyer: &str, key: u32, cart: &[Value]) -> Value {
         wait_until(WITHIN, "the checkout has a result", || {
             let result = self.send(buyer, "PUT", &format!("orders/{key}"), &json!(cart));
-            (result["code"] != "unavailable")
-                .then_some(result)
-                .ok_or_else(|| self.log())
+            (result["code"] != "unavailable").then_some(result).ok_or_else(|| self.log())
         })
     }
 
@@ -89,9 +83,7 @@ impl Shop {
         let url = format!("{}/api/{path}", self.url());
         let cookie = format!("buyer={buyer}");
         let arguments = ["-sS", "--noproxy", "*", "-X", method, "-b", &cookie, &url];
-        let run = run(Command::new("curl")
-            .args(arguments)
-            .args(["-d", &body.to_string()]));
+        let run = run(Command::new("curl").args(arguments).args(["-d", &body.to_string()]));
         serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{run}"))
     }
 
@@ -110,14 +102,7 @@ impl Drop for Shop {
     fn drop(&mut self) {
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.wait();
-        for folder in self
-            .temporary
-            .path()
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
+        for folder in self.temporary.path().read_dir().into_iter().flatten().flatten() {
             assert_no_panic_in_logs(&folder.path());
         }
     }
@@ -204,10 +189,7 @@ fn a_buyer_waits_for_the_start_and_then_abandons_cancels_and_pays_an_order() {
     page.press("Pay ¥228.00").sees("Your order is confirmed");
     check_out(page.press(on_sale), "reached the limit per buyer");
 
-    qiang
-        .grab("o-1", "bob")
-        .of("earbuds-sale", 1)
-        .granted_within(WITHIN);
+    qiang.grab("o-1", "bob").of("earbuds-sale", 1).granted_within(WITHIN);
     page.sees("Wireless earbuds ¥399.00 0 of 2 left The sale has sold out Add for ¥399.00");
     page.sees("A price has changed").sees("Your cart ¥399.00");
     let counters = ["granted", "returned", "confirmed"].map(|name| earbuds.number(name));
@@ -238,12 +220,7 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
         format!("--qiang=http://{}", node.http_address()),
         format!("--database={}/shop.db", database.path().display()),
     ];
-    let terms = [
-        "--units=2",
-        "--stock=2",
-        "--starts-in=0",
-        "--pay-within=600",
-    ];
+    let terms = ["--units=2", "--stock=2", "--starts-in=0", "--pay-within=600"];
     let earbuds = [line("earbuds", 19_900, Some("earbuds-sale"))];
     let arguments = [&[arguments[0].as_str(), &arguments[1]], &terms[..]].concat();
     let shop = Shop::start(&arguments);
@@ -256,9 +233,7 @@ fn after_a_crash_the_shop_settles_payments_and_catches_up_with_the_feed() {
 
     // The promotion now offers a unit that the warehouse does not have.
     let more = json!({"add_quantity": 1});
-    node.promotion_by_id("earbuds-sale")
-        .patch(&more)
-        .expect(200);
+    node.promotion_by_id("earbuds-sale").patch(&more).expect(200);
     assert_eq!(shop.buy("cat", 1, &earbuds)["code"], "out_of_stock");
     // The checkout has left the sale alone, and staff correct it.
     let sale = node.promotion_by_id("earbuds-sale");
@@ -319,10 +294,7 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     assert_eq!(shop.buy("ann", 4, &[json!({})])["code"], "invalid_cart");
     assert_eq!(sale.remaining(), 5);
     let mug = [line("mug", 4_500, None)];
-    let cart = [
-        line("earbuds", 24_900, Some("earbuds-sale")),
-        mug[0].clone(),
-    ];
+    let cart = [line("earbuds", 24_900, Some("earbuds-sale")), mug[0].clone()];
     assert_eq!(shop.buy("ann", 5, &cart)["total_cents"], 29_400);
     assert_eq!(shop.buy("bob", 1, &mug)["code"], "out_of_stock");
     // A cancelled order does not use up the buyer's limit.
@@ -336,16 +308,12 @@ fn the_shop_charges_only_the_prices_that_it_has_shown() {
     // Without qiang, the page keeps its prices, and ordinary goods still sell.
     wait_until(WITHIN, "the page has the new price", || {
         let product = shop.call("bob", "GET", "page")["products"][0].take();
-        (product["price_cents"] == 24_900)
-            .then_some(())
-            .ok_or(product.to_string())
+        (product["price_cents"] == 24_900).then_some(()).ok_or(product.to_string())
     });
     node.kill();
     let page = wait_until(WITHIN, "the page is stale", || {
         let page = shop.call("bob", "GET", "page");
-        (page["stale"] == true)
-            .then(|| page.clone())
-            .ok_or(page.to_string())
+        (page["stale"] == true).then(|| page.clone()).ok_or(page.to_string())
     });
     assert_eq!(page["products"][0]["price_cents"], 24_900);
     assert_eq!(page["products"][0]["buyable"], false);
@@ -362,9 +330,7 @@ fn the_books_agree_after_scenarios_with_kills_of_the_shop_and_the_leader() {
     let _permit = ClusterPermit::acquire();
     let mut command = python("tests/shops/run.py");
     command.args(["shop", "--quick", &format!("--port={}", free_port_range(5))]);
-    command
-        .env("QIANG_BINARY", binary())
-        .env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576");
+    command.env("QIANG_BINARY", binary()).env("QIANG_STORAGE__WAL_WARM_BYTES", "1048576");
     let run = run_within(&mut command, STARTS_WITHIN);
     assert_eq!(run.code, Some(0), "{}\n{}", run.stdout, run.stderr);
 }

@@ -138,10 +138,7 @@ fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
         let (text, blocks) = (read(page), blocks(page, "python"));
         assert!(blocks.len() >= 2, "{page}");
         for block in blocks {
-            assert!(
-                code.contains(&block),
-                "the shop lacks this of {page}:\n{block}"
-            );
+            assert!(code.contains(&block), "the shop lacks this of {page}:\n{block}");
             for call in block.split("self.db.").skip(1) {
                 let (method, _) = call.split_once('(').expect("a call");
                 let name = format!("`db.{method}`");
@@ -171,9 +168,8 @@ fn the_price_hooks_print_what_their_comments_say() {
     }
     let code = on_my_node(&blocks(page, "python").concat());
     let comments = code.lines().filter(|line| line.starts_with("print("));
-    let printed: Vec<&str> = comments
-        .map(|line| line.split_once("  # ").expect("a comment").1)
-        .collect();
+    let printed: Vec<&str> =
+        comments.map(|line| line.split_once("  # ").expect("a comment").1).collect();
     assert!(printed.len() >= 4, "{code}");
     // A shop would start without its prices on a busy machine. The test waits for them.
     let patient = code.replace("wait_until_fresh(2)", "wait_until_fresh(60)");

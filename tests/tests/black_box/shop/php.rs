@@ -16,15 +16,15 @@ const HOSTS: [&str; 4] = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"];
 
 /// Marks the test as skipped if PHP lacks an extension that the page needs.
 fn has_php() -> bool {
-    [("curl_init", "php-curl"), ("apcu_enabled", "php-apcu")]
-        .into_iter()
-        .all(|(function, package)| {
+    [("curl_init", "php-curl"), ("apcu_enabled", "php-apcu")].into_iter().all(
+        |(function, package)| {
             let works = succeeds("php", &["-r", &format!("{function}();")]);
             if !works {
                 skip_missing(package);
             }
             works
-        })
+        },
+    )
 }
 
 /// A server that is killed on drop.
@@ -76,13 +76,7 @@ impl Php {
         wait_until(WITHIN, "PHP listens", || {
             std::net::TcpStream::connect(&address).map_err(|error| error.to_string())
         });
-        Self {
-            _server: server,
-            address,
-            script,
-            environment,
-            _home: home,
-        }
+        Self { _server: server, address, script, environment, _home: home }
     }
 
     /// One web request. Returns the `result` or the `error`, and the URLs of the `attempts`.
@@ -230,9 +224,7 @@ fn the_php_page_survives_a_frozen_node_and_an_outage_of_the_cluster_of_init() {
     wait_until(WITHIN, "cron waits for the frozen node only once", || {
         let output = php.cron(&call("settle_all", &json!([buyers, items])));
         let is_sold = output["result"] == json!([items, items, items]);
-        (is_sold && attempts_on_first(&output) == 1)
-            .then_some(())
-            .ok_or(output.to_string())
+        (is_sold && attempts_on_first(&output) == 1).then_some(()).ok_or(output.to_string())
     });
 
     for node in &cluster.nodes {
@@ -326,9 +318,7 @@ fn the_php_page_reports_a_cache_that_is_full_or_off() {
     let error = php.cron(&page)["error"].to_string();
     assert!(error.contains("apc.enable_cli"), "{error}");
     page["is_cache_full"] = json!(true);
-    php.until(&page, |output| {
-        output["logged"].to_string().contains("apc.shm_size")
-    });
+    php.until(&page, |output| output["logged"].to_string().contains("apc.shm_size"));
 }
 
 #[test]
@@ -342,9 +332,7 @@ fn the_first_php_pages_after_a_start_wait_for_the_list() {
     let php = php_for(&node);
     let on_sale = json!(["A", 500, true, true]);
     php.shows("mug", false, &on_sale);
-    php.until(&call("product_after_start", &json!(["mug"])), |output| {
-        output["result"] == on_sale
-    });
+    php.until(&call("product_after_start", &json!(["mug"])), |output| output["result"] == on_sale);
 }
 
 #[test]
@@ -380,9 +368,7 @@ fn the_php_page_reserves_and_settles() {
     let member = node.promotion("7").pools(&["pool"]).price(900, 500);
     member.with("payment_timeout_ms", json!(1000)).create();
     let limited = node.promotion("B").price(900, 500);
-    limited
-        .with("limits", json!({"per_key": {"card": 1}}))
-        .create();
+    limited.with("limits", json!({"per_key": {"card": 1}})).create();
 
     let refusal = reserve("ann", &json!([line("A", 6)]), json!([]));
     assert_eq!(refusal["code"], "sold_out");

@@ -34,10 +34,7 @@ fn the_script_repairs_lost_payments_and_leaves_other_differences_to_a_person() {
     for block in DocExamples::parse(&read(PAGE)).blocks {
         let step = &block.steps[0];
         let run = recover(step.command.ends_with("--repair"));
-        assert!(
-            run.code == Some(1) && matches_printed(&step.printed, &run.stdout),
-            "{run}"
-        );
+        assert!(run.code == Some(1) && matches_printed(&step.printed, &run.stdout), "{run}");
         confirmed.push(watch.number("confirmed"));
     }
     assert_eq!(confirmed, [1, 4]);

@@ -20,28 +20,17 @@ fn changes_keys(database: &Database, node: &Node) {
         let cart = node.grab(id, id).replace(revision).of("keyed", 1);
         cart.with("keys", keys).body()
     };
-    let (first, second) = (
-        json!({"card": "old", "device": "d"}),
-        json!({"card": "new"}),
-    );
-    node.post("/v1/grabs", &cart("stored", 1, first.clone()))
-        .expect(200);
+    let (first, second) = (json!({"card": "old", "device": "d"}), json!({"card": "new"}));
+    node.post("/v1/grabs", &cart("stored", 1, first.clone())).expect(200);
     wait_for_all(database, node);
-    let grabs = [
-        cart("stored", 2, second.clone()),
-        cart("queued", 1, first),
-        cart("queued", 2, second),
-    ];
-    node.post("/v1/grabs/batch", &json!({"grabs": grabs}))
-        .expect(200);
+    let grabs =
+        [cart("stored", 2, second.clone()), cart("queued", 1, first), cart("queued", 2, second)];
+    node.post("/v1/grabs/batch", &json!({"grabs": grabs})).expect(200);
     wait_for_all(database, node);
     let changes = node.changes("&order_id=queued");
     let hash = |change: usize, key: usize| changes[change]["key_hashes"][key]["hash"].as_str();
-    let expected = format!(
-        "card={} device={}",
-        hash(1, 0).expect("a key"),
-        hash(0, 1).expect("a key")
-    );
+    let expected =
+        format!("card={} device={}", hash(1, 0).expect("a key"), hash(0, 1).expect("a key"));
     let rows = database.query("SELECT key_hashes FROM order_lines WHERE promotion_id = 'keyed'");
     assert_eq!(rows.concat(), [expected.as_str(); 2]);
 }
@@ -57,33 +46,18 @@ fn holds_again(kind: DatabaseKind) {
     let [low, first, high] = [2, 5, 9].map(|shard| id_on_shard("P", shard));
     let limits = json!({"unpaid_per_pin": 9, "unpaid_counts_cancels": true});
     for id in [&low, &first, &high] {
-        node.promotion(id)
-            .price(900, 100)
-            .with("limits", limits.clone())
-            .create();
+        node.promotion(id).price(900, 100).with("limits", limits.clone()).create();
     }
     for id in ["held", "paid"] {
         let cart = |revision| node.grab(id, id).replace(revision);
-        let grabs = [
-            cart(1).of(&first, 3),
-            cart(2),
-            cart(3).of(&high, 2).of(&low, 1),
-        ];
-        node.post(
-            "/v1/grabs/batch",
-            &json!({"grabs": grabs.map(|grab| grab.body())}),
-        )
-        .expect(200);
+        let grabs = [cart(1).of(&first, 3), cart(2), cart(3).of(&high, 2).of(&low, 1)];
+        node.post("/v1/grabs/batch", &json!({"grabs": grabs.map(|grab| grab.body())})).expect(200);
     }
     node.order("paid").pay(&[(&high, 2)]).expect(200);
 
     changes_keys(&database, &node);
 
-    let short = node
-        .promotion("short")
-        .price(900, 70)
-        .payment_timeout_ms(1)
-        .create();
+    let short = node.promotion("short").price(900, 70).payment_timeout_ms(1).create();
     for id in ["late", "final", "expired"] {
         node.grab(id, id).replace(1).of("short", 2).granted();
         node.order(id).wait_for_expiry();
@@ -98,9 +72,7 @@ fn holds_again(kind: DatabaseKind) {
     });
     node.order("final").cancel("user").expect(200);
     short.call_off(false).expect(200);
-    node.order("expired")
-        .pay(&[("short", 1)])
-        .refused(409, "ended");
+    node.order("expired").pay(&[("short", 1)]).refused(409, "ended");
     assert_eq!(short.view()["revenue"][0]["paid_cents"], 70);
     assert_rebuilds_exactly(&database, &node);
     drop(sink);
@@ -134,9 +106,7 @@ fn get_like_a_sink(node: &Node, path: &str) -> String {
     let mut stream = TcpStream::connect(node.address()).expect("a connection");
     stream.set_read_timeout(Some(WITHIN)).expect("a timeout");
     let request = format!("GET {path} HTTP/1.1\r\nhost: qiang\r\nconnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .expect("the node reads");
+    stream.write_all(request.as_bytes()).expect("the node reads");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("a response");
     response
@@ -166,10 +136,7 @@ fn only_an_old_sql_sink_is_stopped_at_an_order_with_replace() {
 
         let new = format!("/v1/changes?view=flows&after={after}&{rest}");
         for page in [get_like_a_sink(&node, &new), node.get(&old).text] {
-            assert!(
-                page.contains(&format!(r#""revision":{revision}"#)),
-                "{page}"
-            );
+            assert!(page.contains(&format!(r#""revision":{revision}"#)), "{page}");
         }
     }
 }

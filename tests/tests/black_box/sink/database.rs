@@ -38,20 +38,15 @@ impl Drop for Sink {
 /// Waits until the sink has stored the last cursor of every shard.
 #[track_caller]
 pub(super) fn wait_for_all(database: &Database, node: &Node) {
-    let ends: BTreeMap<u64, u64> = (0..SHARDS)
-        .filter_map(|shard| Some((shard, node.flows(shard).last()?.cursor)))
-        .collect();
+    let ends: BTreeMap<u64, u64> =
+        (0..SHARDS).filter_map(|shard| Some((shard, node.flows(shard).last()?.cursor))).collect();
     wait_until(WITHIN, "the tables have all flows", || {
         let rows = database.try_query("SELECT shard, flow_cursor FROM cursors")?;
         let number = |text: &String| text.parse::<u64>().expect("a number");
         let known = rows.iter().map(|row| (number(&row[0]), number(&row[1])));
         let has_flows = |(shard, _): &(u64, u64)| ends.contains_key(shard);
         let known: BTreeMap<u64, u64> = known.filter(has_flows).collect();
-        if known == ends {
-            Ok(())
-        } else {
-            Err(format!("{known:?}, of {ends:?}"))
-        }
+        if known == ends { Ok(()) } else { Err(format!("{known:?}, of {ends:?}")) }
     });
 }
 
@@ -63,14 +58,10 @@ pub(super) fn has_everything(database: &Database, node: &Node, promotions: &[Str
     assert_eq!(rows, [[flows.to_string()]], "each flow once");
     for id in promotions {
         let counters = "original, added, remaining, held, confirmed, granted, returned";
-        let rows = database.query(&format!(
-            "SELECT {counters} FROM promotions WHERE promotion_id = '{id}'"
-        ));
+        let rows = database
+            .query(&format!("SELECT {counters} FROM promotions WHERE promotion_id = '{id}'"));
         let shown = node.get(&format!("/v1/promotions/{id}")).json();
-        let shown: Vec<String> = counters
-            .split(", ")
-            .map(|name| shown[name].to_string())
-            .collect();
+        let shown: Vec<String> = counters.split(", ").map(|name| shown[name].to_string()).collect();
         assert_eq!(rows, [shown], "promotion {id}");
     }
     let orders = database.query(
@@ -80,17 +71,9 @@ pub(super) fn has_everything(database: &Database, node: &Node, promotions: &[Str
     for row in &orders {
         let shown = node.get(&format!("/v1/orders/{}", row[0])).json();
         let items = shown["items"].as_array().expect("items").iter();
-        let units: u64 = items
-            .map(|item| item["quantity"].as_u64().unwrap_or(0))
-            .sum();
+        let units: u64 = items.map(|item| item["quantity"].as_u64().unwrap_or(0)).sum();
         let text = |name: &str| shown[name].as_str().unwrap_or("NULL").to_owned();
-        let shown = [
-            text("order_id"),
-            text("state"),
-            text("pin"),
-            text("ip"),
-            units.to_string(),
-        ];
+        let shown = [text("order_id"), text("state"), text("pin"), text("ip"), units.to_string()];
         assert_eq!(*row, shown);
     }
     let granted = "SELECT COUNT(DISTINCT order_id) FROM flows WHERE type = 'granted'";
@@ -194,19 +177,15 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let file = file.to_str().expect("a UTF-8 path");
     node.cli(&["raft", "snapshot", "save", file]).ok();
     cart(&node, "lost", "bob");
-    node.order("before")
-        .cancel_with(&serde_json::json!({"reason": "user", "refund": true}));
+    node.order("before").cancel_with(&serde_json::json!({"reason": "user", "refund": true}));
     let sink = Sink::start(&database, &node);
     wait_for_all(&database, &node);
     has_everything(&database, &node, &promotions);
     drop(sink);
     drop(node);
 
-    let node = node_created_by(
-        &["raft", "snapshot", "restore", file],
-        &[],
-        &home.path().join("restored"),
-    );
+    let node =
+        node_created_by(&["raft", "snapshot", "restore", file], &[], &home.path().join("restored"));
     cart(&node, "after", "carol");
     run(&mut database.sink(&node.http_address(), &[]))
         .fails_naming(1, &["other_history", "--reconcile"]);
@@ -223,10 +202,7 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let lost = std::fs::read_to_string(lost).expect("the file of lost flows");
     assert!(lost.contains("\"order_id\":\"lost\""), "{lost}");
     let counters = "SELECT remaining, held, confirmed, granted, returned FROM promotions";
-    assert_eq!(
-        database.query(counters),
-        [["98", "1", "1", "2", "0"], ["98", "1", "1", "2", "0"]]
-    );
+    assert_eq!(database.query(counters), [["98", "1", "1", "2", "0"], ["98", "1", "1", "2", "0"]]);
     // Add an order that is later reduced and transferred to another buyer.
     let others = [3, 9].map(|shard| id_on_shard("Q", shard));
     for id in &others {
@@ -255,15 +231,11 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let changed = node.order("changed").view();
     assert_eq!(changed["pin"], "erin");
     assert_eq!(changed["items"][0]["quantity"], 1);
-    let remaining = others
-        .each_ref()
-        .map(|id| node.promotion_by_id(id).remaining());
+    let remaining = others.each_ref().map(|id| node.promotion_by_id(id).remaining());
     assert_eq!(remaining, [2, 0]);
     for id in &promotions {
         assert_eq!(node.promotion_by_id(id).remaining(), 98);
-        node.grab("more", "carol")
-            .of(id, 3)
-            .refused(409, "pin_limit");
+        node.grab("more", "carol").of(id, 3).refused(409, "pin_limit");
     }
     node.order("after").cancel("user").expect(200);
     assert_eq!(node.promotion_by_id(&promotions[1]).remaining(), 99);
@@ -279,19 +251,13 @@ fn survives_restore_and_rebuild(kind: DatabaseKind) {
     let _sink = Sink(reconciling.arg(&file).spawn().expect("a sink"));
     wait_until(WITHIN, "the tables follow the new cluster", || {
         let rows = database.query(orders);
-        let are_right = rows
-            == [
-                ["after", "returned"],
-                ["before", "confirmed"],
-                ["changed", "held"],
-            ];
+        let are_right =
+            rows == [["after", "returned"], ["before", "confirmed"], ["changed", "held"]];
         are_right.then_some(()).ok_or(format!("{rows:?}"))
     });
     wait_until(WITHIN, "the new cluster's flows arrive", || {
         let now = flows();
-        (now == before + 2)
-            .then_some(())
-            .ok_or(format!("{now}, {before} before"))
+        (now == before + 2).then_some(()).ok_or(format!("{now}, {before} before"))
     });
     assert_eq!(std::fs::read_to_string(file).expect("a file"), "");
 }
@@ -317,8 +283,7 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         return;
     };
     let mut node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"])
-        .ok();
+    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
     for id in ["again", "gone"] {
         let sale = node.promotion(id).quantity(5).per_pin(3).create();
         node.grab(id, "alice").of(id, 3).granted();
@@ -337,8 +302,7 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
     let data = node.data_dir().to_str().expect("a UTF-8 path");
     run(Command::new(binary()).args(["flows", "verify", "--data-dir", data])).ok();
     node.restart();
-    node.get("/v1/promotions/gone?consistency=stale")
-        .refused(404, "promotion_not_found");
+    node.get("/v1/promotions/gone?consistency=stale").refused(404, "promotion_not_found");
     node.cli(&["flows", "verify"]).ok();
 
     let kinds = [DatabaseKind::MariaDb, DatabaseKind::Postgres];
@@ -354,10 +318,7 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         let _sink = Sink::of(reconciling);
         wait_for_all(&database, &node);
         let counters = "SELECT promotion_id, remaining, confirmed FROM promotions ORDER BY 1";
-        assert_eq!(
-            database.query(counters),
-            [["again", "1", "0"], ["gone", "2", "3"]]
-        );
+        assert_eq!(database.query(counters), [["again", "1", "0"], ["gone", "2", "3"]]);
 
         let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL ORDER BY 1";
         assert_eq!(database.query(purged), [["again"], ["gone"]]);
@@ -365,12 +326,8 @@ fn purged_promotions_stay_in_the_tables_and_a_reused_id_starts_fresh() {
         let rebuild = ["flows", "rebuild", "--from-sql", &database.url()];
         let password = [("QIANG_DATABASE_PASSWORD", qiang_tests::DATABASE_PASSWORD)];
         let rebuilt = node_created_by(&rebuild, &password, &home.path().join("rebuilt"));
-        rebuilt
-            .get("/v1/orders/again")
-            .refused(404, "order_not_found");
-        rebuilt
-            .get("/v1/promotions/gone")
-            .refused(404, "promotion_not_found");
+        rebuilt.get("/v1/orders/again").refused(404, "order_not_found");
+        rebuilt.get("/v1/promotions/gone").refused(404, "promotion_not_found");
         assert_eq!(rebuilt.order("new").state(), "held");
         assert_eq!(rebuilt.promotion_by_id("again").remaining(), 1);
     }
@@ -472,19 +429,13 @@ fn survives_full_disk(kind: DatabaseKind) {
     let load = Load::start(&node, "o", &promotions, 8, &Random::from_environment());
     wait_until(WITHIN, "the sink reports the full disk", || {
         let reported = std::fs::read_to_string(&log).expect("a log");
-        reported
-            .contains("free some disk space")
-            .then_some(())
-            .ok_or(reported)
+        reported.contains("free some disk space").then_some(()).ok_or(reported)
     });
     load.stop();
     std::fs::remove_file(filler).expect("the test's own file is writable");
     wait_for_all(&database, &node);
     let flows: usize = node.all_flows().iter().map(Vec::len).sum();
-    assert_eq!(
-        database.query("SELECT COUNT(*) FROM flows"),
-        [[flows.to_string()]]
-    );
+    assert_eq!(database.query("SELECT COUNT(*) FROM flows"), [[flows.to_string()]]);
 }
 
 #[test]

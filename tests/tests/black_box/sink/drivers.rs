@@ -18,12 +18,8 @@ impl LoggedSink {
     fn start(url: &str, node: &Node, arguments: &[&str]) -> Self {
         let log = node.scratch("sink.log");
         let mut sink = Database::sink_to(url, &node.http_address(), arguments);
-        sink.arg("--create-tables")
-            .stderr(File::create(&log).expect("a log"));
-        LoggedSink {
-            _sink: Sink::of(sink),
-            log,
-        }
+        sink.arg("--create-tables").stderr(File::create(&log).expect("a log"));
+        LoggedSink { _sink: Sink::of(sink), log }
     }
 
     #[track_caller]
@@ -37,9 +33,7 @@ impl LoggedSink {
 
 /// The database's URL, with the address of a proxy.
 fn url_through(database: &Database, proxy: SocketAddr) -> String {
-    database
-        .url()
-        .replace(&database.address().to_string(), &proxy.to_string())
+    database.url().replace(&database.address().to_string(), &proxy.to_string())
 }
 
 #[track_caller]
@@ -49,9 +43,7 @@ fn wait_for_lag(metrics: &str, flows: u64) {
         let page = page.map_err(|error| error.to_string())?.text;
         let has_no_age = page.contains("qiang_sink_lag_seconds 0.000\n");
         let is_right = page.contains(&format!("qiang_sink_lag_flows {flows}\n"));
-        (is_right && has_no_age == (flows == 0))
-            .then_some(())
-            .ok_or(page)
+        (is_right && has_no_age == (flows == 0)).then_some(()).ok_or(page)
     });
 }
 
@@ -71,10 +63,8 @@ fn waits_for_a_failover(kind: DatabaseKind) {
     };
     let node = Node::start();
     node.promotion("A").quantity(10).create();
-    let (proxy, metrics) = (
-        TcpProxy::start(database.address()),
-        format!("127.0.0.1:{}", free_port()),
-    );
+    let (proxy, metrics) =
+        (TcpProxy::start(database.address()), format!("127.0.0.1:{}", free_port()));
     set_read_only(true);
     let arguments = ["--database-timeout", "3", "--metrics", &metrics];
     let sink = LoggedSink::start(&url_through(&database, proxy.address()), &node, &arguments);
@@ -123,21 +113,13 @@ fn two_sinks_behind_pgbouncer_in_transaction_mode_apply_each_flow_once() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     let url = url_through(&database, pooler.address);
-    let start = || {
-        Sink::of(Database::sink_to(
-            &url,
-            &node.http_address(),
-            &["--create-tables"],
-        ))
-    };
+    let start = || Sink::of(Database::sink_to(&url, &node.http_address(), &["--create-tables"]));
     let first = start();
     wait_for_all(&database, &node);
     drop(first);
     let _sinks = [start(), start()];
     for number in 0..20 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
         if number % 5 == 4 {
             wait_for_all(&database, &node);
         }
@@ -178,14 +160,8 @@ fn each_sslmode_means_what_it_means_to_libpq() {
         (format!("{named}sslmode=allow"), "f"),
         (format!("{named}sslmode=prefer"), "t"),
         (format!("{misnamed}sslmode=require"), "t"),
-        (
-            format!("{misnamed}sslmode=verify-ca&sslrootcert={ours}"),
-            "t",
-        ),
-        (
-            format!("{named}sslmode=verify-full&sslrootcert={ours}"),
-            "t",
-        ),
+        (format!("{misnamed}sslmode=verify-ca&sslrootcert={ours}"), "t"),
+        (format!("{named}sslmode=verify-full&sslrootcert={ours}"), "t"),
     ] {
         let sink = LoggedSink::start(&url, &node, &[]);
         wait_for_sessions(&[[uses_tls]], &url);
@@ -226,10 +202,6 @@ fn an_encoding_that_lacks_a_character_is_named() {
     node.promotion("A").quantity(10).create();
     node.grab("o-1", "张三").of("A", 1).granted();
     let url = format!("postgres://shop@{}/latin", database.address());
-    run(&mut Database::sink_to(
-        &url,
-        &node.http_address(),
-        &["--create-tables"],
-    ))
-    .fails_naming(2, &["has the encoding LATIN1", "ENCODING 'UTF8'"]);
+    run(&mut Database::sink_to(&url, &node.http_address(), &["--create-tables"]))
+        .fails_naming(2, &["has the encoding LATIN1", "ENCODING 'UTF8'"]);
 }

@@ -35,9 +35,8 @@ fn overwrites_an_erased_buyer(kind: DatabaseKind) {
     assert_eq!(tables_have_leaver(&database), [false, false]);
     assert_rebuilds_exactly(&database, &node);
     let rows = [ORDERS, FLOWS].map(|query| database.query(query));
-    let owners = rows[0]
-        .iter()
-        .map(|row| [&row[0], &row[2], &row[3]].map(String::as_str).join(" "));
+    let owners =
+        rows[0].iter().map(|row| [&row[0], &row[2], &row[3]].map(String::as_str).join(" "));
     let expected = "cart NULL NULL, given dave NULL, kept bob bob, paid NULL NULL, \
         passed-on dave carol, purged NULL NULL, received NULL carol, refunded NULL NULL";
     assert_eq!(owners.collect::<Vec<_>>().join(", "), expected);
@@ -61,14 +60,8 @@ fn overwrites_an_erased_buyer(kind: DatabaseKind) {
     node.grab("third", "bob").of("A", 1).granted();
     let _sink = Sink::start(&database, &node);
     wait_for_all(&database, &node);
-    assert_eq!(
-        database.query("SELECT order_id FROM orders WHERE pin = 'bob'"),
-        [["third"]]
-    );
-    assert_eq!(
-        database.query("SELECT order_id FROM flows WHERE flow LIKE '%bob%'"),
-        [["third"]]
-    );
+    assert_eq!(database.query("SELECT order_id FROM orders WHERE pin = 'bob'"), [["third"]]);
+    assert_eq!(database.query("SELECT order_id FROM flows WHERE flow LIKE '%bob%'"), [["third"]]);
     let indexed = "SELECT buyer_order_id FROM buyer_index \
         WHERE buyer_order_id IN ('kept', 'second', 'third', 'paid', 'purged')";
     assert_eq!(database.query(indexed), [["third"]]);
@@ -102,9 +95,7 @@ fn an_erasure_scans_the_tables_only_if_an_earlier_version_has_written_rows() {
     let wait_for_count = |condition: &str, expected: &str| {
         wait_until(WITHIN, condition, || {
             let count = database.try_query(&format!("SELECT COUNT(*) FROM {condition}"))?;
-            (count == [[expected]])
-                .then_some(())
-                .ok_or(format!("{count:?}"))
+            (count == [[expected]]).then_some(()).ok_or(format!("{count:?}"))
         });
     };
     wait_for_count("orders WHERE state = 'returned'", "1");
@@ -131,8 +122,7 @@ fn the_keys_that_an_account_added_between_two_transfers_are_erased() {
         return;
     };
     let mut node = clock.apply_to(Node::builder()).start();
-    node.cli(&["config", "set", "order_retention_ms=60000"])
-        .ok();
+    node.cli(&["config", "set", "order_retention_ms=60000"]).ok();
     let old = ["old-cap", "old-shirt"];
     pass_on_with_a_key(&node, "purged", old);
     node.order("purged").confirm().expect(200);

@@ -31,19 +31,9 @@ fn open_sale(node: &Node) -> [String; 4] {
     create(node, hall, 12, json!({"limits": {"per_key": {"card": 9}}}));
     let limits = json!({"unpaid_per_pin": 99, "unpaid_counts_cancels": true});
     create(node, day, 999, json!({"limits": limits}));
-    create(
-        node,
-        small,
-        8,
-        json!({"pools": [hall, day], "waiting_list": list, "price": price(10)}),
-    );
+    create(node, small, 8, json!({"pools": [hall, day], "waiting_list": list, "price": price(10)}));
     let limits = json!({"per_key": {"card": 9}, "period_ms": 3_600_000});
-    create(
-        node,
-        large,
-        8,
-        json!({"pools": [hall], "waiting_list": list, "limits": limits}),
-    );
+    create(node, large, 8, json!({"pools": [hall], "waiting_list": list, "limits": limits}));
     ids
 }
 
@@ -52,10 +42,7 @@ fn shop(node: &Node, ids: &[String; 4], random: &mut Random, orders: std::ops::R
     for number in orders {
         let member = &ids[random.below(2) as usize];
         let pin = format!("pin-{}", random.below(12));
-        node.post(
-            "/v1/grabs",
-            &grab(&format!("o{number}"), &pin, member, 1 + random.below(2)),
-        );
+        node.post("/v1/grabs", &grab(&format!("o{number}"), &pin, member, 1 + random.below(2)));
         let order = node.order(&format!("o{}", number.saturating_sub(random.below(12))));
         let target =
             |at: u64, quantity| json!([{"promotion_id": ids[at as usize], "quantity": quantity}]);
@@ -100,21 +87,18 @@ fn restores_fair_sales(kind: DatabaseKind) {
     let draw = |at| json!({"waiting_list": {"max": 9}, "draw": {"at": at}});
     create(&node, "drawn", 2, draw("2099-01-01T00:00:00Z"));
     for pin in ["a", "b", "c", "d", "e"] {
-        node.post("/v1/grabs", &grab(pin, pin, "drawn", 1))
-            .expect(202);
+        node.post("/v1/grabs", &grab(pin, pin, "drawn", 1)).expect(202);
     }
     let now = json!({"draw": {"at": "2020-01-01T00:00:00Z"}});
     node.patch("/v1/promotions/drawn", &now).expect(200);
     collect_keys(&node);
-    node.post("/v1/grabs", &grab("abandoned", "amy", &ids[0], 1))
-        .expect(200);
+    node.post("/v1/grabs", &grab("abandoned", "amy", &ids[0], 1)).expect(200);
     node.order("abandoned").cancel("user").expect(200);
     // The sink reads these requests as one batch, and the later ones as they happen.
     shop(&node, &ids, &mut random, 0..80);
     let sink = Sink::start(&database, &node);
     shop(&node, &ids, &mut random, 80..160);
-    node.post("/v1/grabs", &grab("last", "zoe", &ids[0], 9))
-        .expect(202);
+    node.post("/v1/grabs", &grab("last", "zoe", &ids[0], 9)).expect(202);
     assert_rebuilds_exactly(&database, &node);
     for used in [
         "orders WHERE state = 'waiting' AND granted_at IS NULL",
@@ -122,10 +106,7 @@ fn restores_fair_sales(kind: DatabaseKind) {
         "order_lines WHERE key_hashes IS NOT NULL",
         "order_lines WHERE counts_as_unpaid",
     ] {
-        assert!(
-            !database.query(&format!("SELECT 1 FROM {used}")).is_empty(),
-            "{used}"
-        );
+        assert!(!database.query(&format!("SELECT 1 FROM {used}")).is_empty(), "{used}");
     }
     let raw_keys = "SELECT 1 FROM flows WHERE flow LIKE '%card-of%'";
     assert!(database.query(raw_keys).is_empty());
@@ -141,16 +122,13 @@ fn restores_fair_sales(kind: DatabaseKind) {
     let _sink = Sink::of(reload);
     wait_until(WITHIN, "the rows are loaded", || {
         let rows = database.query(lines);
-        (rows == from_flows)
-            .then_some(())
-            .ok_or(format!("{rows:?} instead of {from_flows:?}"))
+        (rows == from_flows).then_some(()).ok_or(format!("{rows:?} instead of {from_flows:?}"))
     });
     assert_rebuilds_exactly(&database, &node);
 
     // The seed of a pending draw is secret, so a rebuild replaces it and says so.
     create(&node, "pending", 1, draw("2099-01-01T00:00:00Z"));
-    node.post("/v1/grabs", &grab("entry", "f", "pending", 1))
-        .expect(202);
+    node.post("/v1/grabs", &grab("entry", "f", "pending", 1)).expect(202);
     node.order("last").cancel("user").expect(200);
     node.post("/v1/pins/zoe/erase", &json!({})).expect(200);
     wait_until(WITHIN, "the erasure removes the keys", || {
@@ -160,11 +138,7 @@ fn restores_fair_sales(kind: DatabaseKind) {
         rows.is_empty().then_some(()).ok_or(format!("{rows:?}"))
     });
     let rebuilt = rebuild(&database);
-    assert!(
-        rebuilt.report.contains("pending: its draw has a new seed"),
-        "{}",
-        rebuilt.report
-    );
+    assert!(rebuilt.report.contains("pending: its draw has a new seed"), "{}", rebuilt.report);
     assert_eq!(rebuilt.node.order("entry").view()["state"], "waiting");
     let position = |node: &Node, order| node.order(order).view()["position"].clone();
     for order in ["a", "b", "c", "d", "e"] {
@@ -194,11 +168,9 @@ fn a_rebuild_during_a_load_keeps_waiting_and_exchanged_orders() {
     };
     let node = Node::start();
     let [small, large, ..] = &open_sale(&node);
-    node.post("/v1/grabs", &grab("waits", "ann", small, 9))
-        .expect(202);
+    node.post("/v1/grabs", &grab("waits", "ann", small, 9)).expect(202);
     for (order, taken) in [("grown", small), ("spread", large)] {
-        node.post("/v1/grabs", &grab(order, "bob", small, 1))
-            .expect(200);
+        node.post("/v1/grabs", &grab(order, "bob", small, 1)).expect(200);
         let take = json!([{"promotion_id": taken, "quantity": 2}]);
         let change = json!({"take": take, "keys": {"card": "another"}});
         node.order(order).change(&change).expect(200);
@@ -229,8 +201,7 @@ fn erasing_a_former_owner_adds_no_keys_to_an_exchange() {
     let node = Node::start();
     let [small, ..] = &open_sale(&node);
     for (order, first_owner) in [("own", "zoe"), ("received", "ann")] {
-        node.post("/v1/grabs", &grab(order, first_owner, small, 1))
-            .expect(200);
+        node.post("/v1/grabs", &grab(order, first_owner, small, 1)).expect(200);
         node.order(order).change(&json!({"pin": "zoe"})).expect(200);
         let take = json!([{"promotion_id": small, "quantity": 2}]);
         let change = json!({"take": take, "pin": "bob"});

@@ -21,19 +21,10 @@ fn use_released_tables(database: &Database, kind: DatabaseKind) {
         TABLES.map(copy).concat()
     ));
     let fill = |table| {
-        let (_, rest) = schema
-            .split_once(&format!("EXISTS {table} (\n"))
-            .expect("the table");
-        let lines = rest
-            .lines()
-            .take_while(|line| !line.contains("PRIMARY KEY"));
-        let columns: Vec<&str> = lines
-            .filter_map(|line| line.split_whitespace().next())
-            .collect();
-        format!(
-            "INSERT INTO {table} SELECT {} FROM copy_{table};",
-            columns.join(", ")
-        )
+        let (_, rest) = schema.split_once(&format!("EXISTS {table} (\n")).expect("the table");
+        let lines = rest.lines().take_while(|line| !line.contains("PRIMARY KEY"));
+        let columns: Vec<&str> = lines.filter_map(|line| line.split_whitespace().next()).collect();
+        format!("INSERT INTO {table} SELECT {} FROM copy_{table};", columns.join(", "))
     };
     database.query(&TABLES.map(fill).concat());
 }
@@ -41,22 +32,14 @@ fn use_released_tables(database: &Database, kind: DatabaseKind) {
 /// Writes what that commit wrote when it had read two more flows from one shard only: the payment
 /// of the order `paid`, and the grant of `half`.
 fn advance_one_shard(database: &Database, node: &Node, shard: u64, promotion: &str) {
-    let stored = database.query(&format!(
-        "SELECT flow_cursor FROM cursors WHERE shard = {shard}"
-    ));
-    let lines = node
-        .get(&format!("/v1/flows?shard={shard}&after={}", stored[0][0]))
-        .text;
+    let stored = database.query(&format!("SELECT flow_cursor FROM cursors WHERE shard = {shard}"));
+    let lines = node.get(&format!("/v1/flows?shard={shard}&after={}", stored[0][0])).text;
     let mut sql = Vec::new();
     for line in lines.lines() {
         let flow: serde_json::Value = serde_json::from_str(line).expect("JSON");
         let text = |name: &str| flow[name].as_str().expect("a string").to_owned();
-        let (cursor, kind, order, index) = (
-            text("cursor"),
-            text("type"),
-            text("order_id"),
-            &flow["index"],
-        );
+        let (cursor, kind, order, index) =
+            (text("cursor"), text("type"), text("order_id"), &flow["index"]);
         let at = text("at").replace('T', " ").replace('Z', "");
         sql.push(format!(
             "INSERT INTO flows VALUES ({shard}, {cursor}, '{at}', '{kind}', '{order}', NULL, '{line}'); \
@@ -83,11 +66,7 @@ fn advance_one_shard(database: &Database, node: &Node, shard: u64, promotion: &s
 }
 
 fn migrates(kind: DatabaseKind) {
-    let flags: &[&str] = if kind == DatabaseKind::Postgres {
-        &["-c", "timezone=UTC"]
-    } else {
-        &[]
-    };
+    let flags: &[&str] = if kind == DatabaseKind::Postgres { &["-c", "timezone=UTC"] } else { &[] };
     let Some(database) = Database::start_with(kind, flags) else {
         return;
     };
@@ -98,11 +77,7 @@ fn migrates(kind: DatabaseKind) {
         node.promotion(id).quantity(10).price(900, 100).create();
     }
     let cart = |node: &Node, order, pin| {
-        node.grab(order, pin)
-            .of(ahead, 1)
-            .of(behind, 2)
-            .response()
-            .expect(200)
+        node.grab(order, pin).of(ahead, 1).of(behind, 2).response().expect(200)
     };
     let granted = cart(&node, "paid", "alice");
     let change = json!({"items": [{"promotion_id": behind, "quantity": 1}], "pin": "erin"});
@@ -120,22 +95,13 @@ fn migrates(kind: DatabaseKind) {
 
     // The cluster is lost before any newer sink has run.
     let rebuilt = rebuild(&database);
-    for part in [
-        "not at one point",
-        "configuration",
-        "no payment and only some of the items: half",
-    ] {
+    for part in ["not at one point", "configuration", "no payment and only some of the items: half"]
+    {
         assert!(rebuilt.report.contains(part), "{}", rebuilt.report);
     }
     assert_eq!(rebuilt.node.order("paid").view(), node.order("paid").view());
-    assert_eq!(
-        cart(&rebuilt.node, "paid", "alice")["items"],
-        granted["items"]
-    );
-    rebuilt
-        .node
-        .get("/v1/orders/half")
-        .refused(404, "order_not_found");
+    assert_eq!(cart(&rebuilt.node, "paid", "alice")["items"], granted["items"]);
+    rebuilt.node.get("/v1/orders/half").refused(404, "order_not_found");
     for (id, version) in [(ahead, 1), (behind, 2)] {
         let shown = rebuilt.node.promotion_by_id(id);
         let shown = ["remaining", "held", "confirmed", "version"].map(|name| shown.number(name));

@@ -17,11 +17,8 @@ fn stores_money(kind: DatabaseKind) {
     sell(&node);
     let sink = Sink::start(&database, &node);
     assert_rebuilds_exactly(&database, &node);
-    let expected = [
-        ["cart", "mug", "500"],
-        ["cart", "ticket", "NULL"],
-        ["refunded", "ticket", "20000"],
-    ];
+    let expected =
+        [["cart", "mug", "500"], ["cart", "ticket", "NULL"], ["refunded", "ticket", "20000"]];
     assert_eq!(database.query(REFUNDS), expected);
     let revenue = database.query("SELECT revenue FROM promotions WHERE promotion_id = 'mug'");
     let expected = r#"[{"currency":"CNY","paid_cents":500,"refunded_cents":500}]"#;

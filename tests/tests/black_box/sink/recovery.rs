@@ -23,17 +23,8 @@ pub(super) fn rebuild(database: &Database) -> RebuiltNode {
     let home = tempfile::tempdir().expect("a temporary directory");
     let data_dir = home.path().join("data");
     let mut command = Command::new(binary());
-    command.args([
-        "flows",
-        "rebuild",
-        "--replace",
-        "--from-sql",
-        &database.url(),
-        "--data-dir",
-    ]);
-    let made = run(command
-        .arg(&data_dir)
-        .env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD));
+    command.args(["flows", "rebuild", "--replace", "--from-sql", &database.url(), "--data-dir"]);
+    let made = run(command.arg(&data_dir).env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD));
     made.ok();
     let mut node = Node::builder().data_dir(&data_dir).prepare();
     node.restart();
@@ -43,11 +34,7 @@ pub(super) fn rebuild(database: &Database) -> RebuiltNode {
         let uncounted = lines.find(|line| line.contains("\"revenue_counted\":false"));
         uncounted.map_or(Ok(()), Err)
     });
-    RebuiltNode {
-        node,
-        report: made.stderr,
-        _home: home,
-    }
+    RebuiltNode { node, report: made.stderr, _home: home }
 }
 
 /// Every fact about every promotion and order, as sorted lines.
@@ -69,9 +56,7 @@ pub(super) fn assert_rebuilds_exactly(database: &Database, node: &Node) -> Rebui
             return Err("they are still loading".to_owned());
         };
         let rest = node.get(&format!("/v1/changes?history={history}&after={cursor}"));
-        (rest.json()["changes"] == json!([]))
-            .then_some(())
-            .ok_or(rest.to_string())
+        (rest.json()["changes"] == json!([])).then_some(()).ok_or(rest.to_string())
     });
     let rebuilt = rebuild(database);
     assert!(!rebuilt.report.contains("warning"), "{}", rebuilt.report);
@@ -118,27 +103,18 @@ fn rebuilds_the_state_at_its_cursor(database: &Database) {
     }
     node.cli(&["config", "set", "grab_concurrency=77"]).ok();
     wait_until(WITHIN, "the new configuration is stored", || {
-        let stored = database
-            .query("SELECT config FROM sink_state")
-            .concat()
-            .concat();
-        stored
-            .contains("\"grab_concurrency\":77")
-            .then_some(())
-            .ok_or(stored)
+        let stored = database.query("SELECT config FROM sink_state").concat().concat();
+        stored.contains("\"grab_concurrency\":77").then_some(()).ok_or(stored)
     });
     let import = |node: &Node, quantity: u64| {
         let line = json!({"promotion_id": "imported", "quantity": quantity}).to_string();
-        node.post_text("/v1/promotions/import?update=true", &line)
-            .json()
+        node.post_text("/v1/promotions/import?update=true", &line).json()
     };
     import(&node, 100);
     assert_eq!(import(&node, 150)["outcome"], "updated");
     let import_plan = |node: &Node| {
         let line = json!({"promotion_id": "planned", "quantity": 5, "title": "Milk"}).to_string();
-        let result = node
-            .post_text("/v1/promotions/import?plan=weekly", &line)
-            .json();
+        let result = node.post_text("/v1/promotions/import?plan=weekly", &line).json();
         json!([result["outcome"], result["adopts"]])
     };
     assert_eq!(import_plan(&node), json!(["created", null]));
@@ -191,9 +167,7 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
     for order in ["refunded", "reduced"] {
         node.order(order).confirm().expect(200);
     }
-    node.order("refunded")
-        .cancel_with(&json!({"reason": "user", "refund": true}))
-        .expect(200);
+    node.order("refunded").cancel_with(&json!({"reason": "user", "refund": true})).expect(200);
     let sink = Sink::start(&database, &node);
     wait_for_all(&database, &node);
     drop(sink);
@@ -201,8 +175,7 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
     shop.start(&node, 2);
     shop.wait_for(50);
     shop.stop();
-    node.cli(&["raft", "snapshot", "save", &file("backup")])
-        .ok();
+    node.cli(&["raft", "snapshot", "save", &file("backup")]).ok();
     drop(node);
 
     let paid =
@@ -214,12 +187,7 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
         node.order("reduced").change(&kept).expect(200);
         // The payment belongs to the history that the second restore discards.
         let order = node.order("unpaid");
-        if name == "newer" {
-            order.confirm()
-        } else {
-            order.cancel("user")
-        }
-        .expect(200);
+        if name == "newer" { order.confirm() } else { order.cancel("user") }.expect(200);
         shop.start(&node, 2);
         let reconcile = ["--reconcile", &file("lost.ndjson")];
         let _sink = Sink::of(database.sink(&node.http_address(), &reconcile));
@@ -228,18 +196,10 @@ fn reconciles_to_one_state(kind: DatabaseKind) {
         assert_rebuilds_exactly(&database, &node);
         let lines =
             "SELECT order_id, quantity FROM order_lines WHERE promotion_id = 'A' ORDER BY 1";
-        let expected = [
-            ["open", "4"],
-            ["reduced", "1"],
-            ["refunded", "3"],
-            ["unpaid", "3"],
-        ];
+        let expected = [["open", "4"], ["reduced", "1"], ["refunded", "3"], ["unpaid", "3"]];
         assert_eq!(database.query(lines), expected);
         let purged = "SELECT order_id FROM orders WHERE order_purged_at IS NOT NULL";
-        assert!(
-            database.query(purged).is_empty(),
-            "lost orders have no rows"
-        );
+        assert!(database.query(purged).is_empty(), "lost orders have no rows");
     }
     assert_eq!(database.query(paid), [["reduced"], ["refunded"]]);
 }
@@ -287,9 +247,7 @@ fn tables_follow_an_unrelated_cluster_only_by_force_and_can_be_brought_back() {
         let _sink = Sink::of(forced);
         wait_until(WITHIN, "the tables follow the cluster", || {
             let found = orders();
-            (found == expected)
-                .then_some(())
-                .ok_or(format!("{found:?}"))
+            (found == expected).then_some(()).ok_or(format!("{found:?}"))
         });
     };
     // The new cluster's log is longer than the old one, so its length is no guard.
@@ -298,12 +256,7 @@ fn tables_follow_an_unrelated_cluster_only_by_force_and_can_be_brought_back() {
         unrelated.promotion_by_id("A").resume().expect(200);
     }
     follow(&unrelated, &[]);
-    let restore = [
-        "raft",
-        "snapshot",
-        "restore",
-        backup.to_str().expect("UTF-8"),
-    ];
+    let restore = ["raft", "snapshot", "restore", backup.to_str().expect("UTF-8")];
     let recovered = node_created_by(&restore, &[], &node.scratch("recovered"));
     assert_eq!(whole_state(&recovered), state);
     follow(&recovered, &["paid"]);
@@ -320,11 +273,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
     let path = |name: &str| node.scratch(name).to_str().expect("UTF-8").to_owned();
     let restored = |backup: &str| {
         let data_dir = node.scratch(&format!("{backup}.data"));
-        node_created_by(
-            &["raft", "snapshot", "restore", &path(backup)],
-            &[],
-            &data_dir,
-        )
+        node_created_by(&["raft", "snapshot", "restore", &path(backup)], &[], &data_dir)
     };
     node.cli(&["raft", "snapshot", "save", &path("first")]).ok();
     node.order("paid").confirm().expect(200);
@@ -336,9 +285,7 @@ fn tables_are_backed_up_if_the_restored_cluster_has_no_flows_to_compare() {
     // The second restore drops the log beyond the tables' cursors, as retention would.
     let first = restored("first");
     first.promotion("B").create();
-    first
-        .cli(&["raft", "snapshot", "save", &path("second")])
-        .ok();
+    first.cli(&["raft", "snapshot", "save", &path("second")]).ok();
     let second = restored("second");
     let _sink = Sink::of(database.sink(&second.http_address(), &["--reconcile", &path("lost")]));
     wait_until(WITHIN, "the tables lose the payment", || {
@@ -396,24 +343,15 @@ fn units_of_orders_from_before_the_sink_are_reported_and_not_held() {
     node.grab("later", "bob").of("A", 1).granted();
     wait_until(WITHIN, "the later order arrives", || {
         let rows = database.query("SELECT order_id, unit_price_cents FROM order_lines");
-        (rows == [["later", "5"]])
-            .then_some(())
-            .ok_or(format!("{rows:?}"))
+        (rows == [["later", "5"]]).then_some(()).ok_or(format!("{rows:?}"))
     });
     drop(sink);
     let rebuilt = rebuild(&database);
-    for part in [
-        "A: 4 units were held",
-        "A: 2 paid units",
-        "1 order left out",
-    ] {
+    for part in ["A: 4 units were held", "A: 2 paid units", "1 order left out"] {
         assert!(rebuilt.report.contains(part), "{}", rebuilt.report);
     }
     let shown = rebuilt.node.promotion_by_id("A");
-    assert_eq!(
-        ["remaining", "held", "confirmed"].map(|name| shown.number(name)),
-        [7, 1, 2]
-    );
+    assert_eq!(["remaining", "held", "confirmed"].map(|name| shown.number(name)), [7, 1, 2]);
     assert_eq!(rebuilt.node.promotion_by_id("idle").remaining(), 3);
 
     let mut completing = database.sink(&node.http_address(), &["--reconcile"]);
@@ -466,27 +404,17 @@ fn a_rebuild_to_a_file_and_a_snapshot_have_the_prices_of_all_cart_items() {
     let last_line = |text: &str| {
         serde_json::from_str::<Value>(text.lines().last().expect("a line")).expect("JSON")
     };
-    assert_eq!(
-        prices(&last_line(&node.get("/v1/changes/snapshot").text)),
-        prices(&shown)
-    );
+    assert_eq!(prices(&last_line(&node.get("/v1/changes/snapshot").text)), prices(&shown));
     let without_orders = node.get("/v1/changes/snapshot?orders=false").text;
     assert_eq!(last_line(&without_orders)["type"], "promotion");
-    node.get("/v1/changes/snapshot?orders=1")
-        .invalid_field("orders");
-    node.get("/v1/changes/snapshot?history=x")
-        .refused(409, "other_history");
+    node.get("/v1/changes/snapshot?orders=1").invalid_field("orders");
+    node.get("/v1/changes/snapshot?history=x").refused(409, "other_history");
     node.kill();
     let file = node.scratch("states.ndjson");
     let mut rebuild = Command::new(binary());
-    rebuild
-        .args(["flows", "rebuild", "--data-dir"])
-        .arg(node.data_dir());
+    rebuild.args(["flows", "rebuild", "--data-dir"]).arg(node.data_dir());
     run(rebuild.arg("--out").arg(&file)).ok();
-    assert_eq!(
-        last_line(&std::fs::read_to_string(file).expect("the file")),
-        shown
-    );
+    assert_eq!(last_line(&std::fs::read_to_string(file).expect("the file")), shown);
 }
 
 #[test]
@@ -500,27 +428,16 @@ fn tables_of_one_promotion_are_not_rebuilt_until_a_run_without_the_filter_comple
         node.promotion(id).quantity(10).create();
     }
     node.grab("other", "bob").of(&ids[1], 1).granted();
-    node.grab("cart", "alice")
-        .of(&ids[0], 1)
-        .of(&ids[1], 1)
-        .granted();
+    node.grab("cart", "alice").of(&ids[0], 1).of(&ids[1], 1).granted();
     let filtered = ["--create-tables", "--promotion", &ids[0]];
     let sink = Sink::of(database.sink(&node.http_address(), &filtered));
     wait_until(WITHIN, "the promotion's line arrives", || {
         let rows = database.try_query("SELECT promotion_id FROM order_lines")?;
-        (rows.concat() == ids[..1])
-            .then_some(())
-            .ok_or(format!("{rows:?}"))
+        (rows.concat() == ids[..1]).then_some(()).ok_or(format!("{rows:?}"))
     });
     drop(sink);
     let mut refused = Command::new(binary());
-    refused.args([
-        "flows",
-        "rebuild",
-        "--from-sql",
-        &database.url(),
-        "--data-dir",
-    ]);
+    refused.args(["flows", "rebuild", "--from-sql", &database.url(), "--data-dir"]);
     refused.arg(node.scratch("rebuilt"));
     run(refused.env("QIANG_DATABASE_PASSWORD", DATABASE_PASSWORD))
         .fails_naming(2, &["--promotion"]);

@@ -53,11 +53,7 @@ impl Service {
                 std::thread::spawn(move || drop(serve(&stream, &to, &left, text, refusal)));
             }
         });
-        Self {
-            port,
-            received,
-            refusals,
-        }
+        Self { port, received, refusals }
     }
 
     /// The accepted requests, once there are `count` of them.
@@ -66,18 +62,13 @@ impl Service {
         wait_until(WITHIN, "the requests arrive", || {
             let received = self.received.lock().expect("the lock is not poisoned");
             let is_done = received.len() >= count;
-            is_done
-                .then(|| received.clone())
-                .ok_or(format!("{received:?}"))
+            is_done.then(|| received.clone()).ok_or(format!("{received:?}"))
         })
     }
 
     fn bodies(&self) -> Vec<String> {
         let received = self.received.lock().expect("the lock is not poisoned");
-        received
-            .iter()
-            .map(|request| request.body.clone())
-            .collect()
+        received.iter().map(|request| request.body.clone()).collect()
     }
 }
 
@@ -135,16 +126,10 @@ impl Drop for Hook {
 
 fn hook(node: &Node, service: &Service, state: &Path) -> Command {
     let mut command = Command::new(binary());
-    command.args([
-        "sink",
-        "webhook",
-        &format!("http://127.0.0.1:{}/flows", service.port),
-    ]);
+    command.args(["sink", "webhook", &format!("http://127.0.0.1:{}/flows", service.port)]);
     command.arg("--state").arg(state);
     command.env("QIANG_SERVER", node.http_address());
-    command
-        .env("QIANG_WEBHOOK_SECRET", SECRET)
-        .stdin(Stdio::null());
+    command.env("QIANG_WEBHOOK_SECRET", SECRET).stdin(Stdio::null());
     command
 }
 
@@ -153,9 +138,7 @@ fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
     let node = Node::start();
     node.promotion("A").quantity(100).create();
     for number in 0..10 {
-        node.grab(&format!("o-{number}"), "alice")
-            .of("A", 1)
-            .granted();
+        node.grab(&format!("o-{number}"), "alice").of("A", 1).granted();
     }
     let service = Service::start(2);
     let state = node.scratch("webhook.json");
@@ -171,31 +154,19 @@ fn a_webhook_gets_every_flow_in_order_and_resumes_after_a_restart() {
                 flow.to_string()
             };
             let reported: Vec<String> = bodies.map(reported).collect();
-            (reported == flows())
-                .then_some(())
-                .ok_or(format!("{reported:?}"))
+            (reported == flows()).then_some(()).ok_or(format!("{reported:?}"))
         });
         // The sink also saves its cursor.
-        let last = node
-            .all_flows()
-            .into_iter()
-            .flatten()
-            .last()
-            .expect("a flow")
-            .cursor;
+        let last = node.all_flows().into_iter().flatten().last().expect("a flow").cursor;
         wait_until(WITHIN, "the cursor is saved", || {
             let state = std::fs::read_to_string(&state).unwrap_or_default();
             state.contains(&last.to_string()).then_some(()).ok_or(state)
         });
         drop(running);
     };
-    delivers_all(Hook(
-        hook(&node, &service, &state).spawn().expect("a webhook"),
-    ));
+    delivers_all(Hook(hook(&node, &service, &state).spawn().expect("a webhook")));
     node.grab("later", "bob").of("A", 1).granted();
-    delivers_all(Hook(
-        hook(&node, &service, &state).spawn().expect("a webhook"),
-    ));
+    delivers_all(Hook(hook(&node, &service, &state).spawn().expect("a webhook")));
     let first = service.received.lock().expect("the lock is not poisoned")[0].clone();
     assert_eq!(first.headers["ce-type"], "qiang.promotion_created");
     assert_eq!(first.headers["webhook-id"], first.headers["ce-id"]);
@@ -212,14 +183,11 @@ fn an_undeliverable_flow_goes_to_the_dead_letter_file_and_delivery_continues() {
     let service = Service::start(1);
     let letters = node.scratch("letters.ndjson");
     let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
-    hook.args(["--give-up-after", "0", "--dead-letters"])
-        .arg(&letters);
+    hook.args(["--give-up-after", "0", "--dead-letters"]).arg(&letters);
     let running = Hook(hook.spawn().expect("a webhook"));
     wait_until(WITHIN, "the second flow comes", || {
         let bodies = service.bodies();
-        (bodies.len() == 1)
-            .then_some(())
-            .ok_or(format!("{bodies:?}"))
+        (bodies.len() == 1).then_some(()).ok_or(format!("{bodies:?}"))
     });
     drop(running);
     let kept = std::fs::read_to_string(letters).expect("the first flow");
@@ -241,12 +209,7 @@ fn neither_a_retry_nor_a_dead_letter_names_a_buyer_who_was_erased_meanwhile() {
         let letters = node.scratch("letters.ndjson");
         let mut hook = hook(&node, &service, &node.scratch("webhook.json"));
         hook.args(["--feed", feed, "--types", kind, "--give-up-after", minutes]);
-        let _running = Hook(
-            hook.arg("--dead-letters")
-                .arg(&letters)
-                .spawn()
-                .expect("a webhook"),
-        );
+        let _running = Hook(hook.arg("--dead-letters").arg(&letters).spawn().expect("a webhook"));
         wait_until(WITHIN, "the sink has connected", || {
             let holders = Arc::strong_count(&service.refusals);
             (holders > 2).then_some(()).ok_or(holders.to_string())
@@ -257,9 +220,7 @@ fn neither_a_retry_nor_a_dead_letter_names_a_buyer_who_was_erased_meanwhile() {
             let mut lines = service.bodies();
             let dead = std::fs::read_to_string(&letters).unwrap_or_default();
             lines.extend(dead.lines().map(str::to_owned));
-            (lines.len() == 2)
-                .then(|| lines.concat())
-                .ok_or(format!("{lines:?}"))
+            (lines.len() == 2).then(|| lines.concat()).ok_or(format!("{lines:?}"))
         });
         assert!(!has_leaver(&lines), "{lines}");
     }
@@ -312,19 +273,8 @@ fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
     let (service, state) = (Service::start(0), node.scratch("webhook.json"));
     let start = |concurrency: &str| {
         let mut hook = hook(&node, &service, &state);
-        hook.args([
-            "--feed",
-            "changes",
-            "--types",
-            "order.*",
-            "--promotion",
-            "C",
-        ]);
-        Hook(
-            hook.args(["--concurrency", concurrency])
-                .spawn()
-                .expect("a webhook"),
-        )
+        hook.args(["--feed", "changes", "--types", "order.*", "--promotion", "C"]);
+        Hook(hook.args(["--concurrency", concurrency]).spawn().expect("a webhook"))
     };
     let running = start("1");
     let received = service.wait_for(20);
@@ -346,10 +296,7 @@ fn changes_arrive_in_commit_order_and_resume_with_another_concurrency() {
 
     sell_and_cancel(&node, 10..20);
     let _running = start("5");
-    let (mut found, mut expected) = (
-        json_of(&service.wait_for(40)),
-        node.changes("&type=order.*"),
-    );
+    let (mut found, mut expected) = (json_of(&service.wait_for(40)), node.changes("&type=order.*"));
     for changes in [&mut found, &mut expected] {
         changes.sort_by_key(|change| change["order_id"].to_string());
     }
@@ -364,20 +311,14 @@ fn a_rejected_change_holds_back_only_its_order_and_survives_a_restart() {
     node.grab("lost", "bob").of("A", 1).granted();
     let first = node.changes("&order_id=lost");
     // Only the grant names Bob, so the service would accept this order's later change.
-    node.order("lost")
-        .change(&json!({"pin": "cai"}))
-        .expect(200);
+    node.order("lost").change(&json!({"pin": "cai"})).expect(200);
     node.order("lost").cancel("user").expect(200);
     sell_and_cancel(&node, 0..40);
     let refusal = "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
     let service = Service::refusing_only("\"bob\"", usize::MAX, refusal);
     let (state, log) = (node.scratch("webhook.json"), node.scratch("stderr"));
     let mut hook = hook(&node, &service, &state);
-    hook.args([
-        "--feed=changes",
-        "--concurrency=2",
-        "--types=order.granted,order.returned",
-    ]);
+    hook.args(["--feed=changes", "--concurrency=2", "--types=order.granted,order.returned"]);
     hook.stderr(std::fs::File::create(&log).expect("a file"));
     let of_lost = || {
         let mut changes = json_of(&service.wait_for(80));
@@ -391,9 +332,7 @@ fn a_rejected_change_holds_back_only_its_order_and_survives_a_restart() {
         let text = std::fs::read_to_string(&state).unwrap_or_default();
         let saved: Value = serde_json::from_str(&text).unwrap_or_default();
         let is_past = |lane: &u16| saved["cursors"][lane.to_string()].as_u64() >= Some(rejected);
-        ((0..16).filter(is_past).count() == 15)
-            .then_some(())
-            .ok_or(text)
+        ((0..16).filter(is_past).count() == 15).then_some(()).ok_or(text)
     });
     drop(running);
     let log = std::fs::read_to_string(&log).expect("the log");
@@ -465,11 +404,7 @@ fn a_retry_waits_as_long_as_the_service_asks() {
 fn a_connection_error_is_reported_with_its_cause() {
     let node = Node::start();
     node.promotion("A").create();
-    let closed = Service {
-        refusals: Arc::default(),
-        port: free_port(),
-        received: Arc::default(),
-    };
+    let closed = Service { refusals: Arc::default(), port: free_port(), received: Arc::default() };
     let log = node.scratch("stderr");
     let mut hook = hook(&node, &closed, &node.scratch("webhook.json"));
     hook.args(["--give-up-after", "0", "--dead-letters"]);
@@ -487,29 +422,14 @@ fn a_connection_error_is_reported_with_its_cause() {
 fn every_sink_refuses_a_type_that_its_feed_does_not_have() {
     let node = Node::start();
     let state = node.scratch("state.json");
-    let (url, path) = (
-        format!("http://{}/", node.http_address()),
-        state.to_string_lossy(),
-    );
+    let (url, path) = (format!("http://{}/", node.http_address()), state.to_string_lossy());
     let webhook = format!("webhook {url} --state {path}");
-    let kafka = format!(
-        "kafka topic --brokers {} --state {path}",
-        node.http_address()
-    );
+    let kafka = format!("kafka topic --brokers {} --state {path}", node.http_address());
     let database = format!("mysql://qiang@{}/qiang", node.http_address());
     for (arguments, named) in [
-        (
-            format!("{webhook} --types granted,retruned"),
-            "\"retruned\"",
-        ),
-        (
-            format!("{webhook} --types order.returned"),
-            "--feed changes",
-        ),
-        (
-            format!("{webhook} --feed changes --types returned"),
-            "order.returned",
-        ),
+        (format!("{webhook} --types granted,retruned"), "\"retruned\""),
+        (format!("{webhook} --types order.returned"), "--feed changes"),
+        (format!("{webhook} --feed changes --types returned"), "order.returned"),
         (format!("{kafka} --types grant"), "\"grant\""),
         (format!("{database} --types Granted"), "\"Granted\""),
     ] {

@@ -95,20 +95,14 @@ impl<'a> WaitingRules<'a> {
     ) -> Option<Candidate> {
         let shard_index = after.list.shard_index;
         let pools = &queue_key(self.promotion_of(after.list)?);
-        let lists = self
-            .stock
-            .shard(shard_index)
-            .waiting
-            .lists_of_pool(&pools[0])?;
+        let lists = self.stock.shard(shard_index).waiting.lists_of_pool(&pools[0])?;
         let queue = (shard_index, &pools[..], lists.queues.get(pools)?);
         self.candidate_in(queue, Some(after.key), kept, Some(now))
     }
 
     /// An upper bound of [`WaitingRules::claimed_by_members`] that visits no queue.
     pub(super) fn claimed_by_members_max(self, pool: &PromotionId) -> u64 {
-        self.member_lists(pool)
-            .map(|(_, lists)| lists.claim_max)
-            .sum()
+        self.member_lists(pool).map(|(_, lists)| lists.claim_max).sum()
     }
 
     /// The units of a pool that the orders of its members could use now. Together, members with
@@ -122,11 +116,7 @@ impl<'a> WaitingRules<'a> {
         let mut claims: BTreeMap<&[PromotionId], (u64, u64)> = BTreeMap::new();
         for (_, pools, queue) in self.queues_of(pool) {
             if let Some(free) = self.free_in_pools(pools, &KeptUnits::new(), now) {
-                let total = if queue.has_strict_list() {
-                    self.total_in_pools(pools)
-                } else {
-                    0
-                };
+                let total = if queue.has_strict_list() { self.total_in_pools(pools) } else { 0 };
                 let (served, kept) = claims.entry(pools).or_default();
                 *served = (*served + queue.claim(free, total)).min(free.into());
                 *kept += queue.kept(total);
@@ -138,13 +128,10 @@ impl<'a> WaitingRules<'a> {
     /// The last ticket on the lists that compete for the units of a promotion or its pools.
     pub(super) fn last_competing_ticket(self, promotion: &Promotion) -> Ticket {
         let tickets = promotion.sources().flat_map(|source| {
-            let own = self
-                .list_of(source)
-                .and_then(|list| Some(self.orders_on(list)?.last_ticket()));
+            let own =
+                self.list_of(source).and_then(|list| Some(self.orders_on(list)?.last_ticket()));
             let members = self.member_lists(source);
-            members
-                .filter_map(|(_, lists)| Some(lists.last_tickets.last()?.0))
-                .chain(own)
+            members.filter_map(|(_, lists)| Some(lists.last_tickets.last()?.0)).chain(own)
         });
         tickets.max().unwrap_or(Ticket::DRAW)
     }
@@ -156,9 +143,7 @@ impl<'a> WaitingRules<'a> {
         promotion: &Promotion,
     ) -> Option<(ShardIndex, RankKey)> {
         let first_of = |list: ListRef| {
-            let first = self
-                .orders_on(list)?
-                .first_order(self.promotion_of(list)?)?;
+            let first = self.orders_on(list)?.first_order(self.promotion_of(list)?)?;
             Some((list.shard_index, first))
         };
         let orders = promotion.sources().flat_map(|source| {
@@ -178,11 +163,7 @@ impl<'a> WaitingRules<'a> {
         mut unfinished: Vec<ListRef>,
         now: UnixMs,
     ) -> (BTreeSet<ListRef>, BTreeSet<Candidate>) {
-        if self
-            .stock
-            .included_shards()
-            .all(|(_, shard)| shard.waiting.is_empty())
-        {
+        if self.stock.included_shards().all(|(_, shard)| shard.waiting.is_empty()) {
             return Default::default();
         }
         // Only the next list of each queue was saved. Its pools lead to the others, so no pool may
@@ -200,11 +181,7 @@ impl<'a> WaitingRules<'a> {
     /// then blocks no order. `margin` covers the units that strict lists kept before this batch.
     fn is_ample(self, list: ListRef, remaining: u64, margin: u64) -> bool {
         let own = self.orders_on(list).map_or(0, |orders| orders.units);
-        let id = &self
-            .stock
-            .shard(list.shard_index)
-            .promotion_at(list.number)
-            .id;
+        let id = &self.stock.shard(list.shard_index).promotion_at(list.number).id;
         remaining >= margin.saturating_add(own + self.claimed_by_members_max(id))
     }
 

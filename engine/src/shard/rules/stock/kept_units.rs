@@ -33,10 +33,7 @@ pub(crate) struct KeptRules<'a> {
 
 impl<'a> KeptRules<'a> {
     pub(crate) fn of(shards: &'a ShardSet<'a>) -> Self {
-        KeptRules {
-            stock: Stock::of(shards),
-            waiting: WaitingRules::of(shards),
-        }
+        KeptRules { stock: Stock::of(shards), waiting: WaitingRules::of(shards) }
     }
 
     /// The kept units that differ from the published ones, after the promotions that are marked as
@@ -111,10 +108,7 @@ impl<'a> KeptRules<'a> {
             let units = self.waiting.claimed_by(shard, list.number, None);
             let by_members = self.kept_by_members(promotion, units);
             let member = (by_members > 0).then(|| self.oldest_member_order(promotion));
-            (
-                units + by_members,
-                own.into_iter().chain(member.flatten()).min()?,
-            )
+            (units + by_members, own.into_iter().chain(member.flatten()).min()?)
         } else {
             // The pools show what a normal list claims.
             let head = own.filter(|_| promotion.has_strict_list())?;
@@ -148,10 +142,8 @@ impl<'a> KeptRules<'a> {
         let none = KeptUnits::new();
         let oldest_in = |queue| {
             let first = self.waiting.candidate_in(queue, None, &none, None);
-            let next = |after: &Candidate| {
-                self.waiting
-                    .candidate_in(queue, Some(after.key), &none, None)
-            };
+            let next =
+                |after: &Candidate| self.waiting.candidate_in(queue, Some(after.key), &none, None);
             let mut candidates = std::iter::successors(first, next);
             candidates.find_map(|candidate| self.waiting.next_order_at(candidate.list, &none, None))
         };

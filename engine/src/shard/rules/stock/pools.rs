@@ -21,15 +21,10 @@ const MEMBERS_ROUTED_MAX: usize = 8;
 /// The promotion and its pools, if the command sets pools.
 pub(crate) fn new_pools(command: &Command) -> Option<(&PromotionId, &[PromotionId])> {
     let (promotion_id, pools) = match command {
-        Command::CreatePromotion {
-            promotion_id,
-            terms,
-            ..
-        } => (promotion_id, &terms.pools),
-        Command::ChangePromotion {
-            promotion_id,
-            change,
-        } => (promotion_id, change.extras.0.as_ref()?.pools.as_ref()?),
+        Command::CreatePromotion { promotion_id, terms, .. } => (promotion_id, &terms.pools),
+        Command::ChangePromotion { promotion_id, change } => {
+            (promotion_id, change.extras.0.as_ref()?.pools.as_ref()?)
+        }
         Command::Plan(plan) => return new_pools(plan.command()?),
         _ => return None,
     };
@@ -38,10 +33,7 @@ pub(crate) fn new_pools(command: &Command) -> Option<(&PromotionId, &[PromotionI
 
 /// The links from a promotion to its pools.
 pub(crate) fn links_of(member: &Promotion) -> impl Iterator<Item = PoolLink> {
-    member.terms.pools.iter().map(|pool| PoolLink {
-        member: member.id.clone(),
-        pool: pool.clone(),
-    })
+    member.terms.pools.iter().map(|pool| PoolLink { member: member.id.clone(), pool: pool.clone() })
 }
 
 /// The rules for the pools of a set of shards.
@@ -81,10 +73,7 @@ impl<'a> PoolRules<'a> {
 
     /// Whether a promotion has members. It needs all shards.
     pub(crate) fn is_pool(self, id: &PromotionId) -> bool {
-        let mut shards = self
-            .stock
-            .shard_indexes()
-            .map(|index| self.stock.shard(index));
+        let mut shards = self.stock.shard_indexes().map(|index| self.stock.shard(index));
         shards.any(|shard| shard.promotions.has_member_of(id))
     }
 

@@ -26,10 +26,7 @@ pub(crate) struct ShardStock<'a> {
 impl<'a> ShardStock<'a> {
     #[inline]
     pub(crate) fn of(shard: &'a Shard) -> Self {
-        ShardStock {
-            promotions: &shard.promotions,
-            waiting: &shard.waiting,
-        }
+        ShardStock { promotions: &shard.promotions, waiting: &shard.waiting }
     }
 
     #[inline]
@@ -89,13 +86,7 @@ impl<'a> Stock<'a> {
         self.0.included_shards().flat_map(|(shard_index, shard)| {
             shard.dirty.iter().map(move |dirty| {
                 let number = dirty.number;
-                (
-                    ListRef {
-                        shard_index,
-                        number,
-                    },
-                    dirty,
-                )
+                (ListRef { shard_index, number }, dirty)
             })
         })
     }
@@ -103,10 +94,7 @@ impl<'a> Stock<'a> {
     /// The list of the order at `slot`.
     pub(super) fn list_of_order(self, shard_index: ShardIndex, slot: OrderSlot) -> ListRef {
         let number = self.0.shard(shard_index).orders.get(slot).line.promotion;
-        ListRef {
-            shard_index,
-            number,
-        }
+        ListRef { shard_index, number }
     }
 
     /// The order id of the waiting order at `slot`.

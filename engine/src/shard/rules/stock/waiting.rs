@@ -52,10 +52,7 @@ impl Promotion {
     /// `now`, its start and end times are ignored.
     pub(super) fn free_units(&self, kept: &KeptUnits, now: Option<UnixMs>) -> Option<u32> {
         let is_open = now.map_or(self.closed.is_none() && !self.stopped, |now| {
-            matches!(
-                self.state(now),
-                PromotionState::Active | PromotionState::SoldOut
-            )
+            matches!(self.state(now), PromotionState::Active | PromotionState::SoldOut)
         });
         let is_selling = is_open && self.terms.pending_draw().is_none();
         let remaining = u32::try_from(self.counters.remaining).unwrap_or(u32::MAX);
@@ -116,10 +113,7 @@ impl<'a> WaitingRules<'a> {
     pub(super) fn promotion_of(self, list: ListRef) -> Option<&'a Promotion> {
         #[cfg(test)]
         crate::shard::PROMOTION_READS.with(|reads| reads.set(reads.get() + 1));
-        self.stock
-            .shard(list.shard_index)
-            .promotions
-            .get(list.number)
+        self.stock.shard(list.shard_index).promotions.get(list.number)
     }
 
     pub(super) fn orders_on(self, list: ListRef) -> Option<&'a WaitingOrders> {
@@ -129,10 +123,7 @@ impl<'a> WaitingRules<'a> {
     pub(super) fn list_of(self, id: &PromotionId) -> Option<ListRef> {
         let shard_index = self.stock.shard_index_of(id);
         let number = self.stock.shard(shard_index).promotions.number_of(id)?;
-        Some(ListRef {
-            shard_index,
-            number,
-        })
+        Some(ListRef { shard_index, number })
     }
 
     /// The units that are available to a list now. `None` if the list is not on sale, or has no
@@ -163,11 +154,7 @@ impl<'a> WaitingRules<'a> {
 
     /// The lowest total quantity among these pools.
     pub(super) fn total_in_pools(self, pools: &[PromotionId]) -> u32 {
-        let total = |id| {
-            self.stock
-                .promotion(id)
-                .map_or(0, Promotion::order_units_max)
-        };
+        let total = |id| self.stock.promotion(id).map_or(0, Promotion::order_units_max);
         pools.iter().map(total).min().unwrap_or(u32::MAX)
     }
 
@@ -204,26 +191,17 @@ impl<'a> WaitingRules<'a> {
     pub(crate) fn lists(self, from: ListRef) -> impl Iterator<Item = ListRef> {
         let shards = self.stock.included_shards().skip(from.shard_index.index());
         shards.flat_map(move |(shard_index, shard)| {
-            let first = if shard_index == from.shard_index {
-                from.number
-            } else {
-                PromotionNumber::MIN
-            };
+            let first =
+                if shard_index == from.shard_index { from.number } else { PromotionNumber::MIN };
             let numbers = shard.waiting.promotions(first);
-            numbers.map(move |number| ListRef {
-                shard_index,
-                number,
-            })
+            numbers.map(move |number| ListRef { shard_index, number })
         })
     }
 
     /// The start time of a promotion, if that is after `now`. Orders can wait for such a promotion
     /// only after a clock was set back.
     pub(crate) fn future_start(self, list: ListRef, now: UnixMs) -> Option<UnixMs> {
-        self.promotion_of(list)?
-            .terms
-            .starts_at
-            .filter(|start| now < *start)
+        self.promotion_of(list)?.terms.starts_at.filter(|start| now < *start)
     }
 
     /// The promotions from which a list takes units: the list's promotion and all its pools.

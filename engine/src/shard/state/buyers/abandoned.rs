@@ -55,19 +55,14 @@ impl Buyers {
         orders: &Orders,
         promotions: &Promotions,
     ) {
-        let Some(extras) = orders
-            .rare_extras(slot)
-            .filter(|it| !it.earlier_unpaid.is_empty())
+        let Some(extras) = orders.rare_extras(slot).filter(|it| !it.earlier_unpaid.is_empty())
         else {
             return;
         };
         let counts = &mut self.limit_usage.earlier_unpaid;
         for line in orders.lines(slot) {
             let holds = extras.earlier_unpaid_of(&promotions[line.promotion].id);
-            let (holds, count) = (
-                holds.map_or(0, u64::from),
-                counts.entry(line.pin).or_default(),
-            );
+            let (holds, count) = (holds.map_or(0, u64::from), counts.entry(line.pin).or_default());
             *count = if add { *count + holds } else { *count - holds };
             if *count == 0 {
                 counts.remove(&line.pin);

@@ -172,11 +172,7 @@ impl Buyers {
     /// Makes an order the newest of a pin. Returns the link that the order's line must store.
     #[inline]
     pub(super) fn push_to_pin(&mut self, pin: UsageSlot, slot: OrderSlot, orders: &Orders) -> Link {
-        if self
-            .pins
-            .order_count(pin)
-            .is_multiple_of(CHAIN_SPLIT_ORDERS)
-        {
+        if self.pins.order_count(pin).is_multiple_of(CHAIN_SPLIT_ORDERS) {
             self.split_long_chain(pin, orders);
         }
         self.pins.set_latest(pin, Link::to(slot))
@@ -197,8 +193,7 @@ impl Buyers {
 
     pub(super) fn unchain_from_pin(&mut self, slot: OrderSlot, line: Line, orders: &mut Orders) {
         let (pin, earlier) = (line.pin, line.earlier_of_pin);
-        self.other_open_orders
-            .remove(&(self.pins.head_of(pin), pin, slot));
+        self.other_open_orders.remove(&(self.pins.head_of(pin), pin, slot));
         let end_mark = ChainKind::Pin.links(earlier, line.promotion, orders).last();
         let chain = (pin, end_mark.unwrap_or(earlier));
         if let Some(front) = self.older_chains.remove(&chain) {

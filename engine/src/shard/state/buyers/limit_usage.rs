@@ -139,10 +139,7 @@ impl Buyers {
             return;
         }
         let usage = &mut self.limit_usage;
-        for line in orders
-            .lines(slot)
-            .filter(|line| line.counts(state, promotions))
-        {
+        for line in orders.lines(slot).filter(|line| line.counts(state, promotions)) {
             if let Some(period) = usage.periods.get_mut(&line.promotion) {
                 usage.periods_bytes -= period.bytes();
                 let ip = stored_ip(self.ips.key(line.ip));
@@ -176,10 +173,7 @@ impl Buyers {
         if existing.is_some_and(|period| period.ipv6_prefix == ipv6_prefix) {
             return;
         }
-        let mut period = PeriodUsage {
-            ipv6_prefix,
-            ..PeriodUsage::default()
-        };
+        let mut period = PeriodUsage { ipv6_prefix, ..PeriodUsage::default() };
         for slot in promotions.orders_from(number, OrderSlot::MIN) {
             let line = orders.line(slot, number);
             if line.counts(orders.get(slot).state(), promotions) {

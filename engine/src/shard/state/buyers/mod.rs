@@ -84,10 +84,7 @@ impl Buyers {
         pin: &[u8],
         ip: &[u8],
     ) -> [Search<'_>; 2] {
-        [
-            self.pins.search(promotion, pin),
-            self.ips.search(promotion, ip),
-        ]
+        [self.pins.search(promotion, pin), self.ips.search(promotion, ip)]
     }
 
     /// The units of a pin that count towards limits.
@@ -331,8 +328,6 @@ pub(crate) fn ip_bytes(ip: IpAddr) -> ([u8; 16], usize) {
 fn stored_ip(bytes: &[u8]) -> IpAddr {
     match <[u8; 4]>::try_from(bytes) {
         Ok(octets) => octets.into(),
-        Err(_) => <[u8; 16]>::try_from(bytes)
-            .expect("an ip is kept as 4 or 16 bytes")
-            .into(),
+        Err(_) => <[u8; 16]>::try_from(bytes).expect("an ip is kept as 4 or 16 bytes").into(),
     }
 }

@@ -48,20 +48,13 @@ struct Earlier {
 
 impl Clone for Total {
     fn clone(&self) -> Self {
-        Total {
-            units: self.units,
-            earlier: AtomicCell::new(self.earlier.load()),
-        }
+        Total { units: self.units, earlier: AtomicCell::new(self.earlier.load()) }
     }
 }
 
 impl<B> Default for TimedUsage<B> {
     fn default() -> Self {
-        TimedUsage {
-            singles: BTreeMap::new(),
-            totals: BTreeMap::new(),
-            grants: BTreeMap::new(),
-        }
+        TimedUsage { singles: BTreeMap::new(), totals: BTreeMap::new(), grants: BTreeMap::new() }
     }
 }
 
@@ -117,9 +110,7 @@ impl<B: Ord + Copy> TimedUsage<B> {
     /// range gives the result.
     pub(crate) fn units_since(&self, buyer: B, start: UnixMs) -> u64 {
         let Some(total) = self.totals.get(&buyer) else {
-            return self
-                .single_since(buyer, start)
-                .map_or(0, |grant| grant.units.into());
+            return self.single_since(buyer, start).map_or(0, |grant| grant.units.into());
         };
         let Earlier { than, units } = total.earlier.load();
         let key = |at: u64| (buyer, UnixMs(at), OrderSlot::MIN);

@@ -49,12 +49,7 @@ struct Usage {
 impl Usage {
     /// An entry without orders.
     fn new(key: TextAddress, promotion: PromotionNumber) -> Self {
-        Usage {
-            key,
-            promotion,
-            latest: Link::END,
-            ..Usage::default()
-        }
+        Usage { key, promotion, latest: Link::END, ..Usage::default() }
     }
 }
 
@@ -141,9 +136,8 @@ impl Usages {
 
     /// The overflow entries of a head.
     pub(super) fn overflow_of(&self, head: UsageSlot) -> impl Iterator<Item = UsageSlot> {
-        let entries = self
-            .overflow
-            .range((head, PromotionNumber::MIN)..=(head, PromotionNumber::MAX));
+        let entries =
+            self.overflow.range((head, PromotionNumber::MIN)..=(head, PromotionNumber::MAX));
         entries.map(|(_, slot)| *slot)
     }
 
@@ -201,9 +195,7 @@ impl Usages {
                 .entry_under(head, promotion)
                 .unwrap_or_else(|| self.add_overflow_entry(head, promotion)),
             Err(vacancy) => {
-                let head = self
-                    .slots
-                    .insert(Usage::new(self.texts.insert(key), promotion));
+                let head = self.slots.insert(Usage::new(self.texts.insert(key), promotion));
                 self.index.fill(vacancy, head.0);
                 head
             }
@@ -287,14 +279,7 @@ impl Usages {
             .chain(self.overflow.values().copied())
             .map(|slot| (slot, self.slots.get(slot)))
             .filter(|(_, usage)| usage.units > 0)
-            .map(|(slot, usage)| {
-                (
-                    slot,
-                    usage.promotion,
-                    self.texts.get(usage.key),
-                    usage.units,
-                )
-            })
+            .map(|(slot, usage)| (slot, usage.promotion, self.texts.get(usage.key), usage.units))
     }
 }
 
@@ -304,10 +289,9 @@ mod tests {
 
     #[test]
     fn a_key_in_many_promotions_fills_no_partition() {
-        for mut usages in [
-            Usages::of_ips(KeyHasher::new(1)),
-            Usages::of_pins(KeyHasher::new(1), PIN_GROUPS),
-        ] {
+        for mut usages in
+            [Usages::of_ips(KeyHasher::new(1)), Usages::of_pins(KeyHasher::new(1), PIN_GROUPS)]
+        {
             for promotion in 0..30_000 {
                 usages.refer(PromotionNumber(promotion), b"same");
             }

@@ -31,12 +31,7 @@ impl Orders {
     /// first slot of the next chunk.
     pub(crate) fn skip_retained(&self, cursor: u32, closed_ms: u64, now: UnixMs) -> Option<u32> {
         let chunk = cursor / CHUNK_SLOTS;
-        let earliest = self
-            .closing_times
-            .0
-            .get(chunk as usize)
-            .copied()
-            .unwrap_or(NEVER);
+        let earliest = self.closing_times.0.get(chunk as usize).copied().unwrap_or(NEVER);
         (now < earliest.plus_ms(closed_ms)).then_some((chunk + 1) * CHUNK_SLOTS)
     }
 

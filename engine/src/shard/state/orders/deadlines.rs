@@ -40,11 +40,7 @@ pub(crate) fn bucket_number(at: UnixMs) -> u64 {
 
 impl Deadlines {
     pub(super) fn new() -> Self {
-        Deadlines {
-            by_number: BTreeMap::new(),
-            buckets: Slab::new(),
-            latest: None,
-        }
+        Deadlines { by_number: BTreeMap::new(), buckets: Slab::new(), latest: None }
     }
 
     /// Adds an order to the list of the bucket for the deadline `at`.
@@ -59,12 +55,10 @@ impl Deadlines {
             Some((latest, bucket)) if latest == number => bucket,
             _ => {
                 let buckets = &mut self.buckets;
-                *self.by_number.entry(number).or_insert_with(|| {
-                    buckets.insert(DeadlineBucket {
-                        number,
-                        first: NONE,
-                    })
-                })
+                *self
+                    .by_number
+                    .entry(number)
+                    .or_insert_with(|| buckets.insert(DeadlineBucket { number, first: NONE }))
             }
         };
         self.latest = Some((number, bucket));

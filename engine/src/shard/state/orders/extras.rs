@@ -70,11 +70,7 @@ impl StoredExtras {
             self.pools.insert(slot, pools);
         }
         if extras.rare_item_count() > 0 {
-            let rare = OrderExtras {
-                keys: Vec::new(),
-                pools: Vec::new(),
-                ..extras.clone()
-            };
+            let rare = OrderExtras { keys: Vec::new(), pools: Vec::new(), ..extras.clone() };
             self.rare.insert(slot, Box::new(rare));
         }
     }

@@ -61,10 +61,7 @@ pub(crate) struct GrantTimes {
 
 impl GrantTimes {
     pub(super) fn new() -> Self {
-        GrantTimes {
-            by_group: SlotMap::new(),
-            by_last: BTreeSet::new(),
-        }
+        GrantTimes { by_group: SlotMap::new(), by_last: BTreeSet::new() }
     }
 
     /// The orders of a batch have the same time, so most of them leave the tree alone.
@@ -87,12 +84,7 @@ impl GrantTimes {
 
     fn start_run(&mut self, group: u32, granted_at: UnixMs) {
         let mut runs = self.by_group.remove(group).unwrap_or_default();
-        runs.push(Run {
-            first: granted_at,
-            last: granted_at,
-            group,
-            orders: 1,
-        });
+        runs.push(Run { first: granted_at, last: granted_at, group, orders: 1 });
         self.by_group.insert(group, runs);
         self.by_last.insert((granted_at, group));
     }

@@ -133,10 +133,7 @@ impl Orders {
     /// The slot of a sub-order, if it belongs to the same order as the one with `link`.
     pub(crate) fn linked_slot(&self, order_id: &OrderId, link: &SubOrderLink) -> Option<OrderSlot> {
         let slot = self.slot_of(order_id);
-        slot.filter(|slot| {
-            self.cart(*slot)
-                .is_some_and(|cart| cart.is_same_order(link))
-        })
+        slot.filter(|slot| self.cart(*slot).is_some_and(|cart| cart.is_same_order(link)))
     }
 
     /// The slots of all orders, in ascending order.
@@ -149,9 +146,7 @@ impl Orders {
         &self,
         positions: impl Iterator<Item = u32>,
     ) -> impl Iterator<Item = OrderSlot> {
-        positions
-            .map(OrderSlot)
-            .filter(|slot| self.get(*slot).taken())
+        positions.map(OrderSlot).filter(|slot| self.get(*slot).taken())
     }
 
     pub(crate) fn grant_times(&self) -> &GrantTimes {
@@ -216,11 +211,7 @@ impl Orders {
     #[inline]
     pub(crate) fn lines(&self, slot: OrderSlot) -> impl Iterator<Item = Line> + use<'_> {
         let order = self.get(slot);
-        let more = if order.has_more_lines() {
-            &*self.more_lines[slot]
-        } else {
-            &[]
-        };
+        let more = if order.has_more_lines() { &*self.more_lines[slot] } else { &[] };
         std::iter::once(order.line).chain(more.iter().copied())
     }
 
@@ -237,11 +228,7 @@ impl Orders {
     /// The sub-order link of an order, if it spans several shards.
     #[inline]
     pub(crate) fn cart(&self, slot: OrderSlot) -> Option<&SubOrderLink> {
-        if self.get(slot).has_cart() {
-            self.carts.get(slot)
-        } else {
-            None
-        }
+        if self.get(slot).has_cart() { self.carts.get(slot) } else { None }
     }
 
     /// A copy of all optional parts of an order, if it has any.
@@ -260,11 +247,7 @@ impl Orders {
 
     /// The additions, marks and served units of an order, if it has any.
     pub(crate) fn rare_extras(&self, slot: OrderSlot) -> Option<&OrderExtras> {
-        if self.get(slot).has_extras() {
-            self.extras.rare(slot)
-        } else {
-            None
-        }
+        if self.get(slot).has_extras() { self.extras.rare(slot) } else { None }
     }
 
     /// The pools of the order whose first sub-order is at `slot`.
@@ -341,8 +324,7 @@ impl Orders {
     pub(crate) fn remove(&mut self, slot: OrderSlot) {
         self.leave_state(slot);
         let order = self.slots.remove(slot);
-        self.by_id
-            .remove(self.hasher.hash(self.ids.get(order.id)), slot.0);
+        self.by_id.remove(self.hasher.hash(self.ids.get(order.id)), slot.0);
         self.ids.remove(order.id);
         self.grant_times.remove(slot, order.granted_at());
         self.more_lines.remove(slot);

@@ -19,10 +19,7 @@ pub(crate) struct OriginalGrants {
 
 impl OriginalGrants {
     pub(crate) fn new() -> Self {
-        OriginalGrants {
-            by_slot: SlotMap::new(),
-            by_pin: BTreeSet::new(),
-        }
+        OriginalGrants { by_slot: SlotMap::new(), by_pin: BTreeSet::new() }
     }
 
     pub(crate) fn get(&self, slot: OrderSlot) -> Option<&AsGranted> {
@@ -43,9 +40,8 @@ impl OriginalGrants {
 
     /// The slots of the changed orders that were granted to this account.
     pub(crate) fn slots_of(&self, pin: &Pin) -> impl Iterator<Item = OrderSlot> {
-        let grants = self
-            .by_pin
-            .range((pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX));
+        let grants =
+            self.by_pin.range((pin.clone(), OrderSlot::MIN)..=(pin.clone(), OrderSlot::MAX));
         grants.map(|(_, slot)| *slot)
     }
 

@@ -180,9 +180,7 @@ impl StoredOrder {
             0 => OrderState::Tentative,
             1 => OrderState::Held,
             2 => OrderState::Confirmed { at: closed_at() },
-            4 => OrderState::Waiting {
-                ticket: Ticket(joined(self.links)),
-            },
+            4 => OrderState::Waiting { ticket: Ticket(joined(self.links)) },
             _ => OrderState::Returned {
                 at: closed_at(),
                 reason: REASONS[(self.stamp >> REASON_SHIFT & FIELD) as usize],

@@ -91,11 +91,7 @@ impl Credentials {
         persist: Box<dyn Fn(u64) + Send + Sync>,
         store: Option<Store>,
     ) -> Self {
-        let identity = PeerIdentity {
-            cluster_id: cluster_id.to_owned(),
-            incarnation,
-            node_id,
-        };
+        let identity = PeerIdentity { cluster_id: cluster_id.to_owned(), incarnation, node_id };
         let state = RwLock::new(CredentialsState {
             identity,
             protocols: PROTOCOLS,
@@ -268,10 +264,7 @@ impl Credentials {
             is_news
         });
         if is_news {
-            tracing::error!(
-                reason,
-                "this node is fenced: the cluster continues without it"
-            );
+            tracing::error!(reason, "this node is fenced: the cluster continues without it");
             if let Exclusion::SupersededBy(by) = exclusion {
                 (self.0.persist)(by);
             }
@@ -392,10 +385,7 @@ mod tests {
         node.set_exclusion(Exclusion::SupersededBy(9), "removed all the same");
         assert_eq!(node.fenced().as_deref(), Some("removed"));
         node.set_incarnation(4);
-        node.set_exclusion(
-            Exclusion::SupersededBy(4),
-            "a late notice of its current incarnation",
-        );
+        node.set_exclusion(Exclusion::SupersededBy(4), "a late notice of its current incarnation");
         assert_eq!(node.fenced(), None);
         assert_eq!(*written.lock().expect("one thread"), [4]);
     }
@@ -413,13 +403,7 @@ mod tests {
         for former in [2, 3, new_node_id(2, 2).unwrap()] {
             let answer = node.respond_to(&calls(former), protocol::NEWEST);
             assert!(
-                matches!(
-                    answer,
-                    HandshakeResponse::Rejected {
-                        exclusion: None,
-                        ..
-                    }
-                ),
+                matches!(answer, HandshakeResponse::Rejected { exclusion: None, .. }),
                 "{answer:?}"
             );
         }

@@ -99,10 +99,7 @@ impl fmt::Display for ForeignCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (node_number(self.from.node_id), node_number(self.to));
         let cluster = &self.from.cluster_id;
-        write!(
-            f,
-            "node {from} of cluster {cluster} calls this node as its node {to}"
-        )
+        write!(f, "node {from} of cluster {cluster} calls this node as its node {to}")
     }
 }
 
@@ -185,20 +182,15 @@ pub async fn receive_handshake(
             request.identity.incarnation,
             own.incarnation
         );
-        credentials.set_exclusion(
-            Exclusion::SupersededBy(request.identity.incarnation),
-            &explanation,
-        );
+        credentials
+            .set_exclusion(Exclusion::SupersededBy(request.identity.incarnation), &explanation);
     }
     send(stream, &answer, request.protocol).await?;
     match answer {
         HandshakeResponse::Accepted(_) => Ok(Some(request)),
         HandshakeResponse::Rejected { reason, .. } => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            format!(
-                "node {} was rejected: {reason}",
-                node_number(request.identity.node_id)
-            ),
+            format!("node {} was rejected: {reason}", node_number(request.identity.node_id)),
         )),
     }
 }

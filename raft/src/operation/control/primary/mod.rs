@@ -79,9 +79,7 @@ impl Streak {
     /// rounds ends the streak, because the process may have been frozen.
     fn observe(&mut self, holds: bool) -> Duration {
         let now = Instant::now();
-        let unbroken = self
-            .0
-            .filter(|(_, last)| holds && now - *last < LEADERSHIP_MIN);
+        let unbroken = self.0.filter(|(_, last)| holds && now - *last < LEADERSHIP_MIN);
         let first = unbroken.map_or(now, |(first, _)| first);
         self.0 = holds.then_some((first, now));
         now - first
@@ -285,11 +283,8 @@ impl SiteSwitcher {
 
     /// Proposes a switch in `term`, and waits until its outcome is known or that term has ended.
     async fn switch(&self, raft: &GroupRaft, term: u64, mode: SiteMode, by: Option<Requester>) {
-        let switch = SiteSwitch {
-            mode,
-            at: self.clock.now(),
-            by: by.and_then(|requester| requester.by),
-        };
+        let switch =
+            SiteSwitch { mode, at: self.clock.now(), by: by.and_then(|requester| requester.by) };
         let node_id = self.groups.node_id;
         let leader = LeaderId { term, node_id };
         let (sender, mut outcome) = oneshot::channel();

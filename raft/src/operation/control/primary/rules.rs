@@ -97,10 +97,7 @@ mod tests {
     const NOW: UnixMs = UnixMs(900);
 
     fn lone(dc: &str, since: u64) -> LoneSite {
-        LoneSite {
-            dc: dc.to_owned(),
-            since: UnixMs(since),
-        }
+        LoneSite { dc: dc.to_owned(), since: UnixMs(since) }
     }
 
     /// The next mode in a cluster with the primary a, after `adjust` has changed the observation.

@@ -31,9 +31,7 @@ impl Coordinator<'_> {
         let own = self.groups.node_id;
         if discovery.removed.contains(&own) {
             let removal = removal_message(own, discovery.nodes.keys());
-            return refused(format!(
-                "{removal}: run the command on a member of the cluster"
-            ));
+            return refused(format!("{removal}: run the command on a member of the cluster"));
         }
         for id in discovery.nodes.keys() {
             if let Err(rpc::RpcError::Refused(why)) = &discovery.answers[id] {
@@ -249,10 +247,7 @@ pub(super) fn check_fenced(
 ) -> Result<(), String> {
     let is_lost = |id: &u64| !ends.contains_key(id);
     let is_late = |id: &u64| is_lost(id) && !lost.contains(&node_number(*id));
-    let late = discovery
-        .nodes
-        .iter()
-        .find(|(id, info)| info.dc == dc && is_late(id));
+    let late = discovery.nodes.iter().find(|(id, info)| info.dc == dc && is_late(id));
     if let Some((id, _)) = late {
         return Err(format!("node {} has joined meanwhile", node_number(*id)));
     }

@@ -34,10 +34,7 @@ impl Discovery {
     /// The newest incarnation that any responder is in or knows of.
     pub(super) fn newest_incarnation(&self) -> u64 {
         let states = self.answers.values().flatten();
-        states
-            .map(SurvivorState::newest_incarnation)
-            .max()
-            .unwrap_or(0)
+        states.map(SurvivorState::newest_incarnation).max().unwrap_or(0)
     }
 
     /// Whether these nodes have the same history id. The ids differ if an interrupted attempt
@@ -107,9 +104,7 @@ impl Coordinator<'_> {
                 if let Ok(state) = &answer {
                     discovery.merge(&state.cluster);
                 }
-                discovery
-                    .incompatible
-                    .extend(otherwise.map(|why| (id, why)));
+                discovery.incompatible.extend(otherwise.map(|why| (id, why)));
                 discovery.answers.insert(id, answer);
             }
         }
@@ -143,7 +138,5 @@ impl Coordinator<'_> {
 
 /// Whether the response comes from a running node that is not fenced out of the cluster.
 pub(super) fn is_present(answer: &Result<SurvivorState, rpc::RpcError>) -> bool {
-    answer
-        .as_ref()
-        .is_ok_and(|state| state.report.fenced.is_none())
+    answer.as_ref().is_ok_and(|state| state.report.fenced.is_none())
 }

@@ -138,12 +138,8 @@ impl Coordinator<'_> {
         sleep(self.groups.timing.liveness_timeout()).await;
         let plan = plan(&discovery, &ends)?;
         // The nodes that write a membership resume last, so that they find the others running.
-        let writes_membership = |node: &u64| {
-            plan[node]
-                .iter()
-                .filter(|group| group.writes_membership)
-                .count()
-        };
+        let writes_membership =
+            |node: &u64| plan[node].iter().filter(|group| group.writes_membership).count();
         let mut order: Vec<u64> = survivors.iter().copied().collect();
         order.sort_by_key(writes_membership);
         for node in order {
@@ -185,11 +181,9 @@ impl Coordinator<'_> {
         node: u64,
         request: &RecoverRequest,
     ) -> Result<T, RecoverError> {
-        self.call_survivor(node, request, STEP_TIMEOUT)
-            .await
-            .map_err(|error| {
-                RecoverError::Interrupted(format!("node {}: {error}", node_number(node)))
-            })
+        self.call_survivor(node, request, STEP_TIMEOUT).await.map_err(|error| {
+            RecoverError::Interrupted(format!("node {}: {error}", node_number(node)))
+        })
     }
 
     async fn call_survivor<T: DeserializeOwned>(

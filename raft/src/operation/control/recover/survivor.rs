@@ -92,10 +92,7 @@ impl Survivor {
         if incarnation <= own {
             return Err(format!("incarnation {own} has started in the meantime"));
         }
-        groups
-            .store
-            .set_incarnation(incarnation, history)
-            .map_err(|error| error.to_string())?;
+        groups.store.set_incarnation(incarnation, history).map_err(|error| error.to_string())?;
         groups.peers.begin_incarnation(incarnation);
         // The permit of the old generation must not outlast it.
         self.generations.observe();
@@ -121,18 +118,13 @@ impl Survivor {
     /// The groups that are running on this node.
     fn running(&self) -> Vec<(GroupId, GroupRaft)> {
         let groups = &self.groups;
-        let running = GROUPS
-            .into_iter()
-            .filter_map(|id| Some((id, groups.raft(id)?)));
+        let running = GROUPS.into_iter().filter_map(|id| Some((id, groups.raft(id)?)));
         running.collect()
     }
 
     /// The log end of each group stored on this node, together with its `voters`.
     fn ends(&self, voters: &Voters) -> Result<Vec<GroupEnd>, String> {
-        let held = self
-            .groups
-            .stored_groups()
-            .map_err(|error| error.to_string())?;
+        let held = self.groups.stored_groups().map_err(|error| error.to_string())?;
         let end_of = |group: GroupId| {
             let voters = voters.get(&group.0).cloned();
             self.end_of(group, voters.unwrap_or_default())
@@ -164,10 +156,7 @@ impl Survivor {
         let mut recovery_fence = groups.recovery_fence.write().await;
         // Resume only if this attempt's fence still holds. Otherwise the logs may have changed
         // since their ends were reported.
-        if recovery_fence
-            .take_if(|still| still.attempt == attempt)
-            .is_none()
-        {
+        if recovery_fence.take_if(|still| still.attempt == attempt).is_none() {
             return Err(
                 "it was restarted, or fenced by another recovery, after it reported where its logs end".to_owned(),
             );
@@ -177,23 +166,14 @@ impl Survivor {
         }
         groups.reopen().await;
         for group in &resumed {
-            groups
-                .start(GroupId(group.group))
-                .await
-                .map_err(|error| error.to_string())?;
+            groups.start(GroupId(group.group)).await.map_err(|error| error.to_string())?;
         }
         for group in resumed.iter().filter(|group| group.writes_membership) {
             if let Some(raft) = groups.raft(GroupId(group.group)) {
-                raft.trigger()
-                    .elect(false)
-                    .await
-                    .map_err(|error| error.to_string())?;
+                raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
             }
         }
-        tracing::warn!(
-            groups = resumed.len(),
-            "recovery: the groups have restarted"
-        );
+        tracing::warn!(groups = resumed.len(), "recovery: the groups have restarted");
         Ok(())
     }
 
@@ -201,37 +181,18 @@ impl Survivor {
     async fn write_new_membership(&self, group: &ResumePlan) -> Result<(), String> {
         let id = GroupId(group.group);
         let to_error = |error: &dyn std::fmt::Display| format!("group {}: {error}", name(id));
-        let log = self
-            .groups
-            .store
-            .log(id)
-            .map_err(|error| to_error(&error))?;
+        let log = self.groups.store.log(id).map_err(|error| to_error(&error))?;
         let store = LogStore::new(log.clone());
         let last = store.last().map_err(|error| to_error(&error))?;
-        let leader_id = LeaderId {
-            term: group.term,
-            node_id: self.groups.node_id,
-        };
+        let leader_id = LeaderId { term: group.term, node_id: self.groups.node_id };
         let voters: BTreeSet<u64> = group.voters.iter().map(|(id, _)| *id).collect();
         let nodes: BTreeMap<u64, NodeInfo> = group.voters.iter().cloned().collect();
         let membership = Membership::new(vec![voters], nodes).map_err(|error| to_error(&error))?;
-        let log_id = LogId {
-            leader_id,
-            index: last.map_or(0, |last| last.index + 1),
-        };
-        let entry = Entry {
-            log_id,
-            payload: EntryPayload::Membership(membership),
-        };
-        let vote: Vote<LeaderId<u64, u64>> = Vote {
-            leader_id,
-            committed: false,
-        };
+        let log_id = LogId { leader_id, index: last.map_or(0, |last| last.index + 1) };
+        let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
+        let vote: Vote<LeaderId<u64, u64>> = Vote { leader_id, committed: false };
         let (saved, vote_saved) = oneshot::channel();
-        log.save_vote(
-            codec::encode(&vote).into(),
-            Box::new(|result| drop(saved.send(result))),
-        );
+        log.save_vote(codec::encode(&vote).into(), Box::new(|result| drop(saved.send(result))));
         let (appended, entry_appended) = oneshot::channel();
         log.append(
             log_id.index,
@@ -239,10 +200,7 @@ impl Survivor {
             Box::new(|result| drop(appended.send(result))),
         );
         for written in [vote_saved, entry_appended] {
-            written
-                .await
-                .map_err(|error| to_error(&error))?
-                .map_err(|error| to_error(&error))?;
+            written.await.map_err(|error| to_error(&error))?.map_err(|error| to_error(&error))?;
         }
         Ok(())
     }
@@ -257,10 +215,7 @@ fn voters_of(running: &[(GroupId, GroupRaft)]) -> Voters {
             sets.map(|set| set.iter().copied().collect()).collect()
         })
     };
-    running
-        .iter()
-        .map(|(id, raft)| (id.0, voters(raft)))
-        .collect()
+    running.iter().map(|(id, raft)| (id.0, voters(raft))).collect()
 }
 
 /// Describes a generation that may have replaced this node's, if it knows one.

@@ -84,10 +84,7 @@ fn the_meta_group_resumes_from_its_longest_log_even_on_a_learner() {
         (vec![3], vec![3, 4, 5]),
         "the desired voters had not caught up"
     );
-    assert_eq!(
-        meta_group([Some(9), Some(8), Some(9)], &[]),
-        (vec![5], vec![4, 5])
-    );
+    assert_eq!(meta_group([Some(9), Some(8), Some(9)], &[]), (vec![5], vec![4, 5]));
     assert_eq!(
         meta_group([Some(9), Some(8), Some(9)], &[3]),
         (vec![3], vec![3, 4, 5]),
@@ -119,15 +116,8 @@ fn end_amid_change(index: u64, voters: &[&[u64]]) -> GroupEnd {
 fn the_longest_log_decides_whether_a_majority_is_lost() {
     let check = |ends: &[GroupEnd]| check_majorities(ends.iter(), |id| [1, 2, 5].contains(id));
     assert_eq!(check(&[end_at(7, &[1, 2, 3, 4])]), Ok(()), "half of it");
-    assert_eq!(
-        check(&[end_at(7, &[1, 2, 3]), end_at(8, &[1, 2, 3, 4])]),
-        Ok(())
-    );
-    assert_eq!(
-        check(&[end_at(7, &[])]),
-        Ok(()),
-        "unknown voters are not checked"
-    );
+    assert_eq!(check(&[end_at(7, &[1, 2, 3]), end_at(8, &[1, 2, 3, 4])]), Ok(()));
+    assert_eq!(check(&[end_at(7, &[])]), Ok(()), "unknown voters are not checked");
     let with_witness = end_at(8, &[1, 2, 3, 4, 5]);
     let why = check(&[end_at(7, &[1, 2, 3, 4]), with_witness]).expect_err("three of five");
     for part in ["nodes 1, 2, 5,", "group 3", "--force"] {

@@ -248,10 +248,9 @@ impl Changes {
         let has_sold = std::mem::replace(&mut self.has_sold, true);
         let verb = if has_sold { "resumed" } else { "started" };
         let text = match &stop {
-            Some(stop) => format!(
-                "this node {verb} selling after {}",
-                spell(self.now - stop.since)
-            ),
+            Some(stop) => {
+                format!("this node {verb} selling after {}", spell(self.now - stop.since))
+            }
             None if has_sold => return,
             None => "this node started selling".to_owned(),
         };
@@ -278,11 +277,7 @@ impl Changes {
             let is_lost = |id: &u64| self.peers.get(id).is_some_and(|it| it.lost_since.is_some());
             let mut neighbours = peers.iter().filter(|(_, other)| other.dc == peer.dc);
             if peer.is_in_other_dc && neighbours.all(|(id, _)| is_lost(id)) {
-                let _ = write!(
-                    line.text,
-                    "; no node of data centre {} is reachable",
-                    peer.dc
-                );
+                let _ = write!(line.text, "; no node of data centre {} is reachable", peer.dc);
             }
             self.push(Subject::Peer(*id), line);
         }
@@ -304,18 +299,11 @@ impl Changes {
             }
         });
         let changes = gone.chain(others).collect::<Vec<_>>().join(", ");
-        let mut listed: Vec<_> = members
-            .iter()
-            .map(|(id, it)| (node_number(*id), it))
-            .collect();
+        let mut listed: Vec<_> = members.iter().map(|(id, it)| (node_number(*id), it)).collect();
         listed.sort_unstable();
         let describe =
             |(number, (dc, role)): (u64, &(String, &str))| format!("{number} ({dc}, {role})");
-        let listed = listed
-            .into_iter()
-            .map(describe)
-            .collect::<Vec<_>>()
-            .join(", ");
+        let listed = listed.into_iter().map(describe).collect::<Vec<_>>().join(", ");
         let text = if before.is_empty() {
             format!("the members are {listed}")
         } else {
@@ -326,10 +314,7 @@ impl Changes {
 
     fn compare_site_mode(&mut self, mode: &SiteMode, now: UnixMs) {
         // A rejoin is only a step. Until it ends, grabs may be in one data centre.
-        let mode = mode
-            .lone_site()
-            .cloned()
-            .map_or(mode.clone(), SiteMode::Alone);
+        let mode = mode.lone_site().cloned().map_or(mode.clone(), SiteMode::Alone);
         if mode == self.site_mode {
             return;
         }
@@ -401,10 +386,7 @@ impl PeerState {
         if absent_for < lost_after {
             let lost_for = spell(now - self.lost_since.take()?);
             self.logged_errors.clear();
-            return Some(Line::info(
-                "peer_back",
-                format!("{name} is back after {lost_for}"),
-            ));
+            return Some(Line::info("peer_back", format!("{name} is back after {lost_for}")));
         }
         let absent_for = absent_for.min(now - self.watched_since);
         let new_error = failure.map(|it| &it.why).filter(|why| {

@@ -65,9 +65,7 @@ impl Observer {
         }
         let lines = self.changes.observe(&self.seen, self.now).into_iter();
         let level = |is_warning| if is_warning { "WARN" } else { "INFO" };
-        lines
-            .map(|line| format!("{} {}", level(line.is_warning), line.text))
-            .collect()
+        lines.map(|line| format!("{} {}", level(line.is_warning), line.text)).collect()
     }
 
     fn stop(&mut self, cause: Cause, detail: &str) {
@@ -76,19 +74,13 @@ impl Observer {
     }
 
     fn lead(&mut self, number: u64, term: u64) {
-        self.seen.leader = Some(Leader {
-            number,
-            dc: Some("b".to_owned()),
-            is_this_node: number == 1,
-            term,
-        });
+        self.seen.leader =
+            Some(Leader { number, dc: Some("b".to_owned()), is_this_node: number == 1, term });
     }
 
     fn fail_to_connect(&mut self, why: &str, seconds: u64) {
-        self.seen.peers.get_mut(&3).unwrap().failure = Some(ConnectFailure {
-            why: why.into(),
-            lasted: Duration::from_secs(seconds),
-        });
+        self.seen.peers.get_mut(&3).unwrap().failure =
+            Some(ConnectFailure { why: why.into(), lasted: Duration::from_secs(seconds) });
     }
 }
 
@@ -96,10 +88,7 @@ impl Observer {
 fn a_failover_has_one_line() {
     let mut node = Observer::new();
     node.lead(1, 1);
-    assert_eq!(
-        node.run(1),
-        ["INFO the leader is node 1 (this node), in term 1"]
-    );
+    assert_eq!(node.run(1), ["INFO the leader is node 1 (this node), in term 1"]);
     node.seen.leader = None;
     node.stop(Cause::NoLeader, "no leader");
     assert_eq!(node.run(1), NOTHING);
@@ -133,10 +122,7 @@ fn a_stop_is_logged_with_each_lasting_cause_and_its_duration() {
     assert_eq!(stop(Cause::NoLeader, "no leader again", 9), "");
     assert_eq!(stop(Cause::NoCommit, "only for a moment", 1), "");
     node.seen.not_selling = None;
-    assert_eq!(
-        node.run(60),
-        ["INFO this node resumed selling after 1 min 10 s"]
-    );
+    assert_eq!(node.run(60), ["INFO this node resumed selling after 1 min 10 s"]);
 }
 
 #[test]
@@ -145,10 +131,7 @@ fn a_node_that_starts_warns_only_if_it_cannot_sell_for_long() {
     node.changes = Changes::new(LOST_AFTER_MIN, node.now);
     node.stop(Cause::NoLeader, "no leader");
     assert_eq!(node.run(LONG_STOP.as_secs()), NOTHING);
-    assert_eq!(
-        node.run(5),
-        ["WARN this node is not selling yet: no leader"]
-    );
+    assert_eq!(node.run(5), ["WARN this node is not selling yet: no leader"]);
     node.seen.not_selling = None;
     assert_eq!(node.run(1), ["INFO this node started selling after 10.0 s"]);
 }
@@ -166,10 +149,7 @@ fn a_lost_data_centre_is_named_and_each_node_is_logged_when_it_is_back() {
         ]
     );
     node.silent = vec![3];
-    assert_eq!(
-        node.run(1),
-        ["INFO node 4 in data centre b is back after 30.2 s"]
-    );
+    assert_eq!(node.run(1), ["INFO node 4 in data centre b is back after 30.2 s"]);
 }
 
 #[test]
@@ -231,16 +211,8 @@ fn a_flapping_peer_gets_one_line_a_minute_and_the_last_line_is_its_state() {
     lines.extend(node.run(INTERVAL.as_secs()));
     assert!(lines.len() <= BURST as usize + 61, "{}", lines.len());
     let left_out = |line: &String| line.split_once("not logged: ")?.1.parse::<usize>().ok();
-    assert_eq!(
-        lines.len() + lines.iter().filter_map(left_out).sum::<usize>(),
-        1800
-    );
-    assert!(
-        lines
-            .last()
-            .unwrap()
-            .contains("node 3 in data centre b is back")
-    );
+    assert_eq!(lines.len() + lines.iter().filter_map(left_out).sum::<usize>(), 1800);
+    assert!(lines.last().unwrap().contains("node 3 in data centre b is back"));
 }
 
 #[test]
@@ -268,9 +240,7 @@ fn a_long_stop_and_its_end_are_logged_at_once_even_after_flapping() {
 fn a_change_of_the_membership_names_the_change_and_the_members() {
     let mut node = Observer::new();
     let mut change = |members: &[(u64, &'static str)]| {
-        let members = members
-            .iter()
-            .map(|(id, role)| (*id, ("a".to_owned(), *role)));
+        let members = members.iter().map(|(id, role)| (*id, ("a".to_owned(), *role)));
         node.seen.membership = Some(members.collect());
         node.run(2).concat()
     };
@@ -288,19 +258,13 @@ fn a_change_of_the_membership_names_the_change_and_the_members() {
 #[test]
 fn a_primary_has_one_line_when_it_is_alone_and_one_when_that_ends() {
     let mut node = Observer::new();
-    let lone = LoneSite {
-        dc: "a".to_owned(),
-        since: node.seen.now,
-    };
+    let lone = LoneSite { dc: "a".to_owned(), since: node.seen.now };
     let mut switch = |mode: SiteMode| {
         node.seen.site_mode = Some(mode);
         node.run(10).concat()
     };
     let alone = switch(SiteMode::Alone(lone.clone()));
-    assert!(
-        alone.starts_with("WARN data centre a began to continue alone"),
-        "{alone}"
-    );
+    assert!(alone.starts_with("WARN data centre a began to continue alone"), "{alone}");
     assert_eq!(switch(SiteMode::Rejoining(lone)), "");
     assert_eq!(
         switch(SiteMode::Both),
@@ -323,10 +287,7 @@ fn a_hold_has_a_line_when_it_starts_changes_and_ends() {
         hold(Some((9_000, false))).starts_with("INFO expiry is held for 9.0 s after an outage")
     );
     assert_eq!(hold(Some((9_000, false))), "");
-    assert_eq!(
-        hold(Some((90_000, true))),
-        "INFO expiry is held for 1 min 30 s by an operator"
-    );
+    assert_eq!(hold(Some((90_000, true))), "INFO expiry is held for 1 min 30 s by an operator");
     assert_eq!(hold(None), "INFO the hold of expiry has ended");
 }
 

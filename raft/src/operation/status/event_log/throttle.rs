@@ -24,18 +24,11 @@ pub(super) struct Line {
 
 impl Line {
     pub fn info(event: &'static str, text: String) -> Self {
-        Line {
-            event,
-            is_warning: false,
-            text,
-        }
+        Line { event, is_warning: false, text }
     }
 
     pub fn warning(event: &'static str, text: String) -> Self {
-        Line {
-            is_warning: true,
-            ..Line::info(event, text)
-        }
+        Line { is_warning: true, ..Line::info(event, text) }
     }
 }
 
@@ -75,10 +68,7 @@ impl Throttle {
         let left_out = std::mem::take(&mut self.left_out);
         if left_out > 0 {
             line.is_warning = true;
-            let _ = write!(
-                line.text,
-                "; flapping, earlier changes not logged: {left_out}"
-            );
+            let _ = write!(line.text, "; flapping, earlier changes not logged: {left_out}");
         }
         Some(line)
     }

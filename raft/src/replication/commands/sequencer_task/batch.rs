@@ -73,9 +73,7 @@ impl SequencerTask {
     /// When the [pacer](super::pacer) starts a batch for the queued commands.
     pub(super) fn paced_batch_at(&self) -> Option<Instant> {
         let due = self.pacer.next_batch_at(self.context.lease.get())?;
-        let nodes = self
-            .group
-            .with_metrics(|metrics| metrics.membership_config.nodes().count());
+        let nodes = self.group.with_metrics(|metrics| metrics.membership_config.nodes().count());
         (nodes > Some(1) && self.group.mailbox.depth() > 0).then_some(due)
     }
 
@@ -157,9 +155,7 @@ impl SequencerTask {
         let ahead_ms = self.context.steady_time.ahead_ms(now);
         let is_behind = sequencer.run_maintenance(Retention {
             closed_ms: retention_ms.saturating_add(ahead_ms),
-            while_open_ms: retention_ms
-                .max(GRAB_RETRY_WINDOW_MS)
-                .saturating_add(ahead_ms),
+            while_open_ms: retention_ms.max(GRAB_RETRY_WINDOW_MS).saturating_add(ahead_ms),
         })?;
         if is_behind {
             // Set a timer for the next maintenance, because no command may arrive to wake the task.
@@ -179,8 +175,7 @@ impl SequencerTask {
     pub(super) fn has_lease(&self) -> bool {
         self.leadership.is_some_and(|leadership| {
             let term = leadership.leader_id.term;
-            self.group
-                .is_confirmed_leader(term, self.context.lease.get())
+            self.group.is_confirmed_leader(term, self.context.lease.get())
         })
     }
 

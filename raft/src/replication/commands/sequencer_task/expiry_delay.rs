@@ -51,11 +51,7 @@ impl SequencerTask {
             Some((index, at)) if index == applied && sequencer.pending() > 0 => Some(at),
             _ => None,
         };
-        let stops = [
-            group.sites.held_since(),
-            silent_since.flatten(),
-            stuck_since,
-        ];
+        let stops = [group.sites.held_since(), silent_since.flatten(), stuck_since];
         let quorum_at = stops.into_iter().flatten().fold(acked_at, Instant::min);
         self.last_served = Some((applied, quorum_at));
         let is_current = self.group.has_current_config.load(Ordering::Acquire);

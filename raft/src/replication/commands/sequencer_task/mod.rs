@@ -268,8 +268,7 @@ impl SequencerTask {
         // read view, so that no refusal is based on an outdated view.
         let may_sell = self.sales_block(sequencer).is_none();
         let leadership = if may_sell { self.leadership } else { None };
-        self.group
-            .publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
+        self.group.publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
         sequencer.rebuild_filters();
         self.manage_memory(sequencer);
         let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
@@ -323,15 +322,12 @@ impl SequencerTask {
         for action in self.actions.drain(..) {
             match action {
                 SequencerAction::Reply { to, outcomes } => to.send(outcomes),
-                SequencerAction::Propose {
-                    change_set_id,
-                    bytes,
-                } => {
+                SequencerAction::Propose { change_set_id, bytes } => {
                     propose(&self.group, self.leadership, change_set_id, bytes);
                 }
-                SequencerAction::Publish(changes) => changes
-                    .into_iter()
-                    .for_each(|change| self.context.read_view.publish(change)),
+                SequencerAction::Publish(changes) => {
+                    changes.into_iter().for_each(|change| self.context.read_view.publish(change))
+                }
             }
         }
     }
@@ -430,12 +426,7 @@ impl SequencerTask {
 
 fn new_sequencer(group: &ShardGroup) -> Sequencer<ReplySender> {
     let replica = Replica::new(usize::from(SHARDS), random_u64());
-    Sequencer::new(
-        replica,
-        0,
-        group.known_keys.clone(),
-        group.threads.live.clone(),
-    )
+    Sequencer::new(replica, 0, group.known_keys.clone(), group.threads.live.clone())
 }
 
 /// Replies `unavailable` to every command in the mailbox. Returns whether there was any.

@@ -46,24 +46,15 @@ fn task() -> SequencerTask {
 #[tokio::test]
 async fn a_node_that_cannot_decode_an_entry_at_startup_does_not_lead() {
     let (_dir, groups) = crate::testing::groups();
-    let mut task = SequencerTask {
-        group: groups.shards.clone(),
-        ..task()
-    };
-    let unreadable = LogEvent::ChangeSet {
-        index: 1,
-        bytes: Bytes::from_static(b"of a later version"),
-    };
+    let mut task = SequencerTask { group: groups.shards.clone(), ..task() };
+    let unreadable =
+        LogEvent::ChangeSet { index: 1, bytes: Bytes::from_static(b"of a later version") };
     task.group.mailbox.push_log(unreadable);
     task.run_iteration().await;
     assert!(task.group.stopped().is_some());
     // The Raft instance becomes available only after all committed entries have been read.
     groups.start(SALES_GROUP).await.expect("it starts");
-    let runs = || {
-        groups
-            .shards
-            .with_metrics(|metrics| metrics.running_state.is_ok())
-    };
+    let runs = || groups.shards.with_metrics(|metrics| metrics.running_state.is_ok());
     while runs() == Some(true) {
         task.run_iteration().await;
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -91,18 +82,11 @@ fn sequencer_with_a_pending_change_set(task: &mut SequencerTask) -> Sequencer<Re
 
 /// Like `sequencer_with_a_pending_change_set`, with `records` records in the pending change set.
 fn sequencer_with_pending(task: &mut SequencerTask, records: usize) -> Sequencer<ReplySender> {
-    let mut sequencer = Sequencer::new(
-        Replica::new(1, 0),
-        0,
-        KnownKeys::new(1, 0),
-        Arc::new(SingleThread),
-    );
-    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
-        .expect("a blank");
+    let mut sequencer =
+        Sequencer::new(Replica::new(1, 0), 0, KnownKeys::new(1, 0), Arc::new(SingleThread));
+    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1))).expect("a blank");
     sequencer.begin_batch(DecisionContext::at(UnixMs(1)));
-    let creates: Vec<Command> = (0..records)
-        .map(|record| create(&format!("A{record}")))
-        .collect();
+    let creates: Vec<Command> = (0..records).map(|record| create(&format!("A{record}"))).collect();
     for (chunk, reply) in chunks_of(&CommandList::new(creates), Some(ShardIndex(0)), |_, _| true) {
         sequencer.submit(chunk, reply);
     }
@@ -118,10 +102,7 @@ async fn slow_commits_delay_expiry_and_hold_it_while_a_payment_may_wait_in_a_bac
     let sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.group.has_current_config.store(true, Ordering::Release);
     task.group.health().has_slow_commits = true;
-    let policy = Some(ExpiryPolicy {
-        held_until: None,
-        outage_hold_ms_max: 1,
-    });
+    let policy = Some(ExpiryPolicy { held_until: None, outage_hold_ms_max: 1 });
     assert!(task.record_serving(&sequencer, policy) >= Some(5_000));
 
     let backlog = CommandList::new(vec![create("B"); task.events_max + 1]);
@@ -134,10 +115,7 @@ async fn expiry_is_held_by_blocked_commits_and_not_by_those_that_only_miss_a_sho
     let mut task = task();
     let sequencer = sequencer_with_a_pending_change_set(&mut task);
     task.group.has_current_config.store(true, Ordering::Release);
-    let policy = Some(ExpiryPolicy {
-        held_until: None,
-        outage_hold_ms_max: 1,
-    });
+    let policy = Some(ExpiryPolicy { held_until: None, outage_hold_ms_max: 1 });
     task.group.health().reported_block = Some(CommitBlock::Disks);
     assert!(task.record_serving(&sequencer, policy).is_some());
 
@@ -151,14 +129,9 @@ async fn expiry_is_held_by_blocked_commits_and_not_by_those_that_only_miss_a_sho
 async fn another_blank_entry_of_the_same_term_keeps_pending_change_sets() {
     let mut task = task();
     let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
-    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(1, 2)))
-        .expect("a blank");
+    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(1, 2))).expect("a blank");
     assert_eq!(
-        (
-            sequencer.deciding(),
-            sequencer.pending(),
-            sequencer.applied_index()
-        ),
+        (sequencer.deciding(), sequencer.pending(), sequencer.applied_index()),
         (true, 1, 2)
     );
 }
@@ -167,8 +140,7 @@ async fn another_blank_entry_of_the_same_term_keeps_pending_change_sets() {
 async fn an_own_blank_entry_of_a_later_term_aborts_pending_change_sets() {
     let mut task = task();
     let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
-    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(2, 2)))
-        .expect("a blank");
+    task.handle_blank_entry(&mut sequencer, 2, Some(own_blank(2, 2))).expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (true, 0));
 }
 
@@ -176,12 +148,10 @@ async fn an_own_blank_entry_of_a_later_term_aborts_pending_change_sets() {
 async fn another_nodes_blank_entry_aborts_pending_change_sets_and_the_write_session() {
     let mut task = task();
     let mut sequencer = sequencer_with_a_pending_change_set(&mut task);
-    task.handle_blank_entry(&mut sequencer, 2, None)
-        .expect("a blank");
+    task.handle_blank_entry(&mut sequencer, 2, None).expect("a blank");
     assert_eq!((sequencer.deciding(), sequencer.pending()), (false, 0));
     // That ended this node's leadership, so its next blank entry starts a new write session.
-    task.handle_blank_entry(&mut sequencer, 3, Some(own_blank(1, 3)))
-        .expect("a blank");
+    task.handle_blank_entry(&mut sequencer, 3, Some(own_blank(1, 3))).expect("a blank");
     assert!(sequencer.deciding());
 }
 
@@ -218,10 +188,7 @@ async fn the_read_view_is_current_before_a_write_session_is_announced() {
     while !reader.is_finished() {
         task.run_iteration().await;
     }
-    assert!(
-        reader.join().expect("the reader finishes"),
-        "the read view was stale"
-    );
+    assert!(reader.join().expect("the reader finishes"), "the read view was stale");
 }
 
 #[tokio::test]
@@ -250,19 +217,14 @@ async fn the_read_view_is_complete_up_to_its_index() {
 async fn no_read_is_answered_early_while_the_read_view_lacks_a_revealed_entry() {
     let (_dir, groups) = crate::testing::groups();
     let group = groups.shards.clone();
-    let mut task = SequencerTask {
-        group: group.clone(),
-        ..task()
-    };
+    let mut task = SequencerTask { group: group.clone(), ..task() };
     let responder = EarlyResponder {
         read_view: task.context.read_view.clone(),
         policy: task.context.policy.clone(),
         clock: task.context.clock.clone(),
         lease: Lease::of(Timing::default()),
     };
-    let read = Command::GetPromotion {
-        promotion_id: PromotionId::new("A").expect("an id"),
-    };
+    let read = Command::GetPromotion { promotion_id: PromotionId::new("A").expect("an id") };
     let is_answered = || responder.answer(&group, None, &read, &[]).is_some();
     let mut run_until_answered = async || {
         while !is_answered() {
@@ -329,9 +291,7 @@ async fn commands_wait_for_half_of_the_uncommitted_changes_or_for_a_commit() {
     }
     assert!(!task.should_run_batch(&sequencer));
     let proposed = proposed(&mut sequencer);
-    sequencer
-        .handle_change_sets(&[(2, proposed)])
-        .expect("its own change set");
+    sequencer.handle_change_sets(&[(2, proposed)]).expect("its own change set");
     assert!(task.should_run_batch(&sequencer));
     // Commands that were taken from the mailbox and dropped get a refusal. The last one is still
     // queued.
@@ -396,8 +356,7 @@ async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
     let mailbox = task.group.mailbox.clone();
     let probe = Arc::new(Probe(mailbox.clone(), std::sync::Mutex::default()));
     let mut sequencer = Sequencer::new(Replica::new(1, 0), 0, KnownKeys::new(1, 0), probe.clone());
-    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1)))
-        .unwrap();
+    task.handle_blank_entry(&mut sequencer, 1, Some(own_blank(1, 1))).unwrap();
     probe.1.lock().unwrap().clear();
     mailbox.put(ShardIndex(0), &CommandList::new([create("A")]));
     task.run_batch(&mut sequencer).unwrap();
@@ -410,9 +369,7 @@ async fn no_grab_is_refused_early_while_the_actors_decide_earlier_commands() {
 fn task_with_a_queued_promotion() -> SequencerTask {
     let bytes = proposed(&mut sequencer_with_pending(&mut task(), 1));
     let task = task();
-    task.group
-        .mailbox
-        .push_log(LogEvent::ChangeSet { index: 1, bytes });
+    task.group.mailbox.push_log(LogEvent::ChangeSet { index: 1, bytes });
     task
 }
 

@@ -19,27 +19,11 @@ use crate::peer::{Credentials, Peers, Tcp, TrafficClass};
 
 /// A request with `entries` entries after index `prev`, and the commit index `commit`.
 fn request(prev: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {
-    let id = |index| {
-        LogId::new(
-            LeaderId {
-                term: 1,
-                node_id: 1,
-            },
-            index,
-        )
-    };
+    let id = |index| LogId::new(LeaderId { term: 1, node_id: 1 }, index);
     AppendEntriesRequest {
-        vote: Vote {
-            leader_id: LeaderId {
-                term: 1,
-                node_id: 1,
-            },
-            committed: true,
-        },
+        vote: Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true },
         prev_log_id: Some(id(prev)),
-        entries: (1..=entries)
-            .map(|after| Entry::new_blank(id(prev + after)))
-            .collect(),
+        entries: (1..=entries).map(|after| Entry::new_blank(id(prev + after))).collect(),
         leader_commit: Some(id(commit)),
     }
 }
@@ -53,12 +37,7 @@ fn committed(request: &AppendEntriesRequest<TypeConfig>) -> (usize, u64) {
 async fn a_commit_index_is_sent_with_the_entries_that_closely_follow_it() {
     let (input, requests) = mpsc::unbounded();
     let mut sent = Box::pin(coalesce_commits(requests));
-    for request in [
-        request(1, 1, 0),
-        request(2, 0, 1),
-        request(2, 0, 2),
-        request(2, 2, 2),
-    ] {
+    for request in [request(1, 1, 0), request(2, 0, 1), request(2, 0, 2), request(2, 2, 2)] {
         input.unbounded_send(request).expect("open");
     }
     assert_eq!(sent.next().await.as_ref().map(committed), Some((1, 0)));

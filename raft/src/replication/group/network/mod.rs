@@ -133,10 +133,7 @@ fn response<T: DeserializeOwned>(
 
 impl RaftConnection {
     fn call(&self, class: TrafficClass, kind: MessageKind, what: &impl Serialize) -> Call {
-        let payload = codec::encode(&GroupMessage {
-            group: self.group.0,
-            what,
-        });
+        let payload = codec::encode(&GroupMessage { group: self.group.0, what });
         self.peers.call(self.target, class, kind as u8, &payload)
     }
 
@@ -146,11 +143,7 @@ impl RaftConnection {
         what: &impl Serialize,
         response_timeout: Duration,
     ) -> Result<T, RPCError<TypeConfig>> {
-        response(
-            self.call(self.class, kind, what)
-                .with_timeout(response_timeout)
-                .await,
-        )
+        response(self.call(self.class, kind, what).with_timeout(response_timeout).await)
     }
 
     async fn request_vote(
@@ -230,8 +223,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         // A voter responds after it has synced its vote. Raft ignores a response that comes after
         // the election has been replaced.
         let response_timeout = option.soft_ttl().max(VOTE_STORED_WITHIN);
-        self.request_vote(MessageKind::Vote, &request, response_timeout)
-            .await
+        self.request_vote(MessageKind::Vote, &request, response_timeout).await
     }
 
     async fn pre_vote(
@@ -241,8 +233,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let released = self.election_hold.check_released();
         released.map_err(|error| unreachable(&error))?;
-        self.request_vote(MessageKind::PreVote, &request, option.soft_ttl())
-            .await
+        self.request_vote(MessageKind::PreVote, &request, option.soft_ttl()).await
     }
 
     async fn transfer_leader(
@@ -251,8 +242,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.class = TrafficClass::Control;
-        self.request(MessageKind::TransferLeader, &request, option.soft_ttl())
-            .await
+        self.request(MessageKind::TransferLeader, &request, option.soft_ttl()).await
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -79,9 +79,7 @@ impl RaftConnection {
             let bytes = match read.await.and_then(|read| read) {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    quarantine_if_damaged(snapshot.snapshot)
-                        .await
-                        .map_err(broken)?;
+                    quarantine_if_damaged(snapshot.snapshot).await.map_err(broken)?;
                     return Err(broken(error));
                 }
             };
@@ -89,29 +87,18 @@ impl RaftConnection {
                 break;
             }
             let length = bytes.len() as u64;
-            let chunk = SnapshotChunk {
-                index,
-                offset,
-                bytes: bytes.into(),
-            };
+            let chunk = SnapshotChunk { index, offset, bytes: bytes.into() };
             self.request::<()>(MessageKind::SnapshotChunk, &chunk, SNAPSHOT_CHUNK_TIMEOUT)
                 .await
                 .map_err(streaming)?;
             offset += length;
         }
-        let install = SnapshotInstall {
-            vote,
-            meta: snapshot.meta,
-            index,
-            bytes: offset,
-        };
+        let install = SnapshotInstall { vote, meta: snapshot.meta, index, bytes: offset };
         drop(file);
         let installed = self.install(&install).await;
         if installed.is_err() {
             // The cause may be a damaged file.
-            quarantine_if_damaged(snapshot.snapshot)
-                .await
-                .map_err(broken)?;
+            quarantine_if_damaged(snapshot.snapshot).await.map_err(broken)?;
         }
         installed.map_err(streaming)
     }

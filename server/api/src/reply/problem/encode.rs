@@ -78,10 +78,7 @@ impl Problem {
         let mut body = Vec::with_capacity(256);
         self.write(&mut body);
         let body = body.into();
-        Reply {
-            body,
-            ..self.head()
-        }
+        Reply { body, ..self.head() }
     }
 
     /// The response without its body.
@@ -133,30 +130,20 @@ mod tests {
             serde_json::from_slice(&out).unwrap()
         };
         let id = PromotionId::new("P-1").unwrap();
-        let refused = Problem::overloaded("wait")
-            .about(Some(id))
-            .with_remaining(17);
+        let refused = Problem::overloaded("wait").about(Some(id)).with_remaining(17);
         assert_eq!(
             read(&refused),
             json!({"type": "urn:problem-type:qiang:overloaded", "title": "Server overloaded", "status": 429, "code": "overloaded",
                    "detail": "wait", "promotion_id": "P-1", "remaining": 17, "retry_after_ms": 1000})
         );
         let nobody = Problem::no_route("/\"\n\u{7}");
-        assert_eq!(
-            read(&nobody)["detail"],
-            "there is no route \"/\\\"\\n\\u{7}\""
-        );
+        assert_eq!(read(&nobody)["detail"], "there is no route \"/\\\"\\n\\u{7}\"");
         assert_eq!(read(&Problem::version_conflict(2, 5))["version"], 5);
-        assert_eq!(
-            read(&Problem::flows_forgotten("3.7".to_owned()))["oldest"],
-            "3.7"
-        );
+        assert_eq!(read(&Problem::flows_forgotten("3.7".to_owned()))["oldest"], "3.7");
         let of_another = Problem::other_history("since".to_owned(), "93f7".to_owned());
         assert_eq!(read(&of_another)["history"], "93f7");
-        let shard = ShardProblem {
-            shard: "meta".to_owned(),
-            reason: "it has no \"leader\"".to_owned(),
-        };
+        let shard =
+            ShardProblem { shard: "meta".to_owned(), reason: "it has no \"leader\"".to_owned() };
         let not_ready = Problem::not_ready("not yet".to_owned(), vec![shard]);
         assert_eq!(
             read(&not_ready)["shards"],

@@ -138,23 +138,13 @@ impl Problem {
     /// 403: a proxy forwarded the request to a node without tokens.
     pub fn proxied_request() -> Self {
         let detail = "the request has a Forwarded, X-Forwarded-For or X-Real-IP header, and a node without tokens serves only its own machine; configure http.tokens, or set http.gateway_authenticates if the proxy authenticates every client";
-        Self::new(
-            403,
-            "proxied_request",
-            "Proxied request not allowed",
-            detail,
-        )
+        Self::new(403, "proxied_request", "Proxied request not allowed", detail)
     }
 
     /// 403: a cross-origin request was rejected (CSRF, DNS rebinding).
     pub fn foreign_page() -> Self {
         let detail = "the request came from a page of another site, or its Host is a domain name; a node without tokens must be addressed by IP address or as localhost, and a browser may change it only from the node's own console";
-        Self::new(
-            403,
-            "foreign_page",
-            "Cross-origin request not allowed",
-            detail,
-        )
+        Self::new(403, "foreign_page", "Cross-origin request not allowed", detail)
     }
 
     /// 404: no such route.

@@ -41,14 +41,9 @@ pub fn parse_grab_fields<'a>(
     let body = GrabBody {
         order_id: parse_id_arg("order_id", args.order_id)?,
         pin: parse_id_arg("pin", args.pin)?,
-        ip: ip
-            .parse()
-            .map_err(|_| invalid("ip", "is not an IP address"))?,
+        ip: ip.parse().map_err(|_| invalid("ip", "is not an IP address"))?,
         channel: channel.map(ChannelName).map_err(|_| {
-            invalid(
-                "channel",
-                "must be one of app, wechat, qq, web, or a declared channel",
-            )
+            invalid("channel", "must be one of app, wechat, qq, web, or a declared channel")
         })?,
         items: ItemsBody {
             items: items.enumerate().map(item_of).collect::<Result<_, _>>()?,

@@ -117,10 +117,7 @@ impl<'a> Scanner<'a> {
         self.take(":")?;
         let (order_id, settle) = self.settle()?;
         self.take("}")?;
-        Some(SaleRequest {
-            operation: Operation::Settle,
-            command: settle.for_order(order_id?),
-        })
+        Some(SaleRequest { operation: Operation::Settle, command: settle.for_order(order_id?) })
     }
 
     fn settle(&mut self) -> Option<(Option<OrderId>, SettleBody)> {
@@ -259,10 +256,9 @@ impl<'a> Scanner<'a> {
                 None
             }
         })?;
-        items.items.push(Item {
-            promotion_id: promotion_id?,
-            quantity: quantity?.try_into().ok()?,
-        });
+        items
+            .items
+            .push(Item { promotion_id: promotion_id?, quantity: quantity?.try_into().ok()? });
         items.state_total(cents, currency)
     }
 

@@ -46,9 +46,7 @@ impl ConsoleRoute {
         let name = match path {
             "/" => return Some(Self::Root),
             "/console" => PAGE,
-            _ => path
-                .strip_prefix("/console/")
-                .filter(|name| *name != PAGE)?,
+            _ => path.strip_prefix("/console/").filter(|name| *name != PAGE)?,
         };
         let found = FILES.iter().position(|(known, _)| *known == name);
         found.map(Self::File)

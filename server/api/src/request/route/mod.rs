@@ -259,10 +259,7 @@ mod tests {
             ("/v1/promotions/A/resume", Route::PromotionResume("A")),
             ("/v1/config/rollback", Route::ConfigRollback),
             ("/v1/cluster", Route::Cluster(ClusterRoute::Status)),
-            (
-                "/v1/cluster/nodes/5",
-                Route::Cluster(ClusterRoute::Node("5")),
-            ),
+            ("/v1/cluster/nodes/5", Route::Cluster(ClusterRoute::Node("5"))),
             ("/readyz", Route::Readyz),
             ("/openapi.json", Route::OpenApi),
         ];

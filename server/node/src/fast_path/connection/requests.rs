@@ -83,11 +83,7 @@ impl<'a> Connection<'a> {
                 None => http::parse(self.context, &mut self.caller_cache, &input[used..]),
             };
             match parsed {
-                Parsed::Sale {
-                    length,
-                    command,
-                    format,
-                } => {
+                Parsed::Sale { length, command, format } => {
                     self.client.has_sent_request = true;
                     if self.pipeline.start(command, format, submission) {
                         used += length;
@@ -134,11 +130,7 @@ impl<'a> Connection<'a> {
     /// Continues the running batch, and writes its response when it has completed. `is_last` means
     /// that no further request has been read.
     fn poll_batch(&mut self, headers: &HeaderCache, is_last: bool) {
-        let Some(mut reply) = self
-            .batch
-            .as_mut()
-            .and_then(|batch| batch.poll(&self.waker))
-        else {
+        let Some(mut reply) = self.batch.as_mut().and_then(|batch| batch.poll(&self.waker)) else {
             return;
         };
         self.batch = None;

@@ -43,11 +43,8 @@ impl Connection<'_> {
         };
         if let Some(redis) = &self.redis {
             let unauthenticated_since = redis.unauthenticated_since(self.context);
-            let stalled_since = [
-                self.partial_since,
-                self.socket.write_blocked_since(),
-                unauthenticated_since,
-            ];
+            let stalled_since =
+                [self.partial_since, self.socket.write_blocked_since(), unauthenticated_since];
             let stalled_since = stalled_since.into_iter().flatten().min();
             let is_stopping =
                 *self.context.phase.borrow() > Phase::Serving && self.partial_since.is_none();

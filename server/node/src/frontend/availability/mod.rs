@@ -93,16 +93,9 @@ impl<'a> AvailabilityRequest<'a> {
         };
         let is_public = gets_public_view(&context.auth, identity);
         let disclosure = context.auth.availability_public.filter(|_| is_public);
-        let storefront = context
-            .service
-            .storefront(disclosure.unwrap_or(Disclosure::FULL))
-            .on_channel(channel);
-        Ok(AvailabilityRequest {
-            storefront,
-            target,
-            is_public,
-            known_tags,
-        })
+        let storefront =
+            context.service.storefront(disclosure.unwrap_or(Disclosure::FULL)).on_channel(channel);
+        Ok(AvailabilityRequest { storefront, target, is_public, known_tags })
     }
 
     /// Responds from the replica, and writes the body to `body`, which must be empty. Returns
@@ -168,10 +161,7 @@ impl<'a> AvailabilityRequest<'a> {
             // A tag belongs to one URL, so the positions of the SKUs stand for their ids.
             fingerprint = fingerprint.then(own.0).then(sku_positions.0);
             let mut sku_ids = SmallVec::<[&str; 8]>::new();
-            for sku_id in sku_positions
-                .iter()
-                .map(|position| &*query.sku_ids[position])
-            {
+            for sku_id in sku_positions.iter().map(|position| &*query.sku_ids[position]) {
                 if !sku_ids.contains(&sku_id) {
                     sku_ids.push(sku_id);
                 }
@@ -227,9 +217,7 @@ fn has_tag(known_tags: &[u8], tag: &[u8]) -> bool {
         tag.strip_prefix(b"W/").unwrap_or(tag)
     }
     let known = known_tags.split(|byte| *byte == b',');
-    known
-        .map(<[u8]>::trim_ascii)
-        .any(|known| known == b"*" || opaque(known) == opaque(tag))
+    known.map(<[u8]>::trim_ascii).any(|known| known == b"*" || opaque(known) == opaque(tag))
 }
 
 /// Responds to a CORS preflight request. The response permits nothing unless
@@ -239,10 +227,7 @@ pub(crate) fn preflight() -> Reply {
         allow: Some(Route::Availability.allow()),
         headers: &[
             ("access-control-allow-methods", "GET, HEAD"),
-            (
-                "access-control-allow-headers",
-                "authorization, if-none-match",
-            ),
+            ("access-control-allow-headers", "authorization, if-none-match"),
             ("access-control-max-age", "600"),
         ],
         ..Reply::new(204, Media::Text, Bytes::new())

@@ -21,11 +21,6 @@ pub(crate) struct ClientInfo {
 impl ClientInfo {
     /// The state of a new connection.
     pub(crate) fn new(tracker: Arc<OpenConnection>, permit: OwnedSemaphorePermit) -> Self {
-        ClientInfo {
-            tracker,
-            _permit: permit,
-            has_sent_request: false,
-            read: Bytes::new(),
-        }
+        ClientInfo { tracker, _permit: permit, has_sent_request: false, read: Bytes::new() }
     }
 }

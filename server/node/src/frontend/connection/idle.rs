@@ -51,10 +51,7 @@ struct Schedule {
 impl Schedule {
     /// Visits the next connection of the sweep, and removes it if it is closed.
     fn sweep_one(&mut self) {
-        let after = self
-            .swept_to
-            .take()
-            .map_or(Bound::Unbounded, Bound::Excluded);
+        let after = self.swept_to.take().map_or(Bound::Unbounded, Bound::Excluded);
         if let Some((&key, open)) = self.checks.range((after, Bound::Unbounded)).next() {
             self.swept_to = Some(key);
             if open.strong_count() == 0 {
@@ -99,10 +96,7 @@ pub(crate) enum ConnectionEnd {
 impl Connections {
     /// Creates an empty tracker. Each connection gets `header_timeout` to send request headers.
     pub(crate) fn new(header_timeout: Duration) -> Self {
-        Connections {
-            header_timeout,
-            schedule: Mutex::default(),
-        }
+        Connections { header_timeout, schedule: Mutex::default() }
     }
 
     /// The interval between idle checks.
@@ -386,17 +380,10 @@ mod tests {
     #[test]
     fn a_check_visits_a_bounded_number_of_connections() {
         let connections = Connections::new(WITHIN);
-        drop(
-            (0..=CHECKS_MAX)
-                .map(|_| connections.open())
-                .collect::<Vec<_>>(),
-        );
+        drop((0..=CHECKS_MAX).map(|_| connections.open()).collect::<Vec<_>>());
         for left in [1, 0] {
             let has_more = connections.check_idle(Instant::now() + 2 * WITHIN);
-            assert_eq!(
-                (has_more, connections.lock().checks.len()),
-                (left > 0, left)
-            );
+            assert_eq!((has_more, connections.lock().checks.len()), (left > 0, left));
         }
     }
 
@@ -410,9 +397,6 @@ mod tests {
         tokio::task::yield_now().await;
         connections.drain();
         assert_eq!(waiting.await.unwrap(), ConnectionEnd::Draining);
-        assert_eq!(
-            connection.drive(pending::<()>()).await,
-            ConnectionEnd::Draining
-        );
+        assert_eq!(connection.drive(pending::<()>()).await, ConnectionEnd::Draining);
     }
 }

@@ -26,10 +26,7 @@ pub(crate) struct Received {
 impl<S> ClientStream<S> {
     /// Converts the socket, and keeps the TLS session.
     pub(crate) fn map_socket<T>(self, convert: impl FnOnce(S) -> T) -> ClientStream<T> {
-        ClientStream {
-            socket: convert(self.socket),
-            tls: self.tls,
-        }
+        ClientStream { socket: convert(self.socket), tls: self.tls }
     }
 
     /// Like [`ClientStream::map_socket`], but logs a failure and closes the connection.
@@ -38,10 +35,7 @@ impl<S> ClientStream<S> {
         convert: impl FnOnce(S) -> io::Result<T>,
     ) -> Option<ClientStream<T>> {
         let warn = |error: &_| tracing::warn!(%error, "cannot serve a connection; closing it");
-        Some(ClientStream {
-            socket: convert(self.socket).inspect_err(warn).ok()?,
-            tls: self.tls,
-        })
+        Some(ClientStream { socket: convert(self.socket).inspect_err(warn).ok()?, tls: self.tls })
     }
 }
 
@@ -49,10 +43,7 @@ impl<S: Read + Write> ClientStream<S> {
     /// Reads the available bytes, as far as they fit into `buffer`.
     pub(crate) fn read(&mut self, buffer: &mut [u8]) -> io::Result<Received> {
         let received = |length, is_drained| Ok(Received { length, is_drained });
-        let mut socket = DrainDetector {
-            socket: &mut self.socket,
-            is_drained: false,
-        };
+        let mut socket = DrainDetector { socket: &mut self.socket, is_drained: false };
         let Some(tls) = &mut self.tls else {
             return received(socket.read(buffer)?, socket.is_drained);
         };

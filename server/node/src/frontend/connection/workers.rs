@@ -33,10 +33,7 @@ impl Workers {
     pub fn new(runtimes: impl IntoIterator<Item = Handle>) -> Self {
         let worker = |runtime: Handle| {
             runtime.spawn(tick());
-            Worker {
-                runtime,
-                connections: Arc::default(),
-            }
+            Worker { runtime, connections: Arc::default() }
         };
         let workers: Vec<Worker> = runtimes.into_iter().map(worker).collect();
         assert!(!workers.is_empty(), "connections need a worker");
@@ -134,11 +131,8 @@ mod tests {
             pending::<()>().await;
         });
         assert_eq!(names.recv().expect("it began"), "second");
-        let open: Vec<usize> = workers
-            .0
-            .iter()
-            .map(|worker| worker.connections.load(Ordering::Relaxed))
-            .collect();
+        let open: Vec<usize> =
+            workers.0.iter().map(|worker| worker.connections.load(Ordering::Relaxed)).collect();
         assert_eq!(open, [2, 1]);
     }
 }

@@ -50,9 +50,7 @@ pub(crate) async fn list(context: &ServerContext, request: ApiRequest<'_>) -> Ap
     });
     match page.await.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(page) => Ok(Reply::new(200, Media::Json, page)),
-        Err(error) => Err(Problem::internal(format!(
-            "cannot read the audit trail: {error}"
-        ))),
+        Err(error) => Err(Problem::internal(format!("cannot read the audit trail: {error}"))),
     }
 }
 
@@ -87,11 +85,8 @@ fn write_page(
         entries.push(entry);
         last = Some(cursor);
     }
-    let page = AuditPage {
-        entries,
-        next: next.map(|next| next.to_string()),
-        stale: trails.is_stale,
-    };
+    let page =
+        AuditPage { entries, next: next.map(|next| next.to_string()), stale: trails.is_stale };
     Ok(serde_json::to_vec(&page).expect(IN_MEMORY))
 }
 

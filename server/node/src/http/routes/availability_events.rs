@@ -40,11 +40,8 @@ struct EventData<'a> {
 /// Appends the event for the JSON object `data`.
 fn write_event(data: &str, now: UnixMs, text: &mut String) {
     let (fields, now) = (data.strip_suffix('}').unwrap_or(data), Time(now));
-    write!(
-        text,
-        "event: availability\ndata: {fields},\"server_time\":\"{now}\"}}\n\n"
-    )
-    .expect("writing to a string cannot fail");
+    write!(text, "event: availability\ndata: {fields},\"server_time\":\"{now}\"}}\n\n")
+        .expect("writing to a string cannot fail");
 }
 
 fn is_recent(service: &Service) -> bool {
@@ -66,10 +63,7 @@ impl LastViews {
             view.mark_deleted();
             Some(view)
         })?;
-        let data = EventData {
-            availability: view.json(),
-            sku_ids: &view.terms().sku_ids,
-        };
+        let data = EventData { availability: view.json(), sku_ids: &view.terms().sku_ids };
         let mut hasher = DefaultHasher::new();
         data.hash(&mut hasher);
         let hash = hasher.finish();
@@ -137,9 +131,7 @@ impl Producer {
         }
         let (mut events, mut closed) = (Vec::new(), Vec::new());
         for id in ids {
-            let is_open = service
-                .read_view()
-                .with_promotion(id, |own| own.closed().is_none());
+            let is_open = service.read_view().with_promotion(id, |own| own.closed().is_none());
             let is_open = is_open == Some(true);
             if !is_open && !self.views.0.contains_key(id) {
                 continue;
@@ -175,10 +167,7 @@ pub(super) async fn produce(
                 feed.send_modify(EventFeed::clear);
             }
         } else if is_recent(service) {
-            producer
-                .get_or_insert_default()
-                .round(service, tracker, feed)
-                .await;
+            producer.get_or_insert_default().round(service, tracker, feed).await;
         }
         sleep(INTERVAL.saturating_sub(started_at.elapsed())).await;
     }

@@ -54,10 +54,7 @@ impl Tracked {
     fn collect(&mut self, service: &Service) {
         let replica = service.read_view();
         let Some(mut ids) = replica.take_changed() else {
-            *self = Tracked {
-                collected_at: service.now(),
-                ..Tracked::default()
-            };
+            *self = Tracked { collected_at: service.now(), ..Tracked::default() };
             for id in replica.open_ids_after(None) {
                 self.index(service, &id);
             }
@@ -67,8 +64,7 @@ impl Tracked {
             self.index(service, id);
         }
         let before = std::mem::replace(&mut self.collected_at, service.now());
-        self.causes
-            .add_affected(&mut ids, before, self.collected_at);
+        self.causes.add_affected(&mut ids, before, self.collected_at);
         for unread in self.unread.iter_mut().flatten() {
             unread.extend(ids.iter().cloned());
         }
@@ -78,11 +74,7 @@ impl Tracked {
         if let Some(terms) = self.open.remove(id) {
             self.causes.set(id, &terms, false);
         }
-        if let Some(own) = service
-            .read_view()
-            .get(id)
-            .filter(|own| own.closed.is_none())
-        {
+        if let Some(own) = service.read_view().get(id).filter(|own| own.closed.is_none()) {
             self.causes.set(id, &own.terms, true);
             self.open.insert(own.id, own.terms);
         }
@@ -111,11 +103,7 @@ impl Causes {
             set(&mut self.times, (at, Some(id.clone())), is_followed);
         }
         for pool in &terms.pools {
-            set(
-                &mut self.members,
-                (pool.clone(), Some(id.clone())),
-                is_followed,
-            );
+            set(&mut self.members, (pool.clone(), Some(id.clone())), is_followed);
         }
     }
 

@@ -89,10 +89,7 @@ pub(crate) async fn put(context: &ServerContext, request: ApiRequest<'_>) -> Api
     if !document.channels.is_empty() {
         context.require_protocol(protocol::FAIR_SALES)?;
     }
-    let put = context
-        .service
-        .put_config(expected, document, request.by())
-        .await;
+    let put = context.service.put_config(expected, document, request.by()).await;
     put_reply(expected, put)
 }
 
@@ -107,9 +104,7 @@ pub(crate) fn history(context: &ServerContext, query: Option<&str>) -> ApiResult
         document: &past.document,
         later: &past.later,
     });
-    let shape = HistoryJson {
-        versions: versions.collect(),
-    };
+    let shape = HistoryJson { versions: versions.collect() };
     Ok(Reply::json(200, &shape))
 }
 
@@ -131,15 +126,12 @@ pub(crate) async fn rollback(context: &ServerContext, request: ApiRequest<'_>) -
     let document = past.document.clone().with_hold_of(&current.document, now);
     let later = past.later.clone();
     let put =
-        context
-            .service
-            .put_config_with_unknown_fields(expected, document, later, request.by());
+        context.service.put_config_with_unknown_fields(expected, document, later, request.by());
     put_reply(expected, put.await)
 }
 
 fn put_reply(expected: u64, put: Result<DecodedConfig, ConfigRefusal>) -> ApiResult {
-    put.map(|version| show(&version))
-        .map_err(|refusal| to_problem(expected, &refusal))
+    put.map(|version| show(&version)).map_err(|refusal| to_problem(expected, &refusal))
 }
 
 fn to_problem(expected: u64, refusal: &ConfigRefusal) -> Problem {
@@ -179,9 +171,7 @@ fn strip_unknown_fields<'a>(body: &'a [u8], later: &UnknownFields) -> Cow<'a, [u
 
 fn parse_put(body: &[u8]) -> Result<(u64, ClusterConfig), Problem> {
     let ConfigWithVersion { version, document } = parse(&with_plain_integers(body))?;
-    document
-        .validate()
-        .map_err(|invalid| invalid_field(&invalid))?;
+    document.validate().map_err(|invalid| invalid_field(&invalid))?;
     Ok((version, document))
 }
 
@@ -203,10 +193,7 @@ impl<'de> Deserialize<'de> for ConfigWithVersion {
             }
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ConfigWithVersion, A::Error> {
                 let mut version = None;
-                let rest = WithoutVersion {
-                    map,
-                    version: &mut version,
-                };
+                let rest = WithoutVersion { map, version: &mut version };
                 let document =
                     ClusterConfig::deserialize(serde::de::value::MapAccessDeserializer::new(rest))?;
                 let version = version.ok_or_else(|| A::Error::missing_field(VERSION))?;
@@ -259,26 +246,17 @@ mod tests {
 
     #[test]
     fn a_get_response_is_a_valid_put_body() {
-        let document = ClusterConfig {
-            grab_concurrency: 123,
-            degraded: true,
-            ..ClusterConfig::default()
-        };
+        let document =
+            ClusterConfig { grab_concurrency: 123, degraded: true, ..ClusterConfig::default() };
         let shown = serde_json::to_value(VersionJson {
             version: 7,
             document: &document,
             later: &UnknownFields::new(),
         })
         .unwrap();
-        assert_eq!(
-            (&shown["version"], &shown["grab_concurrency"]),
-            (&json!(7), &json!(123))
-        );
+        assert_eq!((&shown["version"], &shown["grab_concurrency"]), (&json!(7), &json!(123)));
         assert_eq!(put(&shown).unwrap(), (7, document));
-        assert_eq!(
-            put(&json!({"version": 0})).unwrap(),
-            (0, ClusterConfig::default())
-        );
+        assert_eq!(put(&json!({"version": 0})).unwrap(), (0, ClusterConfig::default()));
     }
 
     #[test]
@@ -301,33 +279,15 @@ mod tests {
             ("version", json!({})),
             ("version", json!({"version": "1"})),
             ("version", json!({"version": -1})),
-            (
-                "grab_concurrency",
-                json!({"version": 1, "grab_concurrency": 0}),
-            ),
-            (
-                "grab_concurrency",
-                json!({"version": 1, "grab_concurrency": "many"}),
-            ),
+            ("grab_concurrency", json!({"version": 1, "grab_concurrency": 0})),
+            ("grab_concurrency", json!({"version": 1, "grab_concurrency": "many"})),
             ("degraded", json!({"version": 1, "degraded": "yes"})),
             (HOLD, json!({"version": 1, HOLD: "tomorrow"})),
             (HOLD, json!({"version": 1, HOLD: 7})),
-            (
-                "outage_hold_ms_max",
-                json!({"version": 1, "outage_hold_ms_max": 86_400_001}),
-            ),
-            (
-                "rate.window_ms",
-                json!({"version": 1, "rate": {"window_ms": 0, "attempts": 1}}),
-            ),
-            (
-                "rate.attempts",
-                json!({"version": 1, "rate": {"window_ms": 1}}),
-            ),
-            (
-                "rate.odd",
-                json!({"version": 1, "rate": {"window_ms": 1, "attempts": 1, "odd": 1}}),
-            ),
+            ("outage_hold_ms_max", json!({"version": 1, "outage_hold_ms_max": 86_400_001})),
+            ("rate.window_ms", json!({"version": 1, "rate": {"window_ms": 0, "attempts": 1}})),
+            ("rate.attempts", json!({"version": 1, "rate": {"window_ms": 1}})),
+            ("rate.odd", json!({"version": 1, "rate": {"window_ms": 1, "attempts": 1, "odd": 1}})),
             ("rate", json!({"version": 1, "rate": [1000, 5]})),
             ("colour", json!({"version": 1, "colour": "red"})),
             ("config", json!({"version": 1, "config": {}})),
@@ -338,16 +298,9 @@ mod tests {
         }
         for (field, body) in [
             ("version", r#"{"version":1,"version":2}"#),
-            (
-                "degraded",
-                r#"{"version":1,"degraded":true,"degraded":true}"#,
-            ),
+            ("degraded", r#"{"version":1,"degraded":true,"degraded":true}"#),
         ] {
-            assert_eq!(
-                parse_put(body.as_bytes()).unwrap_err().field(),
-                field,
-                "{body}"
-            );
+            assert_eq!(parse_put(body.as_bytes()).unwrap_err().field(), field, "{body}");
         }
     }
 }

@@ -30,10 +30,7 @@ pub(crate) fn dispatch(route: ConsoleRoute) -> Reply {
         };
     };
     let (name, text) = FILES[at];
-    Reply {
-        headers: &HEADERS,
-        ..Reply::new(200, media(name), text)
-    }
+    Reply { headers: &HEADERS, ..Reply::new(200, media(name), text) }
 }
 
 fn media(name: &str) -> Media {

@@ -94,25 +94,15 @@ impl DownloadPosition {
             DownloadPosition::Promotions(state, after) => {
                 let views = service.list_promotions(state, after, PAGE_SIZE).await?;
                 let now = service.now();
-                let page = views
-                    .iter()
-                    .map(|view| json!(PromotionJson::new(view, now)));
-                let last = views
-                    .get(PAGE_SIZE - 1)
-                    .map(|view| view.promotion.id.clone());
-                Ok((
-                    page.collect(),
-                    last.map(|id| DownloadPosition::Promotions(state, Some(id))),
-                ))
+                let page = views.iter().map(|view| json!(PromotionJson::new(view, now)));
+                let last = views.get(PAGE_SIZE - 1).map(|view| view.promotion.id.clone());
+                Ok((page.collect(), last.map(|id| DownloadPosition::Promotions(state, Some(id)))))
             }
             DownloadPosition::Orders(mut listing, after) => {
                 let OrderPage { orders, next, .. } =
                     listing.page(service, after, PAGE_SIZE).await?;
                 let page = orders.iter().map(|order| json!(OrderJson::from(order)));
-                Ok((
-                    page.collect(),
-                    next.map(|next| DownloadPosition::Orders(listing, Some(next))),
-                ))
+                Ok((page.collect(), next.map(|next| DownloadPosition::Orders(listing, Some(next)))))
             }
         }
     }

@@ -116,11 +116,7 @@ async fn send_remaining(service: &Service, ids: &BTreeSet<PromotionId>, to: &mps
     loop {
         let mut text = String::new();
         for (id, last_sent) in ids.iter().zip(&mut last_sent) {
-            if let Some(view) = service
-                .recent_reads()
-                .read(|replica| replica.view(id))
-                .flatten()
-            {
+            if let Some(view) = service.recent_reads().read(|replica| replica.view(id)).flatten() {
                 let stock = (view.promotion.counters.remaining, view.available());
                 if last_sent.replace(stock) != Some(stock) {
                     text += &remaining_message(&view, service.now());
@@ -147,11 +143,7 @@ async fn send_events(
     if scanned_at.wait_for(|at| *at >= came).await.is_err() {
         return;
     }
-    let since = if last_sent == 0 {
-        feed.borrow().last()
-    } else {
-        last_sent
-    };
+    let since = if last_sent == 0 { feed.borrow().last() } else { last_sent };
     // Changes of other promotions wake this task too, and must not postpone the heartbeat.
     let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     loop {
@@ -251,11 +243,8 @@ impl Scanner {
             });
             self.closed_last = latest;
         }
-        let states = views
-            .iter()
-            .map(|view| (view.promotion.id.clone(), view.state(now)));
-        self.known
-            .scan_among(&ids, states.collect(), |id| state_of(service, id))
+        let states = views.iter().map(|view| (view.promotion.id.clone(), view.state(now)));
+        self.known.scan_among(&ids, states.collect(), |id| state_of(service, id))
     }
 }
 

@@ -39,9 +39,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     })?;
     let (history, at) = (backup.history().to_owned(), Time(node.now()));
     if expected.is_some_and(|expected| expected != history) {
-        let error = qiang_raft::FlowError::OtherHistory {
-            history: history.clone(),
-        };
+        let error = qiang_raft::FlowError::OtherHistory { history: history.clone() };
         return Err(Problem::other_history(error.to_string(), history));
     }
     let space = node.claim_space_for_sales().await;

@@ -35,10 +35,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
     let (query, known_history, scan_limit) = parse_flows(query)?;
     let known = known_history.as_deref();
     let mut phase = context.phase.clone();
-    let at_once = FlowQuery {
-        wait: Duration::ZERO,
-        ..query.clone()
-    };
+    let at_once = FlowQuery { wait: Duration::ZERO, ..query.clone() };
     let service = &context.service;
     let page = tokio::select! {
         page = service.flows(known, query, scan_limit) => page,
@@ -78,11 +75,8 @@ fn parse_flows(query: Option<&str>) -> Result<(FlowQuery, Option<String>, ScanLi
     let limit = query.take_number("limit", 1, FLOWS_MAX, FLOWS_DEFAULT)?;
     let wait_ms = query.take_number("wait_ms", 0, WAIT_MS_MAX, 0)?;
     let history = query.take("history");
-    let scan_limit = if query.take_flag("partial")? {
-        ScanLimit::Stop
-    } else {
-        ScanLimit::Continue
-    };
+    let scan_limit =
+        if query.take_flag("partial")? { ScanLimit::Stop } else { ScanLimit::Continue };
     query.finish()?;
     let query = FlowQuery {
         shard,
@@ -132,10 +126,7 @@ mod tests {
         );
         assert!(query.promotion_id.is_some() && query.order_id.is_some());
         let promotion = PromotionId::new("A").unwrap();
-        assert_eq!(
-            parse_flows(Some("promotion_id=A")).unwrap().0.shard,
-            shard_of(&promotion)
-        );
+        assert_eq!(parse_flows(Some("promotion_id=A")).unwrap().0.shard, shard_of(&promotion));
     }
 
     #[test]
@@ -155,18 +146,9 @@ mod tests {
             ("order_id", "shard=0&order_id="),
             ("colour", "shard=0&colour=red"),
         ] {
-            assert_eq!(
-                parse_flows(Some(query)).unwrap_err().field(),
-                field,
-                "{query}"
-            );
+            assert_eq!(parse_flows(Some(query)).unwrap_err().field(), field, "{query}");
         }
-        assert!(
-            parse_flows(None)
-                .unwrap_err()
-                .detail()
-                .contains("promotion_id")
-        );
+        assert!(parse_flows(None).unwrap_err().detail().contains("promotion_id"));
     }
 
     #[test]

@@ -37,8 +37,6 @@ pub(crate) async fn metrics(context: &ServerContext) -> ApiResult {
         let _permit = permit;
         metrics.render()
     });
-    let page = page
-        .await
-        .map_err(|error| Problem::internal(error.to_string()))?;
+    let page = page.await.map_err(|error| Problem::internal(error.to_string()))?;
     Ok(Reply::new(200, Media::OpenMetrics, page))
 }

@@ -34,10 +34,7 @@ fn assert_none(advice: &str, is_faulty: impl Fn(&str, &Value) -> bool) {
 
 fn has_type(schema: &Value, name: &str) -> bool {
     let types = &schema["type"];
-    types == name
-        || types
-            .as_array()
-            .is_some_and(|all| all.contains(&json!(name)))
+    types == name || types.as_array().is_some_and(|all| all.contains(&json!(name)))
 }
 
 /// The optional fields of an object schema.
@@ -119,10 +116,9 @@ fn a_union_only_makes_a_type_nullable() {
 /// Generators make a class for each `allOf`, so callers could not catch all errors as `Problem`.
 #[test]
 fn no_schema_has_all_of() {
-    assert_none(
-        "use a plain $ref, and list error codes in x-codes",
-        |_, schema| schema["allOf"].is_array(),
-    );
+    assert_none("use a plain $ref, and list error codes in x-codes", |_, schema| {
+        schema["allOf"].is_array()
+    });
 }
 
 /// Generators name methods after the id, and modules after the tag.

@@ -84,11 +84,7 @@ fn sources() -> Vec<String> {
     let is_test = |path: &PathBuf| path.to_string_lossy().ends_with("tests.rs");
     let text = |path: PathBuf| fs::read_to_string(path).expect("a source is text");
     let texts = files.into_iter().filter(|path| !is_test(path)).map(text);
-    let product = |text: String| {
-        text.split("#[cfg(test)]\nmod tests")
-            .next()
-            .map(str::to_owned)
-    };
+    let product = |text: String| text.split("#[cfg(test)]\nmod tests").next().map(str::to_owned);
     texts.filter_map(product).collect()
 }
 
@@ -97,18 +93,14 @@ fn operations(document: &Value) -> impl Iterator<Item = (&String, &String, &Valu
     let paths = document["paths"].as_object().expect("paths");
     paths.iter().flat_map(|(path, item)| {
         let methods = item.as_object().expect("operations");
-        methods
-            .iter()
-            .map(move |(method, operation)| (path, method, operation))
+        methods.iter().map(move |(method, operation)| (path, method, operation))
     })
 }
 
 /// Resolves a `$ref`. Other values are returned unchanged.
 fn resolved<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
     match value["$ref"].as_str() {
-        Some(path) => document
-            .pointer(&path[1..])
-            .expect("the reference leads somewhere"),
+        Some(path) => document.pointer(&path[1..]).expect("the reference leads somewhere"),
         None => value,
     }
 }
@@ -119,34 +111,21 @@ fn every_route_is_in_the_document_with_its_methods_and_no_other_is() {
     let matches = |template: &str, path: &str| {
         let (template, path) = (template.split('/'), path.split('/'));
         template.clone().count() == path.clone().count()
-            && template
-                .zip(path)
-                .all(|(named, given)| named.starts_with('{') || named == given)
+            && template.zip(path).all(|(named, given)| named.starts_with('{') || named == given)
     };
     let mut reached = BTreeSet::new();
     for (template, ..) in operations(&document) {
         let segment = |part: &str| {
-            if part.starts_with('{') {
-                "1".to_owned()
-            } else {
-                part.to_owned()
-            }
+            if part.starts_with('{') { "1".to_owned() } else { part.to_owned() }
         };
-        let path = template
-            .split('/')
-            .map(segment)
-            .collect::<Vec<_>>()
-            .join("/");
+        let path = template.split('/').map(segment).collect::<Vec<_>>().join("/");
         let route = Route::of(&path);
         // Route names look like `Promotion("1")` or `Cluster(Nodes)`.
-        let name = format!("{route:?}")
-            .replace("(\"1\")", "")
-            .replace("(\"import\")", "");
+        let name = format!("{route:?}").replace("(\"1\")", "").replace("(\"import\")", "");
         reached.insert(name.trim_end_matches(')').replace('(', "::"));
         let methods = operations(&document).filter(|(other, ..)| matches(other, &path));
-        let mut methods: BTreeSet<String> = methods
-            .map(|(_, method, _)| method.to_uppercase())
-            .collect();
+        let mut methods: BTreeSet<String> =
+            methods.map(|(_, method, _)| method.to_uppercase()).collect();
         if methods.contains("GET") {
             methods.insert("HEAD".to_owned());
         }
@@ -156,22 +135,14 @@ fn every_route_is_in_the_document_with_its_methods_and_no_other_is() {
     let sources = sources();
     let variants = |start: &str, prefix: &str| -> BTreeSet<String> {
         let found = sources.iter().find_map(|text| text.split_once(start));
-        let (body, _) = found
-            .expect("the routes")
-            .1
-            .split_once("\n}")
-            .expect("their end");
-        let names = body
-            .lines()
-            .filter_map(|line| line.trim().split(['(', ',']).next());
+        let (body, _) = found.expect("the routes").1.split_once("\n}").expect("their end");
+        let names = body.lines().filter_map(|line| line.trim().split(['(', ',']).next());
         let names = names.filter(|name| name.starts_with(char::is_uppercase));
         names.map(|name| format!("{prefix}{name}")).collect()
     };
     let mut routes = variants("enum Route<'a> {", "");
     assert!(
-        ["Unknown", "Cluster", "Console"]
-            .iter()
-            .all(|no_operation| routes.remove(*no_operation)),
+        ["Unknown", "Cluster", "Console"].iter().all(|no_operation| routes.remove(*no_operation)),
         "{routes:?}"
     );
     routes.extend(variants("enum ClusterRoute<'a> {", "Cluster::"));
@@ -190,9 +161,8 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
             let code = arguments.next().expect("a code");
             let text_of = |name: &str| {
                 let constant = format!("const {name}: &str = ");
-                let (_, value) = text
-                    .split_once(&constant)
-                    .expect("a code is a text or a constant beside");
+                let (_, value) =
+                    text.split_once(&constant).expect("a code is a text or a constant beside");
                 value.split(';').next().map(str::to_owned)
             };
             let code = if code.starts_with('"') {
@@ -200,46 +170,31 @@ fn every_problem_code_is_in_the_document_with_its_status_and_no_other_is() {
             } else {
                 text_of(code).expect("a value")
             };
-            known.insert((
-                status.expect("a status in digits"),
-                code.trim_matches('"').to_owned(),
-            ));
+            known.insert((status.expect("a status in digits"), code.trim_matches('"').to_owned()));
         }
     }
     let document = document();
     let codes = |list: &Value| -> Vec<String> {
         let codes = list.as_array().expect("an error response has x-codes");
-        codes
-            .iter()
-            .map(|code| code.as_str().expect("a text").to_owned())
-            .collect()
+        codes.iter().map(|code| code.as_str().expect("a text").to_owned()).collect()
     };
-    let mut documented: BTreeSet<(u16, String)> = OF_NO_OPERATION
-        .map(|(status, code)| (status, code.to_owned()))
-        .into();
+    let mut documented: BTreeSet<(u16, String)> =
+        OF_NO_OPERATION.map(|(status, code)| (status, code.to_owned())).into();
     for (path, method, operation) in operations(&document) {
         for (status, response) in operation["responses"].as_object().expect("responses") {
             let problem = &resolved(&document, response)["content"]["application/problem+json"];
             let status: u16 = status.parse().expect("a status");
-            assert_eq!(
-                status >= 400,
-                !problem.is_null(),
-                "{method} {path} {status}"
-            );
+            assert_eq!(status >= 400, !problem.is_null(), "{method} {path} {status}");
             if status >= 400 {
-                documented.extend(
-                    codes(&problem["x-codes"])
-                        .into_iter()
-                        .map(|code| (status, code)),
-                );
+                documented
+                    .extend(codes(&problem["x-codes"]).into_iter().map(|code| (status, code)));
             }
         }
     }
     assert_eq!(documented, known);
     let problem = &document["components"]["schemas"]["Problem"];
-    let all: BTreeSet<String> = codes(&problem["properties"]["code"]["x-extensible-enum"])
-        .into_iter()
-        .collect();
+    let all: BTreeSet<String> =
+        codes(&problem["properties"]["code"]["x-extensible-enum"]).into_iter().collect();
     assert_eq!(all, known.into_iter().map(|(_, code)| code).collect());
 }
 
@@ -249,10 +204,7 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
     for text in sources() {
         for part in text.split("\n#[serde(deny_unknown_fields").skip(1) {
             let (attributes, rest) = part.split_once("struct ").expect("a structure");
-            let by_default = attributes
-                .lines()
-                .next()
-                .is_some_and(|line| line.contains("default"));
+            let by_default = attributes.lines().next().is_some_and(|line| line.contains("default"));
             let name: String = rest.chars().take_while(|c| c.is_alphanumeric()).collect();
             let (_, body) = rest.split_once('{').expect("its members");
             let mut fields = BTreeMap::new();
@@ -282,22 +234,18 @@ fn bodies() -> BTreeMap<String, BTreeMap<String, bool>> {
 #[test]
 fn every_request_field_is_in_the_document_and_no_other_is() {
     let document = document();
-    let schemas = document["components"]["schemas"]
-        .as_object()
-        .expect("schemas");
+    let schemas = document["components"]["schemas"].as_object().expect("schemas");
     let mut documented = BTreeMap::new();
-    for (name, schema) in schemas
-        .iter()
-        .filter(|(_, schema)| schema["additionalProperties"] == false)
+    for (name, schema) in
+        schemas.iter().filter(|(_, schema)| schema["additionalProperties"] == false)
     {
         let required = |field: &String| {
             let required = schema["required"].as_array();
             required.is_some_and(|required| required.iter().any(|name| name == field))
         };
         let fields = schema["properties"].as_object().expect("members").keys();
-        let fields: BTreeMap<String, bool> = fields
-            .map(|field| (field.clone(), required(field)))
-            .collect();
+        let fields: BTreeMap<String, bool> =
+            fields.map(|field| (field.clone(), required(field))).collect();
         documented.insert(name.as_str(), fields);
     }
     let schema_of: BTreeMap<&str, &str> = BODIES.into();
@@ -305,10 +253,7 @@ fn every_request_field_is_in_the_document_and_no_other_is() {
     // A route that takes only an empty body has no `requestBody`.
     for (name, fields) in bodies().into_iter().filter(|(name, _)| name != "EmptyBody") {
         let schema = schema_of.get(name.as_str());
-        known.insert(
-            *schema.unwrap_or_else(|| panic!("{name} has no schema")),
-            fields,
-        );
+        known.insert(*schema.unwrap_or_else(|| panic!("{name} has no schema")), fields);
     }
     // `version` is parsed separately from the configuration struct.
     let config = known.get_mut("ConfigPut").expect("the configuration");
@@ -333,19 +278,14 @@ fn every_parameter_is_in_the_document_and_no_other_is() {
             known.extend(["from", "to"].map(str::to_owned));
         }
         for take in takes {
-            let names = text
-                .split(take)
-                .skip(1)
-                .filter_map(|rest| rest.split('"').next());
+            let names = text.split(take).skip(1).filter_map(|rest| rest.split('"').next());
             known.extend(names.map(str::to_owned));
         }
     }
     let document = document();
     let parameters =
         operations(&document).filter_map(|(_, _, operation)| operation["parameters"].as_array());
-    let in_query = parameters
-        .flatten()
-        .filter(|parameter| parameter["in"] == "query");
+    let in_query = parameters.flatten().filter(|parameter| parameter["in"] == "query");
     let documented =
         in_query.map(|parameter| parameter["name"].as_str().expect("a name").to_owned());
     assert_eq!(documented.collect::<BTreeSet<_>>(), known);

@@ -46,11 +46,8 @@ pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiRes
             (orders, next.map(|next| next.to_string()), false)
         }
     };
-    let shape = OrdersPage {
-        orders: orders.iter().map(OrderJson::from).collect(),
-        next,
-        may_repeat,
-    };
+    let shape =
+        OrdersPage { orders: orders.iter().map(OrderJson::from).collect(), next, may_repeat };
     Ok(Reply::json(200, &shape))
 }
 
@@ -193,10 +190,7 @@ mod tests {
 
     #[test]
     fn each_invalid_field_of_a_cancel_is_named() {
-        let many = format!(
-            r#"{{"reason":"user","promotion_ids":["A"{}]}}"#,
-            r#","A""#.repeat(32)
-        );
+        let many = format!(r#"{{"reason":"user","promotion_ids":["A"{}]}}"#, r#","A""#.repeat(32));
         for (field, body) in [
             ("reason", r#"{"reason":"whim"}"#),
             ("reason", r#"{"reason":"expired"}"#),
@@ -204,10 +198,7 @@ mod tests {
             ("refund", r#"{"reason":"user","refund":"yes"}"#),
             ("refund", r#"{"reason":"user","refund":null}"#),
             ("promotion_ids", r#"{"reason":"user","promotion_ids":"A"}"#),
-            (
-                "promotion_ids[0]",
-                r#"{"reason":"user","promotion_ids":["a "]}"#,
-            ),
+            ("promotion_ids[0]", r#"{"reason":"user","promotion_ids":["a "]}"#),
             ("promotion_ids", many.as_str()),
             ("why", r#"{"reason":"user","why":"so"}"#),
             ("", ""),
@@ -221,29 +212,19 @@ mod tests {
     fn an_unexpected_body_is_rejected_unless_it_is_empty() {
         check_no_body(b"").unwrap();
         check_no_body(b"{}").unwrap();
-        assert_eq!(
-            check_no_body(br#"{"paid":true}"#).unwrap_err().field(),
-            "paid"
-        );
+        assert_eq!(check_no_body(br#"{"paid":true}"#).unwrap_err().field(), "paid");
         assert!(check_no_body(b"[]").is_err());
     }
 
     #[test]
     fn ids_of_path_and_query_are_named() {
+        assert_eq!(parse_order_target("a%0Ab", None).unwrap_err().field(), "order_id");
         assert_eq!(
-            parse_order_target("a%0Ab", None).unwrap_err().field(),
-            "order_id"
-        );
-        assert_eq!(
-            parse_order_target("o-1", Some("promotion_id=a%0Ab"))
-                .unwrap_err()
-                .field(),
+            parse_order_target("o-1", Some("promotion_id=a%0Ab")).unwrap_err().field(),
             "promotion_id"
         );
         assert_eq!(
-            parse_order_target("o-1", Some("promotion=A"))
-                .unwrap_err()
-                .field(),
+            parse_order_target("o-1", Some("promotion=A")).unwrap_err().field(),
             "promotion"
         );
     }

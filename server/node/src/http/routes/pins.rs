@@ -22,9 +22,6 @@ pub(crate) async fn erase(
     context.require_protocol(protocol::ERASURE)?;
     let by = request.identity.name();
     let erasure = context.service.erase_pin(&pin, by).await?;
-    let body = ErasureJson {
-        erased_orders: erasure.orders,
-        done: erasure.is_done,
-    };
+    let body = ErasureJson { erased_orders: erasure.orders, done: erasure.is_done };
     Ok(Reply::json(200, &body))
 }

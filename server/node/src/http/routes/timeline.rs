@@ -32,10 +32,7 @@ fn counts<T>(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Counts<T> {
         expired: row(CountKind::Expired),
         cancelled: row(CountKind::Cancelled),
         refunded: row(CountKind::Refunded),
-        exchanged: merged
-            .counts
-            .get(&CountKind::Exchanged)
-            .map(|row| show(row)),
+        exchanged: merged.counts.get(&CountKind::Exchanged).map(|row| show(row)),
         waiting: merged.counts.get(&CountKind::Waiting).map(|row| show(row)),
         refused: refused.collect(),
     }
@@ -43,10 +40,7 @@ fn counts<T>(merged: &MergedTimeline, show: impl Fn(&[u64]) -> T) -> Counts<T> {
 
 pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiResult {
     let timeline_query = parse_query(query)?;
-    let merged = context
-        .timeline
-        .query(&context.service, &timeline_query)
-        .await?;
+    let merged = context.timeline.query(&context.service, &timeline_query).await?;
     let length_ms = merged.step_ms * merged.remaining.len() as u64;
     let shape = TimelineJson {
         promotion_id: timeline_query.promotion_id.map(|id| id.to_string()),
@@ -56,10 +50,7 @@ pub(crate) async fn read(context: &ServerContext, query: Option<&str>) -> ApiRes
         first_granted_at: merged.first_granted_at.map(Time),
         sold_out_at: merged.sold_out_at.map(Time),
         totals: counts(&merged, |row| row.iter().sum()),
-        steps: Steps {
-            counts: counts(&merged, <[u64]>::to_vec),
-            remaining: merged.remaining,
-        },
+        steps: Steps { counts: counts(&merged, <[u64]>::to_vec), remaining: merged.remaining },
         missing_nodes: merged.missing_nodes,
     };
     Ok(Reply::json(200, &shape))

@@ -47,11 +47,9 @@ impl fmt::Display for OrderCursor {
         match &self.position {
             ListPosition::Held(time, None) => write!(f, "{zeros}{}", time.0),
             ListPosition::Held(time, Some(order_id)) => write!(f, "{zeros}{}.{order_id}", time.0),
-            ListPosition::Closed {
-                layout,
-                shard,
-                slot,
-            } => write!(f, "~{zeros}{layout}.{}.{slot}", shard.0),
+            ListPosition::Closed { layout, shard, slot } => {
+                write!(f, "~{zeros}{layout}.{}.{slot}", shard.0)
+            }
             ListPosition::Entry([high, low]) => write!(f, "_{zeros}{high:x}.{low:x}"),
         }
     }
@@ -66,10 +64,7 @@ impl FromStr for OrderCursor {
             Some(("_", entry)) => parse_entry(entry),
             _ => parse_held(text),
         };
-        let mut cursor = OrderCursor {
-            padding: 0,
-            position: position.ok_or(())?,
-        };
+        let mut cursor = OrderCursor { padding: 0, position: position.ok_or(())? };
         cursor.padding = text.len().saturating_sub(cursor.to_string().len());
         Ok(cursor)
     }
@@ -111,11 +106,7 @@ mod tests {
     #[test]
     fn a_cursor_is_read_as_it_was_written() {
         let order_id = OrderId::new("gid://a.b/订-单").unwrap();
-        let closed = ListPosition::Closed {
-            layout: 65_535,
-            shard: ShardIndex(3),
-            slot: 17,
-        };
+        let closed = ListPosition::Closed { layout: 65_535, shard: ShardIndex(3), slot: 17 };
         for position in [
             ListPosition::Held(UnixMs(5), None),
             ListPosition::Held(UnixMs(1_750_000_000_000), Some(order_id)),
@@ -133,9 +124,9 @@ mod tests {
     #[test]
     fn a_malformed_cursor_is_refused() {
         let never = u64::MAX.to_string();
-        for wrong in [
-            "", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4", "_1", "_1.x",
-        ] {
+        for wrong in
+            ["", "x", "5.", "-5", &never, "~1.2", "~1.x.3", "~0.16.0", "~1.2.3.4", "_1", "_1.x"]
+        {
             assert_eq!(wrong.parse::<OrderCursor>(), Err(()), "{wrong:?}");
         }
     }

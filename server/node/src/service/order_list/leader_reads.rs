@@ -33,15 +33,9 @@ pub(super) async fn find_orders(
         return Err(ListRefusal::Refused(Refusal::Unavailable));
     }
     match service.execute(ANY_SHARD, find, deadline).await {
-        Ok(Answer::FoundOrders {
-            orders,
-            next,
-            state,
-        }) => Ok(Found {
-            orders,
-            next,
-            layout: state,
-        }),
+        Ok(Answer::FoundOrders { orders, next, state }) => {
+            Ok(Found { orders, next, layout: state })
+        }
         Ok(_) => Err(ListRefusal::Refused(Refusal::Unavailable)),
         Err(refusal) => Err(ListRefusal::Refused(as_read(refusal))),
     }
@@ -64,9 +58,7 @@ pub(super) async fn read_orders(
     if commands.is_empty() {
         return Ok(orders);
     }
-    let results = service
-        .node
-        .execute(ListKind::Shard(ANY_SHARD), commands, deadline);
+    let results = service.node.execute(ListKind::Shard(ANY_SHARD), commands, deadline);
     for result in results.await {
         match result {
             Ok(Answer::Order(order)) if is_match(filter, &order) => orders.push(*order),
@@ -82,10 +74,7 @@ fn is_match(filter: &OrderFilter, order: &Order) -> bool {
     let is_in = |stage: OrderStage| stage.as_str() == order.state.as_str();
     let is_due_before = |time| order.state == OrderState::Held && order.pay_by < time;
     let has_pin = |pin: &Pin| order.buyer.as_ref().is_some_and(|buyer| buyer.pin == *pin);
-    filter
-        .promotion_id
-        .as_ref()
-        .is_none_or(|id| order.has_units_of(id))
+    filter.promotion_id.as_ref().is_none_or(|id| order.has_units_of(id))
         && filter.pin.as_ref().is_none_or(has_pin)
         && filter.state.is_none_or(is_in)
         && filter.pay_before.is_none_or(is_due_before)

@@ -73,10 +73,7 @@ pub(crate) struct Listing {
 impl Drop for Listing {
     fn drop(&mut self) {
         if self.found.len() > INLINE_DROP_ORDERS_MAX {
-            let tables = (
-                std::mem::take(&mut self.found),
-                std::mem::take(&mut self.queue),
-            );
+            let tables = (std::mem::take(&mut self.found), std::mem::take(&mut self.queue));
             in_background(|| drop(tables));
         }
     }
@@ -142,15 +139,8 @@ impl Listing {
         }
         let mut orders = Vec::new();
         let next = match after {
-            Some(ListPosition::Closed {
-                layout,
-                shard,
-                slot,
-            }) => {
-                let from = Position::Slot {
-                    shard_index: shard,
-                    slot,
-                };
+            Some(ListPosition::Closed { layout, shard, slot }) => {
+                let from = Position::Slot { shard_index: shard, slot };
                 let closed = self.closed_orders(service, from, Some(layout), limit, budget);
                 let (closed, next) = closed.await?;
                 orders = closed;
@@ -158,26 +148,21 @@ impl Listing {
             }
             Some(ListPosition::Entry(rank)) => {
                 let from = Position::Waiting { rank };
-                let (entries, next) = self
-                    .closed_orders(service, from, None, limit, budget)
-                    .await?;
+                let (entries, next) =
+                    self.closed_orders(service, from, None, limit, budget).await?;
                 orders = entries;
                 next
             }
             Some(ListPosition::Held(time, order_id)) => {
                 let after = Some((time, order_id));
-                self.fill(service, after, &mut orders, limit, budget)
-                    .await?
+                self.fill(service, after, &mut orders, limit, budget).await?
             }
             None => self.fill(service, None, &mut orders, limit, budget).await?,
         };
         self.latest_page[1].clone_from(&next);
         Ok(OrderPage {
             orders,
-            next: next.map(|position| OrderCursor {
-                padding: 0,
-                position,
-            }),
+            next: next.map(|position| OrderCursor { padding: 0, position }),
             may_repeat: self.may_repeat,
         })
     }
@@ -211,10 +196,7 @@ impl Listing {
             self.may_repeat = self.has_state();
             self.skip_until = Some(key);
         }
-        self.latest_page = [
-            Some(position.clone()),
-            self.latest_page[1].take().filter(|_| is_own),
-        ];
+        self.latest_page = [Some(position.clone()), self.latest_page[1].take().filter(|_| is_own)];
     }
 
     /// Fills a page that starts among the held orders. Returns where the next page starts.
@@ -298,14 +280,11 @@ impl Listing {
                 // order right after the scanned buckets.
                 let time = order.pay_by.max(self.complete_before);
                 let promotion_id = order.first_promotion().clone();
-                self.queue
-                    .insert((time, Some(order.order_id)), promotion_id);
+                self.queue.insert((time, Some(order.order_id)), promotion_id);
             }
         }
         let was_one_step = self.scan.is_none();
-        self.scan = found
-            .next
-            .filter(|next| matches!(next, Position::Due { .. }));
+        self.scan = found.next.filter(|next| matches!(next, Position::Due { .. }));
         match (self.pass, self.scan.map(Position::held_are_found_before)) {
             (Pass::First, Some(before)) => self.complete_before = self.complete_before.max(before),
             (Pass::First, None) => {
@@ -354,21 +333,9 @@ impl Listing {
             let is_new = |order: &Order| !self.found.contains(&self.hash_of(order));
             orders.extend(found.orders.into_iter().filter(is_new));
             let (next, position) = match found.next {
-                Some(
-                    next @ Position::Slot {
-                        shard_index: shard,
-                        slot,
-                    },
-                ) => {
+                Some(next @ Position::Slot { shard_index: shard, slot }) => {
                     let layout = found.layout;
-                    (
-                        next,
-                        ListPosition::Closed {
-                            layout,
-                            shard,
-                            slot,
-                        },
-                    )
+                    (next, ListPosition::Closed { layout, shard, slot })
                 }
                 Some(next @ Position::Waiting { rank }) => (next, ListPosition::Entry(rank)),
                 Some(Position::Due { .. } | Position::Newest(_)) | None => {

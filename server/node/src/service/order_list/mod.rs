@@ -62,9 +62,7 @@ impl Service {
         limit: usize,
     ) -> Result<OrderPage, ListRefusal> {
         let listings = &self.shared.listings;
-        let known = after
-            .as_ref()
-            .and_then(|cursor| listings.get(&filter, cursor));
+        let known = after.as_ref().and_then(|cursor| listings.get(&filter, cursor));
         // Do not cache the listing under a cursor that this node did not issue. Several clients may
         // hold that cursor, and they must not share a listing.
         let retry = after.clone().filter(|_| known.is_some());

@@ -70,21 +70,14 @@ impl EffectiveConfig {
             let detail = "http.listen or peer.listen is the same: give each its own port";
             return Err(wrong("redis.listen", &listen, detail));
         }
-        if let Some(advertised) = self
-            .config
-            .redis_address()
-            .filter(|text| !is_host_and_port(text))
+        if let Some(advertised) = self.config.redis_address().filter(|text| !is_host_and_port(text))
         {
             return Err(wrong("redis.advertise", &advertised, "must be host:port"));
         }
         if !(ELECTION_TIMEOUT_MS_MIN..=ELECTION_TIMEOUT_MS_MAX).contains(&peer.election_timeout_ms)
         {
             let detail = format!("must be {ELECTION_TIMEOUT_MS_MIN} to {ELECTION_TIMEOUT_MS_MAX}");
-            return Err(wrong(
-                "peer.election_timeout_ms",
-                &peer.election_timeout_ms,
-                &detail,
-            ));
+            return Err(wrong("peer.election_timeout_ms", &peer.election_timeout_ms, &detail));
         }
         if peer.advertise.is_empty() && peer.listen.ip().is_unspecified() {
             let detail = "other nodes cannot connect to a wildcard address: set peer.advertise";
@@ -105,11 +98,7 @@ impl EffectiveConfig {
         }
         if !(MEMTABLE_BYTES_MIN..=MEMTABLE_BYTES_MAX).contains(&storage.memtable_bytes) {
             let detail = format!("must be {MEMTABLE_BYTES_MIN} to {MEMTABLE_BYTES_MAX}");
-            return Err(wrong(
-                "storage.memtable_bytes",
-                &storage.memtable_bytes,
-                &detail,
-            ));
+            return Err(wrong("storage.memtable_bytes", &storage.memtable_bytes, &detail));
         }
         let not_zero = [
             ("http.connections_max", http.connections_max),
@@ -133,11 +122,7 @@ impl EffectiveConfig {
         }
         if runtime.shard_threads > usize::from(SHARDS) {
             let detail = format!("must be 1 to {SHARDS}, or 0 to follow the number of cores");
-            return Err(wrong(
-                "runtime.shard_threads",
-                &runtime.shard_threads,
-                &detail,
-            ));
+            return Err(wrong("runtime.shard_threads", &runtime.shard_threads, &detail));
         }
         if let Err(error) = log.filter() {
             return Err(wrong("log.level", &quoted(&log.level), &error));
@@ -168,26 +153,19 @@ impl EffectiveConfig {
             }
         }
         self.check_files(
-            &[
-                ("http.tls_certificate", &http.tls_certificate),
-                ("http.tls_key", &http.tls_key),
-            ],
+            &[("http.tls_certificate", &http.tls_certificate), ("http.tls_key", &http.tls_key)],
             "TLS for clients needs a certificate and its key: set both files, or none",
         )
     }
 
     /// Validates the settings for discovery. The secret's file is not read until the node starts.
     fn check_discovery(&self) -> Result<(), NodeConfigError> {
-        let NodeConfig {
-            peer, discovery, ..
-        } = &self.config;
-        peer.secret
-            .check()
-            .map_err(|error| NodeConfigError::Tokens {
-                key: "peer.secret",
-                origin: self.source("peer.secret"),
-                error,
-            })?;
+        let NodeConfig { peer, discovery, .. } = &self.config;
+        peer.secret.check().map_err(|error| NodeConfigError::Tokens {
+            key: "peer.secret",
+            origin: self.source("peer.secret"),
+            error,
+        })?;
         let (has_peers, expect) = (!discovery.peers.0.is_empty(), discovery.expect);
         if expect > NODES_MAX {
             let detail = format!("a cluster has at most {NODES_MAX} nodes");
@@ -246,9 +224,8 @@ impl LogSection {
 }
 
 /// The one-word names of crates that log. Any other single word is probably a misspelt level.
-const LOGGING_CRATES: [&str; 9] = [
-    "qiang", "openraft", "hyper", "h2", "tokio", "mio", "rustls", "rocksdb", "tracing",
-];
+const LOGGING_CRATES: [&str; 9] =
+    ["qiang", "openraft", "hyper", "h2", "tokio", "mio", "rustls", "rocksdb", "tracing"];
 
 /// Converts one entry of `log.level` to a directive of [`EnvFilter`].
 fn log_directive(entry: &str) -> Result<String, String> {
@@ -258,9 +235,7 @@ fn log_directive(entry: &str) -> Result<String, String> {
     }
     let is_level = !level.is_empty() && level.parse::<LevelFilter>().is_ok();
     let is_module = module.is_empty()
-        && entry
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "_:".contains(c))
+        && entry.chars().all(|c| c.is_ascii_alphanumeric() || "_:".contains(c))
         && (entry.contains(['_', ':']) || LOGGING_CRATES.contains(&entry));
     if is_level || is_module {
         return Ok(entry.to_owned());

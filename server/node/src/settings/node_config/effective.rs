@@ -195,11 +195,7 @@ impl EffectiveConfig {
         }
         let config = NodeConfig::deserialize(given)
             .expect("the file and every value after it were understood");
-        let effective = Self {
-            config,
-            sources,
-            overridden,
-        };
+        let effective = Self { config, sources, overridden };
         effective.check()?;
         if let Some(default) = &default_data_dir {
             effective.check_default_is_unused(Path::new(default))?;
@@ -280,10 +276,7 @@ impl EffectiveConfig {
     }
 
     pub(super) fn source(&self, key: &str) -> SettingSource {
-        self.sources
-            .get(key)
-            .cloned()
-            .unwrap_or(SettingSource::Default)
+        self.sources.get(key).cloned().unwrap_or(SettingSource::Default)
     }
 }
 
@@ -331,12 +324,8 @@ fn set(
         }
         _ => toml::Value::String(text.to_owned()),
     };
-    let fields = given
-        .entry(section)
-        .or_insert_with(|| toml::Table::new().into());
-    let fields = fields
-        .as_table_mut()
-        .expect("a section that was understood is a table");
+    let fields = given.entry(section).or_insert_with(|| toml::Table::new().into());
+    let fields = fields.as_table_mut().expect("a section that was understood is a table");
     fields.insert(field.to_owned(), value);
     match NodeConfig::deserialize(given.clone()) {
         Ok(_) => Ok(()),
@@ -351,8 +340,7 @@ pub(super) fn is_setting(key: &str) -> bool {
             *name == section && docs.fields.iter().any(|(name, _)| *name == field)
         })
     };
-    key.split_once('.')
-        .is_some_and(|(section, field)| found(section, field))
+    key.split_once('.').is_some_and(|(section, field)| found(section, field))
 }
 
 /// The setting that a variable names: `QIANG_HTTP__LISTEN` is `http.listen`.
@@ -377,10 +365,7 @@ fn unknown_variable(name: &str) -> NodeConfigError {
         Some(right) => format!("; did you mean {right}?"),
         None => "; settings are named QIANG_SECTION__KEY, and `qiang serve --print-config` lists them: unset it".to_owned(),
     };
-    NodeConfigError::UnknownVariable {
-        name: name.to_owned(),
-        hint,
-    }
+    NodeConfigError::UnknownVariable { name: name.to_owned(), hint }
 }
 
 /// Reads and validates the file, and records it as the source of its settings.
@@ -388,10 +373,8 @@ fn read_file(
     path: &Path,
     sources: &mut BTreeMap<String, SettingSource>,
 ) -> Result<toml::Table, NodeConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|source| NodeConfigError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|source| NodeConfigError::Read { path: path.to_owned(), source })?;
     let wrong = |error: toml::de::Error| NodeConfigError::File {
         path: path.to_owned(),
         detail: describe_toml_error(error, &text),
@@ -400,10 +383,7 @@ fn read_file(
     let given: toml::Table = toml::from_str(&text).map_err(wrong)?;
     for (section, fields) in &given {
         for field in fields.as_table().into_iter().flat_map(toml::Table::keys) {
-            sources.insert(
-                format!("{section}.{field}"),
-                SettingSource::File(path.to_owned()),
-            );
+            sources.insert(format!("{section}.{field}"), SettingSource::File(path.to_owned()));
         }
     }
     Ok(given)

@@ -36,7 +36,5 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 fn is_section(word: &str) -> bool {
-    SECTIONS
-        .iter()
-        .any(|(section, _)| section.eq_ignore_ascii_case(word))
+    SECTIONS.iter().any(|(section, _)| section.eq_ignore_ascii_case(word))
 }

@@ -26,9 +26,7 @@ impl NodeConfig {
     pub(crate) fn shared_settings(&self) -> BTreeMap<String, String> {
         let table = self.to_table();
         let entry = |name: &str| {
-            let (section, field) = name
-                .split_once('.')
-                .expect("a key is a section and a field");
+            let (section, field) = name.split_once('.').expect("a key is a section and a field");
             let value = match &table[section][field] {
                 toml::Value::String(list) => {
                     let mut entries: Vec<&str> = list.split(',').collect();

@@ -14,10 +14,7 @@ fn file(text: &str) -> tempfile::NamedTempFile {
 }
 
 fn variables(given: &[(&str, &str)]) -> Vec<(String, String)> {
-    given
-        .iter()
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-        .collect()
+    given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
 fn load(
@@ -26,19 +23,14 @@ fn load(
     flags: &[(&'static str, &'static str, &str)],
 ) -> Result<EffectiveConfig, NodeConfigError> {
     let file = file(text);
-    let flags: Vec<FlagSetting> = flags
-        .iter()
-        .map(|(flag, key, value)| (*flag, *key, (*value).to_owned()))
-        .collect();
+    let flags: Vec<FlagSetting> =
+        flags.iter().map(|(flag, key, value)| (*flag, *key, (*value).to_owned())).collect();
     EffectiveConfig::load(Some(file.path()), variables(environment), &flags)
 }
 
 #[track_caller]
 fn refused(result: Result<EffectiveConfig, NodeConfigError>, parts: &[&str]) {
-    let error = result
-        .map(|effective| effective.to_toml())
-        .unwrap_err()
-        .to_string();
+    let error = result.map(|effective| effective.to_toml()).unwrap_err().to_string();
     for part in parts {
         assert!(error.contains(part), "{part:?} is not named: {error}");
     }
@@ -74,38 +66,22 @@ fn formerly_valid_log_counts_are_accepted() {
 fn a_flag_wins_over_a_variable_over_the_file_over_the_default() {
     let text =
         "[http]\nlisten = \"127.0.0.1:1\"\nconnections_max = 5\n[node]\ndc = \"file\"\nid = 3\n";
-    let environment = [
-        ("QIANG_HTTP__LISTEN", "127.0.0.1:2"),
-        ("QIANG_NODE__DC", "variable"),
-        ("PATH", "/bin"),
-    ];
+    let environment =
+        [("QIANG_HTTP__LISTEN", "127.0.0.1:2"), ("QIANG_NODE__DC", "variable"), ("PATH", "/bin")];
     let flags = [("--listen", "http.listen", "127.0.0.1:3")];
     let config = load(text, &environment, &flags).unwrap().config;
     assert_eq!(config.http.listen.port(), 3, "the flag");
     assert_eq!(config.node.dc, "variable", "over the file");
-    assert_eq!(
-        (config.node.id, config.http.connections_max),
-        (3, 5),
-        "the file"
-    );
+    assert_eq!((config.node.id, config.http.connections_max), (3, 5), "the file");
     assert_eq!(config.peer, PeerSection::default(), "the default");
 }
 
 #[test]
 fn unknown_keys_are_named() {
-    refused(
-        load("[http]\nlissten = \"127.0.0.1:1\"\n", &[], &[]),
-        &["lissten"],
-    );
-    refused(
-        load("[htpt]\nlisten = \"127.0.0.1:1\"\n", &[], &[]),
-        &["htpt"],
-    );
+    refused(load("[http]\nlissten = \"127.0.0.1:1\"\n", &[], &[]), &["lissten"]);
+    refused(load("[htpt]\nlisten = \"127.0.0.1:1\"\n", &[], &[]), &["htpt"]);
     refused(load("listen = \"127.0.0.1:1\"\n", &[], &[]), &["listen"]);
-    refused(
-        load("", &[("QIANG_HTTP__LISSTEN", "x")], &[]),
-        &["QIANG_HTTP__LISSTEN"],
-    );
+    refused(load("", &[("QIANG_HTTP__LISSTEN", "x")], &[]), &["QIANG_HTTP__LISSTEN"]);
     refused(
         load("", &[("QIANG_HTTP_LISTEN", "x")], &[]),
         &["QIANG_HTTP_LISTEN", "QIANG_HTTP__LISTEN"],
@@ -160,19 +136,13 @@ fn cli_and_test_variables_are_not_settings() {
         ("QIANG_CACHE_DIR", "x"),
         ("QIANG_BINARY", "x"),
     ];
-    assert_eq!(
-        load("", &environment, &[]).unwrap().config,
-        NodeConfig::default()
-    );
+    assert_eq!(load("", &environment, &[]).unwrap().config, NodeConfig::default());
 }
 
 #[test]
 fn values_of_the_wrong_type_are_named_with_their_origin() {
     refused(load("[http]\nlisten = 5\n", &[], &[]), &["listen"]);
-    refused(
-        load("[http]\nconnections_max = -1\n", &[], &[]),
-        &["connections_max"],
-    );
+    refused(load("[http]\nconnections_max = -1\n", &[], &[]), &["connections_max"]);
     refused(load("[http\n", &[], &[]), &["line 1"]);
     refused(
         load("", &[("QIANG_NODE__ID", "one")], &[]),
@@ -182,14 +152,8 @@ fn values_of_the_wrong_type_are_named_with_their_origin() {
         load("", &[("QIANG_HTTP__CONNECTIONS_MAX", "-1")], &[]),
         &["QIANG_HTTP__CONNECTIONS_MAX", "-1"],
     );
-    refused(
-        load("", &[("QIANG_LOG__FORMAT", "xml")], &[]),
-        &["QIANG_LOG__FORMAT", "xml"],
-    );
-    refused(
-        load("", &[], &[("--listen", "http.listen", "nowhere")]),
-        &["--listen", "nowhere"],
-    );
+    refused(load("", &[("QIANG_LOG__FORMAT", "xml")], &[]), &["QIANG_LOG__FORMAT", "xml"]);
+    refused(load("", &[], &[("--listen", "http.listen", "nowhere")]), &["--listen", "nowhere"]);
 }
 
 #[test]
@@ -197,10 +161,7 @@ fn values_that_cannot_be_used_are_named_with_their_origin() {
     refused(load("[node]\nid = 0\n", &[], &[]), &["node.id"]);
     refused(load("[node]\ndc = \"a b\"\n", &[], &[]), &["node.dc"]);
     refused(load("[node]\nname = \"a/b\"\n", &[], &[]), &["node.name"]);
-    refused(
-        load("[node]\ndata_dir = \"\"\n", &[], &[]),
-        &["node.data_dir"],
-    );
+    refused(load("[node]\ndata_dir = \"\"\n", &[], &[]), &["node.data_dir"]);
     refused(
         load("", &[], &[("--listen", "http.listen", "0.0.0.0:1")]),
         &["0.0.0.0:1", "--listen", "loopback"],
@@ -213,18 +174,9 @@ fn values_that_cannot_be_used_are_named_with_their_origin() {
         load("[runtime]\nshard_threads = 17\n", &[], &[]),
         &["runtime.shard_threads", "1 to 16"],
     );
-    refused(
-        load("[memory]\nbudget_bytes = 480\n", &[], &[]),
-        &["memory.budget_bytes", "at least"],
-    );
-    refused(
-        load("[storage]\nmemtable_bytes = 1\n", &[], &[]),
-        &["storage.memtable_bytes"],
-    );
-    refused(
-        load("[http]\nrequest_timeout_ms = 0\n", &[], &[]),
-        &["http.request_timeout_ms"],
-    );
+    refused(load("[memory]\nbudget_bytes = 480\n", &[], &[]), &["memory.budget_bytes", "at least"]);
+    refused(load("[storage]\nmemtable_bytes = 1\n", &[], &[]), &["storage.memtable_bytes"]);
+    refused(load("[http]\nrequest_timeout_ms = 0\n", &[], &[]), &["http.request_timeout_ms"]);
     refused(
         load("", &[("QIANG_LOG__LEVEL", "loud=very")], &[]),
         &["log.level", "QIANG_LOG__LEVEL"],
@@ -256,10 +208,7 @@ fn token_errors_do_not_reveal_tokens() {
         refused(result, parts);
     };
     let variable = [("QIANG_HTTP__CLIENT_TOKENS", secret)];
-    assert_error(
-        load("", &variable, &[]),
-        &["http.client_tokens", "QIANG_HTTP__CLIENT_TOKENS"],
-    );
+    assert_error(load("", &variable, &[]), &["http.client_tokens", "QIANG_HTTP__CLIENT_TOKENS"]);
     for wrong in ["client_token = \"S\"", "client_tokens = [\n\"S=\" 1]"] {
         let text = format!("[http]\n{}\n", wrong.replace('S', secret));
         assert_error(load(&text, &[], &[]), &["line "]);
@@ -271,14 +220,8 @@ fn availability_settings_are_validated() {
     let list = "[http]\navailability_origins = [\"https://a.example\", \"https://b.example\"]\n";
     let key = "QIANG_HTTP__AVAILABILITY_ORIGINS";
     let variable = [(key, "https://a.example, https://b.example")];
-    assert_eq!(
-        load(list, &[], &[]).unwrap().config,
-        load("", &variable, &[]).unwrap().config
-    );
-    refused(
-        load("", &[(key, "a.example")], &[]),
-        &[key, "not an origin"],
-    );
+    assert_eq!(load(list, &[], &[]).unwrap().config, load("", &variable, &[]).unwrap().config);
+    refused(load("", &[(key, "a.example")], &[]), &[key, "not an origin"]);
     let key = "QIANG_HTTP__AVAILABILITY_PUBLIC";
     refused(load("", &[(key, "yes")], &[]), &[key, "true or false"]);
     let key = "QIANG_HTTP__AVAILABILITY_PREVIEW_MS";
@@ -325,10 +268,7 @@ fn tls_files_must_be_set_together() {
     let certificate = "[http]\ntls_certificate = \"/a.pem\"\n";
     refused(load(certificate, &[], &[]), &["http.tls_key", "both"]);
     let authority = "[peer]\ntls_authority = \"/a.pem\"\n";
-    refused(
-        load(authority, &[], &[]),
-        &["peer.tls_certificate", "three"],
-    );
+    refused(load(authority, &[], &[]), &["peer.tls_certificate", "three"]);
 }
 
 #[test]
@@ -342,10 +282,7 @@ fn printed_settings_load_to_the_same_values() {
     let text = "[node]\nid = 3\ndata_dir = \"/x \\\"y\\\"\"\n[log]\nformat = \"json\"\n";
     let effective = load(text, &[("QIANG_RUNTIME__THREADS", "2")], &[]).unwrap();
     let printed = effective.to_toml();
-    assert!(
-        printed.contains("QIANG_RUNTIME__THREADS"),
-        "the origin is told: {printed}"
-    );
+    assert!(printed.contains("QIANG_RUNTIME__THREADS"), "the origin is told: {printed}");
     assert_eq!(load(&printed, &[], &[]).unwrap().config, effective.config);
 }
 
@@ -354,23 +291,16 @@ fn every_setting_is_documented_and_can_be_set_by_its_variable() {
     let table = NodeConfig::default().to_table();
     for (section, fields) in &table {
         for (field, value) in fields.as_table().unwrap() {
-            assert!(
-                is_setting(&format!("{section}.{field}")),
-                "{section}.{field}"
-            );
+            assert!(is_setting(&format!("{section}.{field}")), "{section}.{field}");
             let name = format!("QIANG_{section}__{field}").to_ascii_uppercase();
-            let text = value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned);
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let loaded = EffectiveConfig::load(None, [(name.clone(), text)], &[]);
             assert_eq!(loaded.unwrap().config, NodeConfig::default(), "{name}");
         }
     }
     let documented: usize = SECTIONS.iter().map(|(_, docs)| docs.fields.len()).sum();
-    let existing: usize = table
-        .values()
-        .map(|fields| fields.as_table().map_or(0, toml::Table::len))
-        .sum();
+    let existing: usize =
+        table.values().map(|fields| fields.as_table().map_or(0, toml::Table::len)).sum();
     assert_eq!(documented, existing);
 }
 
@@ -378,10 +308,7 @@ fn every_setting_is_documented_and_can_be_set_by_its_variable() {
 fn the_documented_file_is_the_defaults_as_printed() {
     let printed = EffectiveConfig::load(None, [], &[]).unwrap().to_toml();
     let documented = include_str!("../../../../../docs/node.toml");
-    assert_eq!(
-        documented, printed,
-        "write it again: qiang serve --print-config > docs/node.toml"
-    );
+    assert_eq!(documented, printed, "write it again: qiang serve --print-config > docs/node.toml");
 }
 
 #[test]
@@ -389,29 +316,21 @@ fn the_manual_lists_the_settings_that_each_release_rejects() {
     let names = |table: toml::Table| {
         let fields = table.into_iter().flat_map(|(section, fields)| {
             let names = fields.as_table().unwrap().clone();
-            names
-                .into_iter()
-                .map(move |(name, _)| format!("{section}.{name}"))
+            names.into_iter().map(move |(name, _)| format!("{section}.{name}"))
         });
         fields.collect::<BTreeSet<_>>()
     };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
     let manual = read("docs/operations/upgrade.md");
-    for release in [
-        "b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36",
-    ] {
+    for release in ["b78fc2d", "5f2d23d", "29ca5d2", "66c8744", "3429df9", "e18f3b3", "05fbf36"] {
         let released = read(&format!("tests/upgrade/settings-{release}.toml"));
         load(&released, &[], &[]).expect("released settings still work");
         let newer = &names(NodeConfig::default().to_table()) - &names(released.parse().unwrap());
         let start = format!("| {release} | ");
         let row = manual.lines().find(|line| line.starts_with(&start));
         let listed = row.expect("a row").split('`').skip(1).step_by(2);
-        assert_eq!(
-            listed.map(str::to_owned).collect::<BTreeSet<_>>(),
-            newer,
-            "{release}"
-        );
+        assert_eq!(listed.map(str::to_owned).collect::<BTreeSet<_>>(), newer, "{release}");
     }
 }
 
@@ -427,10 +346,7 @@ fn the_file_overrides_the_default_data_directory_unless_that_holds_data() {
 
     std::fs::write(volume.path().join("identity.json"), "{}").unwrap();
     refused(load(elsewhere, &image, &[]), &["/data/node", default]);
-    assert_eq!(
-        data_dir(&format!("[node]\ndata_dir = '{default}/.'")),
-        volume.path()
-    );
+    assert_eq!(data_dir(&format!("[node]\ndata_dir = '{default}/.'")), volume.path());
     let flag = [("--data-dir", "node.data_dir", "/restored")];
     load(elsewhere, &image, &flag).unwrap();
 }

@@ -92,9 +92,7 @@ impl<'a> BatchBuilder<'a> {
                 (&self.statements.move_cursors, params(moves.into_values())),
             ],
             buyers: std::mem::take(&mut changes.buyers),
-            rekeyed: (changes.lines.values_mut())
-                .flat_map(LineChanges::take_rekeyed)
-                .collect(),
+            rekeyed: (changes.lines.values_mut()).flat_map(LineChanges::take_rekeyed).collect(),
             statements: self.statements,
             steps: steps(changes, self.statements),
             cursor: next,
@@ -107,13 +105,8 @@ impl<'a> BatchBuilder<'a> {
 fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowParams>)> {
     let orders = changes.orders.into_values();
     let (new, changed): (Vec<OrderRow>, _) = orders.partition(|row| row.began_at().is_some());
-    let begun = new
-        .iter()
-        .map(|row| KeyRow::of(&row.order_id, row.began_at()));
-    let purged = changes
-        .purged
-        .iter()
-        .map(|(id, at)| KeyRow::of(id, Some(at)));
+    let begun = new.iter().map(|row| KeyRow::of(&row.order_id, row.began_at()));
+    let purged = changes.purged.iter().map(|(id, at)| KeyRow::of(id, Some(at)));
     let unpaid = changes.unpaid.iter().map(|id| KeyRow::of(id, None));
     let (mut granted, mut exchanged, mut given_back) = (Vec::new(), Vec::new(), Vec::new());
     for lines in changes.lines.into_values() {
@@ -131,14 +124,8 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
     vec![
         (&statements.add_flows, params(changes.flows)),
         (&statements.purge_orders, params(purged)),
-        (
-            &statements.erase_keys,
-            params(changes.erased.values().cloned()),
-        ),
-        (
-            &statements.erase_orders,
-            params(changes.erased.into_values()),
-        ),
+        (&statements.erase_keys, params(changes.erased.values().cloned())),
+        (&statements.erase_orders, params(changes.erased.into_values())),
         (&statements.clear_payments, params(unpaid)),
         (&statements.remove_former_lines, params(begun)),
         (&statements.put_orders, params(new)),
@@ -147,14 +134,8 @@ fn steps(changes: Changes, statements: &Statements) -> Vec<(&Statement, Vec<RowP
         (&statements.exchange_lines, params(exchanged)),
         (&statements.give_back, params(given_back)),
         (&statements.refund_lines, refunded),
-        (
-            &statements.put_promotions,
-            params(new_promotions.into_values()),
-        ),
-        (
-            &statements.change_promotions,
-            params(promotions.into_values()),
-        ),
+        (&statements.put_promotions, params(new_promotions.into_values())),
+        (&statements.change_promotions, params(promotions.into_values())),
     ]
 }
 

@@ -49,9 +49,7 @@ pub(super) fn add(
     // PostgreSQL rejects a statement that writes one row twice.
     entries.sort_by(|a, b| (a.buyer_key, &a.buyer_order_id).cmp(&(b.buyer_key, &b.buyer_order_id)));
     entries.dedup();
-    database
-        .run(&statements.put_buyers, params(entries))
-        .map(drop)
+    database.run(&statements.put_buyers, params(entries)).map(drop)
 }
 
 /// Records that the index has an entry for every account in the tables.
@@ -76,10 +74,7 @@ pub(super) fn take_orders(
     let condition = format!("WHERE buyer_key IN ({})", keys.join(", "));
     let entries: Vec<BuyerRow> = schema.select(database, &condition)?;
     database.execute(&format!("DELETE FROM buyer_index {condition}"))?;
-    Ok(entries
-        .into_iter()
-        .map(|entry| entry.buyer_order_id)
-        .collect())
+    Ok(entries.into_iter().map(|entry| entry.buyer_order_id).collect())
 }
 
 fn complete(

@@ -93,10 +93,7 @@ impl Changes {
                 row.reason.clone_from(&flow.reason);
                 let returns = flow.reason.is_some() && from != Some("returned");
                 row.returned_at = returns.then(|| at.to_owned());
-                self.lines
-                    .entry(order_id.clone())
-                    .or_default()
-                    .exchange(order_id, flow);
+                self.lines.entry(order_id.clone()).or_default().exchange(order_id, flow);
                 flow.state.as_deref().unwrap_or("held")
             }
             FlowKind::Sealed => {
@@ -120,10 +117,8 @@ impl Changes {
                 row.cancelled_in_advance_of.clone_from(&flow.promotion_id);
                 if from == Some("held") {
                     self.unpaid.insert(order_id.clone());
-                    for item in flow
-                        .items
-                        .iter()
-                        .filter(|item| counts_as_unpaid(flow, item, stocks))
+                    for item in
+                        flow.items.iter().filter(|item| counts_as_unpaid(flow, item, stocks))
                     {
                         self.lines
                             .entry(order_id.clone())
@@ -177,9 +172,7 @@ impl Changes {
         let lines = self.lines.entry(row.order_id.clone()).or_default();
         // The id may have been reused. Discard what is still queued for the earlier order.
         lines.given_back.clear();
-        lines
-            .granted
-            .retain(|line| !is_former(&line.granted_at, at));
+        lines.granted.retain(|line| !is_former(&line.granted_at, at));
         if row.cancelled_in_advance_of.is_none() {
             lines.place(&row.order_id, flow, at, stocks);
         }
@@ -187,11 +180,7 @@ impl Changes {
     }
 
     fn apply_promotion(&mut self, flow: &SinkFlow, at: &str, stocks: &mut Stocks) {
-        let Some(id) = flow
-            .promotion_id
-            .as_ref()
-            .filter(|_| flow.order_id.is_none())
-        else {
+        let Some(id) = flow.promotion_id.as_ref().filter(|_| flow.order_id.is_none()) else {
             return self.apply_units(flow, stocks);
         };
         let called_off_at = flow.after_end.then(|| at.to_owned());
@@ -216,14 +205,10 @@ impl Changes {
             },
             FlowKind::RevenueCounted => delta().with_revenue(revenue_in(flow).as_ref()),
             // The row remains until a new promotion with the same id replaces it.
-            FlowKind::PromotionForgotten => PromotionRow {
-                promotion_purged_at: Some(at.to_owned()),
-                ..delta()
-            },
-            FlowKind::PromotionCalledOff => PromotionRow {
-                called_off_at,
-                ..delta()
-            },
+            FlowKind::PromotionForgotten => {
+                PromotionRow { promotion_purged_at: Some(at.to_owned()), ..delta() }
+            }
+            FlowKind::PromotionCalledOff => PromotionRow { called_off_at, ..delta() },
             FlowKind::Granted
             | FlowKind::Waiting
             | FlowKind::Sealed
@@ -259,9 +244,7 @@ impl Changes {
             created_at: Some(at.to_owned()),
             counted_from: flow.cursor,
             version: Some(1),
-            created_terms: serde_json::from_str(&flow.line)
-                .ok()
-                .and_then(created_terms),
+            created_terms: serde_json::from_str(&flow.line).ok().and_then(created_terms),
             ..terms.with_revenue(revenue_in(flow).as_ref())
         };
         // The id may have been reused. Discard what is still queued for the earlier promotion.
@@ -349,10 +332,7 @@ impl Changes {
             known.merge(row);
         } else {
             let promotion_id = id.to_owned();
-            let row = PromotionRow {
-                promotion_id,
-                ..row
-            };
+            let row = PromotionRow { promotion_id, ..row };
             self.promotions.insert(id.to_owned(), row);
         }
     }
@@ -360,10 +340,7 @@ impl Changes {
 
 /// A delta that changes nothing.
 fn delta() -> PromotionRow {
-    PromotionRow {
-        version: Some(0),
-        ..PromotionRow::default()
-    }
+    PromotionRow { version: Some(0), ..PromotionRow::default() }
 }
 
 /// The revenue that a flow sets.

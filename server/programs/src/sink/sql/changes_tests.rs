@@ -56,10 +56,7 @@ fn stored(counted_from: u64) -> PromotionRow {
 
 #[test]
 fn many_flows_of_an_order_are_one_row_with_its_last_state() {
-    let changes = apply(
-        vec![created(1), granted(2, "o"), returned(3, "o", "held")],
-        None,
-    );
+    let changes = apply(vec![created(1), granted(2, "o"), returned(3, "o", "held")], None);
     let order = &changes.orders["o"];
     assert_eq!((order.state.as_str(), order.log_index), ("returned", 3));
     assert_eq!(order.pin.as_deref(), Some("alice"));
@@ -67,10 +64,7 @@ fn many_flows_of_an_order_are_one_row_with_its_last_state() {
     let tea = &changes.new_promotions["A"];
     assert_eq!((tea.original, tea.remaining, tea.held), (10, 10, 0));
     assert_eq!((tea.granted, tea.returned), (2, 2));
-    assert_eq!(
-        (tea.price_cents, tea.title.as_deref()),
-        (Some(5), Some("Tea"))
-    );
+    assert_eq!((tea.price_cents, tea.title.as_deref()), (Some(5), Some("Tea")));
     assert_eq!(changes.flows.len(), 3);
 }
 
@@ -79,17 +73,10 @@ fn a_line_has_the_price_and_the_stock_at_its_grant() {
     let terms = r#""payment_timeout_ms":1,"price":{"original_cents":9,"promotion_cents":7,"currency":"EUR"}"#;
     let fields = format!(r#""promotion_id":"A","add_quantity":5,"stopped":false,{terms}"#);
     let changed = flow(3, "promotion_changed", &fields);
-    let changes = apply(
-        vec![created(1), granted(2, "o-1"), changed, granted(4, "o-2")],
-        None,
-    );
+    let changes = apply(vec![created(1), granted(2, "o-1"), changed, granted(4, "o-2")], None);
     let facts = |id: &str| {
         let line = &changes.lines[id].granted[0];
-        (
-            line.unit_price_cents,
-            line.unit_currency.as_deref(),
-            line.remaining_after,
-        )
+        (line.unit_price_cents, line.unit_currency.as_deref(), line.remaining_after)
     };
     assert_eq!(facts("o-1"), (Some(5), Some("CNY"), Some(8)));
     assert_eq!(facts("o-2"), (Some(7), Some("EUR"), Some(11)));
@@ -103,10 +90,7 @@ fn a_cart_keeps_the_order_of_its_items_whichever_shard_comes_first() {
         let fields = format!(r#""order_id":"o","items":[{}],"cart":{{{cart}}}"#, item(id));
         flow(2, "granted", &fields)
     };
-    let first = part(
-        "Z",
-        &format!(r#""order_items":[{},{}]"#, item("Z"), item("A")),
-    );
+    let first = part("Z", &format!(r#""order_items":[{},{}]"#, item("Z"), item("A")));
     let other = part("A", "");
     for flows in [vec![first.clone(), other.clone()], vec![other, first]] {
         let mut lines = apply(flows, None).lines.remove("o").unwrap().granted;
@@ -122,22 +106,14 @@ fn a_reused_order_id_has_none_of_its_earlier_lines() {
     let mut again = granted(5, "o");
     again.at = "2026-06-18T00:01:00.000Z".to_owned();
     again.items[0].promotion_id = "B".into();
-    let mut flows = vec![
-        created(1),
-        granted(2, "o"),
-        returned(3, "o", "held"),
-        purged,
-    ];
+    let mut flows = vec![created(1), granted(2, "o"), returned(3, "o", "held"), purged];
     let changes = apply(flows.clone(), None);
     assert!(changes.orders["o"].order_purged_at.is_some());
     assert_eq!(changes.purged.keys().collect::<Vec<_>>(), ["stored"]);
     flows.push(again);
     let changes = apply(flows, None);
     let lines = changes.lines["o"].granted.iter();
-    assert_eq!(
-        lines.map(|line| &line.promotion_id).collect::<Vec<_>>(),
-        ["B"]
-    );
+    assert_eq!(lines.map(|line| &line.promotion_id).collect::<Vec<_>>(), ["B"]);
     let order = &changes.orders["o"];
     assert_eq!((&order.order_purged_at, &order.returned_at), (&None, &None));
 }
@@ -152,10 +128,7 @@ fn flows_included_in_stored_counters_are_not_counted_again() {
 
 #[test]
 fn types_of_later_versions_are_kept_and_change_nothing() {
-    let changes = apply(
-        vec![flow(7, "praised", r#""order_id":"o","stars":5"#)],
-        None,
-    );
+    let changes = apply(vec![flow(7, "praised", r#""order_id":"o","stars":5"#)], None);
     assert!(changes.orders.is_empty());
     assert_eq!(changes.flows.len(), 1);
 }
@@ -169,20 +142,14 @@ fn an_order_change_updates_units_and_buyer() {
     };
     let whole = apply(vec![created(1), granted(2, "o"), changed(3, 1)], None);
     let order = &whole.orders["o"];
-    assert_eq!(
-        (order.state.as_str(), order.pin.as_deref()),
-        ("held", Some("bob"))
-    );
+    assert_eq!((order.state.as_str(), order.pin.as_deref()), ("held", Some("bob")));
     assert_eq!(whole.lines["o"].granted[0].quantity, 1);
     assert_eq!(whole.lines["o"].granted[0].granted_quantity, Some(2));
     assert_eq!(order.granted_pin.as_deref(), Some("alice"));
     let tea = &whole.new_promotions["A"];
     assert_eq!((tea.remaining, tea.held, tea.returned), (9, 1, 1));
     let later = apply(vec![created(1), changed(3, 1), changed(4, 1)], None);
-    assert_eq!(
-        later.lines["o"].given_back[0].quantity, 2,
-        "the line is there already"
-    );
+    assert_eq!(later.lines["o"].given_back[0].quantity, 2, "the line is there already");
 }
 
 fn forgotten(index: u64) -> SinkFlow {
@@ -213,10 +180,7 @@ fn orders_of_a_purged_promotion_are_kept_but_not_counted() {
 
 #[test]
 fn an_erasure_on_a_later_shard_keeps_the_keys_of_an_exchange_in_its_entry() {
-    let erased = |shard| SinkFlow {
-        shard,
-        ..flow(2, "orders_erased", r#""order_ids":["o"]"#)
-    };
+    let erased = |shard| SinkFlow { shard, ..flow(2, "orders_erased", r#""order_ids":["o"]"#) };
     let lines = r#""lines":[{"promotion_id":"A","quantity":2,"remaining":8}]"#;
     let hash = "ab".repeat(16);
     let keys = format!(r#""key_hashes":[{{"hash":"{hash}","name":"card","promotion_id":"A"}}]"#);

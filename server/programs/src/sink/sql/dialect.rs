@@ -91,10 +91,7 @@ pub(super) struct Statements {
 
 impl Statement {
     fn of_array(of: &SqlTable, text: String) -> Self {
-        Statement {
-            text: StatementText::OfArray(text),
-            columns: of.columns,
-        }
+        Statement { text: StatementText::OfArray(text), columns: of.columns }
     }
 }
 
@@ -171,9 +168,7 @@ impl Dialect {
             Self::MySql => {
                 let indexes = indexes.map(|(name, of)| format!(",\n  INDEX {name} ({of})"));
                 let indexes: String = indexes.collect();
-                vec![format!(
-                    "{begin}{indexes}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"
-                )]
+                vec![format!("{begin}{indexes}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4")]
             }
             Self::Postgres => {
                 let index =
@@ -215,10 +210,7 @@ impl Dialect {
     fn add(self, table: &SqlTable, end: String) -> Statement {
         let insert = format!("INSERT INTO {} ({})", table.name, table.names());
         let text = match self {
-            Self::MySql => StatementText::OfValues {
-                begin: format!("{insert} VALUES"),
-                end,
-            },
+            Self::MySql => StatementText::OfValues { begin: format!("{insert} VALUES"), end },
             Self::Postgres => {
                 let (values, given) = (table.given(), self.given(table));
                 StatementText::OfArray(format!("{insert} SELECT {values} FROM {given}{end}"))
@@ -230,18 +222,13 @@ impl Dialect {
 
     /// An upsert. If the row exists, `columns` are assigned in order.
     fn upsert(self, table: &SqlTable, columns: &[(&str, String)]) -> Statement {
-        let set = columns
-            .iter()
-            .map(|(column, value)| format!("{column} = {value}"));
+        let set = columns.iter().map(|(column, value)| format!("{column} = {value}"));
         let set = set.collect::<Vec<_>>().join(", ");
         let end = match self {
             Self::MySql => format!(" ON DUPLICATE KEY UPDATE {set}"),
             // Without a `WHERE` clause, `ON CONFLICT` could be parsed as a join condition.
             Self::Postgres => {
-                format!(
-                    " WHERE true ON CONFLICT ({}) DO UPDATE SET {set}",
-                    table.key
-                )
+                format!(" WHERE true ON CONFLICT ({}) DO UPDATE SET {set}", table.key)
             }
         };
         self.add(table, end)
@@ -250,9 +237,8 @@ impl Dialect {
     /// An upsert that replaces all columns.
     fn put(self, table: &SqlTable) -> Statement {
         let columns = table.columns.iter().map(|column| column.name);
-        let columns: Vec<(&str, String)> = columns
-            .map(|column| (column, self.of_new(column)))
-            .collect();
+        let columns: Vec<(&str, String)> =
+            columns.map(|column| (column, self.of_new(column))).collect();
         self.upsert(table, &columns)
     }
 
@@ -385,12 +371,8 @@ fn feed_move() -> [(&'static str, String); 5] {
 /// The SQL assignments that merge an update into the stored row of an order.
 fn order_changes(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
     let given = |column: &'static str| (column, new(column));
-    let given_or_known = |column: &'static str| {
-        (
-            column,
-            format!("COALESCE({}, orders.{column})", new(column)),
-        )
-    };
+    let given_or_known =
+        |column: &'static str| (column, format!("COALESCE({}, orders.{column})", new(column)));
     vec![
         given("state"),
         given_or_known("pin"),
@@ -415,20 +397,11 @@ fn line_exchanges(new: impl Fn(&str) -> String) -> Vec<(&'static str, String)> {
 fn line_releases() -> [(&'static str, String); 5] {
     [
         ("quantity", "order_lines.quantity - given.quantity"),
-        (
-            "pooled_quantity",
-            "order_lines.pooled_quantity - given.pooled_quantity",
-        ),
-        (
-            "stock_missing",
-            "COALESCE(given.stock_missing, order_lines.stock_missing)",
-        ),
+        ("pooled_quantity", "order_lines.pooled_quantity - given.pooled_quantity"),
+        ("stock_missing", "COALESCE(given.stock_missing, order_lines.stock_missing)"),
         // Never overwrite a stored value. It is false if the order was served with a waiting list's
         // own payment timeout, and such an order never counts as unpaid.
-        (
-            "counts_as_unpaid",
-            "COALESCE(order_lines.counts_as_unpaid, given.counts_as_unpaid)",
-        ),
+        ("counts_as_unpaid", "COALESCE(order_lines.counts_as_unpaid, given.counts_as_unpaid)"),
         ("refunds", "COALESCE(given.refunds, order_lines.refunds)"),
     ]
     .map(|(column, value)| (column, value.to_owned()))

@@ -126,9 +126,8 @@ impl BatchBuyers {
         statements: &Statements,
     ) -> Result<(), DatabaseError> {
         let erased = self.erased.iter();
-        let erased: BTreeMap<u64, u64> = erased
-            .filter_map(|(hash, index)| Some((key_of(hash)?, *index)))
-            .collect();
+        let erased: BTreeMap<u64, u64> =
+            erased.filter_map(|(hash, index)| Some((key_of(hash)?, *index))).collect();
         let (mut before, mut after) = (Vec::new(), Vec::new());
         for (entry, index) in self.named.drain(..) {
             match erased.get(&entry.buyer_key) {
@@ -138,9 +137,7 @@ impl BatchBuyers {
         }
         if !erased.is_empty() {
             let keys: Vec<u64> = erased.into_keys().collect();
-            before.extend(buyer_index::take_orders(
-                database, schema, statements, &keys,
-            )?);
+            before.extend(buyer_index::take_orders(database, schema, statements, &keys)?);
         }
         for order_ids in before.chunks(PAGE_ROWS) {
             let ids = || order_ids.iter().map(String::as_str);
@@ -181,10 +178,7 @@ impl BatchBuyers {
     fn overwritten(&self, row: FlowRow) -> Option<FlowRow> {
         let flow = SinkFlow::read(&row.flow).ok()?;
         self.covers(flow.index, flow.pin.as_deref())
-            .then(|| FlowRow {
-                flow: redacted(&row.flow),
-                ..row
-            })
+            .then(|| FlowRow { flow: redacted(&row.flow), ..row })
     }
 
     /// Whether the account was erased after the log entry at `index`.
@@ -199,12 +193,10 @@ impl BatchBuyers {
 fn redacted(line: &str) -> String {
     let flow: Value = serde_json::from_str(line).unwrap_or_default();
     let keys = format!(",\"key_hashes\":{}", flow["key_hashes"]);
-    BUYER_FIELDS
-        .iter()
-        .fold(line.replacen(&keys, "", 1), |line, name| {
-            let field = format!("\"{name}\":{}", flow[name]);
-            line.replacen(&field, &format!("\"{name}\":null"), 1)
-        })
+    BUYER_FIELDS.iter().fold(line.replacen(&keys, "", 1), |line, name| {
+        let field = format!("\"{name}\":{}", flow[name]);
+        line.replacen(&field, &format!("\"{name}\":null"), 1)
+    })
 }
 
 #[cfg(test)]

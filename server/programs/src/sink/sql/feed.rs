@@ -73,10 +73,8 @@ pub(super) async fn read_pages(
                 sleep(IDLE_PAUSE).await;
                 continue;
             }
-            Ok(page) => SinkFlow::received(&client, page.flows()).map(|flows| EntryFlows {
-                flows,
-                next: page.next,
-            }),
+            Ok(page) => SinkFlow::received(&client, page.flows())
+                .map(|flows| EntryFlows { flows, next: page.next }),
             Err(failure) => Err(failure),
         };
         let goes_on = |page: &EntryFlows| until.is_none_or(|until| page.next < until);
@@ -105,20 +103,14 @@ pub(super) async fn poll_backlog(
         let Ok(page) = reader.next(Duration::ZERO).await else {
             continue;
         };
-        let entries_until = |cursor| {
-            Cursor(cursor)
-                .index()
-                .saturating_sub(Cursor(page.after).index())
-        };
+        let entries_until =
+            |cursor| Cursor(cursor).index().saturating_sub(Cursor(page.after).index());
         let (read, all) = (entries_until(page.next), entries_until(page.end));
         let flows = page.flows().len() as u64 * all.max(read) / read.max(1);
         if flows == 0 && page.is_last() {
             progress.on_advanced();
         }
-        let oldest = page
-            .flows()
-            .next()
-            .and_then(|line| SinkFlow::read(line).ok());
+        let oldest = page.flows().next().and_then(|line| SinkFlow::read(line).ok());
         progress.on_backlog(flows, oldest.as_ref().map(|flow| flow.at.as_str()));
     }
 }

@@ -35,19 +35,11 @@ impl LineChanges {
     /// Adds the lines that one shard granted or put on a waiting list. `stocks` must already
     /// include the grant.
     pub(super) fn place(&mut self, order_id: &str, flow: &SinkFlow, at: &str, stocks: &Stocks) {
-        let whole = flow
-            .cart
-            .as_ref()
-            .map_or(&flow.items, |cart| &cart.order_items);
+        let whole = flow.cart.as_ref().map_or(&flow.items, |cart| &cart.order_items);
         if !whole.is_empty() {
-            self.item_order = whole
-                .iter()
-                .map(|item| item.promotion_id.to_string())
-                .collect();
+            self.item_order = whole.iter().map(|item| item.promotion_id.to_string()).collect();
             // All lines of a waiting order have the same quantity.
-            let requested = flow
-                .requested_quantity
-                .map(|units| vec![Some(units); whole.len()]);
+            let requested = flow.requested_quantity.map(|units| vec![Some(units); whole.len()]);
             self.granted_quantities = requested.unwrap_or_default();
         }
         let is_waiting = flow.kind == FlowKind::Waiting;
@@ -63,9 +55,7 @@ impl LineChanges {
                 unit_price_cents: stock.and_then(|stock| stock.price_cents),
                 unit_currency: stock.and_then(|stock| stock.currency.clone()),
                 granted_quantity: Some(item.quantity.into()),
-                remaining_after: stock
-                    .map(|stock| stock.remaining)
-                    .or(is_waiting.then_some(0)),
+                remaining_after: stock.map(|stock| stock.remaining).or(is_waiting.then_some(0)),
                 key_hashes: key_hashes(&flow.key_hashes, &item.promotion_id),
                 counts_as_unpaid: flow.counts_as_unpaid,
                 ..LineRow::default()
@@ -76,29 +66,20 @@ impl LineChanges {
 
     /// Replaces one shard's lines after an exchange.
     pub(super) fn exchange(&mut self, order_id: &str, flow: &SinkFlow) {
-        let whole = [&flow.order_lines, &flow.lines].into_iter().find(|lines| {
-            lines
-                .first()
-                .is_some_and(|line| line.granted_quantity.is_some())
-        });
+        let whole = [&flow.order_lines, &flow.lines]
+            .into_iter()
+            .find(|lines| lines.first().is_some_and(|line| line.granted_quantity.is_some()));
         if let Some(whole) = whole {
-            let lines = whole.iter().map(|line| {
-                (
-                    line.promotion_id.to_string(),
-                    line.granted_quantity.map(i64::from),
-                )
-            });
+            let lines = whole
+                .iter()
+                .map(|line| (line.promotion_id.to_string(), line.granted_quantity.map(i64::from)));
             (self.item_order, self.granted_quantities) = lines.unzip();
         }
         let granted_at = time(flow.granted_at.as_deref().unwrap_or(&flow.at));
         for line in &flow.lines {
             let mut row = LineRow::of(order_id, &granted_at, line, &flow.key_hashes, &flow.refunds);
             // The flow has only the new keys.
-            match self
-                .granted
-                .iter()
-                .find(|queued| queued.promotion_id == line.promotion_id)
-            {
+            match self.granted.iter().find(|queued| queued.promotion_id == line.promotion_id) {
                 Some(queued) => {
                     row.key_hashes = merged_keys(queued.key_hashes.iter().chain(&row.key_hashes));
                 }
@@ -129,9 +110,8 @@ impl LineChanges {
     fn complete(&mut self) {
         for line in &mut self.granted {
             line.item_index = item_index(&self.item_order, &line.promotion_id);
-            let listed = line
-                .item_index
-                .and_then(|at| self.granted_quantities.get(usize::from(at)));
+            let listed =
+                line.item_index.and_then(|at| self.granted_quantities.get(usize::from(at)));
             line.granted_quantity = listed.copied().unwrap_or(line.granted_quantity);
         }
     }
@@ -159,19 +139,15 @@ impl LineChanges {
         if let Some(position) = self.granted.iter().position(is_of_item) {
             return (&mut self.granted[position], false);
         }
-        let position = self
-            .given_back
-            .iter()
-            .position(is_of_item)
-            .unwrap_or_else(|| {
-                self.given_back.push(LineRow {
-                    order_id: order_id.to_owned(),
-                    promotion_id: promotion_id.to_owned(),
-                    granted_at: at.to_owned(),
-                    ..LineRow::default()
-                });
-                self.given_back.len() - 1
+        let position = self.given_back.iter().position(is_of_item).unwrap_or_else(|| {
+            self.given_back.push(LineRow {
+                order_id: order_id.to_owned(),
+                promotion_id: promotion_id.to_owned(),
+                granted_at: at.to_owned(),
+                ..LineRow::default()
             });
+            self.given_back.len() - 1
+        });
         (&mut self.given_back[position], true)
     }
 

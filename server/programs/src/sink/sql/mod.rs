@@ -81,7 +81,7 @@ impl FromStr for DatabaseUrl {
             "postgres" | "postgresql" => Dialect::Postgres,
             _ => {
                 return Err(
-                    "write mysql://USER@HOST/DATABASE or postgres://USER@HOST/DATABASE".to_owned(),
+                    "write mysql://USER@HOST/DATABASE or postgres://USER@HOST/DATABASE".to_owned()
                 );
             }
         };
@@ -92,15 +92,8 @@ impl FromStr for DatabaseUrl {
                 "a password in an address is visible to every user of this machine: give it in {PASSWORD} or --password-file"
             ));
         }
-        let scheme = if dialect == Dialect::MySql {
-            "mysql"
-        } else {
-            "postgres"
-        };
-        Ok(DatabaseUrl {
-            url: format!("{scheme}://{rest}"),
-            dialect,
-        })
+        let scheme = if dialect == Dialect::MySql { "mysql" } else { "postgres" };
+        Ok(DatabaseUrl { url: format!("{scheme}://{rest}"), dialect })
     }
 }
 
@@ -154,9 +147,7 @@ impl DatabaseUrl {
     /// The SQL script that creates the tables.
     pub fn schema(&self) -> String {
         let ended = |statement: String| [statement, ";\n".to_owned()].concat();
-        let statements = schema::create_statements(self.dialect)
-            .into_iter()
-            .map(ended);
+        let statements = schema::create_statements(self.dialect).into_iter().map(ended);
         statements.collect()
     }
 
@@ -196,10 +187,7 @@ fn password(file: Option<&PathBuf>) -> Result<Option<String>, Failure> {
         return Ok(std::env::var(PASSWORD).ok());
     };
     let text = secret_file::read(path).map_err(|error| {
-        Failure::Usage(format!(
-            "cannot read the password from {}: {error}",
-            path.display()
-        ))
+        Failure::Usage(format!("cannot read the password from {}: {error}", path.display()))
     })?;
     Ok(Some(text.trim_end_matches(['\n', '\r']).to_owned()))
 }

@@ -89,9 +89,7 @@ impl SqlSession<'_> {
             drop(to);
             // If the writing thread failed, its error is the root cause, so it takes precedence.
             let written = writing.join();
-            written
-                .unwrap_or_else(|panic| resume_unwind(panic))
-                .and(built)
+            written.unwrap_or_else(|panic| resume_unwind(panic)).and(built)
         })
     }
 
@@ -202,8 +200,7 @@ impl BatchWriter<'_> {
             && let Some(config) = &newest
         {
             let config = self.writer.address.dialect.literal(config);
-            self.database
-                .execute(&format!("UPDATE sink_state SET config = {config}"))?;
+            self.database.execute(&format!("UPDATE sink_state SET config = {config}"))?;
             self.config = newest;
         }
         Ok(())

@@ -73,10 +73,7 @@ impl TablePosition {
         let mut position = TablePosition {
             history: first.history.clone(),
             cursor: 0,
-            shards: cursors
-                .iter()
-                .map(|row| (row.shard, row.flow_cursor))
-                .collect(),
+            shards: cursors.iter().map(|row| (row.shard, row.flow_cursor)).collect(),
             pending: Some(CopyScope::AllOrders),
             has_money: false,
             is_current: false,
@@ -178,8 +175,6 @@ impl TablePosition {
             history: self.history.clone(),
             at: None,
         });
-        database
-            .run(&statements.put_cursors, params(rows))
-            .map(drop)
+        database.run(&statements.put_cursors, params(rows)).map(drop)
     }
 }

@@ -105,25 +105,18 @@ impl SqlSession<'_> {
         let response = self.request(self.writer.client.get(&path))?;
         // Compare only the identifying fields, because the same flow can have different JSON. Its
         // buyer may be erased in only one history, and a later version may have added fields.
-        Ok(
-            SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
-                SinkFlow::read(&flow.flow).is_ok_and(|ours| {
-                    (
-                        ours.cursor,
-                        ours.at,
-                        ours.type_name,
-                        ours.order_id,
-                        ours.promotion_id,
-                    ) == (
+        Ok(SinkFlow::read(response.text()?.trim_end()).is_ok_and(|theirs| {
+            SinkFlow::read(&flow.flow).is_ok_and(|ours| {
+                (ours.cursor, ours.at, ours.type_name, ours.order_id, ours.promotion_id)
+                    == (
                         theirs.cursor,
                         theirs.at,
                         theirs.type_name,
                         theirs.order_id,
                         theirs.promotion_id,
                     )
-                })
-            }),
-        )
+            })
+        }))
     }
 
     fn flows_after(
@@ -132,9 +125,7 @@ impl SqlSession<'_> {
         after: u64,
         limit: usize,
     ) -> Result<Vec<FlowRow>, SessionEnd> {
-        Ok(self
-            .schema
-            .flows_after(&mut *self.database, shard, after, limit)?)
+        Ok(self.schema.flows_after(&mut *self.database, shard, after, limit)?)
     }
 
     /// Appends the flows after the common position to a file. Returns their number.
@@ -146,11 +137,7 @@ impl SqlSession<'_> {
         let wrong = |error: std::io::Error| {
             Failure::Usage(format!("cannot write to {}: {error}", path.display()))
         };
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(path);
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
         let mut file = BufWriter::new(file.map_err(wrong)?);
         let mut flows = 0;
         for (shard, cursor) in &common.shards {
@@ -174,8 +161,7 @@ impl SqlSession<'_> {
     fn rewind(&mut self, common: &TablePosition, last: u64) -> Result<(), SessionEnd> {
         for (shard, cursor) in &common.shards {
             let of_shard = format!("shard = {shard} AND flow_cursor > {cursor}");
-            self.database
-                .execute(&format!("DELETE FROM flows WHERE {of_shard}"))?;
+            self.database.execute(&format!("DELETE FROM flows WHERE {of_shard}"))?;
         }
         let end = Cursor::end_of_entry(last).0;
         self.database.execute(&format!(

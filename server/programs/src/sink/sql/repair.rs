@@ -94,8 +94,7 @@ impl SqlSession<'_> {
         while let Some(mut page) = self.next_page(|| Ok(promotions.next()))? {
             live.extend(page.iter().map(|row| row.promotion_id.as_str().into()));
             page.retain(|row| only.as_ref().is_none_or(|(id, _)| *id == row.promotion_id));
-            self.database
-                .run(&statements.put_promotions, params(page))?;
+            self.database.run(&statements.put_promotions, params(page))?;
         }
         self.schema.scan(
             &mut *self.database,
@@ -123,9 +122,7 @@ impl SqlSession<'_> {
         let ids = page.iter().map(|rows| rows.order.order_id.as_str());
         let stored: Vec<OrderRow> = self.schema.select_by_key(database, ids)?;
         let stored = with_lines(database, &self.schema, stored)?;
-        let stored = stored
-            .iter()
-            .map(|rows| (rows.order.order_id.as_str(), rows));
+        let stored = stored.iter().map(|rows| (rows.order.order_id.as_str(), rows));
         let stored: HashMap<&str, &OrderRows> = stored.collect();
         let (mut replaced, mut orders, mut lines) = (Vec::new(), Vec::new(), Vec::new());
         let only = self.writer.options.promotion.as_ref();
@@ -166,10 +163,7 @@ impl SqlSession<'_> {
             |row: &OrderRow| &row.order_id,
             |database, rows| {
                 let (mut lost, mut purged) = (Vec::new(), Vec::new());
-                for row in rows
-                    .iter()
-                    .filter(|row| !live.contains(row.order_id.as_str()))
-                {
+                for row in rows.iter().filter(|row| !live.contains(row.order_id.as_str())) {
                     let key = KeyRow::of(&row.order_id, Some(at));
                     if row.log_index == LOST_INDEX {
                         lost.push(key);
@@ -182,9 +176,7 @@ impl SqlSession<'_> {
                 repairs.removed += lost.len();
                 database.run(&statements.remove_lines, params(lost.clone()))?;
                 database.run(&statements.remove_orders, params(lost))?;
-                database
-                    .run(&statements.purge_orders, params(purged))
-                    .map(drop)
+                database.run(&statements.purge_orders, params(purged)).map(drop)
             },
         )
     }
@@ -199,10 +191,7 @@ pub(super) fn with_lines(
     let ids = orders.iter().map(|order| order.order_id.as_str());
     let mut by_order: HashMap<String, Vec<LineRow>> = HashMap::new();
     for line in schema.select_by_key::<LineRow>(database, ids)? {
-        by_order
-            .entry(line.order_id.clone())
-            .or_default()
-            .push(line);
+        by_order.entry(line.order_id.clone()).or_default().push(line);
     }
     let rows = orders.into_iter().map(|order| {
         let mut lines = by_order.remove(&order.order_id).unwrap_or_default();

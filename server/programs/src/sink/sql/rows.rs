@@ -68,10 +68,7 @@ impl From<SinkFlow> for FlowRow {
 
 impl KeyRow {
     pub(super) fn of(id: &str, at: Option<&str>) -> Self {
-        KeyRow {
-            id: id.to_owned(),
-            at: at.map(str::to_owned),
-        }
+        KeyRow { id: id.to_owned(), at: at.map(str::to_owned) }
     }
 }
 
@@ -143,9 +140,7 @@ impl LineRow {
 
 pub(super) fn key_hashes(keys: &[KeyHashJson<'_>], promotion_id: &str) -> Option<String> {
     let own = keys.iter().filter(|key| key.promotion_id == promotion_id);
-    let hashes: Vec<String> = own
-        .map(|key| format!("{}={}", key.name, key.hash))
-        .collect();
+    let hashes: Vec<String> = own.map(|key| format!("{}={}", key.name, key.hash)).collect();
     (!hashes.is_empty()).then(|| hashes.join(" "))
 }
 
@@ -193,9 +188,7 @@ impl PromotionRow {
             title: Some(text("title").unwrap_or_default().replace('\0', "\u{fffd}")),
             starts_at: text("starts_at").map(time),
             ends_at: text("ends_at").map(time),
-            price_cents: price
-                .as_ref()
-                .map(|price| price.promotion_cents.cast_signed()),
+            price_cents: price.as_ref().map(|price| price.promotion_cents.cast_signed()),
             currency: price.map(|price| price.currency),
             terms: Some(terms.to_string()),
             ..Self::default()

@@ -58,9 +58,7 @@ impl SqlSession<'_> {
         stored: &TablePosition,
         lost: &Path,
     ) -> Result<(), SessionEnd> {
-        let history = stored
-            .history
-            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let history = stored.history.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let mut path = lost.as_os_str().to_owned();
         path.push(format!(".{history}-{}.backup", stored.last_index()));
         let path = PathBuf::from(path);

@@ -58,17 +58,11 @@ impl SqlSchema {
                 }
             }
         }
-        Ok(SqlSchema {
-            dialect,
-            missing,
-            missing_tables,
-        })
+        Ok(SqlSchema { dialect, missing, missing_tables })
     }
 
     pub(super) fn has(&self, table: &SqlTable) -> bool {
-        self.missing_tables
-            .iter()
-            .all(|missing| missing.name != table.name)
+        self.missing_tables.iter().all(|missing| missing.name != table.name)
     }
 
     /// Adds the missing columns and tables. It may be interrupted and repeated.
@@ -121,10 +115,7 @@ impl SqlSchema {
             }
         };
         let columns: Vec<String> = R::TABLE.columns.iter().map(read).collect();
-        let rows = database.read(&format!(
-            "SELECT {} FROM {table} {rest}",
-            columns.join(", ")
-        ))?;
+        let rows = database.read(&format!("SELECT {} FROM {table} {rest}", columns.join(", ")))?;
         rows.into_iter().map(R::read).collect()
     }
 
@@ -148,10 +139,7 @@ impl SqlSchema {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        self.select(
-            database,
-            &format!("WHERE {column} IN ({})", keys.join(", ")),
-        )
+        self.select(database, &format!("WHERE {column} IN ({})", keys.join(", ")))
     }
 
     /// Reads the next flows of a shard.

@@ -82,10 +82,7 @@ fn unreadable(why: &dyn std::fmt::Display) -> Failure {
 }
 
 fn next<T: DeserializeOwned>(lines: &mut Lines<BufReader<File>>) -> Result<Option<T>, Failure> {
-    let line = lines
-        .next()
-        .transpose()
-        .map_err(|error| unreadable(&error))?;
+    let line = lines.next().transpose().map_err(|error| unreadable(&error))?;
     let parsed = line.map(|line| serde_json::from_str(&line)).transpose();
     parsed.map_err(|error| unreadable(&error))
 }
@@ -123,10 +120,7 @@ fn promotion_row(
 fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
     let closed_at = |state: &str| line.closed_at.filter(|_| line.state == state);
     let mut order = OrderRow {
-        confirmed_at: line
-            .confirmed_at
-            .or(closed_at("confirmed"))
-            .map(time_column),
+        confirmed_at: line.confirmed_at.or(closed_at("confirmed")).map(time_column),
         returned_at: closed_at("returned").map(time_column),
         granted_at: line.granted_at.map(time_column),
         pay_by: line.pay_by.map(time_column),
@@ -148,11 +142,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
         revision: line.revision,
         reuse: line.reuse.map(|reuse| reuse.as_str().to_owned()),
     };
-    let stored = if line.lines.is_empty() {
-        line.items
-    } else {
-        line.lines
-    };
+    let stored = if line.lines.is_empty() { line.items } else { line.lines };
     let mut lines = Vec::with_capacity(stored.len());
     for (item_index, item) in (0..).zip(stored) {
         match order.granted_at.as_ref().or(order.joined_at.as_ref()) {
@@ -160,13 +150,7 @@ fn order_rows(line: SnapshotOrderJson<'_>, log_index: u64) -> OrderRows {
             Some(placed_at) => lines.push(LineRow {
                 item_index: Some(item_index),
                 stock_missing: line.missing.contains(&item.promotion_id).then_some(true),
-                ..LineRow::of(
-                    &order.order_id,
-                    placed_at,
-                    &item,
-                    &line.key_hashes,
-                    &line.refunds,
-                )
+                ..LineRow::of(&order.order_id, placed_at, &item, &line.key_hashes, &line.refunds)
             }),
         }
     }

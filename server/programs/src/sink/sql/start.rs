@@ -39,10 +39,9 @@ impl SqlSession<'_> {
         let (cursor, scope) = match begin {
             StartPosition::Start => (0, CopyScope::AllOrders),
             StartPosition::Now => (end, CopyScope::KnownOrders),
-            StartPosition::At(cursor) => (
-                Cursor(cursor).end_of_previous_entry().0.min(end),
-                CopyScope::KnownOrders,
-            ),
+            StartPosition::At(cursor) => {
+                (Cursor(cursor).end_of_previous_entry().0.min(end), CopyScope::KnownOrders)
+            }
         };
         let mut position = TablePosition {
             history,
@@ -80,20 +79,17 @@ impl SqlSession<'_> {
         self.begin_at(&catch_up.position, false)?;
         let (position, repairs) = self.catch_up(catch_up)?;
         let entry = Cursor(position.cursor).index();
-        print_stderr(format_args!(
-            "the tables are complete up to log entry {entry}: {repairs}"
-        ));
+        print_stderr(format_args!("the tables are complete up to log entry {entry}: {repairs}"));
         Ok(position)
     }
 
     /// The current history id and the cursor at the end of the feed. A failure is not retried, so
     /// that the operator notices a wrong node address.
     pub(super) fn end_of_feed(&mut self) -> Result<(String, u64), SessionEnd> {
-        self.request(feed_end(&self.writer.client))
-            .map_err(|end| match end {
-                SessionEnd::Unreachable(failure) => SessionEnd::Failed(failure),
-                end => end,
-            })
+        self.request(feed_end(&self.writer.client)).map_err(|end| match end {
+            SessionEnd::Unreachable(failure) => SessionEnd::Failed(failure),
+            end => end,
+        })
     }
 
     /// The cursor just before the oldest available flow of `shard`, or of the whole feed if `shard`
@@ -110,9 +106,7 @@ impl SqlSession<'_> {
             let Some(refusal) = client.refusal(&path).await? else {
                 return Ok(0);
             };
-            let oldest = refusal["oldest"]
-                .as_str()
-                .and_then(|text| text.parse().ok());
+            let oldest = refusal["oldest"].as_str().and_then(|text| text.parse().ok());
             oldest.ok_or_else(|| Failure::from_problem(503, refusal.to_string().as_bytes()))
         })
     }
@@ -167,10 +161,7 @@ impl SqlSession<'_> {
     /// open transaction.
     pub(super) fn catch_up(
         &mut self,
-        CatchUp {
-            snapshot,
-            mut position,
-        }: CatchUp,
+        CatchUp { snapshot, mut position }: CatchUp,
     ) -> Result<(TablePosition, Repairs), SessionEnd> {
         self.copy_flows(&mut position, Some(snapshot.cursor))?;
         let scope = position.pending.take().unwrap_or(CopyScope::AllOrders);

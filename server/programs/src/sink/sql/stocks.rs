@@ -26,10 +26,8 @@ pub(super) type Stocks = HashMap<String, PromotionStock>;
 
 impl From<&PromotionRow> for PromotionStock {
     fn from(row: &PromotionRow) -> Self {
-        let mut stock = PromotionStock {
-            counted_from: row.counted_from,
-            ..PromotionStock::default()
-        };
+        let mut stock =
+            PromotionStock { counted_from: row.counted_from, ..PromotionStock::default() };
         stock.merge(row);
         stock
     }

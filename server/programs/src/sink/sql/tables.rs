@@ -57,35 +57,19 @@ pub(super) struct SqlTable {
 }
 
 const fn is(name: &'static str, holds: ColumnType) -> SqlColumn {
-    SqlColumn {
-        name,
-        holds,
-        is_nullable: false,
-        in_old_rows: None,
-    }
+    SqlColumn { name, holds, is_nullable: false, in_old_rows: None }
 }
 
 const fn may(name: &'static str, holds: ColumnType) -> SqlColumn {
-    SqlColumn {
-        name,
-        holds,
-        is_nullable: true,
-        in_old_rows: None,
-    }
+    SqlColumn { name, holds, is_nullable: true, in_old_rows: None }
 }
 
 const fn later(name: &'static str, holds: ColumnType) -> SqlColumn {
-    SqlColumn {
-        in_old_rows: Some("NULL"),
-        ..may(name, holds)
-    }
+    SqlColumn { in_old_rows: Some("NULL"), ..may(name, holds) }
 }
 
 const fn later_or_zero(name: &'static str, holds: ColumnType) -> SqlColumn {
-    SqlColumn {
-        in_old_rows: Some("0"),
-        ..is(name, holds)
-    }
+    SqlColumn { in_old_rows: Some("0"), ..is(name, holds) }
 }
 
 /// Defines a table, and a struct with one field for each of its columns. A column is named like its

@@ -213,17 +213,9 @@ impl SqlWriter {
         let stored = TablePosition::read(&mut *database, &schema)?;
         schema.migrate(&mut *database)?;
         done.has_checked_tables = true;
-        let mut session = SqlSession {
-            writer: self,
-            database,
-            schema,
-            began_at: stored.clone(),
-        };
-        let stored = stored.map(|stored| {
-            stored
-                .for_filter(self.only_promotion_id())
-                .for_this_version()
-        });
+        let mut session = SqlSession { writer: self, database, schema, began_at: stored.clone() };
+        let stored =
+            stored.map(|stored| stored.for_filter(self.only_promotion_id()).for_this_version());
         let lost = self.options.reconcile.as_ref();
         let mut position = match (stored, lost.filter(|_| !done.has_reconciled)) {
             (None, _) => session.initialise()?,

@@ -38,11 +38,7 @@ pub(super) fn subject_of(change: &SinkFlow) -> String {
 
 impl HeldBack {
     pub(super) fn new(new_subjects: mpsc::UnboundedSender<String>) -> Self {
-        HeldBack {
-            queues: Mutex::default(),
-            capacity: Semaphore::new(CHANGES_MAX),
-            new_subjects,
-        }
+        HeldBack { queues: Mutex::default(), capacity: Semaphore::new(CHANGES_MAX), new_subjects }
     }
 
     fn queues(&self) -> MutexGuard<'_, Queues> {

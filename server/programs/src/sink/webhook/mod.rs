@@ -202,10 +202,7 @@ pub(super) async fn run(
 fn keys(file: Option<&PathBuf>) -> Result<Vec<hmac::Key>, Failure> {
     let text = match file {
         Some(path) => secret_file::read(path).map_err(|error| {
-            Failure::Usage(format!(
-                "cannot read secrets from {}: {error}",
-                path.display()
-            ))
+            Failure::Usage(format!("cannot read secrets from {}: {error}", path.display()))
         })?,
         None => std::env::var(SECRET_VARIABLE).unwrap_or_default(),
     };
@@ -318,9 +315,7 @@ impl Webhook {
             if pause >= 8 * RETRY_AFTER {
                 let seconds = pause.as_secs();
                 let what = self.describe(&flows[0]);
-                print_warning(format_args!(
-                    "{url}: {why}; trying again in {seconds}s: {what}"
-                ));
+                print_warning(format_args!("{url}: {why}; trying again in {seconds}s: {what}"));
             }
             // Add jitter, so that the senders do not retry at the same time.
             sleep(backoff.mul_f64(rand::random_range(0.8..1.2)).max(requested)).await;
@@ -386,11 +381,8 @@ impl Webhook {
 
     /// Appends an undeliverable flow to the dead-letter file.
     fn write_dead_letter(&self, flow: &SinkFlow) -> Result<(), Failure> {
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&self.dead_letters);
+        let file =
+            OpenOptions::new().create(true).append(true).mode(0o600).open(&self.dead_letters);
         let written = file.and_then(|mut file| {
             file.write_all(format!("{}\n", flow.line).as_bytes())?;
             file.sync_all()
@@ -408,9 +400,7 @@ mod tests {
 
     #[test]
     fn the_signature_matches_the_standards_example() {
-        let secret = BASE64_STANDARD
-            .decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
-            .unwrap();
+        let secret = BASE64_STANDARD.decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap();
         let keys = [hmac::Key::new(hmac::HMAC_SHA256, &secret)];
         let id = "msg_p5jXN8AQM9LWM0D4loKWxJek";
         assert_eq!(

@@ -29,11 +29,7 @@ impl FailedAttempt {
     }
 
     pub(super) fn without_response(why: String) -> Self {
-        FailedAttempt {
-            why,
-            retry_after: Duration::ZERO,
-            is_rejection: false,
-        }
+        FailedAttempt { why, retry_after: Duration::ZERO, is_rejection: false }
     }
 }
 
@@ -53,16 +49,8 @@ fn retry_after(headers: &HeaderMap, now: Timestamp) -> Duration {
 pub(super) fn cause_of(error: &legacy::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
-    let stage = if error.is_connect() {
-        "cannot connect"
-    } else {
-        "it sent no response"
-    };
-    let cause = if causes.is_empty() {
-        error.to_string()
-    } else {
-        causes.join(": ")
-    };
+    let stage = if error.is_connect() { "cannot connect" } else { "it sent no response" };
+    let cause = if causes.is_empty() { error.to_string() } else { causes.join(": ") };
     format!("{stage}: {cause}")
 }
 

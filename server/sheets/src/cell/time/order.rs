@@ -55,9 +55,7 @@ pub(crate) struct DateOrders {
 impl DateOrders {
     pub(crate) fn of<'a>(stated: Option<DateOrder>, cells: impl Iterator<Item = &'a str>) -> Self {
         let times = cells.filter_map(|cell| Written::time_or_period(cell).ok());
-        let times = times
-            .flat_map(|(from, until)| [Some(from), until])
-            .flatten();
+        let times = times.flat_map(|(from, until)| [Some(from), until]).flatten();
         let proved = times.filter_map(|time| match time.evidence {
             Evidence::Proves(separator, order) => Some((separator, order)),
             _ => None,

@@ -77,13 +77,7 @@ impl Written {
         {
             let length = length.to_duration(SpanRelativeTo::days_are_24_hours());
             let clock = from.clock.unwrap_or_default().checked_add(length.ok()?);
-            return Some((
-                from,
-                Written {
-                    clock: Some(clock?),
-                    ..from
-                },
-            ));
+            return Some((from, Written { clock: Some(clock?), ..from }));
         }
         let mut until = Self::parse(end).ok()?;
         // The start's offset applies to an end that has none.

@@ -43,10 +43,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
             expected["current_price_cents"] = promotion["price"]["original_cents"].clone();
         }
         check_listed(sale, promotion, &found, report);
-        remove(
-            &mut found,
-            &["server_time", "buyable", "reason", "waiting_list_open"],
-        );
+        remove(&mut found, &["server_time", "buyable", "reason", "waiting_list_open"]);
         report.compare("availability", id, &expected, &found);
 
         let path = format!("/v1/promotions/{id}?consistency=stale");
@@ -68,9 +65,7 @@ fn limit_per_pin(state: &State, promotion: &Value) -> Option<u64> {
     let pools = list(&promotion["pools"]).iter();
     let pools = pools.filter_map(|id| state.promotions.get(id.as_str()?));
     let sources = pools.chain([promotion]);
-    sources
-        .filter_map(|it| it["limits"]["per_pin"].as_u64())
-        .min()
+    sources.filter_map(|it| it["limits"]["per_pin"].as_u64()).min()
 }
 
 /// Checks that a list by SKU shows an open promotion as `/v1/availability` does.
@@ -93,11 +88,6 @@ fn check_listed(sale: &Sale, promotion: &Value, single: &Value, report: &mut Rep
             expected["sku_ids"] = json!([sku_id]);
             expected["server_time"] = listed["server_time"].clone();
         }
-        report.compare(
-            "availability list",
-            sku_id,
-            &expected,
-            &found.unwrap_or_default(),
-        );
+        report.compare("availability list", sku_id, &expected, &found.unwrap_or_default());
     }
 }

@@ -46,9 +46,7 @@ pub fn check(sale: &Sale, state: &State, (feed, replay): (&[Value], &Replay), re
             &cursors(&found.iter().collect::<Vec<_>>()),
         );
     };
-    check_filter("&type=order.*".to_owned(), &|change| {
-        text(&change["type"]).starts_with("order.")
-    });
+    check_filter("&type=order.*".to_owned(), &|change| text(&change["type"]).starts_with("order."));
     for id in sale.ids.orders.iter().rev().take(FILTERED) {
         let is_erased = |change: &Value| list(&change["order_ids"]).contains(&json!(id));
         check_filter(format!("&order_id={id}"), &|change| {
@@ -56,16 +54,9 @@ pub fn check(sale: &Sale, state: &State, (feed, replay): (&[Value], &Replay), re
         });
     }
     for id in sale.ids.promotions.iter().rev().take(FILTERED) {
-        check_filter(
-            format!("&promotion_id={id}&type=order.*,promotion.*"),
-            &|change| {
-                let items = list(&change["items"])
-                    .iter()
-                    .chain(list(&change["pool_items"]));
-                items
-                    .chain([change])
-                    .any(|about| about["promotion_id"] == *id)
-            },
-        );
+        check_filter(format!("&promotion_id={id}&type=order.*,promotion.*"), &|change| {
+            let items = list(&change["items"]).iter().chain(list(&change["pool_items"]));
+            items.chain([change]).any(|about| about["promotion_id"] == *id)
+        });
     }
 }

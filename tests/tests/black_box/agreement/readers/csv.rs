@@ -76,12 +76,9 @@ fn order_rows(order: &Value, state: &State, only: Option<&str>) -> Vec<Value> {
     // Each refund appears once, so that the column can be summed.
     for refund in list(&order["refunds"]) {
         let mut row = select(refund, &["promotion_id", "currency"]);
-        let same = rows
-            .iter()
-            .position(|other| select(other, &["promotion_id", "currency"]) == row);
-        let is_listed = rows
-            .iter()
-            .any(|other| other["promotion_id"] == row["promotion_id"]);
+        let same =
+            rows.iter().position(|other| select(other, &["promotion_id", "currency"]) == row);
+        let is_listed = rows.iter().any(|other| other["promotion_id"] == row["promotion_id"]);
         row["refunded"] = json!(amount(&refund["refunded_cents"]));
         if let Some(at) = same {
             merge(&mut rows[at], row);
@@ -109,13 +106,9 @@ fn promotion_row(promotion: &Value) -> Value {
         "waiting_list_strict": promotion["waiting_list"]["strict"], "count_waiting": limits["count_waiting"],
         "waiting_list_payment_timeout_ms": promotion["waiting_list"]["payment_timeout_ms"],
     });
-    for (column, field) in [
-        ("revenue_paid", "paid_cents"),
-        ("revenue_refunded", "refunded_cents"),
-    ] {
-        let amounts = list(&promotion["revenue"])
-            .iter()
-            .filter_map(|total| amount(&total[field]));
+    for (column, field) in [("revenue_paid", "paid_cents"), ("revenue_refunded", "refunded_cents")]
+    {
+        let amounts = list(&promotion["revenue"]).iter().filter_map(|total| amount(&total[field]));
         row[column] = json!(amounts.collect::<Vec<_>>().join(" | "));
     }
     merge(&mut row, select(promotion, PROMOTION_FIELDS));
@@ -125,13 +118,7 @@ fn promotion_row(promotion: &Value) -> Value {
         add(&mut row, "added", number(&promotion["quantity"]) - imported);
         row["quantity"] = json!(imported);
     }
-    merge(
-        &mut row,
-        select(
-            limits,
-            &["per_order", "per_pin", "per_ip", "unpaid_per_pin"],
-        ),
-    );
+    merge(&mut row, select(limits, &["per_order", "per_pin", "per_ip", "unpaid_per_pin"]));
     row
 }
 
@@ -167,11 +154,7 @@ fn compare(
         let record = record.expect("a valid row");
         let count = counts.entry(record[0].to_owned()).or_default();
         let normalised = |cell: &str| {
-            if cell.ends_with("+00:00") {
-                api_time(cell)
-            } else {
-                cell.to_owned()
-            }
+            if cell.ends_with("+00:00") { api_time(cell) } else { cell.to_owned() }
         };
         let row = headings.iter().zip(record.iter().map(normalised)).collect();
         found.insert(format!("{} row {count}", &record[0]), row);

@@ -20,12 +20,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
     for (shard, found) in (0..).zip(sale.node.all_flows()) {
         let is_change = |flow: &&Value| flow["shard"] == shard && flow["type"] != "checkpoint";
         let expected = flows.iter().filter(is_change).cloned().collect();
-        let found = found
-            .iter()
-            .map(|flow| &flow.json)
-            .filter(is_change)
-            .cloned()
-            .collect();
+        let found = found.iter().map(|flow| &flow.json).filter(is_change).cloned().collect();
         report.compare(READER, &format!("shard {shard}"), &expected, &found);
     }
     if let Err(why) = sale.node.cli(&["flows", "verify"]).if_ok() {
@@ -61,11 +56,7 @@ fn count(flow: &Value, counters: &mut ById) {
             );
         }
         ("promotion_changed", _) => {
-            add(
-                counters.entry(id).or_default(),
-                "remaining",
-                number(&flow["add_quantity"]),
-            );
+            add(counters.entry(id).or_default(), "remaining", number(&flow["add_quantity"]));
         }
         ("promotion_forgotten", _) => drop(counters.remove(&id)),
         _ => {}

@@ -8,14 +8,8 @@ use crate::agreement::state::{ById, State, list, number, replicated, text};
 use crate::agreement::writes::PINS;
 
 const ORDER_STATES: [&str; 4] = ["waiting", "held", "confirmed", "returned"];
-const PROMOTION_STATES: [&str; 6] = [
-    "scheduled",
-    "active",
-    "sold_out",
-    "stopped",
-    "ended",
-    "deleted",
-];
+const PROMOTION_STATES: [&str; 6] =
+    ["scheduled", "active", "sold_out", "stopped", "ended", "deleted"];
 
 /// Small, so that most lists have several pages.
 const PAGE_SIZE: usize = 23;
@@ -35,21 +29,14 @@ impl Filter {
         let mut all = vec![Self::of(&[])];
         all.extend(ORDER_STATES.map(|state| Self::of(&[("state", state)])));
         all.extend(PINS.map(|pin| Self::of(&[("pin", pin)])));
-        let held = state
-            .orders
-            .values()
-            .filter(|order| order["state"] == "held");
+        let held = state.orders.values().filter(|order| order["state"] == "held");
         let deadlines = held.map(|order| ("pay_before", text(&order["pay_by"])));
         all.extend(deadlines.take(3).map(|deadline| Self::of(&[deadline])));
         for (at, id) in state.promotions.keys().enumerate() {
             let promotion = ("promotion_id", id.as_str());
             let (state, pin) = (("state", ORDER_STATES[at % 4]), ("pin", PINS[at % 7]));
-            let combined: [&[_]; 4] = [
-                &[promotion, state],
-                &[promotion, pin],
-                &[pin, state],
-                &[promotion, pin, state],
-            ];
+            let combined: [&[_]; 4] =
+                [&[promotion, state], &[promotion, pin], &[pin, state], &[promotion, pin, state]];
             all.extend([Self::of(&[promotion]), Self::of(combined[at / 4 % 4])]);
         }
         all
@@ -73,9 +60,9 @@ impl Filter {
     /// The orders that the list must have. One that was cancelled in advance is in no list.
     pub fn orders(&self, state: &State) -> ById {
         let mut orders = self.matching(&state.orders, |order, name, value| match name {
-            "promotion_id" => list(&order["items"])
-                .iter()
-                .any(|item| state.takes_from(item, value)),
+            "promotion_id" => {
+                list(&order["items"]).iter().any(|item| state.takes_from(item, value))
+            }
             "pay_before" => order["state"] == "held" && text(&order["pay_by"]) < value,
             _ => order[name] == value,
         });
@@ -115,12 +102,7 @@ pub fn check_orders(reader: &str, node: &Client, state: &State, report: &mut Rep
         let expected = (1..=number(&promotion["waiting"])).map(|at| json!(is_ranked.then_some(at)));
         let found = in_pages(node, "order", &filter, 2).into_iter();
         let found = found.map(|order| order["position"].clone());
-        report.compare(
-            reader,
-            &filter.query(),
-            &expected.collect(),
-            &found.collect(),
-        );
+        report.compare(reader, &filter.query(), &expected.collect(), &found.collect());
     }
 }
 

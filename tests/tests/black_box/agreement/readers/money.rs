@@ -13,16 +13,9 @@ pub fn amounts(before: &Value, after: &Value) -> Vec<Value> {
     for (order, sign) in [(before, -1), (after, 1)] {
         let items = list(&order["items"]).iter();
         for item in items.filter(|_| order["state"] == "confirmed") {
-            for purchase in purchases(item)
-                .iter()
-                .filter(|it| it["currency"].is_string())
-            {
+            for purchase in purchases(item).iter().filter(|it| it["currency"].is_string()) {
                 let currency = text(&purchase["currency"]).to_owned();
-                let key = (
-                    text(&item["promotion_id"]),
-                    currency,
-                    number(&purchase["price_cents"]),
-                );
+                let key = (text(&item["promotion_id"]), currency, number(&purchase["price_cents"]));
                 *difference.entry(key).or_default() += sign * number(&purchase["quantity"]);
             }
         }
@@ -30,15 +23,8 @@ pub fn amounts(before: &Value, after: &Value) -> Vec<Value> {
     let mut amounts = Vec::new();
     for ((id, currency, price), units) in difference {
         if price * units != 0 {
-            let total = total_of(
-                &mut amounts,
-                &json!({"promotion_id": id, "currency": currency}),
-            );
-            let field = if units > 0 {
-                "paid_cents"
-            } else {
-                "refunded_cents"
-            };
+            let total = total_of(&mut amounts, &json!({"promotion_id": id, "currency": currency}));
+            let field = if units > 0 { "paid_cents" } else { "refunded_cents" };
             add(total, field, price * units.abs());
         }
     }
@@ -58,9 +44,7 @@ fn move_payments(amounts: &mut [Value], field: &str, sign: i64) {
     let mut left = BTreeMap::<String, i64>::new();
     for amount in &*amounts {
         let sum = |name: &str| -> i64 {
-            let same = amounts
-                .iter()
-                .filter(|it| it["currency"] == amount["currency"]);
+            let same = amounts.iter().filter(|it| it["currency"] == amount["currency"]);
             same.map(|it| number(&it[name])).sum()
         };
         let moved = match sign {
@@ -70,9 +54,7 @@ fn move_payments(amounts: &mut [Value], field: &str, sign: i64) {
         left.insert(text(&amount["currency"]).to_owned(), moved);
     }
     for amount in amounts {
-        let left = left
-            .get_mut(text(&amount["currency"]))
-            .expect("a known currency");
+        let left = left.get_mut(text(&amount["currency"])).expect("a known currency");
         let cents = number(&amount[field]).min(*left);
         *left -= cents;
         add(amount, field, -cents);

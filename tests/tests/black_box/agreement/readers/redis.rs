@@ -19,10 +19,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
     }
     report.compare_all("Redis", "orders", &state.orders, &orders);
     for id in &sale.ids.promotions {
-        let readable = state
-            .promotions
-            .get(id)
-            .filter(|it| it["state"] != "deleted");
+        let readable = state.promotions.get(id).filter(|it| it["state"] != "deleted");
         let expected = readable.map(|promotion| {
             let offered = number(&promotion["original"]) + number(&promotion["added"]);
             format!("[{offered}, {}]", promotion["remaining"])

@@ -50,10 +50,7 @@ pub struct Replay {
 enum Movement {
     Grant,
     Payment,
-    Release {
-        from: &'static str,
-        total: &'static str,
-    },
+    Release { from: &'static str, total: &'static str },
 }
 
 impl Replay {
@@ -109,22 +106,12 @@ impl Replay {
     fn order_change(&mut self, kind: &str, change: &Value) {
         let id = text(&change["order_id"]);
         let mut order = self.orders.remove(id).unwrap_or_else(|| {
-            let absent = [
-                "ip",
-                "channel",
-                "granted_at",
-                "pay_by",
-                "closed_at",
-                "confirmed_at",
-                "reason",
-            ];
+            let absent =
+                ["ip", "channel", "granted_at", "pay_by", "closed_at", "confirmed_at", "reason"];
             select(&Value::Null, &absent)
         });
         let before = order.clone();
-        merge(
-            &mut order,
-            select(change, &["order_id", "pin", "draw_entry", "served"]),
-        );
+        merge(&mut order, select(change, &["order_id", "pin", "draw_entry", "served"]));
         order["items"] = items_after(kind, change);
         let at = &change["at"];
         let fields = match kind {
@@ -150,15 +137,13 @@ impl Replay {
             // A late payment is due at once, and has the prices of the expired order.
             let price = if change["again"] == true && change["pay_by"] == *at {
                 let mut earlier = list(&before["items"]).iter();
-                &earlier
-                    .find(|it| it["promotion_id"] == item["promotion_id"])
-                    .expect("it was held")["price_cents"]
+                &earlier.find(|it| it["promotion_id"] == item["promotion_id"]).expect("it was held")
+                    ["price_cents"]
             } else {
                 &promotion["price"]["promotion_cents"]
             };
             if kind == "granted" && item["price_cents"] != *price {
-                self.contradictions
-                    .push(format!("the price was {price}: {change}"));
+                self.contradictions.push(format!("the price was {price}: {change}"));
             }
         }
         self.count_order(kind, change, &before);
@@ -171,8 +156,7 @@ impl Replay {
         let mut shown = list(&change["amounts"]).to_vec();
         shown.sort_by_key(money::sort_key);
         if shown != amounts {
-            self.contradictions
-                .push(format!("the amounts are {}: {change}", json!(amounts)));
+            self.contradictions.push(format!("the amounts are {}: {change}", json!(amounts)));
         }
         self.check_balance(change, order);
         for amount in &amounts {
@@ -194,8 +178,7 @@ impl Replay {
             let pays =
                 |other: &Value| other["currency"] == amount["currency"] && other["paid_cents"] != 0;
             if *balance < 0 || refunded > 0 && amounts.iter().any(pays) {
-                self.contradictions
-                    .push(format!("it refunds what is not owed: {change}"));
+                self.contradictions.push(format!("it refunds what is not owed: {change}"));
             }
         }
     }
@@ -203,25 +186,18 @@ impl Replay {
     fn count_order(&mut self, kind: &str, change: &Value, before: &Value) {
         let is_paid = before["state"] == "confirmed";
         if change.get("paid").is_some_and(|paid| *paid != is_paid) {
-            self.contradictions
-                .push(format!("the order was {}: {change}", before["state"]));
+            self.contradictions.push(format!("the order was {}: {change}", before["state"]));
         }
         let (from, total) = match change["reason"].as_str() {
-            _ if is_paid
-                && list(&change["items"])
-                    .iter()
-                    .any(|item| item["taken"].is_number()) =>
-            {
+            _ if is_paid && list(&change["items"]).iter().any(|item| item["taken"].is_number()) => {
                 ("confirmed", "exchanged")
             }
             _ if is_paid => ("confirmed", "refunded"),
             Some("expired") => ("held", "expired"),
             _ => ("held", "cancelled"),
         };
-        let mut movements = vec![
-            ("released", Movement::Release { from, total }),
-            ("taken", Movement::Grant),
-        ];
+        let mut movements =
+            vec![("released", Movement::Release { from, total }), ("taken", Movement::Grant)];
         match kind {
             "waiting" => self.count_event("waiting", change),
             "granted" => {
@@ -277,10 +253,7 @@ impl Replay {
 /// member releases and another takes stay where they are.
 fn lines(change: &Value) -> BTreeMap<&str, Value> {
     let mut lines = BTreeMap::<&str, Value>::new();
-    for item in list(&change["items"])
-        .iter()
-        .chain(list(&change["pool_items"]))
-    {
+    for item in list(&change["items"]).iter().chain(list(&change["pool_items"])) {
         let line = lines.entry(text(&item["promotion_id"])).or_default();
         for field in ["quantity", "released", "taken"] {
             add(line, field, number(&item[field]));
@@ -298,12 +271,6 @@ fn items_after(kind: &str, change: &Value) -> Value {
         kind != "returned" || change["restocked"] != false || change["missing"].is_array();
     let items = list(&change["items"]).iter();
     let kept = items.filter(|item| keeps_items && item["quantity"] != 0);
-    let fields = [
-        "promotion_id",
-        "quantity",
-        "price_cents",
-        "currency",
-        "added",
-    ];
+    let fields = ["promotion_id", "quantity", "price_cents", "currency", "added"];
     kept.map(|item| select(item, &fields)).collect()
 }

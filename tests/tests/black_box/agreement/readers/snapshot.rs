@@ -77,11 +77,6 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
         // A snapshot has no positions.
         order["position"] = json!(state.orders.get(id).map(|order| &order["position"]));
     }
-    report.compare_all(
-        "snapshot",
-        "promotions",
-        &state.promotions,
-        &found.promotions,
-    );
+    report.compare_all("snapshot", "promotions", &state.promotions, &found.promotions);
     report.compare_all("snapshot", "orders", &state.orders, &found.orders);
 }

@@ -45,11 +45,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
     let mut columns = PROMOTION_FIELDS.to_vec();
     columns.push("terms");
     let mut promotions = ById::new();
-    for row in rows(
-        sale,
-        &columns,
-        "promotions WHERE promotion_purged_at IS NULL",
-    ) {
+    for row in rows(sale, &columns, "promotions WHERE promotion_purged_at IS NULL") {
         let mut promotion = select(&row, PROMOTION_FIELDS);
         promotion["title"] = json!(row["title"].as_str().unwrap_or_default());
         merge(&mut promotion, row["terms"].clone());
@@ -61,11 +57,7 @@ pub fn check(sale: &Sale, state: &State, report: &mut Report) {
     let mut orders = ById::new();
     for row in rows(sale, &columns, "orders WHERE order_purged_at IS NULL") {
         let mut order = select(&row, ORDER_FIELDS);
-        let closed_at = if row["state"] == "returned" {
-            "returned_at"
-        } else {
-            "confirmed_at"
-        };
+        let closed_at = if row["state"] == "returned" { "returned_at" } else { "confirmed_at" };
         order["closed_at"] = row[closed_at].clone();
         orders.insert(text(&row["order_id"]).to_owned(), order);
     }
@@ -83,19 +75,14 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
             let id = &item["promotion_id"];
             let pools = list(&state.promotions[text(id)]["pools"]);
             for source in pools.iter().chain([id]) {
-                let line = expected
-                    .entry(format!("{order_id} {}", text(source)))
-                    .or_default();
+                let line = expected.entry(format!("{order_id} {}", text(source))).or_default();
                 add(line, "quantity", number(&item["quantity"]));
                 if source == id {
                     line["item_quantity"] = item["quantity"].clone();
                     line["missing"] = json!(list(&order["missing"]).contains(id).then_some(1));
                     merge(
                         line,
-                        select(
-                            item,
-                            &["price_cents", "currency", "added", "refunded_cents"],
-                        ),
+                        select(item, &["price_cents", "currency", "added", "refunded_cents"]),
                     );
                 }
             }
@@ -123,10 +110,7 @@ fn check_lines(sale: &Sale, state: &State, report: &mut Report) {
         let is_priced = row["unit_currency"].is_string();
         let refunded = is_priced.then(|| number(&row["refunded_cents"]));
         // The API shows no price for the units that an order takes from a pool.
-        if expected
-            .get(&name)
-            .is_some_and(|line| line.get("price_cents").is_some())
-        {
+        if expected.get(&name).is_some_and(|line| line.get("price_cents").is_some()) {
             merge(
                 &mut line,
                 json!({
@@ -150,32 +134,23 @@ fn has_members(state: &State, id: &Value) -> bool {
 }
 
 fn wait_for_sink(sale: &Sale) {
-    wait_until(
-        WITHIN,
-        "the tables have all flows and the configuration",
-        || {
-            let query = "SELECT feed_cursor FROM sink_state WHERE pending_copy IS NULL AND config IS NOT NULL";
-            let rows = sale.database.try_query(query)?.concat();
-            let cursor = rows.first().ok_or("they are still loading")?;
-            let rest = sale
-                .node
-                .get(&format!("/v1/changes?view=flows&after={cursor}"));
-            let is_at_end = list(&rest.expect(200)["flows"]).is_empty();
-            is_at_end.then_some(()).ok_or(rest.to_string())
-        },
-    );
+    wait_until(WITHIN, "the tables have all flows and the configuration", || {
+        let query =
+            "SELECT feed_cursor FROM sink_state WHERE pending_copy IS NULL AND config IS NOT NULL";
+        let rows = sale.database.try_query(query)?.concat();
+        let cursor = rows.first().ok_or("they are still loading")?;
+        let rest = sale.node.get(&format!("/v1/changes?view=flows&after={cursor}"));
+        let is_at_end = list(&rest.expect(200)["flows"]).is_empty();
+        is_at_end.then_some(()).ok_or(rest.to_string())
+    });
 }
 
 /// Each row as an object, with its values in the API's format.
 fn rows(sale: &Sale, columns: &[&str], from: &str) -> Vec<Value> {
-    let rows = sale
-        .database
-        .query(&format!("SELECT {} FROM {from}", columns.join(", ")));
+    let rows = sale.database.query(&format!("SELECT {} FROM {from}", columns.join(", ")));
     let object = |row: &Vec<String>| {
         let cells = columns.iter().zip(row);
-        cells
-            .map(|(column, cell)| (*column, value_of(column, cell)))
-            .collect()
+        cells.map(|(column, cell)| (*column, value_of(column, cell))).collect()
     };
     rows.iter().map(object).collect()
 }

@@ -8,33 +8,19 @@ use crate::agreement::report::Report;
 use crate::agreement::sale::{Sale, WITHIN};
 use crate::agreement::state::{State, list, number};
 
-const TOTALS: [&str; 8] = [
-    "orders",
-    "granted",
-    "confirmed",
-    "expired",
-    "cancelled",
-    "refunded",
-    "exchanged",
-    "waiting",
-];
+const TOTALS: [&str; 8] =
+    ["orders", "granted", "confirmed", "expired", "cancelled", "refunded", "exchanged", "waiting"];
 
 fn totals(of: &Value) -> Value {
-    TOTALS
-        .map(|name| (name, number(&of[name])))
-        .into_iter()
-        .collect()
+    TOTALS.map(|name| (name, number(&of[name]))).into_iter().collect()
 }
 
 pub fn check(sale: &Sale, state: &State, replay: &Replay, report: &mut Report) {
     let expected = |id: &str| totals(replay.totals.get(id).unwrap_or(&Value::Null));
     // The range reaches to the present, so that the last step has the current stock.
     let to = sale.time_in(1000);
-    let read = |query: &str| {
-        sale.node
-            .get(&format!("/v1/timeline?steps=2&to={to}{query}"))
-            .expect(200)
-    };
+    let read =
+        |query: &str| sale.node.get(&format!("/v1/timeline?steps=2&to={to}{query}")).expect(200);
     // The timeline lags behind the log.
     let mut all = Value::Null;
     comes_true(WITHIN / 10, || {

@@ -105,9 +105,7 @@ impl Writer {
     /// Sends a random write, and returns whether it has succeeded.
     pub fn write(&mut self, sale: &mut Sale) -> bool {
         let mut step = self.next_step(sale);
-        let weighted = WRITES
-            .iter()
-            .flat_map(|write| (0..write.1).map(move |_| write));
+        let weighted = WRITES.iter().flat_map(|write| (0..write.1).map(move |_| write));
         let (name, _, write) = *step.random.pick(&weighted.collect::<Vec<_>>());
         step.run(name, *write)
     }

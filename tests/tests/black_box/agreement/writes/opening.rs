@@ -32,11 +32,7 @@ pub fn place_orders(step: &mut Step<'_>) {
 fn expire_a_cart(step: &mut Step<'_>) {
     let id = format!("late-{}", step.sale.ids.promotions.len());
     step.create(&id, json!({"quantity": 9, "payment_timeout_ms": 1}));
-    let (order_id, response) = grab(
-        step,
-        &[item(&id, 1)],
-        json!({"replace": true, "revision": 1}),
-    );
+    let (order_id, response) = grab(step, &[item(&id, 1)], json!({"replace": true, "revision": 1}));
     response.expect(200);
     let node = &step.sale.node;
     let usual = json!({"payment_timeout_ms": after_stretches(0)});

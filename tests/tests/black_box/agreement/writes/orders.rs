@@ -65,26 +65,16 @@ impl Step<'_> {
 
     fn pick_order(&mut self, matches: impl Fn(&Value) -> bool) -> Option<Value> {
         let all = self.sale.ids.orders.clone();
-        let first = if self.chance(70) {
-            all.len().saturating_sub(RECENT)
-        } else {
-            0
-        };
+        let first = if self.chance(70) { all.len().saturating_sub(RECENT) } else { 0 };
         (0..SEARCHES).find_map(|_| {
             let id = self.pick(&all[first..])?;
             let response = self.sale.node.order(&id).response();
-            (response.status == 200)
-                .then(|| response.json())
-                .filter(&matches)
+            (response.status == 200).then(|| response.json()).filter(&matches)
         })
     }
 
     fn pick_in(&mut self, state: &str, matches: impl Fn(&Value) -> bool) -> Option<Value> {
-        let page = self
-            .sale
-            .node
-            .get(&format!("/v1/orders?state={state}&limit=1000"))
-            .expect(200);
+        let page = self.sale.node.get(&format!("/v1/orders?state={state}&limit=1000")).expect(200);
         let mut entries = list(&page["orders"]).to_vec();
         entries.retain(matches);
         entries.sort_by(|one, other| text(&one["order_id"]).cmp(text(&other["order_id"])));
@@ -95,10 +85,7 @@ impl Step<'_> {
     fn replace(&self, order: &Value, items: &[Value]) -> Option<Response> {
         let buyer = PINS.iter().position(|pin| order["pin"] == *pin)?;
         let mut grab = grab_body(text(&order["order_id"]), buyer, items);
-        merge(
-            &mut grab,
-            json!({"replace": true, "revision": number(&order["revision"]) + 1}),
-        );
+        merge(&mut grab, json!({"replace": true, "revision": number(&order["revision"]) + 1}));
         Some(self.sale.node.post("/v1/grabs", &grab))
     }
 
@@ -115,18 +102,13 @@ impl Step<'_> {
     fn pay(&mut self, order: &Value) -> Response {
         let items = self.pick_several(list(&order["items"]), 2);
         let mut units = |item: &Value| self.between(1, number(&item["quantity"])).unsigned_abs();
-        let paid: Vec<_> = items
-            .iter()
-            .map(|item| (text(&item["promotion_id"]), units(item)))
-            .collect();
+        let paid: Vec<_> =
+            items.iter().map(|item| (text(&item["promotion_id"]), units(item))).collect();
         self.sale.node.order(text(&order["order_id"])).pay(&paid)
     }
 
     fn change(&self, order: &Value, change: &Value) -> Response {
-        self.sale
-            .node
-            .order(text(&order["order_id"]))
-            .change(change)
+        self.sale.node.order(text(&order["order_id"])).change(change)
     }
 
     /// The first of the order's items with fewer units.
@@ -161,20 +143,13 @@ pub fn grab_and_pay_in_batch(step: &mut Step<'_>) -> Option<Response> {
     let items = step.active_items(2)?;
     let grab = step.new_grab(&items);
     let requests = json!([{"grab": grab}, {"confirm": {"order_id": grab["order_id"]}}]);
-    Some(
-        step.sale
-            .node
-            .post("/v1/batch", &json!({"requests": requests})),
-    )
+    Some(step.sale.node.post("/v1/batch", &json!({"requests": requests})))
 }
 
 pub fn grab_over_redis(step: &mut Step<'_>) -> Option<Response> {
     let (item, id) = (step.active_items(1)?.remove(0), step.new_order_id());
     let (promotion, units) = (text(&item["promotion_id"]), &item["quantity"]);
-    let grab = format!(
-        "GRAB {id} ann {} app {promotion} {units} KEY card card-0",
-        IPS[0]
-    );
+    let grab = format!("GRAB {id} ann {} app {promotion} {units} KEY card card-0", IPS[0]);
     RedisClient::connect(&step.sale.redis_address).call(&grab);
     Some(step.sale.node.order(&id).response())
 }
@@ -187,9 +162,7 @@ pub fn reserve(step: &mut Step<'_>) -> Option<Response> {
 
 pub fn edit_cart(step: &mut Step<'_>) -> Option<Response> {
     let may_be_plain = step.chance(20);
-    let order = step.pick_in("held", |order| {
-        may_be_plain || order["revision"].is_number()
-    })?;
+    let order = step.pick_in("held", |order| may_be_plain || order["revision"].is_number())?;
     let count = step.between(0, 2);
     let items = step.active_items(count).unwrap_or_default();
     step.replace(&order, &items)
@@ -218,10 +191,7 @@ pub fn change_card(step: &mut Step<'_>) -> Option<Response> {
     let items: Vec<Value> = list(&order["items"]).iter().map(same).collect();
     let mut grab = grab_body(text(&order["order_id"]), buyer, &items);
     let revision = number(&order["revision"]) + 1;
-    merge(
-        &mut grab,
-        json!({"replace": true, "revision": revision, "keys": step.any_card()}),
-    );
+    merge(&mut grab, json!({"replace": true, "revision": revision, "keys": step.any_card()}));
     Some(step.sale.node.post("/v1/grabs", &grab))
 }
 
@@ -234,21 +204,13 @@ pub fn settle(step: &mut Step<'_>) -> Option<Response> {
         let mut paid = item(text(&old["promotion_id"]), units);
         if old["currency"].is_string() {
             let cents = (units * number(&old["price_cents"]) + step.between(-1, 4)).max(0);
-            merge(
-                &mut paid,
-                json!({"total_cents": cents, "currency": old["currency"]}),
-            );
+            merge(&mut paid, json!({"total_cents": cents, "currency": old["currency"]}));
         }
         paid
     };
     let items: Vec<Value> = list(&order["items"]).iter().map(paid).collect();
     let payment = json!({"items": items, "keys": step.any_card()});
-    Some(
-        step.sale
-            .node
-            .order(text(&order["order_id"]))
-            .settle(&payment),
-    )
+    Some(step.sale.node.order(text(&order["order_id"])).settle(&payment))
 }
 
 /// The grant, the change of the card and the payment share one log entry.
@@ -262,12 +224,7 @@ pub fn settle_in_batch(step: &mut Step<'_>) -> Option<Response> {
 
 pub fn make_final(step: &mut Step<'_>) -> Option<Response> {
     let order = step.reusable_order(|_| true)?;
-    Some(
-        step.sale
-            .node
-            .order(text(&order["order_id"]))
-            .cancel("downstream"),
-    )
+    Some(step.sale.node.order(text(&order["order_id"])).cancel("downstream"))
 }
 
 pub fn confirm(step: &mut Step<'_>) -> Option<Response> {
@@ -308,18 +265,11 @@ pub fn grab_cart_by_script(step: &mut Step<'_>) -> Option<Response> {
     let mut has_order = false;
     for item in &items {
         let arguments = format!("{id} ann {} {} 9999 9999 9999", IPS[0], item["quantity"]);
-        has_order |= call(
-            include_str!("../../../../../docs/redis/grab.lua"),
-            item,
-            &arguments,
-        ) == "1";
+        has_order |=
+            call(include_str!("../../../../../docs/redis/grab.lua"), item, &arguments) == "1";
     }
     if has_order && step.chance(50) {
-        call(
-            include_str!("../../../../../docs/redis/rollback.lua"),
-            &step.pick(&items)?,
-            &id,
-        );
+        call(include_str!("../../../../../docs/redis/rollback.lua"), &step.pick(&items)?, &id);
     }
     Some(step.sale.node.order(&id).response())
 }
@@ -334,10 +284,7 @@ pub fn cancel_in_advance(step: &mut Step<'_>) -> Option<Response> {
 pub fn release(step: &mut Step<'_>) -> Option<Response> {
     let order = step.pick_order(holds_units)?;
     let (item, restock) = (step.fewer_units(&order)?, step.chance(70));
-    Some(step.change(
-        &order,
-        &json!({"items": [item], "refund": true, "restock": restock}),
-    ))
+    Some(step.change(&order, &json!({"items": [item], "refund": true, "restock": restock})))
 }
 
 /// Takes units of one or two promotions, and often releases others in the same decision.
@@ -347,16 +294,11 @@ pub fn exchange(step: &mut Step<'_>) -> Option<Response> {
     let mut take = step.active_items(count)?;
     if step.chance(30) {
         let own = step.pick(list(&order["items"]))?;
-        take = vec![item(
-            text(&own["promotion_id"]),
-            number(&own["quantity"]) + 1,
-        )];
+        take = vec![item(text(&own["promotion_id"]), number(&own["quantity"]) + 1)];
     }
     let mut change = json!({"take": take, "keys": {"card": "card-0"}, "refund": true});
     let fewer = step.fewer_units(&order)?;
-    let is_taken = take
-        .iter()
-        .any(|taken| taken["promotion_id"] == fewer["promotion_id"]);
+    let is_taken = take.iter().any(|taken| taken["promotion_id"] == fewer["promotion_id"]);
     if !is_taken && step.chance(60) {
         (change["items"], change["restock"]) = (json!([fewer]), json!(step.chance(80)));
     }
@@ -369,18 +311,10 @@ pub fn exchange(step: &mut Step<'_>) -> Option<Response> {
 /// Swaps all units of an order for one other unit, again and again.
 pub fn exchange_many_times(step: &mut Step<'_>) -> Option<Response> {
     let mut order = step.pick_order(holds_units)?;
-    let (ids, mut last) = (
-        step.popular(|promotion| promotion["state"] == "active"),
-        None,
-    );
+    let (ids, mut last) = (step.popular(|promotion| promotion["state"] == "active"), None);
     for id in ids.iter().cycle().take(MANY_EXCHANGES) {
-        let old = list(&order["items"])
-            .iter()
-            .map(|old| text(&old["promotion_id"]));
-        let mut take: Vec<Value> = old
-            .filter(|old| old != id)
-            .map(|old| item(old, 0))
-            .collect();
+        let old = list(&order["items"]).iter().map(|old| text(&old["promotion_id"]));
+        let mut take: Vec<Value> = old.filter(|old| old != id).map(|old| item(old, 0)).collect();
         take.push(item(id, 1));
         let change = json!({"take": take, "keys": {"card": "card-1"}, "refund": true});
         let response = step.change(&order, &change);
@@ -398,9 +332,7 @@ pub fn swap(step: &mut Step<'_>) -> Option<Response> {
     let order = step.pick_order(|order| order["state"] == "confirmed")?;
     let fewer = step.fewer_units(&order)?;
     let units_of = |id: &Value| {
-        let found = list(&order["items"])
-            .iter()
-            .find(|item| item["promotion_id"] == *id);
+        let found = list(&order["items"]).iter().find(|item| item["promotion_id"] == *id);
         found.map_or(0, |item| number(&item["quantity"]))
     };
     let is_other = |promotion: &Value| {
@@ -417,9 +349,7 @@ pub fn swap(step: &mut Step<'_>) -> Option<Response> {
 }
 
 pub fn shrink_entry(step: &mut Step<'_>) -> Option<Response> {
-    let entry = step.pick_in("waiting", |entry| {
-        number(&entry["items"][0]["quantity"]) > 1
-    })?;
+    let entry = step.pick_in("waiting", |entry| number(&entry["items"][0]["quantity"]) > 1)?;
     let one = item(text(&entry["items"][0]["promotion_id"]), 1);
     Some(step.change(&entry, &json!({"items": [one]})))
 }

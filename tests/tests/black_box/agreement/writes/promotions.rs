@@ -16,20 +16,10 @@ const TERMS: &[(&str, u64, Term)] = &[
     ("price", 80, price),
     ("limits", 35, limits),
     ("waiting_list", 55, waiting_list),
-    ("title", 50, |step| {
-        json!(format!("Sale, \"{}\" 号", step.between(1, 99)))
-    }),
-    ("channels", 15, |step| {
-        json!(["app", step.pick(&["web", "kiosk"])])
-    }),
-    (
-        "rate",
-        10,
-        |_| json!({"window_ms": 1000, "attempts": 100_000}),
-    ),
-    ("payment_timeout_ms", 100, |step| {
-        json!(after_stretches(step.between(0, 2)))
-    }),
+    ("title", 50, |step| json!(format!("Sale, \"{}\" 号", step.between(1, 99)))),
+    ("channels", 15, |step| json!(["app", step.pick(&["web", "kiosk"])])),
+    ("rate", 10, |_| json!({"window_ms": 1000, "attempts": 100_000})),
+    ("payment_timeout_ms", 100, |step| json!(after_stretches(step.between(0, 2)))),
     ("ends_at", 25, |step| json!(step.some_later_time(1))),
 ];
 
@@ -63,10 +53,7 @@ fn limits(step: &mut Step<'_>) -> Value {
     ];
     let mut limits: Value = all.into_iter().filter(|_| step.chance(50)).collect();
     // These two modify another limit.
-    for (name, needed) in [
-        ("period_ms", "per_pin"),
-        ("unpaid_counts_cancels", "unpaid_per_pin"),
-    ] {
+    for (name, needed) in [("period_ms", "per_pin"), ("unpaid_counts_cancels", "unpaid_per_pin")] {
         if limits.get(name).is_some() && limits.get(needed).is_none() {
             limits[needed] = json!(3);
         }
@@ -95,9 +82,8 @@ impl Step<'_> {
     pub(super) fn popular(&self, matches: impl Fn(&Value) -> bool) -> Vec<String> {
         let open = self.promotions(is_open);
         let is_open_pool = |id: &Value| open.iter().any(|pool| pool["promotion_id"] == *id);
-        let found = open
-            .iter()
-            .filter(|it| matches(it) && list(&it["pools"]).iter().all(is_open_pool));
+        let found =
+            open.iter().filter(|it| matches(it) && list(&it["pools"]).iter().all(is_open_pool));
         let id = |promotion: &Value| text(&promotion["promotion_id"]).to_owned();
         found.take(POPULAR).map(id).collect()
     }
@@ -143,11 +129,7 @@ fn has_pending_draw(promotion: &Value) -> bool {
 #[expect(clippy::unnecessary_wraps, reason = "every write has this signature")]
 pub fn create(step: &mut Step<'_>) -> Option<Response> {
     let id = step.promotion_id();
-    let quantity = if is_pool(&id) {
-        step.between(15, 60)
-    } else {
-        step.between(0, 14)
-    };
+    let quantity = if is_pool(&id) { step.between(15, 60) } else { step.between(0, 14) };
     let sku = format!("sku-{}", step.between(0, 2));
     let mut body = json!({"promotion_id": id, "quantity": quantity, "sku_ids": [sku]});
     for (name, percent, term) in TERMS {
@@ -174,11 +156,7 @@ pub fn change_terms(step: &mut Step<'_>) -> Option<Response> {
     let (name, _, term) = step.pick(TERMS)?;
     let may_remove = matches!(name, "price" | "rate" | "ends_at")
         || name == "waiting_list" && !has_pending_draw(&promotion);
-    let value = if may_remove && step.chance(50) {
-        Value::Null
-    } else {
-        term(step)
-    };
+    let value = if may_remove && step.chance(50) { Value::Null } else { term(step) };
     Some(step.patch(&promotion, &json!({name: value})))
 }
 
@@ -199,11 +177,7 @@ pub fn import_correction(step: &mut Step<'_>) -> Option<Response> {
         "promotion_id": promotion["promotion_id"], "quantity": step.between(10, 40),
         "sku_ids": ["sku-0", "sku-1"],
     });
-    Some(
-        step.sale
-            .node
-            .post("/v1/promotions/import?update=true", &line),
-    )
+    Some(step.sale.node.post("/v1/promotions/import?update=true", &line))
 }
 
 /// Creates a draw with more entries than units.
@@ -228,20 +202,14 @@ pub(super) fn open_draw(step: &mut Step<'_>) -> Value {
 pub fn draw_now(step: &mut Step<'_>) -> Option<Response> {
     let pending = step.pick_promotion(|it| is_open(it) && has_pending_draw(it));
     let promotion = pending.unwrap_or_else(|| open_draw(step));
-    Some(step.patch(
-        &promotion,
-        &json!({"draw": {"at": step.sale.time_in(-1000)}}),
-    ))
+    Some(step.patch(&promotion, &json!({"draw": {"at": step.sale.time_in(-1000)}})))
 }
 
 pub fn stop_or_resume(step: &mut Step<'_>) -> Option<Response> {
     let stopped = step.pick_promotion(|promotion| promotion["state"] == "stopped");
     let action = if stopped.is_some() { "resume" } else { "stop" };
     let promotion = stopped.or_else(|| step.pick_promotion(is_open))?;
-    let path = format!(
-        "/v1/promotions/{}/{action}",
-        text(&promotion["promotion_id"])
-    );
+    let path = format!("/v1/promotions/{}/{action}", text(&promotion["promotion_id"]));
     Some(step.sale.node.post_text(&path, ""))
 }
 
@@ -251,10 +219,7 @@ pub fn call_off(step: &mut Step<'_>) -> Option<Response> {
         .pick_promotion(|promotion| number(&promotion["waiting"]) > 0)
         .or_else(|| step.pick_promotion(|promotion| number(&promotion["granted"]) > 0))?;
     let refund = step.chance(60);
-    let promotion = step
-        .sale
-        .node
-        .promotion_by_id(text(&promotion["promotion_id"]));
+    let promotion = step.sale.node.promotion_by_id(text(&promotion["promotion_id"]));
     Some(promotion.call_off(refund))
 }
 
@@ -266,9 +231,6 @@ pub fn reopen(step: &mut Step<'_>) -> Option<Response> {
 /// Only the orders of deleted promotions are purged within a day.
 pub fn delete(step: &mut Step<'_>) -> Option<Response> {
     let promotion = step.pick_promotion(|promotion| promotion["state"] != "deleted")?;
-    let promotion = step
-        .sale
-        .node
-        .promotion_by_id(text(&promotion["promotion_id"]));
+    let promotion = step.sale.node.promotion_by_id(text(&promotion["promotion_id"]));
     Some(promotion.delete())
 }

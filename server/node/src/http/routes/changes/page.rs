@@ -77,13 +77,7 @@ impl FeedPage {
             FeedView::Changes { .. } => r#"{"changes":["#,
             FeedView::Flows => r#"{"flows":["#,
         };
-        FeedPage {
-            filter,
-            json: start.into(),
-            count: 0,
-            next: after,
-            is_blocked: false,
-        }
+        FeedPage { filter, json: start.into(), count: 0, next: after, is_blocked: false }
     }
 
     /// The cursor up to which the log was read.
@@ -163,11 +157,8 @@ impl FeedPage {
         self.json.pop_if(|last| *last == b',');
         let (next, end) = (Cursor(self.next), Cursor(end));
         let history = serde_json::Value::from(history);
-        write!(
-            self.json,
-            r#"],"next":"{next}","end":"{end}","history":{history}}}"#
-        )
-        .expect("writing to memory cannot fail");
+        write!(self.json, r#"],"next":"{next}","end":"{end}","history":{history}}}"#)
+            .expect("writing to memory cannot fail");
         self.json
     }
 }

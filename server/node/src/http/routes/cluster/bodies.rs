@@ -121,22 +121,10 @@ mod tests {
             assert!(check_address(right).is_ok(), "{right}");
         }
         let long = format!("{}:1", "x".repeat(300));
-        for wrong in [
-            "",
-            "node",
-            "node:",
-            ":7500",
-            "node:0",
-            "node:70000",
-            "::1:7500",
-            "a b:1",
-            &long,
-        ] {
-            assert_eq!(
-                check_address(wrong).unwrap_err().field(),
-                "address",
-                "{wrong}"
-            );
+        for wrong in
+            ["", "node", "node:", ":7500", "node:0", "node:70000", "::1:7500", "a b:1", &long]
+        {
+            assert_eq!(check_address(wrong).unwrap_err().field(), "address", "{wrong}");
         }
     }
 }

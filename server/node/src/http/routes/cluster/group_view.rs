@@ -56,9 +56,7 @@ pub(super) fn group_view(
         last_index: status.map_or(0, |status| status.last_index),
         committed_index: status.map_or(0, |status| status.committed_index),
         applied_index: status.map_or(0, |status| status.applied_index),
-        lag: status.map_or(0, |status| {
-            status.committed_index.saturating_sub(status.applied_index)
-        }),
+        lag: status.map_or(0, |status| status.committed_index.saturating_sub(status.applied_index)),
         orders: status.map_or(0, |status| status.orders),
         stopped: status.and_then(|status| status.stopped.clone()),
         voters: status.map_or(Vec::new(), |status| status.voters.clone()),

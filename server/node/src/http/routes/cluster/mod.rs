@@ -77,13 +77,7 @@ pub(crate) async fn dispatch(
         }
         ClusterRoute::Archivers => {
             let without_base = Some(node.status().archives_without_base());
-            record_progress(
-                node.status().archivers(),
-                without_base,
-                node.now(),
-                query,
-                body,
-            )
+            record_progress(node.status().archivers(), without_base, node.now(), query, body)
         }
         ClusterRoute::Log => log::read(context, query).await,
         ClusterRoute::Snapshot => snapshot::take(context, query, body).await,
@@ -116,9 +110,8 @@ async fn status(node: &Node, local: bool) -> ClusterReport {
         let cluster = node.cluster();
         let survey = node.status().survey().await;
         let response = survey.into_iter().map(|(id, (info, report))| {
-            let response = report.map_or(NodeResponse::Unreachable, |report| {
-                NodeResponse::Report(Box::new(report))
-            });
+            let response = report
+                .map_or(NodeResponse::Unreachable, |report| NodeResponse::Report(Box::new(report)));
             (id, (info, response))
         });
         ClusterReport::from_all_nodes(&cluster, node.node_id(), response.collect())
@@ -165,9 +158,7 @@ async fn add_node(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult 
     check_address(&body.address)?;
     check_dc(&body.dc)?;
     let learner = body.learner.unwrap_or(false);
-    let added = admin
-        .add_node(body.node_id.0, &body.address, &body.dc, learner)
-        .await;
+    let added = admin.add_node(body.node_id.0, &body.address, &body.dc, learner).await;
     changed(added)
 }
 
@@ -214,10 +205,8 @@ async fn lead_shard(admin: &Admin, shard: &str, query: Option<&str>, body: &[u8]
 async fn moves(context: &ServerContext, query: Option<&str>) -> ApiResult {
     Query::parse(query)?.finish()?;
     let (revision, planned) = context.service.node().admin().planned_move().await;
-    let to_json = MovesJson {
-        revision,
-        moves: planned.map_or(Vec::new(), |planned| by_group(&planned)),
-    };
+    let to_json =
+        MovesJson { revision, moves: planned.map_or(Vec::new(), |planned| by_group(&planned)) };
     Ok(Reply::json(200, &to_json))
 }
 
@@ -247,11 +236,7 @@ async fn rebalance(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult
 
 async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
     Query::parse(query)?.finish()?;
-    let Object(RecoverBody {
-        dc,
-        lost_nodes,
-        force,
-    }) = parse(body)?;
+    let Object(RecoverBody { dc, lost_nodes, force }) = parse(body)?;
     let lost: Vec<u64> = lost_nodes.into_iter().flatten().map(|id| id.0).collect();
     check_dc(&dc)?;
     // Run in a separate task, so that a client disconnect cannot interrupt the recovery.
@@ -262,18 +247,12 @@ async fn recover(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiResult {
         .await
         .map_err(|error| Problem::internal(format!("recovery ended early: {error}")))?;
     let recovered = recovered.map_err(|error| match &error {
-        RecoverError::Refused(_) => Problem::new(
-            409,
-            "recovery_refused",
-            "Recovery rejected",
-            error.to_string(),
-        ),
-        RecoverError::Interrupted(_) => Problem::new(
-            503,
-            "recovery_interrupted",
-            "Recovery interrupted",
-            error.to_string(),
-        ),
+        RecoverError::Refused(_) => {
+            Problem::new(409, "recovery_refused", "Recovery rejected", error.to_string())
+        }
+        RecoverError::Interrupted(_) => {
+            Problem::new(503, "recovery_interrupted", "Recovery interrupted", error.to_string())
+        }
     })?;
     Ok(Reply::json(200, &recovered))
 }
@@ -284,10 +263,7 @@ async fn take_over(node: &Node, admin: &Admin, query: Option<&str>, body: &[u8])
     if let Err(response) = admin.take_over().await {
         return changed(Err(response));
     }
-    let status = node
-        .status()
-        .generations()
-        .ok_or_else(Problem::outcome_unknown)?;
+    let status = node.status().generations().ok_or_else(Problem::outcome_unknown)?;
     Ok(Reply::json(200, &generation_view(&status.own)))
 }
 
@@ -360,10 +336,7 @@ mod tests {
         let problem = changed(Err(refused)).unwrap_err();
         assert_eq!(problem.detail(), "node 3 is already a member");
         assert_eq!((problem.status(), problem.code()), (409, "cluster_refused"));
-        assert_eq!(
-            code(MetaResponse::NotLeader { leader: None }),
-            (503, "unavailable")
-        );
+        assert_eq!(code(MetaResponse::NotLeader { leader: None }), (503, "unavailable"));
         assert_eq!(code(MetaResponse::Conflict(3)), (503, "unavailable"));
         assert_eq!(code(MetaResponse::Unknown), (504, "outcome_unknown"));
         let done = changed(Ok(7)).unwrap();
@@ -373,11 +346,8 @@ mod tests {
 
     #[test]
     fn a_move_is_shown_for_every_shard_and_for_meta_if_that_changes() {
-        let planned = |add: &[u64]| Move {
-            add: add.to_vec(),
-            remove: vec![],
-            lead: Some((Some(1), 2)),
-        };
+        let planned =
+            |add: &[u64]| Move { add: add.to_vec(), remove: vec![], lead: Some((Some(1), 2)) };
         let shown = serde_json::to_value(by_group(&planned(&[5]))).unwrap();
         let lead = json!({"from": 1, "to": 2});
         let shard = json!({"group": "3", "add": [5], "remove": [], "lead": lead});

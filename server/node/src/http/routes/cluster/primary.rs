@@ -30,10 +30,7 @@ pub(super) async fn set(admin: &Admin, query: Option<&str>, body: &[u8]) -> ApiR
     match &dc {
         Some(dc) => check_dc(dc)?,
         None if timeout_ms.is_some() => {
-            return Err(Problem::invalid(
-                "timeout_ms",
-                "needs a primary, but dc is null",
-            ));
+            return Err(Problem::invalid("timeout_ms", "needs a primary, but dc is null"));
         }
         None => {}
     }
@@ -74,10 +71,7 @@ pub(super) fn view(
         dc: cluster.primary_dc().map(str::to_owned),
         timeout_ms: cluster.primary_timeout_ms(),
         state,
-        alone: lone.map(|lone| AloneView {
-            dc: lone.dc.clone(),
-            since: Time(lone.since),
-        }),
+        alone: lone.map(|lone| AloneView { dc: lone.dc.clone(), since: Time(lone.since) }),
         other_dc_seen_at: seen_at.map(Time),
     })
 }

@@ -82,10 +82,7 @@ impl ClusterReport {
             .map(|(id, field)| (*id, (field.info.clone(), NodeResponse::NotQueried)))
             .collect();
         let told_by = own.node_id;
-        nodes.insert(
-            told_by,
-            (own.info.clone(), NodeResponse::Report(Box::new(own))),
-        );
+        nodes.insert(told_by, (own.info.clone(), NodeResponse::Report(Box::new(own))));
         Self::of(cluster, told_by, nodes, Scope::One)
     }
 
@@ -110,16 +107,11 @@ impl ClusterReport {
 
     /// Converts to the JSON view.
     pub(super) fn to_json(&self) -> ClusterView {
-        let reports: Vec<&NodeReport> = self
-            .nodes
-            .values()
-            .filter_map(|(_, response)| response.report())
-            .collect();
+        let reports: Vec<&NodeReport> =
+            self.nodes.values().filter_map(|(_, response)| response.report()).collect();
         let group =
             |name: &str, number| group_view(name, number, &self.cluster, &reports, self.scope);
-        let shards: Vec<_> = (0..SHARDS)
-            .map(|shard| group(&shard.to_string(), shard))
-            .collect();
+        let shards: Vec<_> = (0..SHARDS).map(|shard| group(&shard.to_string(), shard)).collect();
         // The meta group is numbered after the shards.
         let meta = group(META, SHARDS);
         let own = self.own_report();
@@ -148,9 +140,7 @@ impl ClusterReport {
                     .flat_map(|it| readers_of(it.sinks.0.as_ref(), it.sink_lags_ms.0.as_ref())),
             ),
             archivers: latest_progress(
-                reports
-                    .iter()
-                    .flat_map(|it| readers_of(it.archivers.0.as_ref(), None)),
+                reports.iter().flat_map(|it| readers_of(it.archivers.0.as_ref(), None)),
             ),
             disk_full: self.are_disks_full,
             expiry_hold: self.expiry_hold.map(|hold| ExpiryHoldView {
@@ -235,24 +225,15 @@ impl ClusterReport {
         };
         let certificate = report.and_then(|report| report.certificate.0.as_ref());
         let disk = report.and_then(|report| report.disk.0);
-        let obstacles = report
-            .map(NodeReport::restart_obstacles)
-            .unwrap_or_default();
+        let obstacles = report.map(NodeReport::restart_obstacles).unwrap_or_default();
         NodeView {
             id,
             name: info.name.clone(),
             dc: info.dc.clone(),
             state: self.state(id, response, groups()).to_owned(),
-            duty: self
-                .cluster
-                .nodes
-                .get(&id)
-                .map(|field| field.duty.as_str().to_owned()),
+            duty: self.cluster.nodes.get(&id).map(|field| field.duty.as_str().to_owned()),
             voter: groups().any(|group| group.voters.contains(&id)),
-            leads: shards
-                .iter()
-                .filter(|group| group.leader == Some(id))
-                .count(),
+            leads: shards.iter().filter(|group| group.leader == Some(id)).count(),
             replicas: shards.iter().filter(holds).count(),
             http_address: info.http_address.clone(),
             peer_address: info.peer_address.clone(),
@@ -339,11 +320,7 @@ fn readers_of<'a>(
 /// Each reader once, as the node that has its latest progress knows it.
 fn latest_progress(readers: impl Iterator<Item = ReaderView>) -> Vec<ReaderView> {
     let mut readers: Vec<ReaderView> = readers.collect();
-    readers.sort_by(|a, b| {
-        a.name
-            .cmp(&b.name)
-            .then(b.progress_at.0.cmp(&a.progress_at.0))
-    });
+    readers.sort_by(|a, b| a.name.cmp(&b.name).then(b.progress_at.0.cmp(&a.progress_at.0)));
     readers.dedup_by(|a, b| a.name == b.name);
     readers
 }

@@ -20,18 +20,11 @@ fn info(id: u64, dc: &str) -> NodeInfo {
 
 /// A desired state with nodes 1 and 2 in data centre a, and nodes 3 and 4 in b.
 fn document() -> Cluster {
-    let found = ClusterChange::Found {
-        node_id: 1,
-        info: info(1, "a"),
-    };
+    let found = ClusterChange::Found { node_id: 1, info: info(1, "a") };
     let nobody = std::collections::BTreeSet::new();
     let mut cluster = Cluster::default().decide(&found, &nobody).unwrap();
     for (node_id, dc) in [(2, "a"), (3, "b"), (4, "b")] {
-        let add = ClusterChange::Add {
-            node_id,
-            info: info(node_id, dc),
-            learner: false,
-        };
+        let add = ClusterChange::Add { node_id, info: info(node_id, dc), learner: false };
         cluster = cluster.decide(&add, &nobody).unwrap();
     }
     cluster
@@ -64,9 +57,8 @@ fn group(name: &str, leader: u64, own: u64) -> GroupStatus {
 /// The report of a node that holds all groups. Node 1 leads the even shards and the meta group, and
 /// node 2 leads the odd shards.
 fn report(id: u64) -> NodeReport {
-    let mut groups: Vec<GroupStatus> = (0..SHARDS)
-        .map(|shard| group(&shard.to_string(), u64::from(1 + shard % 2), id))
-        .collect();
+    let mut groups: Vec<GroupStatus> =
+        (0..SHARDS).map(|shard| group(&shard.to_string(), u64::from(1 + shard % 2), id)).collect();
     groups.push(group("meta", 1, id));
     NodeReport {
         node_id: id,
@@ -95,16 +87,13 @@ fn report(id: u64) -> NodeReport {
 }
 
 fn view(cluster: &Cluster, reports: impl IntoIterator<Item = NodeReport>) -> Value {
-    let mut reports: BTreeMap<u64, NodeReport> = reports
-        .into_iter()
-        .map(|report| (report.node_id, report))
-        .collect();
+    let mut reports: BTreeMap<u64, NodeReport> =
+        reports.into_iter().map(|report| (report.node_id, report)).collect();
     let told_by = *reports.keys().next().unwrap();
     let nodes = (1..=4).map(|id| {
         let response = reports.remove(&id);
-        let response = response.map_or(NodeResponse::Unreachable, |report| {
-            NodeResponse::Report(Box::new(report))
-        });
+        let response = response
+            .map_or(NodeResponse::Unreachable, |report| NodeResponse::Report(Box::new(report)));
         (id, (info(id, if id < 3 { "a" } else { "b" }), response))
     });
     let known = ClusterReport::from_all_nodes(cluster, told_by, nodes.collect());
@@ -121,11 +110,7 @@ fn a_healthy_cluster_shows_its_nodes_and_the_leaders_figures() {
     let view = view(&document(), (1..=4).map(report));
     assert_eq!(states(&view), ["ready"; 4]);
     assert_eq!(
-        (
-            &view["cluster_id"],
-            &view["revision"],
-            &view["preferred_dc"]
-        ),
+        (&view["cluster_id"], &view["revision"], &view["preferred_dc"]),
         (&json!("c"), &json!(4), &json!("a"))
     );
     let first = &view["nodes"][0];
@@ -138,12 +123,7 @@ fn a_healthy_cluster_shows_its_nodes_and_the_leaders_figures() {
     assert_eq!(first["lag"], 2 * 2);
     let shard = &view["shards"][3];
     assert_eq!(
-        (
-            &shard["shard"],
-            &shard["leader"],
-            &shard["has_quorum"],
-            &shard["committed_index"]
-        ),
+        (&shard["shard"], &shard["leader"], &shard["has_quorum"], &shard["committed_index"]),
         (&json!(3), &json!(2), &json!(true), &json!(8))
     );
     assert_eq!(shard["planned_voters"], json!([1, 2, 3, 4]));
@@ -152,10 +132,7 @@ fn a_healthy_cluster_shows_its_nodes_and_the_leaders_figures() {
     assert_eq!(shard["replicas"][3]["lag"], 2);
     let meta = &view["meta"];
     assert!(meta.get("shard").is_none(), "{meta}");
-    assert_eq!(
-        (&meta["leader"], &meta["planned_leader"]),
-        (&json!(1), &json!(null))
-    );
+    assert_eq!((&meta["leader"], &meta["planned_leader"]), (&json!(1), &json!(null)));
 }
 
 #[test]
@@ -164,25 +141,14 @@ fn an_unreachable_node_is_listed_and_its_groups_have_no_leader() {
     assert_eq!(states(&view), ["unreachable", "ready", "ready", "ready"]);
     let silent = &view["nodes"][0];
     assert_eq!(
-        (
-            &silent["name"],
-            &silent["dc"],
-            &silent["lag"],
-            &silent["version"]
-        ),
+        (&silent["name"], &silent["dc"], &silent["lag"], &silent["version"]),
         (&json!("node-1"), &json!("a"), &json!(null), &json!(null))
     );
     // The followers' stale information does not count as a leader or a quorum.
     let (led_by_it, other) = (&view["shards"][0], &view["shards"][1]);
-    assert_eq!(
-        (&led_by_it["leader"], &led_by_it["has_quorum"]),
-        (&json!(null), &json!(false))
-    );
+    assert_eq!((&led_by_it["leader"], &led_by_it["has_quorum"]), (&json!(null), &json!(false)));
     assert_eq!(led_by_it["committed_index"], 7);
-    assert_eq!(
-        (&other["leader"], &other["has_quorum"]),
-        (&json!(2), &json!(true))
-    );
+    assert_eq!((&other["leader"], &other["has_quorum"]), (&json!(2), &json!(true)));
 }
 
 #[test]
@@ -203,10 +169,7 @@ fn of_two_leaders_the_higher_term_wins() {
     newer.groups[0].leads = true;
     newer.groups[0].term = 5;
     let view = view(&document(), [report(1), report(2), newer, report(4)]);
-    assert_eq!(
-        (&view["shards"][0]["leader"], &view["shards"][0]["term"]),
-        (&json!(3), &json!(5))
-    );
+    assert_eq!((&view["shards"][0]["leader"], &view["shards"][0]["term"]), (&json!(3), &json!(5)));
 }
 
 #[test]
@@ -222,10 +185,7 @@ fn the_node_state_shows_the_most_important_condition() {
     let mut degraded = report(4);
     degraded.groups[5].stopped = Some("digest differs".to_owned());
     let shown_now = view(&cluster, [faulted, report(2), joining, degraded]);
-    assert_eq!(
-        states(&shown_now),
-        ["faulted", "draining", "joining", "degraded"]
-    );
+    assert_eq!(states(&shown_now), ["faulted", "draining", "joining", "degraded"]);
     assert_eq!(shown_now["nodes"][1]["duty"], "drained");
 
     let mut cluster = document();
@@ -272,10 +232,7 @@ fn a_node_that_has_diverged_or_is_catching_up_is_not_shown_as_ready() {
     let mut behind = report(4);
     behind.catching_up.0 = Some("it lacks committed entries".to_owned());
     let shown = view(&document(), [report(1), report(2), diverged, behind]);
-    assert_eq!(
-        states(&shown),
-        ["ready", "ready", "diverged", "catching_up"]
-    );
+    assert_eq!(states(&shown), ["ready", "ready", "diverged", "catching_up"]);
     assert_eq!(shown["nodes"][2]["diverged"], "replace node 3");
     assert_eq!(shown["shards"][0]["leader"], 1);
 }
@@ -283,11 +240,7 @@ fn a_node_that_has_diverged_or_is_catching_up_is_not_shown_as_ready() {
 #[test]
 fn a_replacement_node_is_shown_instead_of_its_predecessor() {
     let id = new_node_id(4, 1).unwrap();
-    let add = ClusterChange::Add {
-        node_id: id,
-        info: info(4, "b"),
-        learner: false,
-    };
+    let add = ClusterChange::Add { node_id: id, info: info(4, "b"), learner: false };
     let cluster = document().decide(&add, &[1, 2, 3].into()).unwrap();
     let mut nodes: BTreeMap<u64, _> = [1, 2, 3].map(|id| (id, report(id))).into();
     nodes.insert(id, report(id));
@@ -295,10 +248,7 @@ fn a_replacement_node_is_shown_instead_of_its_predecessor() {
         for group in &mut report.groups {
             group.learners = vec![new_node_id(4, 1).unwrap()];
         }
-        (
-            id,
-            (report.info.clone(), NodeResponse::Report(Box::new(report))),
-        )
+        (id, (report.info.clone(), NodeResponse::Report(Box::new(report))))
     });
     let known = ClusterReport::from_all_nodes(&cluster, 1, nodes.collect());
     let view = serde_json::to_value(known.to_json()).unwrap();
@@ -307,15 +257,8 @@ fn a_replacement_node_is_shown_instead_of_its_predecessor() {
     assert_eq!(ids, [1, 2, 3, 4]);
     assert_eq!(states(&view), ["ready", "ready", "ready", "joining"]);
     let shard = &view["shards"][0];
-    let fields = (
-        &shard["voters"],
-        &shard["learners"],
-        &shard["planned_voters"],
-    );
-    assert_eq!(
-        fields,
-        (&json!([1, 2, 3]), &json!([4]), &json!([1, 2, 3, 4]))
-    );
+    let fields = (&shard["voters"], &shard["learners"], &shard["planned_voters"]);
+    assert_eq!(fields, (&json!([1, 2, 3]), &json!([4]), &json!([1, 2, 3, 4])));
     assert_eq!(view["removed"], json!([]));
 }
 
@@ -327,11 +270,7 @@ fn a_local_view_marks_other_nodes_as_unknown() {
     assert_eq!(view["told_by"], 3);
     let shard = &view["shards"][1];
     assert_eq!(
-        (
-            &shard["leader"],
-            &shard["has_quorum"],
-            &shard["committed_index"]
-        ),
+        (&shard["leader"], &shard["has_quorum"], &shard["committed_index"]),
         (&json!(2), &json!(true), &json!(7))
     );
     assert_eq!(view["nodes"][1]["leads"], 8);

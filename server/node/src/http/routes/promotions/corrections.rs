@@ -116,16 +116,11 @@ async fn decide(
         }
     } else {
         let offers: Vec<&Offer> = lines.iter().map(|line| line.offer).collect();
-        for (line, found) in lines
-            .iter()
-            .zip(context.service.find_existing(&offers).await)
-        {
+        for (line, found) in lines.iter().zip(context.service.find_existing(&offers).await) {
             let mut notes = Relations::default();
             let step = found.map_err(Problem::from).and_then(|known| {
                 let compare = |known| compare(context, known, *line);
-                let step = known
-                    .as_ref()
-                    .map_or(Ok((LineOutcome::Valid, None)), compare);
+                let step = known.as_ref().map_or(Ok((LineOutcome::Valid, None)), compare);
                 notes.after = predict(known.as_ref(), &step);
                 step
             });

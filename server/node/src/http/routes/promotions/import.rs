@@ -133,10 +133,7 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(rules: Rules) -> Self {
-        Batch {
-            rules,
-            ..Self::default()
-        }
+        Batch { rules, ..Self::default() }
     }
 
     /// Adds a line, if it is valid.
@@ -171,10 +168,8 @@ impl Batch {
     ) -> Result<Vec<Promotion>, Problem> {
         let must_match = self.rules.match_sku_and_start;
         let skus = self.offers.iter().flat_map(|offer| &offer.terms.sku_ids);
-        let skus: BTreeSet<&str> = skus
-            .filter(|_| dry_run || must_match)
-            .map(|sku| &**sku)
-            .collect();
+        let skus: BTreeSet<&str> =
+            skus.filter(|_| dry_run || must_match).map(|sku| &**sku).collect();
         let known = match context.service.promotions_of_skus(&skus).await {
             Ok(known) => known,
             Err(refusal) if must_match => return Err(refusal.into()),
@@ -198,9 +193,7 @@ impl Batch {
         let known = self.match_ids(context, dry_run).await?;
         let rules = &self.rules;
         let lines = self.offers.iter().zip(&self.bodies);
-        let lines: Vec<_> = lines
-            .map(|(offer, body)| Line { offer, body, rules })
-            .collect();
+        let lines: Vec<_> = lines.map(|(offer, body)| Line { offer, body, rules }).collect();
         let mut results = if rules.update {
             corrections::import(context, &lines, dry_run, by).await
         } else {
@@ -245,9 +238,8 @@ async fn note_existing(
     results: &mut [(LineResult, Relations)],
 ) {
     let all = lines.iter().zip(results);
-    let existing: Vec<_> = all
-        .filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists)))
-        .collect();
+    let existing: Vec<_> =
+        all.filter(|(_, (result, _))| matches!(result, Ok(LineOutcome::Exists))).collect();
     let offers: Vec<&Offer> = existing.iter().map(|(line, _)| line.offer).collect();
     let found = context.service.find_existing(&offers).await;
     for ((_, (result, relations)), found) in existing.into_iter().zip(found) {
@@ -321,11 +313,7 @@ fn parse_query(query: Option<&str>) -> Result<ImportQuery, Problem> {
     };
     let first_line = query.take_number("first_line", 1, u64::from(u32::MAX), 1)?;
     query.finish()?;
-    Ok(ImportQuery {
-        dry_run,
-        rules,
-        first_line,
-    })
+    Ok(ImportQuery { dry_run, rules, first_line })
 }
 
 /// The non-blank lines, each with its index from 0.
@@ -333,9 +321,7 @@ pub(super) fn numbered_lines(body: &[u8]) -> impl Iterator<Item = (u64, &[u8])> 
     let lines = body.split(|byte| *byte == b'\n');
     // Concatenated files have a byte-order mark at the start of each part.
     let lines = lines.map(|line| line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line));
-    (0..)
-        .zip(lines)
-        .filter(|(_, line)| !line.trim_ascii().is_empty())
+    (0..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
 /// The index from 0 of a non-blank line, and whether it is valid.
@@ -367,10 +353,7 @@ pub(super) fn parse_offer(line: &[u8], declared: &dyn DeclaredChannels) -> Resul
                 let message = error.to_string();
                 let message = message.split(" at line ").next().unwrap_or_default();
                 let column = error.column();
-                Problem::invalid(
-                    "",
-                    &format!("the line is not JSON: {message} at column {column}"),
-                )
+                Problem::invalid("", &format!("the line is not JSON: {message} at column {column}"))
             }
         }
     })
@@ -417,16 +400,11 @@ mod tests {
         let body = b"{\"promotion_id\":\"A\",\"quantity\":1}\r\n\n{\"promotion_id\":\"B\"}\n  \n{\"promotion_id\":\"C\",\"quantity\":1}";
         let mut batch = Batch::default();
         let lines = super::parse_lines(body, &mut batch, &Vec::new()).unwrap();
-        let ids: Vec<&str> = batch
-            .offers
-            .iter()
-            .map(|offer| offer.promotion_id.as_str())
-            .collect();
+        let ids: Vec<&str> = batch.offers.iter().map(|offer| offer.promotion_id.as_str()).collect();
         assert_eq!(ids, ["A", "C"]);
         let parsed = lines.iter();
-        let parsed: Vec<(u64, Result<&(), &str>)> = parsed
-            .map(|(at, parsed)| (*at, parsed.as_ref().map_err(Problem::field)))
-            .collect();
+        let parsed: Vec<(u64, Result<&(), &str>)> =
+            parsed.map(|(at, parsed)| (*at, parsed.as_ref().map_err(Problem::field))).collect();
         assert_eq!(parsed, [(0, Ok(&())), (2, Err("quantity")), (4, Ok(&()))]);
     }
 
@@ -435,26 +413,15 @@ mod tests {
         let wrong = parse_offer(b"{\"promotion_id\": oops}", &Vec::new()).unwrap_err();
         assert_eq!((wrong.status(), wrong.field()), (400, ""));
         let message = wrong.detail();
-        assert!(
-            message.ends_with(" at column 18") && !message.contains("line 1"),
-            "{message}"
-        );
+        assert!(message.ends_with(" at column 18") && !message.contains("line 1"), "{message}");
     }
 
     #[test]
     fn one_line_over_the_limit_refuses_the_whole_import() {
         let most = "{}\n".repeat(IMPORT_LINES_MAX);
-        assert_eq!(
-            parse_lines(most.as_bytes()).unwrap().len(),
-            IMPORT_LINES_MAX
-        );
+        assert_eq!(parse_lines(most.as_bytes()).unwrap().len(), IMPORT_LINES_MAX);
         let more = most + "\n\n{}";
-        assert!(
-            parse_lines(more.as_bytes())
-                .unwrap_err()
-                .detail()
-                .contains("8192")
-        );
+        assert!(parse_lines(more.as_bytes()).unwrap_err().detail().contains("8192"));
         assert!(parse_lines(b"").unwrap().is_empty());
     }
 
@@ -476,19 +443,14 @@ mod tests {
 
     #[test]
     fn by_default_an_import_is_not_a_dry_run_and_starts_at_line_1() {
-        let query = |dry_run, first_line| ImportQuery {
-            dry_run,
-            rules: Rules::default(),
-            first_line,
-        };
+        let query =
+            |dry_run, first_line| ImportQuery { dry_run, rules: Rules::default(), first_line };
         assert_eq!(parse_query(None), Ok(query(false, 1)));
         let parsed = parse_query(Some("dry_run=true&first_line=8193"));
         assert_eq!(parsed, Ok(query(true, 8193)));
-        for (field, wrong) in [
-            ("dry_run", "dry_run=maybe"),
-            ("first_line", "first_line=0"),
-            ("x", "x=1"),
-        ] {
+        for (field, wrong) in
+            [("dry_run", "dry_run=maybe"), ("first_line", "first_line=0"), ("x", "x=1")]
+        {
             assert_eq!(parse_query(Some(wrong)).unwrap_err().field(), field);
         }
     }

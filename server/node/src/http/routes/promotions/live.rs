@@ -15,14 +15,7 @@ use super::corrections::{Line, changes_between, view};
 use super::merge_patch::names;
 
 /// The terms that a preview shows. Others, such as 1,024 SKUs, would make it too large.
-const SHOWN: [&str; 6] = [
-    "title",
-    "quantity",
-    "starts_at",
-    "ends_at",
-    "limits",
-    "price",
-];
+const SHOWN: [&str; 6] = ["title", "quantity", "starts_at", "ends_at", "limits", "price"];
 
 /// The promotion that `offer` creates.
 pub(super) fn created(offer: &Offer, now: UnixMs) -> Promotion {
@@ -74,11 +67,8 @@ pub(super) fn describe(after: &Promotion, line: Line<'_>, now: UnixMs) -> LiveJs
     };
     let changes = changes_between(&view(&line.offer.terms, line.offer.quantity), &live);
     let stated = changes.into_iter().filter(|own| is_stated(&own.field));
-    let differences = stated.map(|own| Difference {
-        field: own.field,
-        sheet: own.old,
-        live: own.new,
-    });
+    let differences =
+        stated.map(|own| Difference { field: own.field, sheet: own.old, live: own.new });
     LiveJson {
         state: after.state(now).as_str().to_owned(),
         differences: differences.collect(),

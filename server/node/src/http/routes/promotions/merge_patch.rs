@@ -36,9 +36,7 @@ pub(super) async fn change(
     // If the client sent its own expected version, a conflict is not retried.
     let is_expected = patch.contains_key("expected_version");
     for tries in 1.. {
-        let get = Command::GetPromotion {
-            promotion_id: promotion_id.clone(),
-        };
+        let get = Command::GetPromotion { promotion_id: promotion_id.clone() };
         let (view, _) = context.service.promotion(promotion_id, get).await?;
         let present = PromotionJson::new(&view, context.service.now());
         let present = serde_json::to_value(&present).unwrap_or_default();
@@ -76,9 +74,7 @@ struct UniqueKeys(Value);
 
 impl<'de> Deserialize<'de> for UniqueKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer
-            .deserialize_any(UniqueKeysVisitor)
-            .map(UniqueKeys)
+        deserializer.deserialize_any(UniqueKeysVisitor).map(UniqueKeys)
     }
 }
 
@@ -210,11 +206,7 @@ mod tests {
     #[test]
     fn omitted_fields_are_unchanged() {
         let limits = change(&json!({"limits": {"per_ip": 500}})).unwrap().limits;
-        let expected = Limits {
-            per_pin: Some(1),
-            per_ip: Some(500),
-            ..Limits::default()
-        };
+        let expected = Limits { per_pin: Some(1), per_ip: Some(500), ..Limits::default() };
         assert_eq!(limits, Some(expected));
         let price = change(&json!({"price": {"promotion_cents": 3}})).unwrap();
         let price = price.price.unwrap().unwrap();

@@ -115,11 +115,7 @@ async fn show_written(
     // The state is that of the write, however long it takes to read the pools.
     let now = context.service.now();
     let pool_warnings = pool_warnings::of_written(&context.service, &view.promotion).await;
-    let shape = WrittenJson {
-        promotion: PromotionJson::new(view, now),
-        warnings,
-        pool_warnings,
-    };
+    let shape = WrittenJson { promotion: PromotionJson::new(view, now), warnings, pool_warnings };
     Reply::json(status, &shape)
 }
 
@@ -128,12 +124,7 @@ async fn show_written(
 pub(crate) async fn get_stale(context: &ServerContext, id: &str, query: Option<&str>) -> ApiResult {
     let promotion_id = parse_stale_read(id, query)?;
     let unknown = || Rejection::new(Code::PromotionNotFound, Some(promotion_id.clone()));
-    let stale = context
-        .service
-        .node()
-        .replica()
-        .stale_promotion(&promotion_id)
-        .await;
+    let stale = context.service.node().replica().stale_promotion(&promotion_id).await;
     let stale = stale.ok_or_else(Problem::unavailable)?;
     let promotion = stale.promotion.ok_or_else(unknown)?;
     // Only the leader counts attempts.
@@ -192,17 +183,11 @@ async fn replace_fields(
 ) -> Result<(PromotionView, Option<PromotionView>), Problem> {
     let change = context.fit_to_protocol(parse_change(body, &context.service)?);
     let may_remove = warnings::replaces_object(&change);
-    let command = Command::ChangePromotion {
-        promotion_id: promotion_id.clone(),
-        change,
-    };
+    let command = Command::ChangePromotion { promotion_id: promotion_id.clone(), change };
     context.check_protocol(&command)?;
     // The read is only for a warning, so the change does not depend on the version that it finds.
-    let before = if may_remove {
-        context.service.read_promotion(promotion_id).await?
-    } else {
-        None
-    };
+    let before =
+        if may_remove { context.service.read_promotion(promotion_id).await? } else { None };
     let changed = context.service.promotion(promotion_id, command.audited(by));
     Ok((changed.await?.0, before))
 }
@@ -219,11 +204,7 @@ pub(crate) async fn stop(
     run(
         context,
         &promotion_id.clone(),
-        Command::StopPromotion {
-            promotion_id,
-            stopped,
-        }
-        .audited(request.by()),
+        Command::StopPromotion { promotion_id, stopped }.audited(request.by()),
     )
     .await
 }
@@ -244,10 +225,7 @@ pub(crate) async fn call_off(
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
     let refund = !request.body.is_empty() && parse::<Object<CallOffBody>>(request.body)?.0.refund;
-    let called_off = context
-        .service
-        .call_off(&promotion_id, refund, request.by())
-        .await?;
+    let called_off = context.service.call_off(&promotion_id, refund, request.by()).await?;
     let body = CallOffProgressJson {
         promotion: PromotionJson::new(&called_off.view, context.service.now()),
         done: Some(called_off.is_done),
@@ -279,35 +257,23 @@ pub(crate) async fn discard(
 ) -> ApiResult {
     let promotion_id = parse_target(id, request.query)?;
     check_no_body(request.body)?;
-    let command = Command::DiscardPromotion {
-        promotion_id: promotion_id.clone(),
-    };
+    let command = Command::DiscardPromotion { promotion_id: promotion_id.clone() };
     context.check_protocol(&command)?;
     run(context, &promotion_id, command.audited(request.by())).await
 }
 
 /// Lists promotions in the order of their ids.
 pub(crate) async fn list(context: &ServerContext, query: Option<&str>) -> ApiResult {
-    let ListQuery {
-        filter,
-        after,
-        limit,
-    } = parse_list(query)?;
+    let ListQuery { filter, after, limit } = parse_list(query)?;
     // Fetch one extra promotion to learn whether there is a next page.
-    let found = context
-        .service
-        .find_promotions(&filter, after, limit + 1)
-        .await?;
+    let found = context.service.find_promotions(&filter, after, limit + 1).await?;
     let mut views = found.views;
     let count_fitting = count_fitting(&views).min(limit);
     let more = views.len() > count_fitting;
     views.truncate(count_fitting);
     let now = context.service.now();
     let page = PromotionsPage {
-        promotions: views
-            .iter()
-            .map(|view| PromotionJson::new(view, now))
-            .collect(),
+        promotions: views.iter().map(|view| PromotionJson::new(view, now)).collect(),
         next: if more {
             views.last().map(|view| view.promotion.id.to_string())
         } else {
@@ -379,11 +345,7 @@ fn parse_list(query: Option<&str>) -> Result<ListQuery, Problem> {
     let limit = query.take_number("limit", 1, LIST_MAX, LIST_DEFAULT)?;
     query.finish()?;
     let limit = usize::try_from(limit).expect("at most 1000");
-    Ok(ListQuery {
-        filter,
-        after,
-        limit,
-    })
+    Ok(ListQuery { filter, after, limit })
 }
 
 #[cfg(test)]
@@ -396,11 +358,7 @@ mod tests {
 
     #[test]
     fn a_list_takes_a_state_a_cursor_and_a_limit() {
-        let all = ListQuery {
-            filter: PromotionFilter::default(),
-            after: None,
-            limit: 100,
-        };
+        let all = ListQuery { filter: PromotionFilter::default(), after: None, limit: 100 };
         assert_eq!(parse_list(None).unwrap(), all);
         let some = parse_list(Some("state=sold_out&after=A&limit=1000")).unwrap();
         let after = Some(PromotionId::new("A").unwrap());
@@ -429,11 +387,7 @@ mod tests {
             ("after", "after=a%0Ab"),
             ("colour", "colour=red"),
         ] {
-            assert_eq!(
-                parse_list(Some(query)).unwrap_err().field(),
-                field,
-                "{query}"
-            );
+            assert_eq!(parse_list(Some(query)).unwrap_err().field(), field, "{query}");
         }
         assert_eq!(parse_target("A", Some("x=1")).unwrap_err().field(), "x");
     }
@@ -450,11 +404,7 @@ mod tests {
             ("consistency", "consistency=fresh"),
             ("colour", "consistency=stale&colour=red"),
         ] {
-            assert_eq!(
-                consistency(Some(query)).unwrap_err().field(),
-                field,
-                "{query}"
-            );
+            assert_eq!(consistency(Some(query)).unwrap_err().field(), field, "{query}");
         }
     }
 }

@@ -35,11 +35,7 @@ pub(super) fn decide(
     if is_over && !(own.is_some() && found.is_open(now)) {
         return Ok((LineOutcome::Past, None));
     }
-    if let Some(other) = found
-        .statement
-        .as_ref()
-        .filter(|it| own.is_none() && !it.is_kept)
-    {
+    if let Some(other) = found.statement.as_ref().filter(|it| own.is_none() && !it.is_kept) {
         notes.other_plan = Some(other.plan.to_string());
         let reason = format!("{} belongs to the plan {}", found.id, other.plan);
         return Err(Problem::invalid("plan", &reason));
@@ -91,9 +87,7 @@ pub(super) fn decide(
             let step = update(context, known, offer_of(&wanted)?, line.rules)?;
             if let LineOutcome::Changed(changes) = &step.0 {
                 let live = view(&known.terms, known.imported_quantity());
-                let edited = changes_between(&before, &live)
-                    .into_iter()
-                    .map(|it| it.field);
+                let edited = changes_between(&before, &live).into_iter().map(|it| it.field);
                 let is_changed = |field: &String| changes.iter().any(|it| it.field == *field);
                 notes.overrides = edited.filter(is_changed).collect();
             }

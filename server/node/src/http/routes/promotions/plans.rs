@@ -55,11 +55,7 @@ pub(super) async fn read_all(context: &ServerContext, plan: &PlanName) -> Result
     loop {
         let promotions;
         (promotions, after) = page(context, plan, after).await?;
-        planned.extend(
-            promotions
-                .into_iter()
-                .map(|own| (own.promotion_id.clone(), own)),
-        );
+        planned.extend(promotions.into_iter().map(|own| (own.promotion_id.clone(), own)));
         if after.is_none() {
             return Ok(planned);
         }
@@ -74,10 +70,7 @@ async fn page(
     context.require_protocol(protocol::PLANS)?;
     let (found, next) = context.service.plan_page(plan, after).await?;
     let now = context.service.now();
-    Ok((
-        found.iter().filter_map(|own| json_of(own, now)).collect(),
-        next,
-    ))
+    Ok((found.iter().filter_map(|own| json_of(own, now)).collect(), next))
 }
 
 fn json_of(found: &PlannedPromotion, now: UnixMs) -> Option<PlannedJson> {
@@ -107,9 +100,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
     }
     context.require_protocol(protocol::PLANS)?;
     let service = &context.service;
-    let found = service
-        .find_planned(&Vec::from_iter(&body.promotion_ids))
-        .await;
+    let found = service.find_planned(&Vec::from_iter(&body.promotion_ids)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (mut skipped, mut commands) = (Vec::new(), Vec::new());
     let remembers = body.action == PlanAction::Remember;
@@ -129,10 +120,7 @@ pub(crate) async fn act(context: &ServerContext, plan: &str, request: ApiRequest
             && own.statement.is_none()
             && (own.promotion.is_none() || body.action == PlanAction::Forget);
         if let Some((statement, command)) = statement.zip(command) {
-            let terms = own
-                .promotion
-                .as_ref()
-                .map_or(&statement.terms, |it| &it.terms);
+            let terms = own.promotion.as_ref().map_or(&statement.terms, |it| &it.terms);
             commands.push((&own.id, &**terms, command.audited(request.by())));
         } else if !is_done {
             skipped.push(own.id.to_string());
@@ -164,11 +152,8 @@ fn command_for(
             is_mark.then(|| PlanCommand::write(found, Some(statement.clone()), None))
         }
         (PlanAction::Keep, _) => {
-            let kept = Statement {
-                is_kept: true,
-                version: found.next_version(),
-                ..statement.clone()
-            };
+            let kept =
+                Statement { is_kept: true, version: found.next_version(), ..statement.clone() };
             Some(PlanCommand::write(found, Some(kept), None))
         }
         (PlanAction::Prune, Some(promotion)) => {

@@ -37,10 +37,7 @@ pub(crate) fn of(member: &Promotion, pools: &Pools, now: UnixMs) -> Vec<PoolWarn
             (_, Some((end, pool_start))) if end <= pool_start => NOT_STARTED,
             _ => return None,
         };
-        Some(PoolWarning {
-            pool: pool.id.to_string(),
-            code: code.to_owned(),
-        })
+        Some(PoolWarning { pool: pool.id.to_string(), code: code.to_owned() })
     };
     let own = terms.pools.iter().filter_map(|id| pools.get(id));
     own.filter_map(warning).collect()
@@ -64,9 +61,7 @@ pub(super) async fn read_pools(service: &Service, written: &[&Promotion], dry_ru
         }
     }
     let others: Vec<PromotionId> = named.into_iter().cloned().collect();
-    let found = in_time(service.find_by_id(&others), dry_run)
-        .await
-        .into_iter();
+    let found = in_time(service.find_by_id(&others), dry_run).await.into_iter();
     pools.extend(found.flatten().flatten().map(|own| (own.id.clone(), own)));
     pools
 }

@@ -23,10 +23,8 @@ pub(super) fn adopt_ids(offers: &mut [Offer], known: &[Promotion], is_plan: bool
         let skus: BTreeSet<String> = terms.sku_ids.iter().cloned().collect();
         (skus, terms.starts_at)
     };
-    let own_starts: HashMap<PromotionId, Option<UnixMs>> = offers
-        .iter()
-        .map(|own| (own.promotion_id.clone(), own.terms.starts_at))
-        .collect();
+    let own_starts: HashMap<PromotionId, Option<UnixMs>> =
+        offers.iter().map(|own| (own.promotion_id.clone(), own.terms.starts_at)).collect();
     let known_ids: HashSet<&PromotionId> = known.iter().map(|own| &own.id).collect();
     let mut matches: HashMap<_, Vec<&PromotionId>> = HashMap::new();
     let mut deleted = HashMap::new();
@@ -81,11 +79,7 @@ impl Sale<'_> {
 /// stock. An offer for an existing promotion keeps the terms that it does not have.
 pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Vec<Vec<String>> {
     let is_open = |own: &&Promotion| own.closed.is_none();
-    let mut open: HashMap<_, _> = known
-        .iter()
-        .filter(is_open)
-        .map(|own| (&own.id, own))
-        .collect();
+    let mut open: HashMap<_, _> = known.iter().filter(is_open).map(|own| (&own.id, own)).collect();
     let mut all = Vec::new();
     for (line, offer) in offers.iter().enumerate() {
         let old = open.remove(&offer.promotion_id).map(|own| &*own.terms);
@@ -97,11 +91,7 @@ pub(crate) fn overlaps(offers: &[Offer], known: &[Promotion], now: UnixMs) -> Ve
         let old = old.unwrap_or(terms);
         let sale = Sale {
             id,
-            pools: if terms.pools.is_empty() {
-                &old.pools
-            } else {
-                &terms.pools
-            },
+            pools: if terms.pools.is_empty() { &old.pools } else { &terms.pools },
             start: terms.starts_at.or(old.starts_at).unwrap_or(now).max(now),
             end: terms.ends_at.or(old.ends_at).unwrap_or(UnixMs(u64::MAX)),
             line,

@@ -33,10 +33,7 @@ use super::plans;
 use crate::frontend::ServerContext;
 
 /// The limits for an uploaded file: as many rows as one import accepts, and 2 KiB per row.
-const BOUNDS: FileBounds = FileBounds {
-    rows: IMPORT_LINES_MAX,
-    bytes: 16 << 20,
-};
+const BOUNDS: FileBounds = FileBounds { rows: IMPORT_LINES_MAX, bytes: 16 << 20 };
 
 /// How long a request waits while other files are being read.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -193,8 +190,7 @@ fn take_built_in(query: &mut Query<'_>, has_currency: bool) -> Result<Mapping, P
 pub(crate) fn take_zone(query: &mut Query<'_>) -> Result<Option<jiff::tz::TimeZone>, Problem> {
     let zone = query.take("time_zone");
     let zone = zone.map(|text| time::zone(&text.replace(' ', "+")));
-    zone.transpose()
-        .map_err(|reason| Problem::invalid("time_zone", &reason))
+    zone.transpose().map_err(|reason| Problem::invalid("time_zone", &reason))
 }
 
 /// Reads the rows, and builds the promotion to create for each row that has no problem.
@@ -205,9 +201,7 @@ fn read(file: &[u8], options: &SheetOptions) -> Result<(Sheet, Batch), SheetErro
         Content::Lines(lines) => {
             BOUNDS.check_rows(numbered_lines(&lines).count())?;
             Sheet {
-                rows: numbered_lines(&lines)
-                    .map(|line| row_of_line(line, &declared))
-                    .collect(),
+                rows: numbered_lines(&lines).map(|line| row_of_line(line, &declared)).collect(),
                 current_stock: options.mapping.current_stock,
                 ..Sheet::default()
             }

@@ -74,10 +74,7 @@ impl DatabaseError {
                 return Self { cause, message };
             }
         };
-        Self {
-            cause,
-            message: format!("{message}; {advice}"),
-        }
+        Self { cause, message: format!("{message}; {advice}") }
     }
 
     /// The error for a call that took longer than `timeout`.

@@ -66,10 +66,7 @@ impl MySql {
             .stmt_cache_size(STATEMENTS_MAX)
             .init(SESSION_SETUP.to_vec());
         let connection = Conn::new(opts).map_err(|error| classify(&error, timeout))?;
-        let mut database = Self {
-            connection,
-            timeout,
-        };
+        let mut database = Self { connection, timeout };
         database.set_sql_mode()?;
         database.set_isolation_level()?;
         Ok(database)
@@ -205,10 +202,7 @@ fn classify(error: &mysql::Error, timeout: Duration) -> DatabaseError {
 
 /// Classifies a server error. From 1900 on, a code can mean different errors in MySQL and MariaDB.
 /// For each such code below, the sink's statements can cause only one of the two errors.
-#[expect(
-    clippy::match_same_arms,
-    reason = "each group of codes has its own comment"
-)]
+#[expect(clippy::match_same_arms, reason = "each group of codes has its own comment")]
 fn cause_of(code: u16, message: &str) -> ErrorCause {
     match code {
         // Missing privileges, a wrong or expired password, a refused host, or a locked account.

@@ -59,11 +59,7 @@ impl Postgres {
             runtime.map_err(|error| DatabaseError::new(ErrorCause::Other, error.to_string()))?;
         let connect = connect_with_fallback(config, &policy, tls);
         let client = call(&runtime, timeout, connect)?;
-        let mut database = Self {
-            client,
-            runtime,
-            timeout,
-        };
+        let mut database = Self { client, runtime, timeout };
         database.warn_once_about_encoding()?;
         Ok(database)
     }
@@ -107,13 +103,7 @@ async fn connect_with_fallback(
         (Err(first), Some(mode)) => {
             let second = connect_in(config, mode, tls).await;
             // Prefer an error from the server, such as a wrong password, over a TLS error.
-            second.map_err(|second| {
-                if first.code().is_some() {
-                    first
-                } else {
-                    second
-                }
-            })
+            second.map_err(|second| if first.code().is_some() { first } else { second })
         }
         (first, _) => first,
     }
@@ -129,10 +119,7 @@ async fn connect_in(
     let mut direct = config.clone();
     let options = config.get_options().unwrap_or_default();
     direct.options(format!("{options} {DIRECT_OPTION}").trim_start());
-    let rejections = [
-        SqlState::PROTOCOL_VIOLATION,
-        SqlState::FEATURE_NOT_SUPPORTED,
-    ];
+    let rejections = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
     let (client, connection) = match direct.connect(tls.clone()).await {
         Err(error) if error.code().is_some_and(|code| rejections.contains(code)) => {
             config.connect(tls).await?
@@ -158,10 +145,8 @@ impl Database for Postgres {
             unreachable!("PostgreSQL takes rows as arrays: see Dialect::add");
         };
         let arrays = column_arrays(statement.columns, &rows)?;
-        let params: Vec<(&(dyn ToSql + Sync), Type)> = arrays
-            .iter()
-            .map(|(array, array_type)| (&**array as _, array_type.clone()))
-            .collect();
+        let params: Vec<(&(dyn ToSql + Sync), Type)> =
+            arrays.iter().map(|(array, array_type)| (&**array as _, array_type.clone())).collect();
         let run = self.client.execute_typed(text, &params);
         call(&self.runtime, self.timeout, run)
     }

@@ -62,12 +62,7 @@ impl TlsPolicy {
             ("require", None) if !is_named => Some("the database's certificate"),
             _ => None,
         };
-        let policy = |mode, fallback, check| TlsPolicy {
-            mode,
-            fallback,
-            check,
-            unverified,
-        };
+        let policy = |mode, fallback, check| TlsPolicy { mode, fallback, check, unverified };
         let required = |check| policy(SslMode::Require, None, check);
         let unchecked = |mode, fallback| policy(mode, fallback, CertificateCheck::Nothing);
         let policy = match (mode, file) {
@@ -119,9 +114,7 @@ impl MakeTls {
                 roots: roots.map_err(|error| error.to_string())?.map(Into::into),
                 algorithms: config.crypto_provider().signature_verification_algorithms,
             };
-            config
-                .dangerous()
-                .set_certificate_verifier(Arc::new(verifier));
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
             Ok::<_, String>(config)
         };
         let config = match check {
@@ -148,11 +141,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<S> for M
 
     fn make_tls_connect(&mut self, domain: &str) -> io::Result<Connector> {
         // A Unix socket has no host name, and does not use TLS.
-        let name = if domain.is_empty() {
-            "localhost"
-        } else {
-            domain
-        };
+        let name = if domain.is_empty() { "localhost" } else { domain };
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         Ok(Connector(self.clone(), name))
     }
@@ -218,20 +207,12 @@ mod tests {
         let url = "postgres://shop@db/shop?sslmode=require&port=5&sslrootcert=/etc/ca.pem";
         let (url, policy) = TlsPolicy::split_from(url).unwrap();
         assert_eq!(url, "postgres://shop@db/shop?port=5");
-        assert_eq!(
-            policy.check,
-            CertificateCheck::Authority("/etc/ca.pem".into())
-        );
+        assert_eq!(policy.check, CertificateCheck::Authority("/etc/ca.pem".into()));
     }
 
     #[test]
     fn a_url_with_a_ca_never_falls_back_to_plain_text() {
-        for mode in [
-            "",
-            "sslmode=allow&",
-            "sslmode=prefer&",
-            "sslmode=verify-full&",
-        ] {
+        for mode in ["", "sslmode=allow&", "sslmode=prefer&", "sslmode=verify-full&"] {
             for (name, file) in [("ca.pem", Some("ca.pem".into())), ("system", None)] {
                 let expected = TlsPolicy {
                     mode: SslMode::Require,
@@ -256,10 +237,6 @@ mod tests {
     #[test]
     fn an_unusable_mode_is_named() {
         assert!(policy("sslmode=yes").unwrap_err().contains("sslmode=yes"));
-        assert!(
-            policy("sslmode=verify-ca")
-                .unwrap_err()
-                .contains("sslrootcert")
-        );
+        assert!(policy("sslmode=verify-ca").unwrap_err().contains("sslrootcert"));
     }
 }

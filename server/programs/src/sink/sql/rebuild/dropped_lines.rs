@@ -41,10 +41,7 @@ mod tests {
             ("seat", r#"{"pools":["hall"]}"#),
             ("member-of-purged", r#"{"pools":["purged"]}"#),
         ] {
-            let row = PromotionRow {
-                terms: Some(terms.to_owned()),
-                ..PromotionRow::default()
-            };
+            let row = PromotionRow { terms: Some(terms.to_owned()), ..PromotionRow::default() };
             promotions.insert(id.to_owned(), row);
         }
         let line = |id: &str, quantity: i64, granted: i64| LineRow {
@@ -62,10 +59,7 @@ mod tests {
             line("unknown-held", 1, 0),
         ];
         remove(&mut lines, &promotions);
-        let ids: Vec<&str> = lines
-            .iter()
-            .map(|line| line.promotion_id.as_str())
-            .collect();
+        let ids: Vec<&str> = lines.iter().map(|line| line.promotion_id.as_str()).collect();
         assert_eq!(ids, ["unknown-granted", "seat", "hall", "unknown-held"]);
     }
 }

@@ -42,9 +42,7 @@ impl EarlierFacts {
         schema: &SqlSchema,
         orders: &mut [OrderRows],
     ) -> Result<Self, Failure> {
-        let by_id = orders
-            .iter_mut()
-            .map(|rows| (rows.order.order_id.clone(), rows));
+        let by_id = orders.iter_mut().map(|rows| (rows.order.order_id.clone(), rows));
         let mut by_id: HashMap<String, &mut OrderRows> = by_id.collect();
         let (mut facts, mut stocks) = (Self::default(), Stocks::new());
         for shard in 0..SHARDS {
@@ -91,10 +89,7 @@ impl EarlierFacts {
     fn learn_start(&mut self, rows: &mut OrderRows, begun: OrderRow, lines: LineChanges) {
         let order = &mut rows.order;
         if begun.cancelled_in_advance_of.is_some() && begun.returned_at == order.returned_at {
-            *order = OrderRow {
-                order_purged_at: order.order_purged_at.take(),
-                ..begun
-            };
+            *order = OrderRow { order_purged_at: order.order_purged_at.take(), ..begun };
             rows.lines.clear();
             return;
         }
@@ -115,10 +110,7 @@ impl EarlierFacts {
             // After an exchange, only the first shard's flow has the granted quantity.
             line.granted_quantity = granted.granted_quantity.or(line.granted_quantity);
             if granted.remaining_after.is_some() && line.remaining_after.is_none() {
-                *line = LineRow {
-                    quantity: line.quantity,
-                    ..granted
-                };
+                *line = LineRow { quantity: line.quantity, ..granted };
             }
         }
     }
@@ -191,20 +183,14 @@ fn is_of_fair_sale(flow: &SinkFlow) -> bool {
 }
 
 fn closed_at(order: &OrderRow) -> Option<&str> {
-    order
-        .returned_at
-        .as_deref()
-        .or(order.confirmed_at.as_deref())
+    order.returned_at.as_deref().or(order.confirmed_at.as_deref())
 }
 
 /// Uses the promotion's current price for each line whose grant is unknown. Returns whether any
 /// price was set.
 fn use_current_prices(lines: &mut [LineRow], promotions: &PromotionRows) -> bool {
     let mut is_used = false;
-    for line in lines
-        .iter_mut()
-        .filter(|line| line.remaining_after.is_none())
-    {
+    for line in lines.iter_mut().filter(|line| line.remaining_after.is_none()) {
         if let Some(promotion) = promotions.get(&line.promotion_id) {
             line.unit_price_cents = promotion.price_cents;
             line.unit_currency.clone_from(&promotion.currency);

@@ -38,16 +38,11 @@ pub(super) fn extras_of(
     };
     for (line, item) in rows.lines.iter().zip(lines) {
         let promotion_id = &item.promotion_id;
-        let promotion = state
-            .shard(shard_of(promotion_id).shard_index())
-            .promotion(promotion_id);
-        let pools = promotion
-            .into_iter()
-            .flat_map(|promotion| &promotion.terms.pools);
-        extras.pools.extend(pools.map(|pool| PoolLink {
-            member: promotion_id.clone(),
-            pool: pool.clone(),
-        }));
+        let promotion = state.shard(shard_of(promotion_id).shard_index()).promotion(promotion_id);
+        let pools = promotion.into_iter().flat_map(|promotion| &promotion.terms.pools);
+        extras.pools.extend(
+            pools.map(|pool| PoolLink { member: promotion_id.clone(), pool: pool.clone() }),
+        );
         // An older sink stores both values of a changed key.
         let keys = merged_keys(&line.key_hashes);
         for key in keys.iter().flat_map(|keys| keys.split(' ')) {
@@ -96,16 +91,10 @@ pub(super) fn extras_of(
 fn checkout_of(row: &OrderRow) -> Result<Option<Checkout>, Failure> {
     let fields = |revision| serde_json::json!({"revision": revision, "reuse": row.reuse});
     let checkout = row.revision.map(fields).map(serde_json::from_value);
-    checkout
-        .transpose()
-        .map_err(|_| invalid(&row.order_id, "its revision or reuse is invalid"))
+    checkout.transpose().map_err(|_| invalid(&row.order_id, "its revision or reuse is invalid"))
 }
 
 pub(super) fn unit_price(cents: Option<i64>, currency: Option<String>) -> Option<UnitPrice> {
     let cents = cents?.try_into().ok()?;
-    UnitPrice::of(&Price {
-        original_cents: cents,
-        promotion_cents: cents,
-        currency: currency?,
-    })
+    UnitPrice::of(&Price { original_cents: cents, promotion_cents: cents, currency: currency? })
 }

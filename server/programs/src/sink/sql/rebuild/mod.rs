@@ -88,10 +88,7 @@ pub(in crate::sink) fn read(
             row.revenue = None;
         }
     }
-    let config = position
-        .config
-        .as_deref()
-        .and_then(|text| config_of(text, now));
+    let config = position.config.as_deref().and_then(|text| config_of(text, now));
     if config.is_none() {
         warnings.push(
             "the tables do not have the cluster's configuration, so the defaults apply: \
@@ -138,9 +135,7 @@ fn read_promotions(
         "1 = 1",
         |row: &PromotionRow| &row.promotion_id,
         |_, rows| {
-            let live = rows
-                .into_iter()
-                .filter(|row| row.promotion_purged_at.is_none());
+            let live = rows.into_iter().filter(|row| row.promotion_purged_at.is_none());
             promotions.extend(live.map(|row| (row.promotion_id.clone(), row)));
             Ok::<_, DatabaseError>(())
         },
@@ -174,12 +169,7 @@ fn forget_revisions(
     warnings: &mut Vec<String>,
 ) -> Result<(), DatabaseError> {
     let query = r#"SELECT DISTINCT order_id FROM flows WHERE flow LIKE '%,"revision":%'"#;
-    let stated: BTreeSet<String> = database
-        .read(query)?
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect();
+    let stated: BTreeSet<String> = database.read(query)?.into_iter().flatten().flatten().collect();
     let mut order_ids = Vec::new();
     for OrderRows { order, .. } in orders {
         if order.revision.take().is_some() || stated.contains(&order.order_id) {
@@ -240,9 +230,6 @@ fn invalid(key: &str, what: impl std::fmt::Display) -> Failure {
 
 /// Parses the column `name` of a row, which must hold a time.
 fn unix_ms(key: &str, name: &str, time: Option<&str>) -> Result<UnixMs, Failure> {
-    let ms = time
-        .and_then(timestamp)
-        .and_then(|time| time.as_millisecond().try_into().ok());
-    ms.map(UnixMs)
-        .ok_or_else(|| invalid(key, format_args!("its {name} is not a time")))
+    let ms = time.and_then(timestamp).and_then(|time| time.as_millisecond().try_into().ok());
+    ms.map(UnixMs).ok_or_else(|| invalid(key, format_args!("its {name} is not a time")))
 }

@@ -35,9 +35,7 @@ pub(super) fn restore(state: &mut Replica, rows: &OrderRows) -> Result<(), Failu
             order.pay_by = unix_ms(id, "pay_by", row.pay_by.as_deref())?;
         }
     }
-    state
-        .insert_order(order)
-        .map_err(|error| invalid(id, error))
+    state.insert_order(order).map_err(|error| invalid(id, error))
 }
 
 fn lines_of(OrderRows { order: row, lines }: &OrderRows) -> Result<OrderLines, Failure> {
@@ -86,11 +84,7 @@ fn refund_of(OrderRows { order: row, lines }: &OrderRows) -> Result<Refund, Fail
 
 fn buyer_of(row: &OrderRow) -> Option<Buyer> {
     Some(Buyer {
-        pin: row
-            .pin
-            .as_deref()
-            .map_or(Ok(Pin::erased()), str::parse)
-            .ok()?,
+        pin: row.pin.as_deref().map_or(Ok(Pin::erased()), str::parse).ok()?,
         ip: row.ip.as_deref().map_or(Ok(ERASED_IP), str::parse).ok()?,
         channel: row.channel.as_deref()?.parse().ok()?,
     })
@@ -101,17 +95,10 @@ fn state_of(row: &OrderRow) -> Result<OrderState, Failure> {
     Ok(match row.state.as_str() {
         "held" => OrderState::Held,
         "waiting" => OrderState::Waiting {
-            ticket: Ticket(
-                row.list_ticket
-                    .ok_or_else(|| invalid(id, "it has no list_ticket"))?,
-            ),
+            ticket: Ticket(row.list_ticket.ok_or_else(|| invalid(id, "it has no list_ticket"))?),
         },
         "confirmed" => OrderState::Confirmed {
-            at: unix_ms(
-                id,
-                "confirmed_at",
-                row.confirmed_at.as_deref().or(row.began_at()),
-            )?,
+            at: unix_ms(id, "confirmed_at", row.confirmed_at.as_deref().or(row.began_at()))?,
         },
         "returned" => OrderState::Returned {
             at: unix_ms(id, "returned_at", row.returned_at.as_deref())?,

@@ -51,11 +51,7 @@ pub(super) fn promotion(
     let id = &row.promotion_id;
     let seed = seed_of(row, warnings)?;
     let mut current = offer(id, row.terms.as_deref(), seed)?;
-    let created = offer(
-        id,
-        row.created_terms.as_deref().or(row.terms.as_deref()),
-        seed,
-    )?;
+    let created = offer(id, row.created_terms.as_deref().or(row.terms.as_deref()), seed)?;
     let channels = &created.terms.channels;
     if channels.iter().eq(current.terms.channels.iter()) {
         current.terms.channels = channels.clone();
@@ -132,9 +128,7 @@ fn seed_of(row: &PromotionRow, warnings: &mut Vec<String>) -> Result<Bytes32, Fa
          the waiting orders are kept, so publish the new commitment"
     ));
     let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
-    Ok(seed
-        .map_err(|_| invalid(id, "the operating system gave no random seed"))?
-        .expose())
+    Ok(seed.map_err(|_| invalid(id, "the operating system gave no random seed"))?.expose())
 }
 
 fn stored_counters(row: &PromotionRow) -> Result<Counters, Failure> {
@@ -149,11 +143,7 @@ fn stored_counters(row: &PromotionRow) -> Result<Counters, Failure> {
         granted: units(row.granted)?,
         returned: units(row.returned)?,
     };
-    if counters.balanced() {
-        Ok(counters)
-    } else {
-        Err(invalid(id, "its counters do not balance"))
-    }
+    if counters.balanced() { Ok(counters) } else { Err(invalid(id, "its counters do not balance")) }
 }
 
 /// Makes the counters agree with the units in the orders. Held units without an order go on sale,

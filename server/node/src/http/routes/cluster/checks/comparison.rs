@@ -36,10 +36,8 @@ impl Comparison {
         self.pools.extend(terms.pools.iter().cloned());
         self.count(terms);
         if let Some(price) = terms.price.as_ref().filter(|_| is_current) {
-            let sale = PricedSale {
-                currency: price.currency.clone(),
-                has_sku: !terms.sku_ids.is_empty(),
-            };
+            let sale =
+                PricedSale { currency: price.currency.clone(), has_sku: !terms.sku_ids.is_empty() };
             self.current.insert(promotion.id.clone(), sale);
         }
     }

@@ -27,11 +27,7 @@ impl Findings {
     }
 
     fn add(&mut self, status: CheckStatus, detail: String, remedy: String) {
-        self.0.push(Finding {
-            status,
-            detail,
-            remedy,
-        });
+        self.0.push(Finding { status, detail, remedy });
     }
 
     /// The result of the check `name`, with the worst findings first. Without findings, its detail

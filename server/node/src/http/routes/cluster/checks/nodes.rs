@@ -36,19 +36,13 @@ pub(crate) fn health(view: &ClusterView) -> CheckView {
         return found.into_check("nodes", "");
     }
     if let Some(other) = &view.second_life {
-        let detail = format!(
-            "another cluster at {} has the same units",
-            other.peer_address
-        );
+        let detail = format!("another cluster at {} has the same units", other.peer_address);
         found.fail(detail, SEE_STATUS);
     }
     for other in others {
         let address = &other.peer_address;
         if other.standing == StandingView::Undecided {
-            found.warn(
-                format!("another generation was seen at {address}"),
-                SEE_STATUS,
-            );
+            found.warn(format!("another generation was seen at {address}"), SEE_STATUS);
         }
     }
     if view.old_side_can_win() {
@@ -132,10 +126,7 @@ pub(super) fn redundancy(view: &ClusterView) -> CheckView {
             );
         }
     }
-    let spread: Vec<String> = voters
-        .iter()
-        .map(|(dc, count)| format!("{count} in {dc}"))
-        .collect();
+    let spread: Vec<String> = voters.iter().map(|(dc, count)| format!("{count} in {dc}")).collect();
     found.into_check("redundancy", format!("voters: {}", spread.join(", ")))
 }
 
@@ -152,10 +143,7 @@ pub(super) fn versions(view: &ClusterView) -> CheckView {
 
 pub(super) fn leader(view: &ClusterView, dc: &str) -> CheckView {
     let mut found = Findings::default();
-    let leader = view
-        .shards
-        .first()
-        .and_then(|sales| view.node(sales.leader?));
+    let leader = view.shards.first().and_then(|sales| view.node(sales.leader?));
     let Some(leader) = leader else {
         found.fail("there is no leader", SEE_STATUS);
         return found.into_check("leader", "");
@@ -220,10 +208,7 @@ pub(super) fn memory(view: &ClusterView) -> CheckView {
             ),
         }
     }
-    found.into_check(
-        "memory",
-        format!("no node needs more than {highest} % of its budget"),
-    )
+    found.into_check("memory", format!("no node needs more than {highest} % of its budget"))
 }
 
 pub(super) fn disk(view: &ClusterView) -> CheckView {
@@ -242,9 +227,7 @@ pub(super) fn disk(view: &ClusterView) -> CheckView {
             ),
         }
     }
-    let least = reachable(view)
-        .filter_map(|node| node.disk_free_bytes)
-        .min();
+    let least = reachable(view).filter_map(|node| node.disk_free_bytes).min();
     let detail = least.map_or("no node reports its free space".to_owned(), |bytes| {
         format!("every node has {} MiB free or more", bytes >> 20)
     });
@@ -259,16 +242,11 @@ pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
             continue;
         };
         let at = certificate.expires_at;
-        first = first
-            .filter(|first| *first < at.timestamp())
-            .or(Some(at.timestamp()));
+        first = first.filter(|first| *first < at.timestamp()).or(Some(at.timestamp()));
         if certificate.expires_soon(now) {
             let name = &certificate.name;
             let detail = format!("the {name} certificate of node {} ends at {at}", node.id);
-            found.fail(
-                detail,
-                "Renew it, for example with `qiang init DIRECTORY --renew`",
-            );
+            found.fail(detail, "Renew it, for example with `qiang init DIRECTORY --renew`");
         }
     }
     let detail = first.map_or("no node uses TLS".to_owned(), |at| {
@@ -282,10 +260,7 @@ pub(super) fn certificates(view: &ClusterView, now: Timestamp) -> CheckView {
 pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView {
     let mut found = Findings::default();
     if config.degraded {
-        found.fail(
-            "degraded lowers all limits",
-            "Run `qiang config set degraded=false`",
-        );
+        found.fail("degraded lowers all limits", "Run `qiang config set degraded=false`");
     }
     for node in &view.nodes {
         if node.duty.as_deref() == Some("drained") {
@@ -302,10 +277,7 @@ pub(super) fn switches(view: &ClusterView, config: &ClusterConfig) -> CheckView 
             found.warn(detail, "This hold follows an outage, and ends by itself");
         }
     }
-    if view
-        .upgrade
-        .is_some_and(|it| it.held && it.rollback_possible)
-    {
+    if view.upgrade.is_some_and(|it| it.held && it.rollback_possible) {
         found.warn(
             "upgrade.hold keeps the features of the new version off",
             "Run `qiang raft finalize-upgrade` once you no longer need a rollback",

@@ -150,9 +150,7 @@ async fn visit_all(
     for state in states {
         let mut after = None;
         loop {
-            let page = service
-                .list_promotions(Some(state), after, PAGE_SIZE)
-                .await?;
+            let page = service.list_promotions(Some(state), after, PAGE_SIZE).await?;
             after = page.get(PAGE_SIZE - 1).map(|it| it.promotion.id.clone());
             page.into_iter().for_each(&mut visit);
             if after.is_none() {

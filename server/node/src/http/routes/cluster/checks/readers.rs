@@ -101,10 +101,7 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
             found.warn("no sink has reported", remedy);
         } else {
             let known = known.join(", ");
-            found.warn(
-                format!("a sink may be missing: only {known} reported"),
-                remedy,
-            );
+            found.warn(format!("a sink may be missing: only {known} reported"), remedy);
         }
     }
     let mut details = Vec::new();
@@ -121,9 +118,7 @@ pub(super) fn sinks(view: &ClusterView, names: &[String], now: Timestamp) -> Che
         } else if seconds > QUIET_SECONDS_MAX {
             found.warn(quiet, restart);
         } else {
-            let lag = sink
-                .lag_ms
-                .map(|ms| format!(", with a lag of {} s", ms / 1000));
+            let lag = sink.lag_ms.map(|ms| format!(", with a lag of {} s", ms / 1000));
             let lag = lag.unwrap_or_default();
             details.push(format!("{name} made progress {seconds} s ago{lag}"));
         }

@@ -19,10 +19,7 @@ fn known<'a, T>(reports: &[(u64, Option<&'a T>)], found: &mut Findings) -> Vec<(
     for &(id, check) in reports {
         match check {
             Some(check) => known.push((id, check)),
-            None => found.warn(
-                format!("unknown for node {id}"),
-                "Check again after the upgrade",
-            ),
+            None => found.warn(format!("unknown for node {id}"), "Check again after the upgrade"),
         }
     }
     known
@@ -65,10 +62,7 @@ pub(super) fn tokens(reports: &Reports<'_>) -> CheckView {
         let mut lists: Vec<String> = groups.values().map(|ids| ids.join(", ")).collect();
         lists.sort();
         found.fail(
-            format!(
-                "the nodes [{}] accept different tokens",
-                lists.join("] and [")
-            ),
+            format!("the nodes [{}] accept different tokens", lists.join("] and [")),
             "Install the same token file on every node, and reload each",
         );
     }

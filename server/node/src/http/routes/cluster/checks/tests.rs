@@ -121,19 +121,9 @@ fn each_fault_fails_its_own_check() {
         ("/shards/0/leader", json!(3), "leader", "centre b"),
         ("/nodes/3/clock_offset_ms", json!(-501), "clocks", "501 ms"),
         ("/nodes/3/memory_needed_bytes", json!(76), "memory", "76 %"),
-        (
-            "/nodes/3/certificate/expires_at",
-            json!(NOW),
-            "certificates",
-            "node 4",
-        ),
+        ("/nodes/3/certificate/expires_at", json!(NOW), "certificates", "node 4"),
         ("/archivers", json!([]), "backup", "no archiver"),
-        (
-            "/archivers/0/progress_at",
-            stalled.clone(),
-            "backup",
-            "300 s",
-        ),
+        ("/archivers/0/progress_at", stalled.clone(), "backup", "300 s"),
         ("/sinks/0/progress_at", stalled, "sinks", "300 s"),
         ("/sinks", json!([]), "sinks", "reader has not reported"),
         ("/sinks/0/lag_ms", json!(300_000), "sinks", "300 s behind"),
@@ -144,10 +134,7 @@ fn each_fault_fails_its_own_check() {
             panic!("{pointer} did not fail exactly one check");
         };
         assert_eq!((&*check.name, check.status), (name, CheckStatus::Failed));
-        assert!(
-            check.detail.contains(detail) && check.remedy.is_some(),
-            "{check:?}"
-        );
+        assert!(check.detail.contains(detail) && check.remedy.is_some(), "{check:?}");
     }
 }
 
@@ -155,9 +142,7 @@ fn each_fault_fails_its_own_check() {
 fn a_lost_quorum_is_not_called_a_change_of_the_voters() {
     let mut cluster = healthy();
     cluster["meta"]["has_quorum"] = false.into();
-    let redundancy = problems(cluster)
-        .into_iter()
-        .find(|it| it.name == "redundancy");
+    let redundancy = problems(cluster).into_iter().find(|it| it.name == "redundancy");
     assert_eq!(redundancy.unwrap().detail, "a Raft group has no quorum");
 }
 
@@ -204,10 +189,7 @@ fn a_healthy_reader_does_not_hide_a_named_one_that_the_nodes_have_forgotten() {
     let view: ClusterView = serde_json::from_value(healthy()).unwrap();
     let names = ["reader", "dead"].map(str::to_owned);
     let now = NOW.parse().unwrap();
-    for check in [
-        readers::backup(&view, &[], &names, now),
-        readers::sinks(&view, &names, now),
-    ] {
+    for check in [readers::backup(&view, &[], &names, now), readers::sinks(&view, &names, now)] {
         assert_eq!(check.status, CheckStatus::Failed);
         assert_eq!(check.detail, "dead has not reported");
     }
@@ -261,9 +243,7 @@ fn a_shorter_retention_is_no_remedy_for_the_memory_of_a_stalled_node() {
 #[test]
 fn a_setting_that_differs_is_named_with_each_node_s_value() {
     let settings = |text: &str| -> BTreeMap<String, String> {
-        toml::from_str::<NodeConfig>(text)
-            .unwrap()
-            .shared_settings()
+        toml::from_str::<NodeConfig>(text).unwrap().shared_settings()
     };
     let usual = settings("http.availability_origins = 'https://a.example,https://b.example'");
     let check = |third: Option<&BTreeMap<String, String>>| {
@@ -273,15 +253,9 @@ fn a_setting_that_differs_is_named_with_each_node_s_value() {
     let origins = "http.availability_origins = ['https://b.example', 'https://a.example']\n";
     let with = |line: &str| check(Some(&settings(&format!("{origins}{line}"))));
     assert_eq!(with("memory.budget_bytes = 7").0, CheckStatus::Ok);
-    assert_eq!(
-        with("peer.election_timeout_ms = 900").0,
-        CheckStatus::Warning
-    );
+    assert_eq!(with("peer.election_timeout_ms = 900").0, CheckStatus::Warning);
     let detail = "the nodes differ in http.availability_public: [1, 2] false, [3] true";
-    assert_eq!(
-        with("http.availability_public = true"),
-        (CheckStatus::Failed, detail.to_owned())
-    );
+    assert_eq!(with("http.availability_public = true"), (CheckStatus::Failed, detail.to_owned()));
     assert_eq!(check(None).0, CheckStatus::Warning);
     let mut later = usual.clone();
     later.insert("http.of_a_later_version".to_owned(), "1".to_owned());
@@ -307,21 +281,9 @@ fn an_older_node_is_unknown_and_hides_no_other_node_s_fault() {
     ill.files.tokens_fingerprint = 7;
     ill.files.failed.push("the tokens".to_owned());
     ill.corruption = Some("entry 7".to_owned());
-    for check in [
-        self_checks::tokens,
-        self_checks::reloads,
-        self_checks::storage,
-    ] {
-        let reports = [
-            (1, Some(&well)),
-            (2, Some(&well)),
-            (3, None),
-            (4, Some(&ill)),
-        ];
+    for check in [self_checks::tokens, self_checks::reloads, self_checks::storage] {
+        let reports = [(1, Some(&well)), (2, Some(&well)), (3, None), (4, Some(&ill))];
         let statuses = [2, 3, 4].map(|count| check(&reports[..count]).status);
-        assert_eq!(
-            statuses,
-            [CheckStatus::Ok, CheckStatus::Warning, CheckStatus::Failed]
-        );
+        assert_eq!(statuses, [CheckStatus::Ok, CheckStatus::Warning, CheckStatus::Failed]);
     }
 }
