@@ -19,23 +19,27 @@ use qiang_testkit::{GoldenFolder, golden};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::clock::uptime::UptimeRecord;
-use crate::cluster::audit::{AuditedMetaCommand, MetaChange, Requester};
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::generation::tests::{child, verdict};
-use crate::cluster::generation::{Generation, LineageRecord, Replaced, TablesEnd};
-use crate::cluster::history::HistoryChange;
-use crate::cluster::member::{Duty, Member, NodeInfo};
-use crate::cluster::placement::Placement;
-use crate::cluster::state::{ConfigVersion, MetaCommand, MetaState};
-use crate::discovery::{AcceptorState, Ballot, Founding};
-use crate::health_state::{Cause, CommitBlock, DiskHealth, NodeHealth, NotSelling, PeerHealth};
-use crate::lease::liveness::{NodeHeartbeat, SourceMember};
-use crate::lineage::card::Card;
-use crate::lineage::knowledge::Knowledge;
-use crate::lineage::knowledge::tests::card;
-use crate::log::types::{Entry, StoredMembership, TypeConfig, decode_entry, encode_entry};
-use crate::messages::NodeReport;
+use crate::base::cluster::audit::{AuditedMetaCommand, MetaChange, Requester};
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::generation::tests::{child, verdict};
+use crate::base::cluster::generation::{Generation, LineageRecord, Replaced, TablesEnd};
+use crate::base::cluster::history::HistoryChange;
+use crate::base::cluster::member::{Duty, Member, NodeInfo};
+use crate::base::cluster::placement::Placement;
+use crate::base::cluster::state::{ConfigVersion, MetaCommand, MetaState};
+use crate::base::health_state::{
+    Cause, CommitBlock, DiskHealth, NodeHealth, NotSelling, PeerHealth,
+};
+use crate::operation::discovery::{AcceptorState, Ballot, Founding};
+use crate::operation::lineage::card::Card;
+use crate::operation::lineage::knowledge::Knowledge;
+use crate::operation::lineage::knowledge::tests::card;
+use crate::operation::messages::NodeReport;
+use crate::replication::clock::uptime::UptimeRecord;
+use crate::replication::lease::liveness::{NodeHeartbeat, SourceMember};
+use crate::replication::log::types::{
+    Entry, StoredMembership, TypeConfig, decode_entry, encode_entry,
+};
 use crate::testing::log_id;
 
 /// Asserts that `bytes` equal the golden file.
@@ -199,25 +203,27 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     let mut loading = report.clone();
     loading.snapshot_progress.0 = Some(70_000);
     golden_value("report_with_snapshot_progress", &loading);
-    report.certificate.0 =
-        Some(crate::CertificateExpiry { name: "peer".to_owned(), at: UnixMs(1_789_516_800_000) });
+    report.certificate.0 = Some(crate::operation::messages::CertificateExpiry {
+        name: "peer".to_owned(),
+        at: UnixMs(1_789_516_800_000),
+    });
     report.sinks.0 = Some([("kafka".to_owned(), UnixMs(7))].into());
     golden_value("report_with_certificate", &report);
     let mut with_archivers = report.clone();
     with_archivers.archivers.0 = Some([("/archive".to_owned(), UnixMs(8))].into());
-    with_archivers.memory.0 = Some(crate::memory::MemoryStatus {
+    with_archivers.memory.0 = Some(crate::base::memory::MemoryStatus {
         needed_bytes: 300,
         budget_bytes: 70_000,
         is_full: false,
     });
     golden_value("report_with_archivers", &with_archivers);
     let mut with_disk = with_archivers;
-    with_disk.disk.0 = Some(crate::DiskStatus { free_bytes: 70_000, is_full: true });
+    with_disk.disk.0 = Some(crate::base::disk::DiskStatus { free_bytes: 70_000, is_full: true });
     golden_value("report_with_disk", &with_disk);
     with_disk.sink_lags_ms.0 = Some([("kafka".to_owned(), 9)].into());
     golden_value("report_with_sink_lags", &with_disk);
-    with_disk.self_check.0 = Some(crate::SelfCheck {
-        files: crate::ReloadStatus {
+    with_disk.self_check.0 = Some(crate::operation::messages::SelfCheck {
+        files: crate::operation::messages::ReloadStatus {
             tokens_fingerprint: 70_000,
             failed: vec!["the tokens".to_owned()],
         },
@@ -227,7 +233,7 @@ fn the_fields_of_later_protocols_keep_their_bytes() {
     golden_value("report_with_self_check", &with_disk);
     with_disk.settings.0 = Some([("a.b".to_owned(), "true".to_owned())].into());
     golden_value("report_with_settings", &with_disk);
-    let readiness = crate::control::upgrade::UpgradeReadiness {
+    let readiness = crate::operation::control::upgrade::UpgradeReadiness {
         holds: true,
         ready_for: Some(std::time::Duration::from_millis(2_500)),
     };
@@ -257,10 +263,10 @@ fn votes_and_memberships_keep_their_bytes() {
 
 #[test]
 fn a_log_segment_matches_its_golden_file() {
-    let segment = crate::backup::segment::tests::example();
+    let segment = crate::operation::backup::segment::tests::example();
     let bytes = segment.encode();
     assert_golden("segment", &bytes);
-    assert_eq!(crate::backup::Segment::decode(&bytes).unwrap(), segment);
+    assert_eq!(crate::operation::backup::Segment::decode(&bytes).unwrap(), segment);
 }
 
 #[test]
@@ -355,8 +361,11 @@ fn the_source_of_a_restored_cluster_keeps_its_encoding() {
     let cluster =
         Cluster { restored_from: codec::Since(Some("93f7".to_owned())), ..Cluster::default() };
     golden_value("restored_cluster", &cluster);
-    let identity =
-        crate::peer::PeerIdentity { cluster_id: "93f7".to_owned(), incarnation: 1, node_id: 3 };
+    let identity = crate::base::peer::PeerIdentity {
+        cluster_id: "93f7".to_owned(),
+        incarnation: 1,
+        node_id: 3,
+    };
     let address = String::new();
     let heartbeat = NodeHeartbeat {
         lease_ms: 200,
@@ -460,7 +469,7 @@ fn an_early_take_over_is_audited_once_and_keeps_its_encoding() {
 
 #[test]
 fn a_forwarded_batch_keeps_its_encoding() {
-    use crate::commands::messages::{Forwarded, ListKind};
+    use crate::replication::commands::messages::{Forwarded, ListKind};
     use qiang_engine::{Command, protocol};
 
     let shard = ListKind::Batch.encode(protocol::FORWARDED_BATCHES);
@@ -470,8 +479,8 @@ fn a_forwarded_batch_keeps_its_encoding() {
 
 #[test]
 fn sku_lookups_keep_their_encoding() {
-    use crate::messages::ShardRequest;
-    use crate::{SkuLookup, SkuSelection};
+    use crate::operation::messages::{ShardRequest, SkuLookup};
+    use crate::replication::commands::sku_index::SkuSelection;
 
     let current = SkuSelection::Current { now: UnixMs(1_000), starts_by: UnixMs(2_000), limit: 10 };
     let all = SkuSelection::All { after: "A".parse().ok(), limit: 100 };
@@ -485,7 +494,8 @@ fn sku_lookups_keep_their_encoding() {
 #[test]
 fn a_primary_and_its_switches_keep_their_encoding() {
     let mut next = document();
-    next.primary.0 = Some(crate::Primary { dc: "a".to_owned(), timeout_ms: 5_000 });
+    next.primary.0 =
+        Some(crate::base::cluster::primary::Primary { dc: "a".to_owned(), timeout_ms: 5_000 });
     golden_value("put_cluster_with_primary", &MetaCommand::PutCluster { next });
     let at = UnixMs(1_781_740_800_000);
     let switch = SiteSwitch {
@@ -496,7 +506,7 @@ fn a_primary_and_its_switches_keep_their_encoding() {
     assert_golden("site_switch", &switch.encode());
     let decoded = SiteSwitch::decode(&switch.encode()).unwrap();
     assert_eq!(decoded.as_ref(), Some(&switch));
-    let status = crate::SiteStatus {
+    let status = crate::operation::messages::SiteStatus {
         mode: switch.mode.clone(),
         needs_confirmation: false,
         other_dc_seen_at: Some(at),

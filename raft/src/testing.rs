@@ -8,16 +8,16 @@ use qiang_engine::protocol;
 use qiang_storage::{Identity, Options, Store};
 use tempfile::TempDir;
 
-use crate::cluster::member::NodeInfo;
-use crate::group::groups::Groups;
-use crate::group::shard_group::ShardGroup;
-use crate::lease::liveness::Lease;
-use crate::log::types::LogId;
-use crate::mailbox::Mailbox;
-use crate::options::Timing;
-use crate::peer::{Credentials, Peers, Tcp};
-use crate::shard_threads::ShardThreads;
-use crate::{DiscoveryOptions, Environment, Node, NodeOptions, Policy, StartMode};
+use crate::base::cluster::member::NodeInfo;
+use crate::base::options::{DiscoveryOptions, Environment, NodeOptions, Policy, StartMode, Timing};
+use crate::base::peer::{Credentials, Peers, Tcp};
+use crate::operation::node::Node;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::lease::liveness::Lease;
+use crate::replication::log::types::LogId;
+use crate::replication::mailbox::Mailbox;
+use crate::replication::shard_threads::ShardThreads;
 
 /// An empty store in a directory of its own.
 pub fn empty_store() -> (TempDir, Store) {

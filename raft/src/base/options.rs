@@ -13,9 +13,9 @@ use qiang_engine::UnixMs;
 use qiang_engine::promotion::Rate;
 use qiang_storage::{Identity, OpenError, Store};
 
-use crate::cluster::member::NodeInfo;
-use crate::peer::{Dial, Tcp, Tls};
-use crate::runtime::Clock;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::{Dial, Tcp, Tls};
+use crate::base::runtime::Clock;
 
 /// How a node is started.
 #[derive(Debug, Clone)]

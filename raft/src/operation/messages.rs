@@ -10,20 +10,20 @@ use qiang_engine::sites::SiteMode;
 use qiang_storage::OldLogs;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::audit::Requester;
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::generation::LineageRecord;
-use crate::cluster::member::NodeInfo;
-use crate::cluster::state::ConfigVersion;
-use crate::commands::sku_index::SkuSelection;
-use crate::disk::DiskStatus;
-use crate::flows::reader::FlowQuery;
-use crate::group::divergence_state::divergence_in;
-use crate::group::status::GroupStatus;
-use crate::health_state::NodeHealth;
-use crate::log::types::LogId;
-use crate::memory::MemoryStatus;
-use crate::peer::Exclusion;
+use crate::base::cluster::audit::Requester;
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::generation::LineageRecord;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::cluster::state::ConfigVersion;
+use crate::base::disk::DiskStatus;
+use crate::base::health_state::NodeHealth;
+use crate::base::memory::MemoryStatus;
+use crate::base::peer::Exclusion;
+use crate::replication::commands::sku_index::SkuSelection;
+use crate::replication::flows::reader::FlowQuery;
+use crate::replication::group::divergence_state::divergence_in;
+use crate::replication::group::status::GroupStatus;
+use crate::replication::log::types::LogId;
 
 /// A request to the meta leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -74,15 +74,15 @@ pub enum ShardRequest {
     /// A stale read of a promotion from this replica.
     StaleRead { promotion_id: qiang_engine::PromotionId },
     /// The index ranges in a group's log. The response is a
-    /// [`crate::across_nodes::backfill::LogRanges`].
+    /// [`crate::operation::across_nodes::backfill::LogRanges`].
     LogRanges { group: u16 },
     /// The first committed entries in a range of a group's log. The response is an optional
-    /// [`crate::across_nodes::backfill::EntryPage`].
+    /// [`crate::operation::across_nodes::backfill::EntryPage`].
     Entries { group: u16, range: Range<u64> },
     /// The states of all promotions in this replica's read view.
     States,
     /// The time of another node's last heartbeat. The response is a
-    /// [`crate::lease::liveness::LivenessReport`].
+    /// [`crate::replication::lease::liveness::LivenessReport`].
     Liveness { node: u64 },
     /// This node's counts for the timeline of a sale. Since protocol 13.
     Timeline {

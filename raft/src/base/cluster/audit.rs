@@ -10,10 +10,10 @@ use qiang_engine::UnixMs;
 use qiang_engine::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::generation::{LineageRecord, Verdict};
-use crate::cluster::member::Member;
-use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::generation::{LineageRecord, Verdict};
+use crate::base::cluster::member::Member;
+use crate::base::cluster::state::{EntryOutcome, MetaCommand, MetaState};
 
 /// The size limit of the trail in encoded bytes: some thousand changes. Every snapshot of the meta
 /// group holds all of it.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use qiang_engine::codec::Since;
 use qiang_storage::node_number;
 
-use crate::cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal, NODES_MAX};
-use crate::cluster::member::{Duty, Member, NodeInfo, WITNESS_DC, check_dc};
-use crate::cluster::placement::{Move, plan};
+use crate::base::cluster::desired_state::{Cluster, ClusterChange, ClusterRefusal, NODES_MAX};
+use crate::base::cluster::member::{Duty, Member, NodeInfo, WITNESS_DC, check_dc};
+use crate::base::cluster::placement::{Move, plan};
 
 impl Cluster {
     /// The first revision of a cluster with these founding nodes. The preferred data centre is that

@@ -11,10 +11,10 @@ use qiang_engine::protocol;
 use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::history::HistoryChange;
-use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
-use crate::cluster::placement::Placement;
-use crate::cluster::primary::{Primary, PrimaryRefusal};
+use crate::base::cluster::history::HistoryChange;
+use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC};
+use crate::base::cluster::placement::Placement;
+use crate::base::cluster::primary::{Primary, PrimaryRefusal};
 
 /// Maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;

@@ -1,5 +1,5 @@
 //! The meta group's record of this cluster's generation, and of the verdicts between it and other
-//! generations of its lineage. [`crate::lineage`] explains the rule that uses them.
+//! generations of its lineage. [`crate::operation::lineage`] explains the rule that uses them.
 //!
 //! Invariant: the record only grows. A generation is created once and begins once, and a verdict is
 //! replaced only by one of a later round. So a change may be proposed twice.

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::desired_state::ClusterRefusal;
+use crate::base::cluster::desired_state::ClusterRefusal;
 
 /// How many earlier ids are kept, for nodes that were down during several changes.
 const REPLACED_MAX: usize = 16;

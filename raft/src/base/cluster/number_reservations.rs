@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use qiang_storage::node_number;
 
-use crate::cluster::desired_state::{Cluster, NODES_MAX};
+use crate::base::cluster::desired_state::{Cluster, NODES_MAX};
 
 /// Peer addresses with their reserved numbers, oldest first. Holds at most `NODES_MAX` entries.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ mod tests {
     use qiang_storage::new_node_id;
 
     use super::*;
-    use crate::cluster::member::{Duty, Member, NodeInfo};
+    use crate::base::cluster::member::{Duty, Member, NodeInfo};
 
     /// A cluster of nodes with these numbers, each at the address `member-<number>`.
     fn cluster_of(numbers: &[u64]) -> Cluster {

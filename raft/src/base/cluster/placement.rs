@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::member::{Duty, Member};
+use crate::base::cluster::member::{Duty, Member};
 
 /// Voters in each of two data centres. A majority is three of the four voters, so it always
 /// includes both data centres.

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use qiang_engine::codec;
 
 use super::*;
-use crate::cluster::member::{NodeInfo, WITNESS_DC};
+use crate::base::cluster::member::{NodeInfo, WITNESS_DC};
 
 fn member(dc: &str, duty: Duty) -> Member {
     let info = NodeInfo { dc: dc.to_owned(), ..NodeInfo::default() };

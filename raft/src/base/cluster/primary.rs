@@ -9,9 +9,9 @@ use qiang_engine::codec::Since;
 use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::{Member, WITNESS_DC};
-use crate::cluster::placement::VOTERS_PER_DC;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::{Member, WITNESS_DC};
+use crate::base::cluster::placement::VOTERS_PER_DC;
 
 /// The default of [`Primary::timeout_ms`]. It outlasts an election and a burst of lost packets, and
 /// it is half of the client libraries' timeout.

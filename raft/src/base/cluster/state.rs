@@ -15,9 +15,9 @@ use qiang_engine::audit::EntryList;
 use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::audit::{AuditedMetaCommand, MetaChange};
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::generation::LineageRecord;
+use crate::base::cluster::audit::{AuditedMetaCommand, MetaChange};
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::generation::LineageRecord;
 
 /// Versions of the configuration that are kept for `history` and `rollback`.
 const HISTORY_MAX: usize = 100;

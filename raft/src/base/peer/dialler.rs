@@ -18,7 +18,7 @@ use super::frame::{FRAME_BYTES_MAX, read_frame};
 use super::link::{Link, SILENCE_MAX};
 use super::peers::WeakPeers;
 use super::{Stream, TrafficClass};
-use crate::runtime::{random_below, yield_to_others};
+use crate::base::runtime::{random_below, yield_to_others};
 
 /// The initial backoff after a failed connection.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(20);

@@ -11,24 +11,26 @@ use serde::de::DeserializeOwned;
 use super::frame::{FRAME_BYTES_MAX, FrameWriter, PeerMessage, read_frame};
 use super::handshake::{Credentials, HandshakeRequest, HandshakeResponse, receive_handshake};
 use super::rpc::{GroupMessage, decode_response};
-use crate::across_nodes::backfill::{EntryPage, LogRanges};
-use crate::across_nodes::leader_reads::SkuMatches;
-use crate::across_nodes::promotion_states::Page;
-use crate::across_nodes::stale_reads::StaleRead;
-use crate::cluster::state::MetaCommand;
-use crate::commands::messages::{ForwardResponse, Forwarded};
-use crate::control::upgrade::UpgradeReadiness;
-use crate::discovery::messages::{Admission, DiscoveryRequest, Greeting};
-use crate::discovery::transport::SignedMessage;
-use crate::flows::error::FlowError;
-use crate::group::messages::{Append, AppendResponse, RequestVote, SnapshotChunk, SnapshotInstall};
-use crate::lease::liveness::{LivenessReport, NodeHeartbeat};
-use crate::log::types::TypeConfig;
-use crate::mailbox::command_list::PerCommand;
-use crate::messages::{
+use crate::base::cluster::state::MetaCommand;
+use crate::operation::across_nodes::backfill::{EntryPage, LogRanges};
+use crate::operation::across_nodes::leader_reads::SkuMatches;
+use crate::operation::across_nodes::promotion_states::Page;
+use crate::operation::across_nodes::stale_reads::StaleRead;
+use crate::operation::control::upgrade::UpgradeReadiness;
+use crate::operation::discovery::messages::{Admission, DiscoveryRequest, Greeting};
+use crate::operation::discovery::transport::SignedMessage;
+use crate::operation::messages::{
     Introduction, Members, MetaRequest, MetaResponse, NodeReport, RecoverRequest, ShardRequest,
     SurvivorState,
 };
+use crate::replication::commands::messages::{ForwardResponse, Forwarded};
+use crate::replication::flows::error::FlowError;
+use crate::replication::group::messages::{
+    Append, AppendResponse, RequestVote, SnapshotChunk, SnapshotInstall,
+};
+use crate::replication::lease::liveness::{LivenessReport, NodeHeartbeat};
+use crate::replication::log::types::TypeConfig;
+use crate::replication::mailbox::command_list::PerCommand;
 
 /// A response does not name its type, so here a message's kind is an index into this list.
 const DECODERS: [fn(&Bytes) -> bool; 34] = [
@@ -123,7 +125,7 @@ fn the_golden_messages_are_read_from_frames() {
     use qiang_testkit::{golden_files, keep_for_fuzzer};
 
     use super::{PeerIdentity, TrafficClass};
-    use crate::mailbox::command_list::CommandResult;
+    use crate::replication::mailbox::command_list::CommandResult;
 
     let identity = PeerIdentity { cluster_id: "cluster".to_owned(), incarnation: 1, node_id: 2 };
     let handshake = (*b"QIANG", 19_u16, identity, Some(1_u64), TrafficClass::Log);

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::serve::log_dropped;
 use super::{Stream, Tls};
-use crate::runtime::spawn;
+use crate::base::runtime::spawn;
 
 /// Maximum concurrent peer connections: four traffic classes for every other node, plus spare
 /// capacity for reconnects.

@@ -18,7 +18,7 @@ use super::handshake::{Credentials, PeerIdentity, send_handshake};
 use super::link::{ConnectFailure, Link};
 use super::probe::{ProbeConnection, within};
 use super::{Dial, Stream, TrafficClass};
-use crate::runtime::{NodeRuntime, spawn};
+use crate::base::runtime::{NodeRuntime, spawn};
 
 /// Timeout of connecting, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

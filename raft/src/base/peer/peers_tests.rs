@@ -10,11 +10,11 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, advance, sleep};
 
 use super::*;
-use crate::peer::dialler::BACKOFF_MIN;
-use crate::peer::frame::{FRAME_BYTES_MAX, FrameWriter};
-use crate::peer::handshake::receive_handshake;
-use crate::peer::link::{QUEUE_MAX, SILENCE_MAX, transfer_time};
-use crate::peer::{BoxFuture, Handler, Incoming, Responder, serve};
+use crate::base::peer::dialler::BACKOFF_MIN;
+use crate::base::peer::frame::{FRAME_BYTES_MAX, FrameWriter};
+use crate::base::peer::handshake::receive_handshake;
+use crate::base::peer::link::{QUEUE_MAX, SILENCE_MAX, transfer_time};
+use crate::base::peer::{BoxFuture, Handler, Incoming, Responder, serve};
 use crate::testing::empty_store;
 
 const SOON: Duration = Duration::from_secs(5);

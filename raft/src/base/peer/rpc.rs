@@ -8,7 +8,7 @@ use qiang_engine::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::peer::{CallError, Peers, TrafficClass, fits};
+use crate::base::peer::{CallError, Peers, TrafficClass, fits};
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::FRAME_BYTES_MAX;
+    use crate::base::peer::FRAME_BYTES_MAX;
 
     #[test]
     fn a_response_that_exceeds_the_frame_size_becomes_an_error() {

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::frame::{FRAME_BYTES_MAX, Outbox, PeerMessage, fits, read_frame};
 use super::handshake::{Credentials, HANDSHAKE_BYTES_MAX, receive_handshake};
 use super::{Stream, TrafficClass};
-use crate::runtime::{spawn, yield_to_others};
+use crate::base::runtime::{spawn, yield_to_others};
 
 /// Timeout of an incoming handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

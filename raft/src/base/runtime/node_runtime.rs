@@ -40,7 +40,7 @@ mod tests {
     use tokio::task::yield_now;
 
     use super::*;
-    use crate::runtime::spawn;
+    use crate::base::runtime::spawn;
 
     async fn thread_of_a_task() -> ThreadId {
         let task = spawn(async { thread::current().id() });

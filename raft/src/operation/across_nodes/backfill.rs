@@ -16,15 +16,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::Duty;
-use crate::group::groups::Groups;
-use crate::legacy::old_logs::{flow_groups, gaps_of};
-use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
-use crate::messages::ShardRequest;
-use crate::peer::TrafficClass;
-use crate::peer::rpc::{self, MessageKind};
-use crate::runtime::{blocking, capacity};
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::Duty;
+use crate::base::peer::TrafficClass;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::runtime::{blocking, capacity};
+use crate::operation::messages::ShardRequest;
+use crate::replication::group::groups::Groups;
+use crate::replication::legacy::old_logs::{flow_groups, gaps_of};
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP, name};
 
 /// How often a node checks its logs for gaps.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

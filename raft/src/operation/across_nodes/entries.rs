@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
-use crate::across_nodes::backfill::{candidate_nodes, fetch_log_ranges, find_entries};
-use crate::flows::committed::{CommittedEntry, CommittedLog};
-use crate::flows::error::FlowError;
-use crate::group::groups::Groups;
-use crate::runtime::blocking;
+use crate::base::runtime::blocking;
+use crate::operation::across_nodes::backfill::{candidate_nodes, fetch_log_ranges, find_entries};
+use crate::replication::flows::committed::{CommittedEntry, CommittedLog};
+use crate::replication::flows::error::FlowError;
+use crate::replication::group::groups::Groups;
 
 /// Why no node has sent an entry.
 pub(crate) struct MissingEntry {

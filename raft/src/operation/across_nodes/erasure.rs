@@ -12,9 +12,9 @@ use qiang_engine::erasure::PinHash;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::feed::ChangeFeed;
-use crate::flows::error::FlowError;
-use crate::group::groups::Groups;
-use crate::status::survey::fetch_report;
+use crate::operation::status::survey::fetch_report;
+use crate::replication::flows::error::FlowError;
+use crate::replication::group::groups::Groups;
 
 /// How long a read waits for the replay at start-up before it fails.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,15 +13,15 @@ use smallvec::SmallVec;
 use tokio::time::{Instant, timeout_at};
 
 use super::entries::ReadFailure;
-use crate::across_nodes::entries::read_entries;
-use crate::across_nodes::erasure::wait_for_replay;
-use crate::flows::committed::CommittedLog;
-use crate::flows::cursor::{before, next_entry};
-use crate::flows::error::FlowError;
-use crate::flows::feed_entry::FeedEntry;
-use crate::flows::reader::FlowReader;
-use crate::group::groups::Groups;
-use crate::legacy::old_logs::log_layout_of;
+use crate::operation::across_nodes::entries::read_entries;
+use crate::operation::across_nodes::erasure::wait_for_replay;
+use crate::replication::flows::committed::CommittedLog;
+use crate::replication::flows::cursor::{before, next_entry};
+use crate::replication::flows::error::FlowError;
+use crate::replication::flows::feed_entry::FeedEntry;
+use crate::replication::flows::reader::FlowReader;
+use crate::replication::group::groups::Groups;
+use crate::replication::legacy::old_logs::log_layout_of;
 
 /// Bytes of entries read at once: a few thousand events.
 const READ_BYTES: usize = 256 << 10;

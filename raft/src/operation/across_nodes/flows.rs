@@ -10,14 +10,14 @@ use std::time::Duration;
 use qiang_engine::{Flow, ShardId, protocol};
 use serde::de::DeserializeOwned;
 
-use crate::across_nodes::backfill::candidate_nodes;
-use crate::across_nodes::erasure::wait_for_replay;
-use crate::flows::cursor::{FIRST_ENTRY, before};
-use crate::flows::error::FlowError;
-use crate::flows::reader::{FlowQuery, FlowReader, Page, ScanLimit, redact};
-use crate::group::groups::Groups;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::across_nodes::backfill::candidate_nodes;
+use crate::operation::across_nodes::erasure::wait_for_replay;
+use crate::operation::messages::ShardRequest;
+use crate::replication::flows::cursor::{FIRST_ENTRY, before};
+use crate::replication::flows::error::FlowError;
+use crate::replication::flows::reader::{FlowQuery, FlowReader, Page, ScanLimit, redact};
+use crate::replication::group::groups::Groups;
 
 /// The timeout of a request to another node. The query's long-poll time is added to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

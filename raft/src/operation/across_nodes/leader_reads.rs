@@ -11,14 +11,14 @@ use std::time::Duration;
 use qiang_engine::{PromotionId, protocol};
 use tokio::time::{Instant, sleep};
 
-use crate::commands::read_view::ReadView;
-use crate::commands::router::Router;
-use crate::group::groups::Groups;
-use crate::log::group_id::SALES_GROUP;
-use crate::messages::{ShardRequest, SkuLookup};
-use crate::peer::rpc::MessageKind;
-use crate::status::Reporter;
-use crate::status::survey::{REPORT_TIMEOUT, fetch_report};
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::messages::{ShardRequest, SkuLookup};
+use crate::operation::status::Reporter;
+use crate::operation::status::survey::{REPORT_TIMEOUT, fetch_report};
+use crate::replication::commands::read_view::ReadView;
+use crate::replication::commands::router::Router;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::SALES_GROUP;
 
 /// How often the leader checks whether its read view has reached a committed entry.
 const READ_VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);

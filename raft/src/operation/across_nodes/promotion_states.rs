@@ -10,9 +10,9 @@ use qiang_engine::{PromotionId, protocol};
 use serde::de::DeserializeOwned;
 
 use super::stale_reads::ReplicaReads;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
-use crate::runtime::blocking;
+use crate::base::peer::rpc::MessageKind;
+use crate::base::runtime::blocking;
+use crate::operation::messages::ShardRequest;
 
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_engine::protocol;
 
-use crate::group::groups::Groups;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::messages::ShardRequest;
+use crate::replication::group::groups::Groups;
 
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);

@@ -11,13 +11,13 @@ use qiang_engine::waiting_list::Kept;
 use qiang_engine::{PromotionId, protocol};
 use serde::{Deserialize, Serialize};
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::commands::read_view::ReadView;
-use crate::group::groups::Groups;
-use crate::log::group_id::SALES_GROUP;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
-use crate::status::survey::REPORT_TIMEOUT;
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::messages::ShardRequest;
+use crate::operation::status::survey::REPORT_TIMEOUT;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::commands::read_view::ReadView;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::SALES_GROUP;
 
 /// A promotion read from a replica, and how far that replica may lag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

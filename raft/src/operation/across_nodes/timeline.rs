@@ -9,13 +9,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use qiang_engine::protocol;
 
-use crate::across_nodes::backfill::candidate_nodes;
-use crate::flows::error::FlowError;
-use crate::flows::reader::FlowReader;
-use crate::group::groups::Groups;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
-use crate::runtime::blocking;
+use crate::base::peer::rpc::MessageKind;
+use crate::base::runtime::blocking;
+use crate::operation::across_nodes::backfill::candidate_nodes;
+use crate::operation::messages::ShardRequest;
+use crate::replication::flows::error::FlowError;
+use crate::replication::flows::reader::FlowReader;
+use crate::replication::group::groups::Groups;
 
 /// Timeout of a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);

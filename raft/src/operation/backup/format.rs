@@ -25,7 +25,7 @@ use qiang_engine::{UnixMs, codec, protocol};
 use qiang_storage::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::log::group_id::META_GROUP;
+use crate::replication::log::group_id::META_GROUP;
 
 const MAGIC: &[u8; 8] = b"QIANGBAK";
 

@@ -4,9 +4,9 @@ use qiang_engine::Replica;
 use qiang_engine::executor::SingleThread;
 
 use super::*;
-use crate::backup::{inspect, verify};
-use crate::cluster::state::MetaState;
-use crate::log::group_id::GROUPS;
+use crate::base::cluster::state::MetaState;
+use crate::operation::backup::{inspect, verify};
+use crate::replication::log::group_id::GROUPS;
 
 /// The distribution of shards in an old backup with one log per shard.
 fn sixteen_logs() -> LogLayout {

@@ -40,9 +40,9 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{Replica, Shard, UnixMs, protocol};
 use qiang_storage::GroupId;
 
-use crate::cluster::state::{ConfigVersion, MetaState};
-use crate::log::group_id::{META_GROUP, SALES_GROUP, name};
-use crate::runtime::random_u64;
+use crate::base::cluster::state::{ConfigVersion, MetaState};
+use crate::base::runtime::random_u64;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP, name};
 
 pub use format::{BackupError, Cut, Header, Reader, VERSION, Writer};
 pub use restore::{

@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::segment::{LogPosition, Segment, SegmentEntry};
-use crate::across_nodes::entries::{ReadFailure, read_entries};
-use crate::flows::committed::CommittedLog;
-use crate::flows::cursor::before;
-use crate::flows::error::FlowError;
-use crate::log::group_id::{GROUPS, META_GROUP};
-use crate::log::types::decode_log_id;
-use crate::node::Node;
-use crate::status::survey::fetch_report;
+use crate::operation::across_nodes::entries::{ReadFailure, read_entries};
+use crate::operation::node::Node;
+use crate::operation::status::survey::fetch_report;
+use crate::replication::flows::committed::CommittedLog;
+use crate::replication::flows::cursor::before;
+use crate::replication::flows::error::FlowError;
+use crate::replication::log::group_id::{GROUPS, META_GROUP};
+use crate::replication::log::types::decode_log_id;
 
 /// A segment ends after this many bytes of entries, because it is built in memory.
 const SEGMENT_BYTES: usize = 4 << 20;

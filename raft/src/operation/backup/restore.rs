@@ -21,16 +21,16 @@ use qiang_storage::{Identity, OpenError, Options, SnapshotWriter, Store};
 use super::format::{BackupError, Cut, Header, Reader};
 use super::staging::{StagingDir, check_empty};
 use super::{Contents, READ_BYTES, inspect};
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
-use crate::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
-use crate::cluster::placement::{Placement, plan};
-use crate::cluster::state::MetaState;
-use crate::legacy::old_logs::joined;
-use crate::log::group_id::{META_GROUP, name};
-use crate::log::log_store::encode_log_id;
-use crate::log::types::{Entry, LogId, StoredMembership, encode_entry};
-use crate::runtime::random_u64;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::generation::{LineageRecord, Replaced, TablesEnd, id_in_lineage};
+use crate::base::cluster::member::{DcError, Duty, Member, NodeInfo, WITNESS_DC, check_dc};
+use crate::base::cluster::placement::{Placement, plan};
+use crate::base::cluster::state::MetaState;
+use crate::base::runtime::random_u64;
+use crate::replication::legacy::old_logs::joined;
+use crate::replication::log::group_id::{META_GROUP, name};
+use crate::replication::log::log_store::encode_log_id;
+use crate::replication::log::types::{Entry, LogId, StoredMembership, encode_entry};
 
 /// Settings of the restored cluster's only node.
 #[derive(Debug, Clone)]

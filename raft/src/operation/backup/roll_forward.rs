@@ -20,9 +20,9 @@ use super::format::{BackupError, Cut, Header, Reader, damaged};
 use super::restore::{RestoreError, RestoreOptions, restore_state};
 use super::segment::{LogPosition, Segment, decided_at, last_event_at, last_use_at, unreadable};
 use super::{open, read_meta_state, undecodable};
-use crate::cluster::state::MetaState;
-use crate::flows::cursor::cursors_of;
-use crate::runtime::random_u64;
+use crate::base::cluster::state::MetaState;
+use crate::base::runtime::random_u64;
+use crate::replication::flows::cursor::cursors_of;
 
 /// The last change that a restore includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{PromotionId, Shard, UnixMs};
 
 use super::spill::Spill;
-use crate::snapshot::ShardReplay;
+use crate::replication::snapshot::ShardReplay;
 
 /// A part of the sales at one log index. The head comes first, then the promotions, then the
 /// orders.

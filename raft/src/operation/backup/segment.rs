@@ -18,7 +18,7 @@ use qiang_engine::{ChangeSet, ChangeSetId, UnixMs, codec, protocol};
 use serde::{Deserialize, Serialize};
 
 use super::format::{BackupError, damaged};
-use crate::cluster::state::ConfigVersion;
+use crate::base::cluster::state::ConfigVersion;
 
 const MAGIC: &[u8; 8] = b"QIANGLOG";
 

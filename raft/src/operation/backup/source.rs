@@ -8,10 +8,10 @@ use std::io;
 
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 
-use crate::log::group_id::SALES_GROUP;
-use crate::log::log_store::LogStore;
-use crate::log::types::{LogId, decode_log_id};
-use crate::snapshot::{self, ShardReplay};
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{LogId, decode_log_id};
+use crate::replication::snapshot::{self, ShardReplay};
 
 /// Opens the inputs for the shard state at the log index `cut`. Also returns the cut's log id.
 pub(super) fn open(store: &Store, cut: u64) -> io::Result<(ShardReplay, LogId)> {

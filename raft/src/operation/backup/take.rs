@@ -18,15 +18,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::format::{Cut, Header, Writer};
 use super::sales::{self, SalesItem};
 use super::source;
-use crate::flows::compactor::{claim_snapshot_space, make_snapshot};
-use crate::group::backup_slot::BackupGuard;
-use crate::group::status::GroupStatus;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
-use crate::log::types::LogId;
-use crate::memory::CopyPermit;
-use crate::node::Node;
-use crate::runtime::blocking;
-use crate::snapshot::{self, ShardReplay};
+use crate::base::memory::CopyPermit;
+use crate::base::runtime::blocking;
+use crate::operation::node::Node;
+use crate::replication::flows::compactor::{claim_snapshot_space, make_snapshot};
+use crate::replication::group::backup_slot::BackupGuard;
+use crate::replication::group::status::GroupStatus;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
+use crate::replication::log::types::LogId;
+use crate::replication::snapshot::{self, ShardReplay};
 
 /// How long this node may take to catch up with the leaders' commit indexes.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);

@@ -11,8 +11,8 @@ use qiang_engine::shard::ShardSet;
 use qiang_engine::{Command, OrderId, Pin, PromotionId, Replica, Shard, protocol};
 
 use super::*;
-use crate::backup::Reader;
-use crate::snapshot::ReplayState;
+use crate::operation::backup::Reader;
+use crate::replication::snapshot::ReplayState;
 use crate::testing::start_node;
 
 /// Enough to have some on the shards of every pass.
@@ -28,7 +28,10 @@ fn pool_id() -> PromotionId {
 
 async fn accept(node: &Node, commands: Vec<Command>) {
     let deadline = Instant::now() + Duration::from_mins(1);
-    for result in node.execute(crate::ListKind::Transaction, commands, deadline).await {
+    for result in node
+        .execute(crate::replication::commands::messages::ListKind::Transaction, commands, deadline)
+        .await
+    {
         result.unwrap();
     }
 }
@@ -38,8 +41,12 @@ async fn create(node: &Node, promotion_id: PromotionId, terms: Terms) {
     let command =
         Command::CreatePromotion { promotion_id, quantity: 1_000_000_000, terms: Box::new(terms) };
     let deadline = Instant::now() + Duration::from_mins(1);
-    let results = node.execute(crate::ListKind::Shard(shard), [command], deadline);
-    crate::only_result(results.await).unwrap();
+    let results = node.execute(
+        crate::replication::commands::messages::ListKind::Shard(shard),
+        [command],
+        deadline,
+    );
+    crate::replication::mailbox::command_list::only_result(results.await).unwrap();
 }
 
 /// Creates promotions with different prices. Every third one has a pool.

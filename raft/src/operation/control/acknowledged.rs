@@ -18,9 +18,9 @@ use openraft::RaftMetrics;
 use qiang_engine::protocol;
 use tokio::time::Instant;
 
-use crate::group::groups::Groups;
-use crate::log::types::TypeConfig;
-use crate::runtime::{blocking, sleep_to_tick};
+use crate::base::runtime::{blocking, sleep_to_tick};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::types::TypeConfig;
 
 /// The file in the data directory. It has one line of space-separated fields: the format,
 /// `ID:INDEX` for each voter, and a checksum of the preceding text.

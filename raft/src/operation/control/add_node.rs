@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use qiang_storage::{new_node_id, node_number};
 
-use crate::cluster::desired_state::ClusterChange;
-use crate::cluster::member::NodeInfo;
-use crate::control::admin::Admin;
-use crate::messages::{Introduction, MetaResponse};
-use crate::peer::rpc::{self, MessageKind};
-use crate::runtime::random_u64;
+use crate::base::cluster::desired_state::ClusterChange;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::runtime::random_u64;
+use crate::operation::control::admin::Admin;
+use crate::operation::messages::{Introduction, MetaResponse};
 
 /// Timeout of a request to a joining node.
 const NEW_NODE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,21 +9,21 @@ use qiang_engine::codec::Since;
 use qiang_engine::protocol;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::cluster::audit::Requester;
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::generation::LineageRecord;
-use crate::cluster::placement::Move;
-use crate::cluster::state::{ConfigRefusal, ConfigVersion};
-use crate::control::meta_leader::MetaLeader;
-use crate::control::recover::{Coordinator, RecoverError, Recovered};
-use crate::control::upgrade::Upgrade;
-use crate::discovery::MemberDiscovery;
-use crate::group::groups::Groups;
-use crate::lineage::{Lineage, LineageState};
-use crate::messages::{MetaRequest, MetaResponse};
-use crate::status::Reporter;
-use crate::status::sites::Confirmation;
+use crate::base::cluster::audit::Requester;
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::generation::LineageRecord;
+use crate::base::cluster::placement::Move;
+use crate::base::cluster::state::{ConfigRefusal, ConfigVersion};
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::control::recover::{Coordinator, RecoverError, Recovered};
+use crate::operation::control::upgrade::Upgrade;
+use crate::operation::discovery::MemberDiscovery;
+use crate::operation::lineage::{Lineage, LineageState};
+use crate::operation::messages::{MetaRequest, MetaResponse};
+use crate::operation::status::Reporter;
+use crate::operation::status::sites::Confirmation;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::group::groups::Groups;
 
 /// How long a take-over waits until this node sells, and how often it checks.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(5);

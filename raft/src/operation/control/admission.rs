@@ -10,17 +10,19 @@ use std::sync::Arc;
 
 use qiang_storage::{new_node_id, node_number};
 
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::member::{Duty, NodeInfo};
-use crate::control::meta_leader::MetaLeader;
-use crate::discovery::messages::{Admission, DiscoveryRequest, Greeting, NodeCandidate, Standing};
-use crate::discovery::transport::CALL_TIMEOUT;
-use crate::discovery::{MemberDiscovery, has_token};
-use crate::group::groups::Groups;
-use crate::log::group_id::GROUPS;
-use crate::messages::{MetaRequest, MetaResponse};
-use crate::runtime::random_u64;
-use crate::status::survey::{fetch_report, local_members};
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::member::{Duty, NodeInfo};
+use crate::base::runtime::random_u64;
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::discovery::messages::{
+    Admission, DiscoveryRequest, Greeting, NodeCandidate, Standing,
+};
+use crate::operation::discovery::transport::CALL_TIMEOUT;
+use crate::operation::discovery::{MemberDiscovery, has_token};
+use crate::operation::messages::{MetaRequest, MetaResponse};
+use crate::operation::status::survey::{fetch_report, local_members};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::GROUPS;
 
 /// Admits the nodes that discovery brings.
 pub struct Admitter {

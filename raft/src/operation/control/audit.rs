@@ -10,11 +10,11 @@ use qiang_engine::audit::{AuditTrail, EntryList};
 use qiang_storage::GroupId;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::cluster::audit::MetaChange;
-use crate::group::groups::Groups;
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
-use crate::status::Reporter;
-use crate::status::survey::fetch_report;
+use crate::base::cluster::audit::MetaChange;
+use crate::operation::status::Reporter;
+use crate::operation::status::survey::fetch_report;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
 
 /// How long a read waits for this node to catch up with the leaders. It covers an election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The periodic task behind the [disk budget](crate::disk). It measures this node's disk, keeps the
+//! The periodic task behind the [disk budget](crate::base::disk). It measures this node's disk, keeps the
 //! reserve as large as the node's need, and decides whether the cluster has room for more orders.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::DiskReading;
-use crate::flows::compactor::disk_need;
-use crate::group::groups::Groups;
-use crate::runtime::{blocking, sleep_to_tick};
+use crate::base::disk::DiskReading;
+use crate::base::runtime::{blocking, sleep_to_tick};
+use crate::replication::flows::compactor::disk_need;
+use crate::replication::group::groups::Groups;
 
 /// How often the disk is measured. At full load, a node writes a few megabytes in this time.
 const READING_INTERVAL: Duration = Duration::from_millis(200);

@@ -21,15 +21,15 @@ use std::time::Duration;
 
 use qiang_storage::{FIRST_INCARNATION, GroupId, node_number};
 
-use crate::control::acknowledged::Acknowledged;
-use crate::control::log_comparison::find_contradiction;
-use crate::control::new_history::HistoryKeeper;
-use crate::group::divergence_state::Contradiction;
-use crate::group::groups::Groups;
-use crate::lease::leadership::Leadership;
-use crate::log::group_id::{GROUPS, SALES_GROUP, name};
-use crate::runtime::{blocking, sleep_to_tick};
-use crate::status::survey::{REPORT_TIMEOUT, fetch_members};
+use crate::base::runtime::{blocking, sleep_to_tick};
+use crate::operation::control::acknowledged::Acknowledged;
+use crate::operation::control::log_comparison::find_contradiction;
+use crate::operation::control::new_history::HistoryKeeper;
+use crate::operation::status::survey::{REPORT_TIMEOUT, fetch_members};
+use crate::replication::group::divergence_state::Contradiction;
+use crate::replication::group::groups::Groups;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::{GROUPS, SALES_GROUP, name};
 
 /// The time between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);

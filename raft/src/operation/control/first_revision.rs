@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use crate::cluster::desired_state::{Cluster, ClusterChange};
-use crate::cluster::state::MetaCommand;
-use crate::control::meta_leader::MetaLeader;
-use crate::control::meta_log::{meta_redirect, propose_meta};
-use crate::control::upgrade::Upgrade;
-use crate::group::groups::Groups;
-use crate::log::group_id::{GROUPS, META_GROUP};
+use crate::base::cluster::desired_state::{Cluster, ClusterChange};
+use crate::base::cluster::state::MetaCommand;
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::control::meta_log::{meta_redirect, propose_meta};
+use crate::operation::control::upgrade::Upgrade;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::{GROUPS, META_GROUP};
 
 /// On the meta leader: writes the first revision, unless there is one.
 pub(super) async fn write_first_revision(

@@ -1,4 +1,4 @@
-//! Applies the rule of [`crate::lineage`] on a running node: observes the cluster, exchanges cards
+//! Applies the rule of [`crate::operation::lineage`] on a running node: observes the cluster, exchanges cards
 //! with the known peers, and commits what the meta leader must record.
 //!
 //! Invariant: a node contacts only addresses that it was given, that a member has had, or that a
@@ -15,22 +15,22 @@ use qiang_engine::{ChangeSetId, protocol};
 use qiang_storage::FIRST_INCARNATION;
 use tokio::time::{Instant, timeout};
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::control::meta_leader::MetaLeader;
-use crate::control::meta_log::meta_redirect;
-use crate::control::recover::abandoned::abandoned_addresses;
-use crate::discovery::MemberDiscovery;
-use crate::flows::committed::CommittedLog;
-use crate::group::groups::Groups;
-use crate::group::status::members;
-use crate::lease::leadership::Leadership;
-use crate::lineage::card::{Card, CardReply};
-use crate::lineage::{Lineage, LineageState, Observation};
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
-use crate::messages::MetaRequest;
-use crate::peer::PeerIdentity;
-use crate::runtime::{blocking, sleep_to_tick, spawn};
-use crate::status::Reporter;
+use crate::base::peer::PeerIdentity;
+use crate::base::runtime::{blocking, sleep_to_tick, spawn};
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::control::meta_log::meta_redirect;
+use crate::operation::control::recover::abandoned::abandoned_addresses;
+use crate::operation::discovery::MemberDiscovery;
+use crate::operation::lineage::card::{Card, CardReply};
+use crate::operation::lineage::{Lineage, LineageState, Observation};
+use crate::operation::messages::MetaRequest;
+use crate::operation::status::Reporter;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::flows::committed::CommittedLog;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::status::members;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
 
 /// How often the cluster is observed, and how often while sales wait for that.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,17 +8,17 @@ use qiang_engine::codec::Since;
 use qiang_engine::{UnixMs, codec, protocol};
 use tokio::time::Instant;
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::clock::uptime::Uptime;
-use crate::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
-use crate::control::witness::{Leaderless, campaign_if_leaderless};
-use crate::group::groups::Groups;
-use crate::health_state::PeerHealth;
-use crate::lease::liveness::NodeHeartbeat;
-use crate::peer::TrafficClass;
-use crate::peer::rpc::{self, MessageKind};
-use crate::runtime::{sleep_to_tick, spawn};
-use crate::status::Reporter;
+use crate::base::health_state::PeerHealth;
+use crate::base::peer::TrafficClass;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::runtime::{sleep_to_tick, spawn};
+use crate::operation::control::quorum_loss::{QuorumTimes, pause_heartbeats_without_quorum};
+use crate::operation::control::witness::{Leaderless, campaign_if_leaderless};
+use crate::operation::status::Reporter;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::clock::uptime::Uptime;
+use crate::replication::group::groups::Groups;
+use crate::replication::lease::liveness::NodeHeartbeat;
 
 /// Timeout of a clock request. A late response is less precise, but never misleading.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,13 +12,13 @@ use std::time::Duration;
 use qiang_storage::{GroupId, node_number};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::member::Member;
-use crate::control::group_changes::GroupChanges;
-use crate::group::groups::Groups;
-use crate::group::raft::GroupRaft;
-use crate::log::group_id::{GROUPS, name};
-use crate::runtime::spawn;
-use crate::status::survey::fetch_report;
+use crate::base::cluster::member::Member;
+use crate::base::runtime::spawn;
+use crate::operation::control::group_changes::GroupChanges;
+use crate::operation::status::survey::fetch_report;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::log::group_id::{GROUPS, name};
 
 /// How long the target may take to replicate the existing log. This node still accepts writes
 /// meanwhile. If the target needs longer, the transfer is abandoned, because a slow target would

@@ -6,11 +6,11 @@ use std::time::Duration;
 use qiang_engine::protocol;
 use qiang_storage::GroupId;
 
-use crate::group::groups::Groups;
-use crate::log::group_id::META_GROUP;
-use crate::messages::{LastCommitted, ShardRequest};
-use crate::peer::CallError;
-use crate::peer::rpc::{MessageKind, RpcError};
+use crate::base::peer::CallError;
+use crate::base::peer::rpc::{MessageKind, RpcError};
+use crate::operation::messages::{LastCommitted, ShardRequest};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::META_GROUP;
 
 /// Timeout of the comparison that precedes a snapshot. It is half of the sender's timeout for one
 /// snapshot chunk.
@@ -73,7 +73,7 @@ fn may_skip_comparison(group: GroupId, error: &RpcError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::group_id::SALES_GROUP;
+    use crate::replication::log::group_id::SALES_GROUP;
 
     #[test]
     fn only_a_meta_snapshot_from_an_unreachable_sender_skips_the_comparison() {

@@ -9,14 +9,14 @@ use openraft::{ChangeMembers, RaftMetrics};
 use qiang_engine::sites::SiteMode;
 use qiang_storage::GroupId;
 
-use crate::across_nodes::backfill::removable_nodes;
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::{Duty, Member, NodeInfo};
-use crate::group::groups::Groups;
-use crate::group::raft::GroupRaft;
-use crate::lease::leadership::Leadership;
-use crate::log::group_id::{META_GROUP, name};
-use crate::log::types::TypeConfig;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::{Duty, Member, NodeInfo};
+use crate::operation::across_nodes::backfill::removable_nodes;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::{META_GROUP, name};
+use crate::replication::log::types::TypeConfig;
 
 /// One change of a group's membership.
 #[derive(Debug, PartialEq, Eq)]

@@ -11,20 +11,22 @@ use futures::stream::FuturesUnordered;
 use qiang_engine::protocol;
 use tokio::time::{Instant, sleep};
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::cluster::audit::{AuditedMetaCommand, Requester, is_audited};
-use crate::cluster::desired_state::{ClusterChange, ClusterRefusal};
-use crate::cluster::member::NodeInfo;
-use crate::cluster::number_reservations::NumberReservations;
-use crate::cluster::state::MetaCommand;
-use crate::control::meta_log::{META_TIMEOUT, meta_redirect, propose_meta, wait_for_both_sites};
-use crate::control::node_replacement::replacement_blocker;
-use crate::control::upgrade::Upgrade;
-use crate::group::groups::Groups;
-use crate::log::group_id::META_GROUP;
-use crate::messages::{MetaRequest, MetaResponse};
-use crate::peer::rpc::{self, MessageKind};
-use crate::status::Reporter;
+use crate::base::cluster::audit::{AuditedMetaCommand, Requester, is_audited};
+use crate::base::cluster::desired_state::{ClusterChange, ClusterRefusal};
+use crate::base::cluster::member::NodeInfo;
+use crate::base::cluster::number_reservations::NumberReservations;
+use crate::base::cluster::state::MetaCommand;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::operation::control::meta_log::{
+    META_TIMEOUT, meta_redirect, propose_meta, wait_for_both_sites,
+};
+use crate::operation::control::node_replacement::replacement_blocker;
+use crate::operation::control::upgrade::Upgrade;
+use crate::operation::messages::{MetaRequest, MetaResponse};
+use crate::operation::status::Reporter;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::META_GROUP;
 
 /// Delay before retrying a request to the meta leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,7 +93,7 @@ impl MetaLeader {
                 Some(leader) => {
                     match peers.request(leader, MessageKind::Meta, &request, META_TIMEOUT).await {
                         Ok(answer) => answer,
-                        Err(rpc::RpcError::Call(crate::peer::CallError::NotSent(_))) => {
+                        Err(rpc::RpcError::Call(crate::base::peer::CallError::NotSent(_))) => {
                             MetaResponse::NotLeader { leader: None }
                         }
                         Err(_) => MetaResponse::Unknown,

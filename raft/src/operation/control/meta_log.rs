@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::state::{EntryOutcome, MetaCommand};
-use crate::group::groups::Groups;
-use crate::group::site_gate::stored_index;
-use crate::lease::leadership::Leadership;
-use crate::log::group_id::META_GROUP;
-use crate::log::types::Payload;
-use crate::messages::MetaResponse;
+use crate::base::cluster::state::{EntryOutcome, MetaCommand};
+use crate::operation::messages::MetaResponse;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::site_gate::stored_index;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::META_GROUP;
+use crate::replication::log::types::Payload;
 
 /// Timeout of a write, and of a change request to the meta leader.
 pub(super) const META_TIMEOUT: Duration = Duration::from_secs(5);

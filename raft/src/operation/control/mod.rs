@@ -45,14 +45,14 @@ use self::primary::SiteSwitcher;
 use self::reconcile::Reconciler;
 use self::recover::survivor::Survivor;
 use self::upgrade::Upgrade;
-use crate::clock::agreed_time::AgreedTime;
-use crate::clock::uptime::Uptime;
-use crate::discovery::MemberDiscovery;
-use crate::group::groups::Groups;
-use crate::lineage::Lineage;
-use crate::options::NodeOptions;
-use crate::status::Reporter;
-use crate::status::sites::Confirmation;
+use crate::base::options::NodeOptions;
+use crate::operation::discovery::MemberDiscovery;
+use crate::operation::lineage::Lineage;
+use crate::operation::status::Reporter;
+use crate::operation::status::sites::Confirmation;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::clock::uptime::Uptime;
+use crate::replication::group::groups::Groups;
 
 /// The parts that respond to operators and to other nodes.
 pub struct ControlPlane {

@@ -13,18 +13,18 @@ use std::sync::Arc;
 use openraft::impls::leader_id_adv::LeaderId;
 use qiang_storage::node_number;
 
-use crate::cluster::desired_state::ClusterChange;
-use crate::cluster::generation::id_in_lineage;
-use crate::cluster::history::HistoryChange;
-use crate::control::log_comparison::find_contradiction;
-use crate::control::meta_leader::MetaLeader;
-use crate::group::groups::Groups;
-use crate::lease::leadership::Leadership;
-use crate::lineage::{Lineage, Standing};
-use crate::log::group_id::SALES_GROUP;
-use crate::log::types::LogId;
-use crate::runtime::{blocking, random_u64};
-use crate::status::survey::REPORT_TIMEOUT;
+use crate::base::cluster::desired_state::ClusterChange;
+use crate::base::cluster::generation::id_in_lineage;
+use crate::base::cluster::history::HistoryChange;
+use crate::base::runtime::{blocking, random_u64};
+use crate::operation::control::log_comparison::find_contradiction;
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::lineage::{Lineage, Standing};
+use crate::operation::status::survey::REPORT_TIMEOUT;
+use crate::replication::group::groups::Groups;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::types::LogId;
 
 /// Starts and adopts new histories.
 pub(super) struct HistoryKeeper {

@@ -8,8 +8,8 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_engine::protocol;
 use tokio::time::timeout;
 
-use crate::control::meta_leader::MetaLeader;
-use crate::messages::{MetaRequest, MetaResponse};
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::messages::{MetaRequest, MetaResponse};
 
 /// Time to wait for the meta leader: several elections, but less than the joining node's timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);

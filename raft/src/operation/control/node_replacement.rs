@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use qiang_storage::node_number;
 
-use crate::group::groups::Groups;
-use crate::lease::liveness::LivenessReport;
-use crate::messages::ShardRequest;
-use crate::peer::rpc::MessageKind;
-use crate::status::survey::{REPORT_TIMEOUT, fetch_report};
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::messages::ShardRequest;
+use crate::operation::status::survey::{REPORT_TIMEOUT, fetch_report};
+use crate::replication::group::groups::Groups;
+use crate::replication::lease::liveness::LivenessReport;
 
 /// How long a node must be unreachable from all others before it can be replaced.
 const GONE_AFTER: Duration = Duration::from_secs(10);

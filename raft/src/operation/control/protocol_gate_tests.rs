@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use qiang_engine::protocol;
 
-use crate::cluster::state::MetaCommand;
-use crate::control::log_comparison::find_contradiction;
-use crate::lease::liveness::NodeHeartbeat;
-use crate::log::group_id::META_GROUP;
-use crate::messages::MetaRequest;
+use crate::base::cluster::state::MetaCommand;
+use crate::base::memory::MemoryReading;
+use crate::operation::control::log_comparison::find_contradiction;
+use crate::operation::messages::MetaRequest;
+use crate::operation::node::Node;
+use crate::replication::lease::liveness::NodeHeartbeat;
+use crate::replication::log::group_id::META_GROUP;
 use crate::testing::start_node;
-use crate::{MemoryReading, Node};
 
 fn heartbeat_of(node: &Node) -> NodeHeartbeat {
     node.inner.control.heartbeats.own_heartbeat()
@@ -64,7 +65,7 @@ async fn a_report_names_a_certificate_and_sinks_only_from_protocol_15() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_node(&dir, 15).await;
     let (name, at) = ("peer".to_owned(), node.now());
-    let expiry = crate::CertificateExpiry { name, at };
+    let expiry = crate::operation::messages::CertificateExpiry { name, at };
     node.status().report_certificates(move || vec![expiry.clone()]);
     node.status().sinks().record("kafka".to_owned(), None, None, at);
     let reports = [14, 15].map(|protocol| node.status().report_in(protocol));
@@ -79,7 +80,7 @@ async fn a_report_names_archivers_memory_and_lags_only_from_protocol_16() {
     let node = start_node(&dir, 16).await;
     node.status().archivers().record("a".to_owned(), None, None, node.now());
     node.status().sinks().record("s".to_owned(), None, Some(1), node.now());
-    node.record_memory(crate::MemoryReading { used_bytes: 1, budget_bytes: 1 << 40 });
+    node.record_memory(crate::base::memory::MemoryReading { used_bytes: 1, budget_bytes: 1 << 40 });
     let reports = [15, 16].map(|protocol| node.status().report_in(protocol));
     let is_named = reports.map(|report| {
         [report.archivers.0.is_some(), report.memory.0.is_some(), report.sink_lags_ms.0.is_some()]
@@ -94,7 +95,7 @@ async fn a_report_has_a_self_check_only_from_protocol_17() {
     let node = start_node(&dir, 17).await;
     let checks = [16, 17].map(|protocol| node.status().report_in(protocol).self_check.0);
     node.stop().await;
-    assert_eq!(checks, [None, Some(crate::SelfCheck::default())]);
+    assert_eq!(checks, [None, Some(crate::operation::messages::SelfCheck::default())]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,7 +142,7 @@ async fn a_full_disk_is_reported_only_from_protocol_16() {
         // Stopping the node ends its own readings.
         node.stop().await;
         let sent = loop {
-            node.groups().shards.disk.record(crate::disk::DiskReading {
+            node.groups().shards.disk.record(crate::base::disk::DiskReading {
                 free_bytes: 0,
                 claimed_bytes: 0,
                 needed_bytes: 1,

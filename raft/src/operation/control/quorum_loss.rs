@@ -13,12 +13,12 @@ use std::time::Duration;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
-use crate::group::groups::Groups;
-use crate::group::raft::GroupRaft;
-use crate::lease::leadership::Leadership;
-use crate::log::election_hold::VOTE_STORED_WITHIN;
-use crate::log::group_id::GROUPS;
-use crate::options::Timing;
+use crate::base::options::Timing;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::election_hold::VOTE_STORED_WITHIN;
+use crate::replication::log::group_id::GROUPS;
 
 /// For each group that this node leads: when the node last had a quorum. If it has had none yet,
 /// the time by which its followers have stored its election. They acknowledge nothing before that.

@@ -13,14 +13,14 @@ use qiang_storage::node_number;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::cluster::state::MetaCommand;
-use crate::control::meta_log::{meta_redirect, propose_meta};
-use crate::group::groups::Groups;
-use crate::group::status::GroupStatus;
-use crate::messages::MetaResponse;
-use crate::peer::rpc::{MessageKind, decode_response};
-use crate::status::Reporter;
-use crate::status::survey::REPORT_TIMEOUT;
+use crate::base::cluster::state::MetaCommand;
+use crate::base::peer::rpc::{MessageKind, decode_response};
+use crate::operation::control::meta_log::{meta_redirect, propose_meta};
+use crate::operation::messages::MetaResponse;
+use crate::operation::status::Reporter;
+use crate::operation::status::survey::REPORT_TIMEOUT;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::status::GroupStatus;
 
 /// How long the last upgraded node must be ready before the cluster switches by itself.
 pub const UPGRADE_DELAY: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use qiang_storage::{FoundingFile, OpenError, Store};
 use serde::{Deserialize, Serialize};
 
 use super::founding::Founding;
-use crate::runtime::random_u64;
+use crate::base::runtime::random_u64;
 
 /// The number of a proposal. The proposer's token makes it unique.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

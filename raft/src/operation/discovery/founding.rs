@@ -14,9 +14,9 @@ use super::acceptor::Ballot;
 use super::messages::{DiscoveryRequest, NodeCandidate, Standing};
 use super::survey::Survey;
 use super::waiting::WaitingNode;
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::{NodeInfo, WITNESS_DC, check_dc};
-use crate::runtime::random_u64;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::{NodeInfo, WITNESS_DC, check_dc};
+use crate::base::runtime::random_u64;
 
 /// What the first nodes of a cluster agree on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,9 +19,9 @@ use super::founding::Founding;
 use super::messages::{Greeting, Standing};
 use super::survey::Survey;
 use super::transport::DiscoveryTransport;
-use crate::group::groups::Groups;
-use crate::options::{NodeOptions, StartMode};
-use crate::peer::{Dial, within};
+use crate::base::options::{NodeOptions, StartMode};
+use crate::base::peer::{Dial, within};
+use crate::replication::group::groups::Groups;
 
 /// The pause between two checks for failed connections. It is longer than the reconnect backoff. So
 /// while a member stays unreachable, every check finds a new failure and starts a survey.

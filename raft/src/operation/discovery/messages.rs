@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::acceptor::Ballot;
 use super::founding::Founding;
-use crate::cluster::member::NodeInfo;
-use crate::lineage::card::Card;
+use crate::base::cluster::member::NodeInfo;
+use crate::operation::lineage::card::Card;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum DiscoveryRequest {

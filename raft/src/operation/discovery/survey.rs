@@ -10,8 +10,8 @@ use futures::future::join_all;
 
 use super::messages::{Greeting, NodeCandidate, Standing};
 use super::transport::{CALL_TIMEOUT, DiscoveryTransport};
-use crate::cluster::desired_state::NODES_MAX;
-use crate::peer::{PeerIdentity, within};
+use crate::base::cluster::desired_state::NODES_MAX;
+use crate::base::peer::{PeerIdentity, within};
 
 /// Maximum addresses that are contacted in each of a survey's two steps. It allows four for each
 /// node: a current and an outdated address, each in IPv4 and IPv6.

@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::messages::{DiscoveryRequest, Greeting, Standing};
-use crate::cluster::desired_state::NODES_MAX;
-use crate::lineage::card::{Card, CardReply, OlderNode};
-use crate::options::NodeOptions;
-use crate::peer::rpc::{MessageKind, decode_response, encode_response};
-use crate::peer::{Credentials, Dial, PeerIdentity, ProbeConnection, TrafficClass, within};
-use crate::runtime::random_u64;
+use crate::base::cluster::desired_state::NODES_MAX;
+use crate::base::options::NodeOptions;
+use crate::base::peer::rpc::{MessageKind, decode_response, encode_response};
+use crate::base::peer::{Credentials, Dial, PeerIdentity, ProbeConnection, TrafficClass, within};
+use crate::base::runtime::random_u64;
+use crate::operation::lineage::card::{Card, CardReply, OlderNode};
 
 /// Timeout of connecting, and of a request that needs at most one write to disk.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -20,10 +20,10 @@ use super::founding::{Electorate, Founding};
 use super::messages::{DiscoveryRequest, Greeting, NodeCandidate, Standing};
 use super::survey::Survey;
 use super::transport::{CALL_TIMEOUT, DiscoveryTransport, response_body};
-use crate::options::{Environment, NodeOptions, StartError};
-use crate::peer::rpc::MessageKind;
-use crate::peer::{Handler, Incoming, Responder, Stream, Tls, accept_peers, serve};
-use crate::runtime::{blocking, random_below};
+use crate::base::options::{Environment, NodeOptions, StartError};
+use crate::base::peer::rpc::MessageKind;
+use crate::base::peer::{Handler, Incoming, Responder, Stream, Tls, accept_peers, serve};
+use crate::base::runtime::{blocking, random_below};
 
 /// The shortest pause between two surveys. A random pause of up to the same length is added.
 const SURVEY_PAUSE: Duration = Duration::from_millis(200);

@@ -14,10 +14,10 @@ use openraft::Instant as _;
 use tokio::time::Instant;
 
 use super::disk_probe::DiskProbe;
-use crate::group::groups::Groups;
-use crate::health_state::{CommitBlock, DiskHealth, GRAB_TIMEOUT, OwnHealth};
-use crate::log::group_id::GROUPS;
-use crate::runtime::sleep_to_tick;
+use crate::base::health_state::{CommitBlock, DiskHealth, GRAB_TIMEOUT, OwnHealth};
+use crate::base::runtime::sleep_to_tick;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::GROUPS;
 
 /// The time between two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);

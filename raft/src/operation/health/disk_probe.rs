@@ -9,8 +9,8 @@ use std::time::Duration;
 use qiang_storage::Store;
 use tokio::time::Instant;
 
-use crate::health_state::{DiskHealth, GRAB_TIMEOUT};
-use crate::options::Timing;
+use crate::base::health_state::{DiskHealth, GRAB_TIMEOUT};
+use crate::base::options::Timing;
 
 /// The pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,13 +7,13 @@ use qiang_storage::node_number;
 use tokio::time::Instant;
 
 use super::verdict::{HealthVerdict, Member, NotReady, Observations, RestartObstacles};
-use crate::cluster::member::Duty;
-use crate::health_state::{
+use crate::base::cluster::member::Duty;
+use crate::base::health_state::{
     DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NodeHealth, NotSelling,
 };
-use crate::log::group_id::SALES_GROUP;
-use crate::messages::{NodeReport, SiteStatus};
-use crate::status::Reporter;
+use crate::operation::messages::{NodeReport, SiteStatus};
+use crate::operation::status::Reporter;
+use crate::replication::log::group_id::SALES_GROUP;
 
 /// How long a successful probe shows that requests reach the leader. Probes are a second apart.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(2);

@@ -7,11 +7,11 @@
 
 use qiang_storage::node_number;
 
-use crate::group::divergence_state::divergence_in;
-use crate::group::status::GroupStatus;
-use crate::health_state::{
+use crate::base::health_state::{
     Cause, CommitBlock, DISK_FAILS, DISK_WAITS, DiskHealth, IN_RECOVERY, NotSelling, PeerHealth,
 };
+use crate::replication::group::divergence_state::divergence_in;
+use crate::replication::group::status::GroupStatus;
 
 /// The name of the meta group in a [`GroupStatus`].
 const META: &str = "meta";

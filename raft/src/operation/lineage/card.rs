@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::quorum_times::QuorumTimes;
 use super::stake::Stake;
-use crate::cluster::generation::{Generation, GenerationId, Side, Verdict, lineage_of};
-use crate::peer::PeerIdentity;
+use crate::base::cluster::generation::{Generation, GenerationId, Side, Verdict, lineage_of};
+use crate::base::peer::PeerIdentity;
 
 /// Maximum encoded bytes of a card. The rest of a request is its signature and its frame.
 const CARD_BYTES_MAX: usize = 3_900;

@@ -12,8 +12,8 @@ use qiang_engine::codec;
 use qiang_storage::Reserve;
 use serde::de::DeserializeOwned;
 
-use crate::clock::steady_time::replace_file;
-use crate::runtime::blocking;
+use crate::base::runtime::blocking;
+use crate::replication::clock::steady_time::replace_file;
 
 pub const KNOWLEDGE: &str = "lineage";
 pub const QUORUM_TIMES: &str = "quorum-times";

@@ -17,7 +17,7 @@ use super::card::Card;
 use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
 use super::stake::Stake;
-use crate::cluster::generation::{
+use crate::base::cluster::generation::{
     Generation, GenerationId, LineageRecord, Replaced, Side, Verdict,
 };
 

@@ -5,9 +5,9 @@ use qiang_engine::{UnixMs, codec};
 use super::super::card::OlderNode;
 use super::super::quorum_times::tests::times;
 use super::*;
-use crate::cluster::generation::TablesEnd;
-use crate::cluster::generation::tests::{child, side, verdict};
-use crate::peer::PeerIdentity;
+use crate::base::cluster::generation::TablesEnd;
+use crate::base::cluster::generation::tests::{child, side, verdict};
+use crate::base::peer::PeerIdentity;
 
 /// The card of a leader that had a quorum in these periods.
 pub fn card(generation: &Generation, periods: &[(u64, u64)]) -> Card {

@@ -21,7 +21,7 @@
 //!
 //! `control::generations` feeds this module from a running node.
 //!
-//! Invariant: the [permit](crate::group::sales_permit) follows every change of the state at once.
+//! Invariant: the [permit](crate::replication::group::sales_permit) follows every change of the state at once.
 
 pub(crate) mod card;
 mod files;
@@ -43,10 +43,10 @@ use tokio::time::Instant;
 
 use self::files::StateFile;
 use self::quorum_times::QuorumTimes;
-use crate::clock::steady_time::latest_run;
-use crate::group::sales_permit::Permission;
-use crate::group::shard_group::ShardGroup;
-use crate::options::NodeOptions;
+use crate::base::options::NodeOptions;
+use crate::replication::clock::steady_time::latest_run;
+use crate::replication::group::sales_permit::Permission;
+use crate::replication::group::shard_group::ShardGroup;
 
 pub use self::knowledge::{OtherGeneration, Standing};
 pub use self::observation::Observation;

@@ -6,9 +6,9 @@ use qiang_engine::{UnixMs, protocol};
 use qiang_storage::{FIRST_INCARNATION, Identity, Store};
 use tokio::time::Instant;
 
-use crate::cluster::generation::{Generation, lineage_of};
-use crate::cluster::state::MetaState;
-use crate::peer::protocol_of;
+use crate::base::cluster::generation::{Generation, lineage_of};
+use crate::base::cluster::state::MetaState;
+use crate::base::peer::protocol_of;
 
 pub struct Observation {
     pub identity: Identity,

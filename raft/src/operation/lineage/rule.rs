@@ -7,7 +7,7 @@ use qiang_engine::UnixMs;
 
 use super::quorum_times::QuorumTimes;
 use super::stake::Stake;
-use crate::cluster::generation::Generation;
+use crate::base::cluster::generation::Generation;
 
 /// The facts about one generation that the rule uses.
 #[derive(Clone, Copy)]
@@ -96,8 +96,8 @@ impl Contender<'_> {
 mod tests {
     use super::super::quorum_times::tests::times;
     use super::*;
-    use crate::cluster::generation::TablesEnd;
-    use crate::cluster::generation::tests::child;
+    use crate::base::cluster::generation::TablesEnd;
+    use crate::base::cluster::generation::tests::child;
 
     type Facts<'a> = (&'a Generation, &'a [(u64, u64)]);
 

@@ -17,13 +17,13 @@ use super::quorum_times::QuorumTimes;
 use super::rule::Contender;
 use super::stake::Stake;
 use super::status::Replacement;
-use crate::cluster::generation::{
+use crate::base::cluster::generation::{
     Generation, GenerationId, LineageRecord, Side, Verdict, lineage_of,
 };
-use crate::cluster::member::NodeInfo;
-use crate::group::sales_permit::Permission;
-use crate::options::Timing;
-use crate::runtime::random_u64;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::options::Timing;
+use crate::base::runtime::random_u64;
+use crate::replication::group::sales_permit::Permission;
 
 /// A shorter time without a quorum is an election or a stall, and not an outage.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use std::path::Path;
 use qiang_storage::node_number;
 
 use super::knowledge::{OtherGeneration, Standing};
-use crate::cluster::generation::Side;
+use crate::base::cluster::generation::Side;
 
 /// A node's generation, and the others of its lineage that it knows.
 #[derive(Debug, Clone, PartialEq, Eq)]

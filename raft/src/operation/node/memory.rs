@@ -1,4 +1,4 @@
-//! Connects the [memory budget](crate::memory) to the node's settings and to its peers' reports.
+//! Connects the [memory budget](crate::base::memory) to the node's settings and to its peers' reports.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use qiang_engine::protocol;
 use qiang_storage::node_number;
 
 use super::Node;
-use crate::memory::{MemoryReading, MemoryStatus};
+use crate::base::memory::{MemoryReading, MemoryStatus};
 
 impl Node {
     /// Records how much memory the process uses. Without readings, this node is never full.

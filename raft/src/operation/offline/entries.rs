@@ -9,7 +9,7 @@ use qiang_engine::ShardId;
 use qiang_storage::{GroupLog, ReadError};
 
 use super::OfflineError;
-use crate::flows::cursor::{FIRST_ENTRY, cursors_of};
+use crate::replication::flows::cursor::{FIRST_ENTRY, cursors_of};
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 4 << 20;

@@ -21,13 +21,13 @@ use qiang_storage::{GroupId, OpenError, ReadError, SnapshotReader, Store};
 use self::entries::{EntryReader, list};
 pub use self::entries::{Missing, MissingReason};
 pub use self::replay::{Rebuilt, ReplaySource, Replayed, ShardRange};
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::state::MetaState;
-use crate::flows::cursor::{flows_of, next_entry};
-use crate::legacy::old_logs::{LegacyShardLog, log_layout_of};
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
-use crate::log::types::change_set_in;
-use crate::snapshot::in_file;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::state::MetaState;
+use crate::replication::flows::cursor::{flows_of, next_entry};
+use crate::replication::legacy::old_logs::{LegacyShardLog, log_layout_of};
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::replication::log::types::change_set_in;
+use crate::replication::snapshot::in_file;
 
 /// Why a data directory could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -419,8 +419,8 @@ mod tests {
     use qiang_storage::{OldLog, OldLogs};
 
     use super::*;
-    use crate::log::log_store::encode_log_id;
-    use crate::log::types::{Entry, encode_entry};
+    use crate::replication::log::log_store::encode_log_id;
+    use crate::replication::log::types::{Entry, encode_entry};
     use crate::testing::{empty_store, log_id};
 
     /// How many shards have all their flows, after two logs that ended at index 2 were merged and

@@ -18,11 +18,11 @@ use qiang_storage::{GroupId, SnapshotReader};
 
 use super::entries::{EntryReader, Missing};
 use super::{Offline, OfflineError, replay_error};
-use crate::legacy::old_logs::LegacyShardLog;
-use crate::log::group_id::SALES_GROUP;
-use crate::log::types::change_set_in;
-use crate::runtime::random_u64;
-use crate::snapshot::in_file;
+use crate::base::runtime::random_u64;
+use crate::replication::legacy::old_logs::LegacyShardLog;
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::types::change_set_in;
+use crate::replication::snapshot::in_file;
 
 /// Above this snapshot size, only [`FEW_SHARDS`] shards are replayed at a time. Verifying a large
 /// data set should need little more memory than the node that serves it.

@@ -19,10 +19,10 @@ use self::readers::KnownReaders;
 use self::redundancy::CertificateSource;
 use self::self_check::ReloadSource;
 use self::sites::Confirmation;
-use crate::clock::agreed_time::AgreedTime;
-use crate::group::groups::Groups;
-use crate::lineage::{Lineage, LineageState, LineageStatus};
-use crate::peer::Exclusion;
+use crate::base::peer::Exclusion;
+use crate::operation::lineage::{Lineage, LineageState, LineageStatus};
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::group::groups::Groups;
 
 /// Reports the status of a node.
 pub struct Reporter {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Reporter;
-use crate::group::status::members;
-use crate::log::group_id::SALES_GROUP;
-use crate::messages::CertificateExpiry;
+use crate::operation::messages::CertificateExpiry;
+use crate::replication::group::status::members;
+use crate::replication::log::group_id::SALES_GROUP;
 
 /// A voter that is silent for this long is missing. This is longer than a network stall.
 const MISSING_AFTER: Duration = Duration::from_secs(5);

@@ -8,13 +8,13 @@ use qiang_engine::{ShardId, protocol};
 use qiang_storage::GroupId;
 
 use super::Reporter;
-use crate::group::raft::GroupRaft;
-use crate::group::status::{GroupStatus, raft_status};
-use crate::health_state::{DISK_FAILS, DISK_WAITS};
-use crate::lease::leadership::Leadership;
-use crate::legacy::old_logs::gaps_of;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
-use crate::messages::{Introduction, NodeReport};
+use crate::base::health_state::{DISK_FAILS, DISK_WAITS};
+use crate::operation::messages::{Introduction, NodeReport};
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::group::status::{GroupStatus, raft_status};
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::legacy::old_logs::gaps_of;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 
 impl Reporter {
     /// The status of every shard on this node, in order, then of `meta`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Reporter;
 use super::readers::KnownReaders;
-use crate::messages::{ReloadStatus, SelfCheck};
+use crate::operation::messages::{ReloadStatus, SelfCheck};
 
 /// Reads the state of the files that the process reloads.
 pub(super) type ReloadSource = Box<dyn Fn() -> ReloadStatus + Send + Sync>;

@@ -8,8 +8,8 @@ use qiang_engine::UnixMs;
 use qiang_engine::sites::SiteMode;
 
 use super::Reporter;
-use crate::cluster::audit::Requester;
-use crate::messages::SiteStatus;
+use crate::base::cluster::audit::Requester;
+use crate::operation::messages::SiteStatus;
 
 /// An order that is unpaid for this long after its deadline is overdue. Normal expiry is faster.
 const OVERDUE_AFTER_MS: u64 = 2_000;

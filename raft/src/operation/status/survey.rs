@@ -7,13 +7,13 @@ use futures::future::join_all;
 use qiang_storage::GroupId;
 
 use super::Reporter;
-use crate::cluster::member::NodeInfo;
-use crate::group::groups::Groups;
-use crate::group::status::members;
-use crate::lease::leadership::Leadership;
-use crate::messages::{Members, NodeReport, ShardRequest};
-use crate::peer::Peers;
-use crate::peer::rpc::MessageKind;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::Peers;
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::messages::{Members, NodeReport, ShardRequest};
+use crate::replication::group::groups::Groups;
+use crate::replication::group::status::members;
+use crate::replication::lease::leadership::Leadership;
 
 /// Timeout of a status request. After it, the node counts as unreachable.
 pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_millis(700);

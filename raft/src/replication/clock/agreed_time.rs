@@ -33,7 +33,7 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
-use crate::runtime::Clock;
+use crate::base::runtime::Clock;
 
 /// How long a jump of the wall clock must persist before it is accepted. A jump is accepted sooner
 /// if a majority of clocks confirms it. The delay outlasts a brief mistake by an operator or a time

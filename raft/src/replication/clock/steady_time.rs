@@ -15,7 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use qiang_engine::UnixMs;
 use tokio::time::Instant;
 
-use crate::runtime::blocking;
+use crate::base::runtime::blocking;
 
 /// The file in the data directory that stores steady time, in milliseconds of Unix time.
 const FILE: &str = "steady-time";

@@ -18,8 +18,8 @@ use qiang_engine::limits::CLOCK_TOLERANCE_MS;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::options::{ExpiryPolicy, Timing};
-use crate::runtime::{blocking, sleep_to_tick};
+use crate::base::options::{ExpiryPolicy, Timing};
+use crate::base::runtime::{blocking, sleep_to_tick};
 
 /// The file in the data directory. It has one line of constant length: the format, the two times of
 /// the record, and a checksum of the preceding text.

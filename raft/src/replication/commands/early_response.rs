@@ -23,13 +23,13 @@ use qiang_engine::{
     Answer, Command, PromotionId, Refusal, Rejection, ShardIndex, UnixMs, early_refusal, protocol,
 };
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::commands::read_view::ReadView;
-use crate::group::shard_group::ShardGroup;
-use crate::lease::liveness::Lease;
-use crate::mailbox::command_list::{PerCommand, shard_index_of};
-use crate::mailbox::undecided::may_overtake;
-use crate::options::PolicyCell;
+use crate::base::options::PolicyCell;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::commands::read_view::ReadView;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::lease::liveness::Lease;
+use crate::replication::mailbox::command_list::{PerCommand, shard_index_of};
+use crate::replication::mailbox::undecided::may_overtake;
 
 /// How many grabs in a row are checked in vain before only a sample is checked: at the start, and
 /// after an early refusal.

@@ -11,12 +11,12 @@ use qiang_engine::command::Code;
 use qiang_engine::{Command, Refusal, codec, protocol};
 use tokio::time::{Instant, timeout_at};
 
-use crate::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
-use crate::commands::retry::AttemptResult;
-use crate::commands::router::{Router, Target};
-use crate::mailbox::command_list::{CommandResult, only_result, own_shard};
-use crate::peer::rpc::{self, MessageKind};
-use crate::peer::{Call, CallError, TrafficClass};
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::peer::{Call, CallError, TrafficClass};
+use crate::replication::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
+use crate::replication::commands::retry::AttemptResult;
+use crate::replication::commands::router::{Router, Target};
+use crate::replication::mailbox::command_list::{CommandResult, only_result, own_shard};
 
 /// The maximum number of commands in one forwarded request. All their results must fit in one
 /// frame, and one rejection may include an order of about 15 KB. A longer list is forwarded in

@@ -4,7 +4,7 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{ShardId, ShardIndex, protocol};
 use serde::{Deserialize, Serialize};
 
-use crate::mailbox::command_list::{CommandResult, PerCommand};
+use crate::replication::mailbox::command_list::{CommandResult, PerCommand};
 
 /// A sender that cannot reach the leader adds this flag to the shard number. It asks the receiver
 /// to relay the commands. An older node sees an unknown shard number and responds with `NotLeader`.

@@ -9,9 +9,9 @@ use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use qiang_engine::ChangeSetId;
 
-use crate::group::shard_group::ShardGroup;
-use crate::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
-use crate::mailbox::LogEvent;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::log::types::{LogId, Payload, ProposalCallback, TypeConfig};
+use crate::replication::mailbox::LogEvent;
 
 /// Proposes a decided change set to Raft as one entry. `leadership` identifies the leader and term
 /// that decided the change set. Raft refuses the entry if either has changed since then.

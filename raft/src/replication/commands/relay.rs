@@ -12,11 +12,11 @@ use futures::stream::FuturesUnordered;
 use qiang_engine::{Command, codec};
 use tokio::time::Instant;
 
-use crate::commands::messages::{ForwardResponse, Forwarded, RELAY_FLAG};
-use crate::group::groups::Groups;
-use crate::peer::TrafficClass;
-use crate::peer::rpc::{self, MessageKind};
-use crate::runtime::spawn;
+use crate::base::peer::TrafficClass;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::runtime::spawn;
+use crate::replication::commands::messages::{ForwardResponse, Forwarded, RELAY_FLAG};
+use crate::replication::group::groups::Groups;
 
 /// How long the result of a probe is cached, whether or not it found a node.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);

@@ -14,7 +14,7 @@ use qiang_engine::order::Order;
 use qiang_engine::{Answer, Command, PromotionId, Refusal};
 use smallvec::smallvec;
 
-use crate::mailbox::command_list::{CommandResult, PerCommand};
+use crate::replication::mailbox::command_list::{CommandResult, PerCommand};
 
 /// The result of sending commands to one node.
 pub enum AttemptResult {
@@ -202,7 +202,7 @@ mod tests {
     use qiang_engine::{OrderId, Pin, Rejection, UnixMs};
 
     use super::*;
-    use crate::mailbox::command_list::only_result;
+    use crate::replication::mailbox::command_list::only_result;
 
     fn promotion() -> PromotionId {
         PromotionId::new("A").expect("an id")

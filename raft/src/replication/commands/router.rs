@@ -12,17 +12,16 @@ use qiang_engine::{Command, Refusal};
 use smallvec::smallvec;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::early_response::{EarlyResponder, RefusalSampler};
-use crate::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
-use crate::commands::relay::Relay;
-use crate::commands::retry::{AttemptResult, RetryState, are_final};
-use crate::group::groups::Groups;
-use crate::log::group_id::SALES_GROUP;
-use crate::log::types::TypeConfig;
-use crate::mailbox::command_list::{CommandList, CommandResult, PerCommand};
-use crate::peer::Responder;
-use crate::peer::rpc;
-use crate::runtime::spawn;
+use crate::base::peer::{Responder, rpc};
+use crate::base::runtime::spawn;
+use crate::replication::commands::early_response::{EarlyResponder, RefusalSampler};
+use crate::replication::commands::messages::{ForwardResponse, Forwarded, ListKind, RELAY_FLAG};
+use crate::replication::commands::relay::Relay;
+use crate::replication::commands::retry::{AttemptResult, RetryState, are_final};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::types::TypeConfig;
+use crate::replication::mailbox::command_list::{CommandList, CommandResult, PerCommand};
 
 /// The first and the longest backoff before a retry.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);

@@ -11,8 +11,8 @@ use qiang_engine::{ChangeSet, ChangeSetId};
 use qiang_storage::GroupLog;
 
 use super::error::FlowError;
-use crate::group::shard_group::ShardGroup;
-use crate::log::types::change_set_in;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::log::types::change_set_in;
 
 /// The entries of the sales log or a legacy log that were applied when this value was created.
 #[derive(Clone)]

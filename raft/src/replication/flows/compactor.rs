@@ -13,20 +13,20 @@ use std::time::Duration;
 use qiang_storage::{GroupId, SnapshotDir, SnapshotInfo, SpaceClaim, Store};
 use tokio::time::Instant;
 
-use crate::clock::agreed_time::AgreedTime;
-use crate::clock::steady_time::SteadyTimeUpdater;
-use crate::flows::retention::{Cutoff, FlowRetention};
-use crate::group::groups::Groups;
-use crate::group::raft::GroupRaft;
-use crate::lease::leadership::Leadership;
-use crate::legacy::old_logs::flow_groups;
-use crate::log::group_id::{GROUPS, SALES_GROUP};
-use crate::log::log_store::LogStore;
-use crate::log::types::{LogId, TypeConfig};
-use crate::memory::SHARDS_AT_ONCE;
-use crate::options::PolicyCell;
-use crate::runtime::blocking;
-use crate::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
+use crate::base::memory::SHARDS_AT_ONCE;
+use crate::base::options::PolicyCell;
+use crate::base::runtime::blocking;
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::clock::steady_time::SteadyTimeUpdater;
+use crate::replication::flows::retention::{Cutoff, FlowRetention};
+use crate::replication::group::groups::Groups;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::legacy::old_logs::flow_groups;
+use crate::replication::log::group_id::{GROUPS, SALES_GROUP};
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{LogId, TypeConfig};
+use crate::replication::snapshot::{BuildError, SNAPSHOTS_KEPT, SnapshotBuilder};
 
 /// How often the compactor checks all groups.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);

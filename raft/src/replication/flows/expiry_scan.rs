@@ -8,8 +8,8 @@ use bytes::Bytes;
 use qiang_engine::{ChangeSet, FlowRecord, UnixMs};
 use qiang_storage::GroupLog;
 
-use crate::clock::steady_time::EARLIEST;
-use crate::log::types::change_set_in;
+use crate::replication::clock::steady_time::EARLIEST;
+use crate::replication::log::types::change_set_in;
 
 /// The sizes in bytes of the first and the largest read in a scan for expired entries. Each read is
 /// four times the size of the previous one. So one scan reads at most 4/3 of `SCAN_BYTES_MAX`.

@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::committed::CommittedLog;
 use super::cursor::{before, flows_of, is_read, next_entry};
 use super::error::FlowError;
-use crate::group::shard_group::ShardGroup;
-use crate::legacy::old_logs::LegacyShardLog;
-use crate::peer::FRAME_BYTES_MAX;
-use crate::runtime::{blocking, capacity};
+use crate::base::peer::FRAME_BYTES_MAX;
+use crate::base::runtime::{blocking, capacity};
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::legacy::old_logs::LegacyShardLog;
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;

@@ -7,11 +7,11 @@ use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
 use super::*;
-use crate::clock::steady_time::EARLIEST;
-use crate::flows::cursor::{LAST, POSITION_BITS};
-use crate::flows::expiry_scan::ExpiryScan;
-use crate::log::log_store::encode_log_id;
-use crate::log::types::{Entry, Payload, encode_entry};
+use crate::replication::clock::steady_time::EARLIEST;
+use crate::replication::flows::cursor::{LAST, POSITION_BITS};
+use crate::replication::flows::expiry_scan::ExpiryScan;
+use crate::replication::log::log_store::encode_log_id;
+use crate::replication::log::types::{Entry, Payload, encode_entry};
 use crate::testing::{empty_store, log_id};
 
 /// A log, and a reader of its only shard.

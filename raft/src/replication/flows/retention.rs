@@ -19,9 +19,9 @@ use std::ops::Range;
 use qiang_engine::UnixMs;
 use qiang_storage::{GroupId, GroupLog};
 
-use crate::flows::expiry_scan::ExpiryScan;
-use crate::group::groups::Groups;
-use crate::log::group_id::SALES_GROUP;
+use crate::replication::flows::expiry_scan::ExpiryScan;
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::SALES_GROUP;
 
 /// Maximum scans per round. Together they cover a few hundred megabytes. A round ends earlier when
 /// a scan finds no more expired entries.
@@ -134,7 +134,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::log::log_store::encode_log_id;
+    use crate::replication::log::log_store::encode_log_id;
     use crate::testing::{groups, log_id};
 
     #[tokio::test]

@@ -12,12 +12,12 @@ use openraft::RaftMetrics;
 use qiang_storage::GroupId;
 use tokio::time::Instant;
 
-use crate::group::groups::Groups;
-use crate::group::replication_lag::ReplicationLag;
-use crate::lease::leadership::Leadership;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
-use crate::log::types::TypeConfig;
-use crate::runtime::sleep_to_tick;
+use crate::base::runtime::sleep_to_tick;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::replication_lag::ReplicationLag;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP};
+use crate::replication::log::types::TypeConfig;
 
 /// How often the lags are sampled. A lag is overestimated by at most this much.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);

@@ -15,8 +15,8 @@ use qiang_engine::routing::SHARDS;
 use qiang_engine::{ChangeSet, ShardId};
 use qiang_storage::{GroupLog, Store};
 
-use crate::clock::steady_time::replace_file;
-use crate::log::types::change_set_in;
+use crate::replication::clock::steady_time::replace_file;
+use crate::replication::log::types::change_set_in;
 
 /// The file in the data directory. It has one line of space-separated fields: the format, the
 /// history id, `end`, `last`, and a checksum of the preceding text.

@@ -17,10 +17,10 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::type_config::alias::VoteOf;
 use qiang_storage::{GroupId, node_number};
 
-use crate::group::groups::Groups;
-use crate::log::group_id::name;
-use crate::log::log_store::LogStore;
-use crate::log::types::{LogId, TypeConfig};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::name;
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{LogId, TypeConfig};
 
 impl Groups {
     /// Rejects an append if the leader's log contradicts the entries committed on this node. A

@@ -12,7 +12,7 @@ use openraft::async_runtime::watch::WatchSender;
 use qiang_engine::routing::SHARDS;
 use qiang_engine::{ChangeSet, ShardId};
 
-use crate::runtime::watch;
+use crate::base::runtime::watch;
 
 /// A placeholder for a log index, which means "no entry".
 const NONE: u64 = u64::MAX;

@@ -16,27 +16,27 @@ use qiang_storage::{GroupId, GroupLog, OpenError, Store, node_number};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::cluster::member::{NodeInfo, WITNESS_DC};
-use crate::cluster::state::MetaState;
-use crate::group::backup_slot::BackupSlot;
-use crate::group::catch_up::ReplicationLags;
-use crate::group::divergence_state::DivergenceState;
-use crate::group::meta_machine::MetaMachine;
-use crate::group::network::Network;
-use crate::group::raft::GroupRaft;
-use crate::group::shard_group::ShardGroup;
-use crate::group::snapshot_progress::SnapshotProgress;
-use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
-use crate::group::sync_progress::SyncProgress;
-use crate::lease::liveness::{Lease, Liveness};
-use crate::log::election_hold::ElectionHold;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
-use crate::log::log_store::LogStore;
-use crate::log::types::{LogId, StoredMembership};
-use crate::options::{StartError, Timing};
-use crate::peer::Peers;
-use crate::runtime::{NodeRuntime, blocking, watch};
-use crate::snapshot;
+use crate::base::cluster::member::{NodeInfo, WITNESS_DC};
+use crate::base::cluster::state::MetaState;
+use crate::base::options::{StartError, Timing};
+use crate::base::peer::Peers;
+use crate::base::runtime::{NodeRuntime, blocking, watch};
+use crate::replication::group::backup_slot::BackupSlot;
+use crate::replication::group::catch_up::ReplicationLags;
+use crate::replication::group::divergence_state::DivergenceState;
+use crate::replication::group::meta_machine::MetaMachine;
+use crate::replication::group::network::Network;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::group::snapshot_progress::SnapshotProgress;
+use crate::replication::group::state_machine::{Machine, StateMachine, ToSequencer};
+use crate::replication::group::sync_progress::SyncProgress;
+use crate::replication::lease::liveness::{Lease, Liveness};
+use crate::replication::log::election_hold::ElectionHold;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{LogId, StoredMembership};
+use crate::replication::snapshot;
 
 /// The Raft groups of a node, and what they share.
 pub struct Groups {

@@ -10,9 +10,9 @@ use qiang_storage::GroupLog;
 use tokio::time::sleep;
 
 use super::*;
-use crate::log::log_store::encode_log_id;
-use crate::log::types::Payload;
-use crate::mailbox::LogEvent;
+use crate::replication::log::log_store::encode_log_id;
+use crate::replication::log::types::Payload;
+use crate::replication::mailbox::LogEvent;
 use crate::testing::{groups, log_id};
 
 const GROUP: GroupId = SALES_GROUP;

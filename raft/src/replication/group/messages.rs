@@ -12,8 +12,8 @@ use qiang_engine::codec::{self, DECODED_BYTES_MAX, DecodeError, Since};
 use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 
-use crate::log::types::{LogId, TypeConfig, decode_entry, entry_parts};
-use crate::peer::rpc::GroupMessage;
+use crate::base::peer::rpc::GroupMessage;
+use crate::replication::log::types::{LogId, TypeConfig, decode_entry, entry_parts};
 
 /// The most bytes that the length before an entry takes.
 const LENGTH_BYTES_MAX: usize = 5;

@@ -12,10 +12,10 @@ use openraft::storage::SnapshotMeta;
 use openraft::{EntryPayload, Membership};
 
 use super::*;
-use crate::cluster::member::NodeInfo;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::rpc::GroupMessage;
 use crate::golden_tests::{assert_golden, golden_value};
-use crate::log::types::{Entry, Payload, StoredMembership};
-use crate::peer::rpc::GroupMessage;
+use crate::replication::log::types::{Entry, Payload, StoredMembership};
 use crate::testing::log_id;
 
 fn leader() -> VoteOf<TypeConfig> {

@@ -6,9 +6,9 @@ use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchSender;
 use openraft::type_config::alias::PayloadOf;
 
-use crate::cluster::state::{EntryOutcome, MetaCommand, MetaState};
-use crate::log::types::TypeConfig;
-use crate::runtime::watch;
+use crate::base::cluster::state::{EntryOutcome, MetaCommand, MetaState};
+use crate::base::runtime::watch;
+use crate::replication::log::types::TypeConfig;
 
 /// Applies the meta group's entries to the meta state.
 pub struct MetaMachine {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use qiang_storage::GroupId;
 
 use super::groups::Groups;
-use crate::cluster::desired_state::Cluster;
-use crate::group::raft::GroupRaft;
-use crate::health_state::PeerHealth;
-use crate::lease::leadership::Leadership;
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::health_state::PeerHealth;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
 
 /// For readiness, a voter counts as lost after this much silence. Network stalls are shorter.
 const VOTER_LOST_AFTER: Duration = Duration::from_secs(2);

@@ -12,10 +12,10 @@ use openraft::{Raft, RaftMetrics};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::group::state_machine::StateMachine;
-use crate::log::election_hold::ElectionHold;
-use crate::log::types::TypeConfig;
-use crate::runtime::{spawn, watch};
+use crate::base::runtime::{spawn, watch};
+use crate::replication::group::state_machine::StateMachine;
+use crate::replication::log::election_hold::ElectionHold;
+use crate::replication::log::types::TypeConfig;
 
 /// The Raft instance of either group.
 #[derive(Clone)]

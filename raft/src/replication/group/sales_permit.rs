@@ -1,4 +1,4 @@
-//! Whether this node's sequencer may decide commands. [`crate::lineage`] sets the permit, and the
+//! Whether this node's sequencer may decide commands. [`crate::operation::lineage`] sets the permit, and the
 //! sequencer's task enforces it.
 //!
 //! Invariant: a permit expires unless it is renewed. So a process that was frozen does not sell

@@ -15,22 +15,22 @@ use qiang_engine::sequencer::Sequencer;
 use qiang_engine::{ShardIndex, protocol};
 use tokio::time::Instant;
 
-use crate::clock::lone_expiry::BuyerContact;
-use crate::disk::DiskBudget;
-use crate::group::deleted_flows::DeletedFlows;
-use crate::group::flow_notifier::FlowNotifier;
-use crate::group::raft::GroupRaft;
-use crate::group::sales_permit::SalesPermit;
-use crate::group::site_gate::SiteGate;
-use crate::group::status::{GroupStatus, raft_status};
-use crate::health_state::OwnHealth;
-use crate::lease::leadership::Leadership;
-use crate::log::types::TypeConfig;
-use crate::mailbox::command_list::ReplySender;
-use crate::mailbox::{LogEvent, Mailbox};
-use crate::memory::MemoryBudget;
-use crate::runtime::{in_background, random_u64, watch};
-use crate::shard_threads::ShardThreads;
+use crate::base::disk::DiskBudget;
+use crate::base::health_state::OwnHealth;
+use crate::base::memory::MemoryBudget;
+use crate::base::runtime::{in_background, random_u64, watch};
+use crate::replication::clock::lone_expiry::BuyerContact;
+use crate::replication::group::deleted_flows::DeletedFlows;
+use crate::replication::group::flow_notifier::FlowNotifier;
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::group::sales_permit::SalesPermit;
+use crate::replication::group::site_gate::SiteGate;
+use crate::replication::group::status::{GroupStatus, raft_status};
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::types::TypeConfig;
+use crate::replication::mailbox::command_list::ReplySender;
+use crate::replication::mailbox::{LogEvent, Mailbox};
+use crate::replication::shard_threads::ShardThreads;
 
 /// The Raft group of all shards on this node. The shards share one log, one Raft instance and one
 /// sequencer.

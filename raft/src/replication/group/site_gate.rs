@@ -25,11 +25,11 @@ use qiang_engine::{Replica, UnixMs};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::clock::lone_expiry::Isolation;
-use crate::cluster::member::WITNESS_DC;
-use crate::log::types::{LogId, TypeConfig};
-use crate::mailbox::{LogEvent, Mailbox};
-use crate::runtime::watch;
+use crate::base::cluster::member::WITNESS_DC;
+use crate::base::runtime::watch;
+use crate::replication::clock::lone_expiry::Isolation;
+use crate::replication::log::types::{LogId, TypeConfig};
+use crate::replication::mailbox::{LogEvent, Mailbox};
 
 type Metrics = RaftMetrics<TypeConfig>;
 

@@ -8,8 +8,8 @@ use qiang_engine::UnixMs;
 use qiang_engine::sites::{LoneSite, SiteSwitch};
 
 use super::*;
-use crate::cluster::member::NodeInfo;
-use crate::log::types::StoredMembership;
+use crate::base::cluster::member::NodeInfo;
+use crate::replication::log::types::StoredMembership;
 
 const TERM: u64 = 7;
 

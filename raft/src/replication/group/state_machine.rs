@@ -18,15 +18,15 @@ use qiang_engine::executor::Executor;
 use qiang_engine::sites::SiteSwitch;
 use qiang_storage::{GroupLog, SnapshotDir};
 
-use crate::cluster::state::{EntryOutcome, MetaState};
-use crate::group::groups::AliveGuard;
-use crate::group::meta_machine::MetaMachine;
-use crate::group::site_gate::SiteGate;
-use crate::log::types::{LogId, Payload, StoredMembership, TypeConfig};
-use crate::mailbox::{LogEvent, Mailbox};
-use crate::memory::MemoryBudget;
-use crate::runtime::blocking;
-use crate::snapshot::{self, SnapshotBuilder, SnapshotFile};
+use crate::base::cluster::state::{EntryOutcome, MetaState};
+use crate::base::memory::MemoryBudget;
+use crate::base::runtime::blocking;
+use crate::replication::group::groups::AliveGuard;
+use crate::replication::group::meta_machine::MetaMachine;
+use crate::replication::group::site_gate::SiteGate;
+use crate::replication::log::types::{LogId, Payload, StoredMembership, TypeConfig};
+use crate::replication::mailbox::{LogEvent, Mailbox};
+use crate::replication::snapshot::{self, SnapshotBuilder, SnapshotFile};
 
 /// The state machine of a group as openraft sees it.
 pub struct StateMachine {

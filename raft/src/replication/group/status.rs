@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 
-use crate::lease::leadership::Leadership;
-use crate::log::types::TypeConfig;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::log::types::TypeConfig;
 
 /// The status of one shard or of the meta group. All shards share one log and one sequencer, so the
 /// fields about the log and the sequencer are the same for every shard. The default is a group
@@ -105,8 +105,8 @@ mod tests {
     use openraft::Membership;
 
     use super::*;
-    use crate::cluster::member::NodeInfo;
-    use crate::log::types::StoredMembership;
+    use crate::base::cluster::member::NodeInfo;
+    use crate::replication::log::types::StoredMembership;
     use crate::testing::log_id;
 
     /// Whether the membership counts as changing, given a membership entry at index `at` with these

@@ -17,13 +17,13 @@ use qiang_engine::executor::SingleThread;
 use qiang_storage::{GroupId, GroupLog};
 use tempfile::TempDir;
 
-use crate::group::groups::AliveGuard;
-use crate::group::site_gate::SiteGate;
-use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
-use crate::log::log_store::LogStore;
-use crate::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
-use crate::mailbox::Mailbox;
-use crate::snapshot::{SnapshotBuilder, SnapshotFile};
+use crate::replication::group::groups::AliveGuard;
+use crate::replication::group::site_gate::SiteGate;
+use crate::replication::group::state_machine::{Machine, StateMachine, ToSequencer};
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{Entry, LogId, StoredMembership, TypeConfig, encode_entry};
+use crate::replication::mailbox::Mailbox;
+use crate::replication::snapshot::{SnapshotBuilder, SnapshotFile};
 use crate::testing::empty_store;
 
 /// A sales state machine that also appends every applied entry to its log.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::{Instant, RaftMetrics};
 
-use crate::log::types::TypeConfig;
+use crate::replication::log::types::TypeConfig;
 
 /// This node's leadership of a group, according to the current Raft metrics.
 #[derive(Clone, Copy)]

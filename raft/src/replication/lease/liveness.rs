@@ -13,10 +13,10 @@ use qiang_engine::protocol;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::clock::uptime::UptimeRecord;
-use crate::health_state::PeerHealth;
-use crate::options::Timing;
-use crate::peer::PeerIdentity;
+use crate::base::health_state::PeerHealth;
+use crate::base::options::Timing;
+use crate::base::peer::PeerIdentity;
+use crate::replication::clock::uptime::UptimeRecord;
 
 /// A heartbeat may report a reason to stop sales. The report stays in effect for this long after
 /// the last heartbeat, so it outlasts a network stall. Because reports expire, an operator can

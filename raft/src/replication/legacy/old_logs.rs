@@ -20,12 +20,12 @@ use qiang_storage::{
     GroupId, GroupLog, Identity, OldLog, OldLogs, ReadError, SnapshotReader, Store,
 };
 
-use crate::cluster::state::MetaState;
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
-use crate::log::log_store::{LogStore, encode_log_id};
-use crate::log::types::{LogId, StoredMembership};
-use crate::options::StartError;
-use crate::snapshot::{self, ReplayState, replay_start};
+use crate::base::cluster::state::MetaState;
+use crate::base::options::StartError;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
+use crate::replication::log::log_store::{LogStore, encode_log_id};
+use crate::replication::log::types::{LogId, StoredMembership};
+use crate::replication::snapshot::{self, ReplayState, replay_start};
 
 const NOT_ALONE: &str = "the shards of this cluster are spread over several logs, and it has other nodes: \
     use the previous binary to remove all nodes but one; then start that node with \

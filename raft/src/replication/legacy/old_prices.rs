@@ -14,7 +14,7 @@ use qiang_engine::promotion::Promotion;
 use qiang_engine::{Replica, Shard, protocol};
 use qiang_storage::{FIRST_START_FORMAT, GroupId, Store};
 
-use crate::snapshot::{self, ReplayState, replay_start};
+use crate::replication::snapshot::{self, ReplayState, replay_start};
 
 /// Rebuilds each snapshot that lacks prices from the log, provided that the log is complete. A
 /// failure leaves the snapshot unchanged. Blocks on the disk.

@@ -18,8 +18,10 @@ use qiang_storage::{GroupLog, WriteError};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::log::election_hold::ElectionHold;
-use crate::log::types::{Entry, LogId, TypeConfig, decode_entry, decode_log_id, encode_entry};
+use crate::replication::log::election_hold::ElectionHold;
+use crate::replication::log::types::{
+    Entry, LogId, TypeConfig, decode_entry, decode_log_id, encode_entry,
+};
 
 /// Bytes of entries handed to replication or apply at once.
 const READ_BYTES_MAX: usize = 1 << 20;

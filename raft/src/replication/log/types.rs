@@ -18,9 +18,9 @@ use qiang_engine::codec;
 use qiang_engine::sites::SiteSwitch;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::member::NodeInfo;
-use crate::cluster::state::EntryOutcome;
-use crate::runtime::Runtime;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::cluster::state::EntryOutcome;
+use crate::base::runtime::Runtime;
 
 /// The payload of a normal entry: a change set, a site switch, or a command of the meta group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use qiang_engine::promotion::Channel;
 use qiang_engine::{Command, OrderId, Pin, PromotionId};
 
 use super::*;
-use crate::runtime::spawn;
+use crate::base::runtime::spawn;
 
 const SOON: Duration = Duration::from_secs(5);
 

@@ -16,12 +16,12 @@ use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::log::types::LogId;
-use crate::mailbox::command_list::{
+use crate::base::runtime::{capacity, spawn, yield_to_others};
+use crate::replication::log::types::LogId;
+use crate::replication::mailbox::command_list::{
     CommandList, CommandResult, PerCommand, ReplySender, chunks_of,
 };
-use crate::mailbox::undecided::Undecided;
-use crate::runtime::{capacity, spawn, yield_to_others};
+use crate::replication::mailbox::undecided::Undecided;
 
 /// The maximum number of queued commands. Further commands get `overloaded` at once.
 /// [Urgent](Command::is_urgent) commands, such as confirms and cancels, may exceed the limit by

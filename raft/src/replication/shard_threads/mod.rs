@@ -14,7 +14,7 @@ use qiang_engine::executor::Executor;
 
 use self::seeded_order::SeededOrder;
 use self::worker_pool::{BusyTimes, WorkerPool};
-use crate::runtime::{is_simulated, random_u64};
+use crate::base::runtime::{is_simulated, random_u64};
 
 /// How much the nice value of background threads is raised. Each then gets a tenth of the CPU time
 /// of a normal thread on a busy core, so background work also finishes during a sale.

@@ -6,11 +6,11 @@ use std::ops::Range;
 use openraft::EntryPayload;
 use qiang_storage::{GroupLog, SnapshotDir, SnapshotReader, Store};
 
-use crate::cluster::state::{MetaCommand, MetaState};
-use crate::log::group_id::META_GROUP;
-use crate::log::types::{StoredMembership, decode_entry};
-use crate::runtime::blocking;
-use crate::snapshot;
+use crate::base::cluster::state::{MetaCommand, MetaState};
+use crate::base::runtime::blocking;
+use crate::replication::log::group_id::META_GROUP;
+use crate::replication::log::types::{StoredMembership, decode_entry};
+use crate::replication::snapshot;
 
 /// Bytes of entries read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -88,8 +88,8 @@ mod tests {
     use qiang_engine::codec;
 
     use super::*;
-    use crate::cluster::desired_state::Cluster;
-    use crate::log::types::{Entry, Payload, encode_entry};
+    use crate::base::cluster::desired_state::Cluster;
+    use crate::replication::log::types::{Entry, Payload, encode_entry};
     use crate::testing::{empty_store, log_id};
 
     /// A command that writes a desired state with this revision.

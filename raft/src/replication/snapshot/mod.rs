@@ -27,13 +27,13 @@ use qiang_storage::{
     GroupLog, SnapshotDir, SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter,
 };
 
-use crate::cluster::state::MetaState;
-use crate::log::group_id::META_GROUP;
-use crate::log::log_store::{LogStore, encode_log_id};
-use crate::log::types::{
+use crate::base::cluster::state::MetaState;
+use crate::base::runtime::{blocking, capacity, random_u64};
+use crate::replication::log::group_id::META_GROUP;
+use crate::replication::log::log_store::{LogStore, encode_log_id};
+use crate::replication::log::types::{
     LogId, StoredMembership, TypeConfig, change_set_in, membership_in, switch_in,
 };
-use crate::runtime::{blocking, capacity, random_u64};
 
 pub use shard_copy::ShardReplay;
 

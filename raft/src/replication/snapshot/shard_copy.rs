@@ -15,9 +15,9 @@ use qiang_engine::routing::SHARDS;
 use qiang_storage::{GroupLog, SnapshotReader};
 
 use super::{BuildError, ReplayState, in_file, read_meta, replay};
-use crate::log::types::StoredMembership;
-use crate::memory::SHARDS_AT_ONCE;
-use crate::runtime::random_u64;
+use crate::base::memory::SHARDS_AT_ONCE;
+use crate::base::runtime::random_u64;
+use crate::replication::log::types::StoredMembership;
 
 /// A snapshot, and the log entries to replay on top of it.
 pub struct ShardReplay {

@@ -14,12 +14,12 @@ use qiang_storage::{GroupId, Store};
 use tempfile::TempDir;
 
 use super::*;
-use crate::group::groups::AliveGuard;
-use crate::group::site_gate::SiteGate;
-use crate::group::state_machine::{Machine, StateMachine, ToSequencer};
-use crate::log::log_store::encode_log_id;
-use crate::log::types::{Entry, Payload, encode_entry};
-use crate::mailbox::{LogEvent, Mailbox};
+use crate::replication::group::groups::AliveGuard;
+use crate::replication::group::site_gate::SiteGate;
+use crate::replication::group::state_machine::{Machine, StateMachine, ToSequencer};
+use crate::replication::log::log_store::encode_log_id;
+use crate::replication::log::types::{Entry, Payload, encode_entry};
+use crate::replication::mailbox::{LogEvent, Mailbox};
 use crate::testing::{empty_store, log_id};
 
 const GROUP: GroupId = GroupId(0);

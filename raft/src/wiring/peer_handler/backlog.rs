@@ -17,8 +17,8 @@ use bytes::Bytes;
 use qiang_engine::codec;
 use tokio::time::sleep;
 
-use crate::peer::rpc::{GroupMessage, MessageKind, encode_response};
-use crate::peer::{Responder, TrafficClass};
+use crate::base::peer::rpc::{GroupMessage, MessageKind, encode_response};
+use crate::base::peer::{Responder, TrafficClass};
 
 /// Maximum requests in a queue. A leader has 64 appends in flight, and sends them again if a slow
 /// disk has not synced them in time.
@@ -148,8 +148,8 @@ impl Drop for Place {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::TrafficClass::{Bulk, Control, Log};
-    use crate::peer::rpc::MessageKind::{Append, SnapshotChunk};
+    use crate::base::peer::TrafficClass::{Bulk, Control, Log};
+    use crate::base::peer::rpc::MessageKind::{Append, SnapshotChunk};
 
     /// Sends requests of this size until one is refused.
     fn fill(

@@ -11,12 +11,12 @@ use qiang_storage::GroupId;
 use tokio::time::Instant;
 
 use super::{decode, error_text, undecodable};
-use crate::group::groups::Groups;
-use crate::group::messages::{Append, AppendResponse, RequestVote};
-use crate::health_state::GRAB_TIMEOUT;
-use crate::log::types::TypeConfig;
-use crate::node::Node;
-use crate::peer::rpc::GroupMessage;
+use crate::base::health_state::GRAB_TIMEOUT;
+use crate::base::peer::rpc::GroupMessage;
+use crate::operation::node::Node;
+use crate::replication::group::groups::Groups;
+use crate::replication::group::messages::{Append, AppendResponse, RequestVote};
+use crate::replication::log::types::TypeConfig;
 
 pub(super) async fn append(node: &Node, payload: &Bytes) -> Result<AppendResponse, String> {
     let (group, request) = Append::decode(payload).map_err(|error| undecodable(&error))?;

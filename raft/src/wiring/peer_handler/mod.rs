@@ -24,19 +24,21 @@ use self::backlog::Backlog;
 use self::consensus::{append, transfer_leader, vote};
 pub use self::snapshots::INCOMING;
 use self::snapshots::{Installations, Transfers, install, receive_chunk};
-use crate::across_nodes::backfill::{local_entries, log_ranges};
-use crate::commands::messages::ForwardResponse;
-use crate::control::log_comparison::last_committed;
-use crate::discovery::messages::DiscoveryRequest;
-use crate::discovery::transport::response_body;
-use crate::flows::reader::ScanLimit;
-use crate::lease::liveness::NodeHeartbeat;
-use crate::messages::{Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest};
-use crate::node::Node;
-use crate::peer::rpc::{MessageKind, encode_response};
-use crate::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};
-use crate::runtime::blocking;
-use crate::status::survey::local_members;
+use crate::base::peer::rpc::{MessageKind, encode_response};
+use crate::base::peer::{HANDSHAKE_BYTES_MAX, Handler, Incoming, Responder, TrafficClass};
+use crate::base::runtime::blocking;
+use crate::operation::across_nodes::backfill::{local_entries, log_ranges};
+use crate::operation::control::log_comparison::last_committed;
+use crate::operation::discovery::messages::DiscoveryRequest;
+use crate::operation::discovery::transport::response_body;
+use crate::operation::messages::{
+    Introduction, MetaRequest, MetaResponse, RecoverRequest, ShardRequest,
+};
+use crate::operation::node::Node;
+use crate::operation::status::survey::local_members;
+use crate::replication::commands::messages::ForwardResponse;
+use crate::replication::flows::reader::ScanLimit;
+use crate::replication::lease::liveness::NodeHeartbeat;
 
 /// Handles the peer requests of a node.
 pub struct PeerHandler {

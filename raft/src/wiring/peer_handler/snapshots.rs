@@ -15,15 +15,15 @@ use openraft::type_config::alias::VoteOf;
 use qiang_storage::GroupId;
 
 use super::{decode, error_text};
-use crate::control::log_comparison::check_snapshot_sender;
-use crate::flows::compactor::disk_need;
-use crate::group::messages::{SnapshotChunk, SnapshotInstall};
-use crate::log::group_id::SALES_GROUP;
-use crate::log::types::{LogId, TypeConfig};
-use crate::node::Node;
-use crate::peer::rpc::GroupMessage;
-use crate::runtime::{blocking, in_background, random_u64};
-use crate::snapshot::SnapshotFile;
+use crate::base::peer::rpc::GroupMessage;
+use crate::base::runtime::{blocking, in_background, random_u64};
+use crate::operation::control::log_comparison::check_snapshot_sender;
+use crate::operation::node::Node;
+use crate::replication::flows::compactor::disk_need;
+use crate::replication::group::messages::{SnapshotChunk, SnapshotInstall};
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::types::{LogId, TypeConfig};
+use crate::replication::snapshot::SnapshotFile;
 
 /// The subdirectory of the data directory for snapshots that are being received.
 pub const INCOMING: &str = "incoming";

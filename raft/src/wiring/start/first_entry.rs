@@ -10,10 +10,10 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
 use qiang_storage::Store;
 
-use crate::discovery::Founding;
-use crate::log::group_id::GROUPS;
-use crate::log::log_store::LogStore;
-use crate::log::types::{Entry, LogId, encode_entry};
+use crate::operation::discovery::Founding;
+use crate::replication::log::group_id::GROUPS;
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{Entry, LogId, encode_entry};
 
 /// Writes the first entry of each group that has no state yet.
 pub(super) async fn write_first_entries(store: &Store, founding: &Founding) -> io::Result<()> {

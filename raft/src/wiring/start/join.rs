@@ -13,12 +13,12 @@ use qiang_storage::{Identity, new_node_id, node_number};
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use crate::messages::Introduction;
-use crate::node::Node;
-use crate::options::{Environment, NodeOptions, StartError, StartMode};
-use crate::peer::rpc::{self, MessageKind};
-use crate::peer::{Credentials, PeerIdentity, ProbeConnection, TrafficClass, within};
-use crate::runtime::random_u64;
+use crate::base::options::{Environment, NodeOptions, StartError, StartMode};
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::peer::{Credentials, PeerIdentity, ProbeConnection, TrafficClass, within};
+use crate::base::runtime::random_u64;
+use crate::operation::messages::Introduction;
+use crate::operation::node::Node;
 
 /// Timeout of a joining node's connection, and of its request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);

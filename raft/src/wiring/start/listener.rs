@@ -5,10 +5,10 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use tokio::net::TcpListener;
 
-use crate::node::Node;
-use crate::peer::{Handler, Stream, accept_peers, serve};
-use crate::peer_handler::PeerHandler;
-use crate::runtime::spawn;
+use crate::base::peer::{Handler, Stream, accept_peers, serve};
+use crate::base::runtime::spawn;
+use crate::operation::node::Node;
+use crate::wiring::peer_handler::PeerHandler;
 
 impl Node {
     /// Serves peers that connect to `listener` until the node stops.

@@ -14,11 +14,11 @@ use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use qiang_storage::node_number;
 use tokio::time::Instant;
 
-use crate::cluster::desired_state::Cluster;
-use crate::node::Node;
-use crate::options::StartError;
-use crate::peer::ForeignCall;
-use crate::runtime::{blocking, watch};
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::options::StartError;
+use crate::base::peer::ForeignCall;
+use crate::base::runtime::{blocking, watch};
+use crate::operation::node::Node;
 
 /// The file in the data directory that records why the node was halted.
 const MARKER_FILE: &str = "second-cluster";

@@ -6,15 +6,15 @@ use qiang_storage::{Identity, Store, node_number};
 
 use super::join::join;
 use super::second_cluster::check_not_marked;
-use crate::cluster::state::MetaState;
-use crate::discovery::{Founding, take_founding};
-use crate::group::groups::group_error;
-use crate::legacy::{old_logs, old_prices};
-use crate::log::group_id::{META_GROUP, name};
-use crate::options::{Environment, NodeOptions, StartError, StartMode};
-use crate::peer::protocol_of;
-use crate::peer_handler::INCOMING;
-use crate::runtime::{blocking, random_u64};
+use crate::base::cluster::state::MetaState;
+use crate::base::options::{Environment, NodeOptions, StartError, StartMode};
+use crate::base::peer::protocol_of;
+use crate::base::runtime::{blocking, random_u64};
+use crate::operation::discovery::{Founding, take_founding};
+use crate::replication::group::groups::group_error;
+use crate::replication::legacy::{old_logs, old_prices};
+use crate::replication::log::group_id::{META_GROUP, name};
+use crate::wiring::peer_handler::INCOMING;
 
 /// Opens the existing store, or creates one for a new cluster or for the cluster to join.
 pub(super) async fn open_store(

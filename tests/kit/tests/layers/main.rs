@@ -61,12 +61,8 @@ fn the_modules_of_raft_import_downwards() {
 }
 
 #[test]
-fn the_folders_of_raft_are_its_layers() {
-    let table = table("raft");
-    assert_none(&rule::check_folders(&table, &source("raft")));
-    let rows = table.rows.into_iter();
-    let folders: Vec<String> = rows.filter_map(|row| row.starts_folder).collect();
-    assert_eq!(folders, ["wiring", "operation", "replication", "base"]);
+fn raft_has_four_layers() {
+    assert_eq!(table("raft").layers, ["wiring", "operation", "replication", "base"]);
 }
 
 #[test]
@@ -165,26 +161,34 @@ In each of the following tables, a module imports only from the modules in its o
     }
 
     #[test]
-    fn a_module_is_read_from_its_path_and_must_be_in_its_listed_folder() {
-        let document = "a module imports only from\n### `s/`\n| folder | module |\n|---|---|\n\
+    fn the_rows_of_a_layer_are_checked_and_a_module_must_be_in_its_listed_layer() {
+        let document = "a module imports only from\n### `s/`\n| layer | module |\n|---|---|\n\
             | **high/** | `a/` |\n| | `b.rs` |\n| **low/** | `c.rs` |";
-        let root = r#"
-            #[path = "high/a/mod.rs"] pub mod a;
-            #[path = "low/b.rs"] mod b;
-            #[path = "low/c.rs"] mod c;"#;
-        let sources = [
-            ("s/src/lib.rs", root),
-            ("s/src/high/a/mod.rs", "mod inner;"),
-            ("s/src/high/a/inner.rs", ""),
-            ("s/src/low/b.rs", ""),
-            ("s/src/low/c.rs", "use crate::a;"),
-        ];
-        let source = Crate::load(Path::new("s/src/lib.rs"), &files(&sources));
-        let table = &tables::parse(document)[0];
-        let misplaced = ["ARCHITECTURE.md lists s/src/low/b.rs under s/src/high"];
-        assert_eq!(rule::check_folders(table, &source), misplaced);
-        let upward = ["s/src/low/c.rs:1: `c` imports `a`, which is in a higher row"];
-        assert_eq!(rule::check_modules(table, &source), upward);
+        let check = |root: &str| {
+            let source = Crate::load(Path::new("lib.rs"), &files(&[("lib.rs", root)]));
+            rule::check_modules(&tables::parse(document)[0], &source)
+        };
+
+        assert_none(&check("mod high { mod a { use super::b; } mod b {} } mod low { mod c {} }"));
+        assert_eq!(
+            check("mod high { mod a {} mod b { use super::a; } } mod low { mod c {} }"),
+            ["lib.rs:1: `high::b` imports `high::a`, which is in a higher row"]
+        );
+        assert_eq!(
+            check("mod high { mod a {} mod b {} } mod low { mod c { use crate::high::b; } }"),
+            ["lib.rs:1: `low::c` imports `high::b`, which is in a higher row"]
+        );
+        assert_eq!(
+            check("mod high { mod a {} mod b {} } mod low { mod c {} use crate::high::a; }"),
+            ["lib.rs:1: a layer may only declare its modules"]
+        );
+        assert_eq!(
+            check("mod high { mod a {} } mod low { mod b {} mod c {} }"),
+            [
+                "ARCHITECTURE.md does not list `low::b` of `s`",
+                "ARCHITECTURE.md lists `high::b` of `s`, which does not exist",
+            ]
+        );
     }
 
     #[test]

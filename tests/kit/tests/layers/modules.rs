@@ -4,7 +4,7 @@
 //! through all re-exports. Code for tests and fuzz targets is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::tokens::{Token, tokenize};
 
@@ -24,8 +24,6 @@ const TEST_ATTRIBUTES: [&[&str]; 3] = [
     &["#", "[", "cfg", "(", "any", "(", "test", ",", "fuzzing", ")"],
 ];
 
-const PATH_ATTRIBUTE: [&str; 4] = ["#", "[", "path", "="];
-
 const ITEM_KEYWORDS: [&str; 7] = ["const", "enum", "fn", "static", "struct", "trait", "type"];
 
 #[derive(Default)]
@@ -35,7 +33,6 @@ pub struct Crate {
 
 #[derive(Default)]
 struct Module {
-    file: PathBuf,
     /// The names that it defines, apart from its modules.
     items: BTreeSet<String>,
     /// The path behind each name that a `use` binds.
@@ -69,11 +66,6 @@ impl Crate {
 
     pub fn module_names(&self) -> impl Iterator<Item = &Segments> {
         self.modules.keys()
-    }
-
-    /// The file of a top-level module, if the module exists.
-    pub fn file_of(&self, name: &str) -> Option<&Path> {
-        Some(&self.modules.get(&[name.to_owned()][..])?.file)
     }
 
     pub fn imports(&self) -> Vec<Import> {
@@ -151,19 +143,14 @@ impl Crate {
 
     /// Adds the module that consists of `tokens`, and the modules that it declares.
     fn add(&mut self, scope: &Scope, mut tokens: &[Token]) {
-        let mut module = Module { file: scope.file.to_owned(), ..Module::default() };
-        // The value of the last `#[path]`, until its module is declared.
-        let mut path_attribute = None;
+        let mut module = Module::default();
         while let Some(first) = tokens.first() {
             let mut paths = Vec::new();
             let len = if TEST_ATTRIBUTES.iter().any(|it| starts_with(tokens, it)) {
                 item_len(tokens)
-            } else if starts_with(tokens, &PATH_ATTRIBUTE) {
-                path_attribute = Some(tokens[PATH_ATTRIBUTE.len()].text.trim_matches('"'));
-                PATH_ATTRIBUTE.len()
             } else if first.text == "mod" {
                 let len = item_len(tokens);
-                self.add_child(scope, &tokens[..len], path_attribute.take());
+                self.add_child(scope, &tokens[..len]);
                 len
             } else if first.text == "use" {
                 1 + module.add_use(Vec::new(), &tokens[1..], &mut paths)
@@ -190,11 +177,10 @@ impl Crate {
         self.modules.insert(scope.name.clone(), module);
     }
 
-    /// Adds the module of `mod name;` or of `mod name { … }`. `path` is from its attribute.
-    fn add_child(&mut self, parent: &Scope, declaration: &[Token], path: Option<&str>) {
+    /// Adds the module of `mod name;` or of `mod name { … }`.
+    fn add_child(&mut self, parent: &Scope, declaration: &[Token]) {
         let name = declaration[1].text;
-        let stem = path.map(|path| path.trim_end_matches("/mod.rs").trim_end_matches(".rs"));
-        let folder = parent.folder.join(stem.unwrap_or(name));
+        let folder = parent.folder.join(name);
         let scope = Scope { name: joined(&parent.name, name), folder: &folder, ..*parent };
         if let [_, _, _, body @ .., _] = declaration {
             return self.add(&scope, body);

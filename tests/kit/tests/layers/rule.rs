@@ -21,27 +21,23 @@ impl Edge {
     }
 }
 
-/// Checks the top-level modules of a crate.
+/// Checks the top-level modules of a crate. In a layer, it checks the layer's modules instead.
 pub fn check_modules(table: &Table, source: &Crate) -> Vec<String> {
-    let names = source.module_names().filter_map(|name| name.first());
-    check_layers(table, &names.cloned().collect(), &edges(&[], source))
-}
+    let listed_name = |module: &[String]| match module {
+        [layer, name, ..] if table.layers.contains(layer) => Some(format!("{layer}::{name}")),
+        [name, ..] if !table.layers.contains(name) => Some(name.clone()),
+        _ => None,
+    };
+    let existing = source.module_names().filter_map(|module| listed_name(module)).collect();
+    let mut violations = check_layers(table, &existing, &edges(source, listed_name));
 
-/// Checks that each module is in the subfolder under which the table lists it.
-pub fn check_folders(table: &Table, source: &Crate) -> Vec<String> {
-    let root = Path::new(&table.folder).join("src");
-    let (mut folder, mut violations) = (root.clone(), Vec::new());
-    for row in &table.rows {
-        if let Some(name) = &row.starts_folder {
-            folder = root.join(name);
+    // A layer's own file is in no row, so no rule would cover its imports.
+    for import in source.imports() {
+        if matches!(&import.from[..], [layer] if table.layers.contains(layer)) {
+            violations.push(format!("{}: a layer may only declare its modules", import.place));
         }
-        let files = row.names.iter().filter_map(|name| source.file_of(name));
-        let misplaced = files.filter(|file| !file.starts_with(&folder));
-        violations.extend(misplaced.map(|file| {
-            let (file, folder) = (file.display(), folder.display());
-            format!("ARCHITECTURE.md lists {file} under {folder}")
-        }));
     }
+    violations.dedup();
     violations
 }
 
@@ -79,7 +75,10 @@ pub fn check_crates(table: &Table, read: Reader) -> Vec<String> {
 
 /// Finds the imports that are part of a circle among the modules of the top-level module `parent`.
 pub fn check_circles(parent: &str, source: &Crate) -> Vec<String> {
-    let edges = edges(&[parent.to_owned()], source);
+    let edges = edges(source, |module| match module {
+        [first, child, ..] if first == parent => Some(child.clone()),
+        _ => None,
+    });
     assert!(!edges.is_empty(), "`{parent}` has no modules with imports");
     let leads_back = |edge: &&Edge| reachable(&edge.to, &edges).contains(edge.from.as_str());
     let circular = edges.iter().filter(leads_back);
@@ -107,11 +106,10 @@ fn check_layers(table: &Table, existing: &BTreeSet<String>, edges: &BTreeSet<Edg
     unlisted.chain(missing).chain(forbidden).collect()
 }
 
-/// The imports between different modules of `parent`.
-fn edges(parent: &[String], source: &Crate) -> BTreeSet<Edge> {
-    let child = |module: &[String]| module.strip_prefix(parent)?.first().cloned();
+/// The imports between modules with different names. A module without a name is left out.
+fn edges(source: &Crate, name_of: impl Fn(&[String]) -> Option<String>) -> BTreeSet<Edge> {
     let edges = source.imports().into_iter().filter_map(|import| {
-        Some(Edge { from: child(&import.from)?, to: child(&import.to)?, place: import.place })
+        Some(Edge { from: name_of(&import.from)?, to: name_of(&import.to)?, place: import.place })
     });
     edges.filter(|edge| edge.from != edge.to).collect()
 }

@@ -9,16 +9,16 @@ const INDEPENDENT: &str = "neither imports the other";
 /// The layers of a crate, or of a folder of crates.
 pub struct Table {
     pub folder: String,
+    /// The modules that hold several rows. Each is named in bold in its first row.
+    pub layers: Vec<String>,
     /// From the top layer down.
     pub rows: Vec<Row>,
 }
 
 pub struct Row {
-    /// The names of its modules, or the folders of its crates.
+    /// The paths of its modules, or the folders of its crates.
     pub names: Vec<String>,
     pub is_independent: bool,
-    /// The subfolder that starts with this row. Its name is in bold, in the first cell.
-    pub starts_folder: Option<String>,
 }
 
 /// A table describes the folder that its header names, or else the one in its heading.
@@ -36,23 +36,29 @@ pub fn parse(document: &str) -> Vec<Table> {
             let folder = names(line).chain(names(heading)).next();
             tables.push(Table {
                 folder: folder.expect("a table names its folder"),
+                layers: Vec::new(),
                 rows: Vec::new(),
             });
         } else if is_in_table && !line.starts_with("|-") {
-            tables.last_mut().expect("a row follows a heading").rows.push(row(line));
+            tables.last_mut().expect("a row follows a heading").add_row(line);
         }
     }
     tables
 }
 
-/// A row's modules are in the first cell that names any.
-fn row(line: &str) -> Row {
-    let cell = line.split('|').find(|cell| cell.contains('`'));
-    let bold = line.strip_prefix("| **").and_then(|it| it.split_once("/**"));
-    Row {
-        names: names(cell.unwrap_or_default()).collect(),
-        is_independent: line.contains(INDEPENDENT),
-        starts_folder: bold.map(|(folder, _)| folder.to_owned()),
+impl Table {
+    /// A row's modules are in the first cell that names any.
+    fn add_row(&mut self, line: &str) {
+        if let Some((layer, _)) = line.strip_prefix("| **").and_then(|it| it.split_once("/**")) {
+            self.layers.push(layer.to_owned());
+        }
+
+        let prefix = self.layers.last().map(|layer| format!("{layer}::")).unwrap_or_default();
+        let cell = line.split('|').find(|cell| cell.contains('`')).unwrap_or_default();
+        self.rows.push(Row {
+            names: names(cell).map(|name| format!("{prefix}{name}")).collect(),
+            is_independent: line.contains(INDEPENDENT),
+        });
     }
 }
 

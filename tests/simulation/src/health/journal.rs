@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::sync::LazyLock;
 
 /// The modules that log stopped sales and stalled disks.
-const FILTER: &str = "qiang_raft::status::event_log=warn,qiang_raft::health::disk_probe=warn";
+const FILTER: &str =
+    "qiang_raft::operation::status::event_log=warn,qiang_raft::operation::health::disk_probe=warn";
 
 thread_local! {
     /// `None` unless this thread's run reads the log.

@@ -12,9 +12,9 @@ use qiang_engine::protocol;
 use qiang_storage::{Store, new_node_id, node_number};
 
 use super::{Exclusion, ForeignCall, HandshakeRequest, HandshakeResponse, PROTOCOLS, PeerIdentity};
-use crate::peer::TrafficClass;
-use crate::peer::rejection_log::RejectionLog;
-use crate::runtime::{blocking, random_u64, watch};
+use crate::base::peer::TrafficClass;
+use crate::base::peer::rejection_log::RejectionLog;
+use crate::base::runtime::{blocking, random_u64, watch};
 
 /// A node's identity and its rules for accepting peers. Clones share the state.
 #[derive(Clone)]
@@ -240,7 +240,7 @@ impl Credentials {
     }
 
     /// The rejections that this node has logged recently.
-    pub(in crate::peer) fn rejection_log(&self) -> &RejectionLog {
+    pub(in crate::base::peer) fn rejection_log(&self) -> &RejectionLog {
         &self.0.rejection_log
     }
 

@@ -2,12 +2,12 @@
 
 use qiang_engine::protocol;
 
-use crate::cluster::audit::Requester;
-use crate::cluster::desired_state::ClusterChange;
-use crate::control::admin::Admin;
-use crate::messages::{MetaResponse, ShardRequest};
-use crate::peer::rpc::MessageKind;
-use crate::status::survey::REPORT_TIMEOUT;
+use crate::base::cluster::audit::Requester;
+use crate::base::cluster::desired_state::ClusterChange;
+use crate::base::peer::rpc::MessageKind;
+use crate::operation::control::admin::Admin;
+use crate::operation::messages::{MetaResponse, ShardRequest};
+use crate::operation::status::survey::REPORT_TIMEOUT;
 
 impl Admin {
     /// Makes `dc` the primary data centre, or with `None` returns to the layout without one.

@@ -10,9 +10,9 @@ use std::path::Path;
 
 use qiang_engine::codec;
 
-use crate::cluster::desired_state::Cluster;
-use crate::group::groups::Groups;
-use crate::runtime::blocking;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::runtime::blocking;
+use crate::replication::group::groups::Groups;
 
 /// The file in the data directory that lists the abandoned nodes and their addresses.
 const ABANDONED_FILE: &str = "given-up";

@@ -11,12 +11,12 @@ use qiang_storage::{GroupId, node_number};
 use super::discovery::{Discovery, is_present};
 use super::survivor::successor_of;
 use super::{Coordinator, RecoverError};
-use crate::cluster::member::WITNESS_DC;
-use crate::group::status::GroupStatus;
-use crate::lineage::LineageState;
-use crate::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
-use crate::messages::{GroupEnd, SurvivorState};
-use crate::peer::{Exclusion, removal_message, rpc};
+use crate::base::cluster::member::WITNESS_DC;
+use crate::base::peer::{Exclusion, removal_message, rpc};
+use crate::operation::lineage::LineageState;
+use crate::operation::messages::{GroupEnd, SurvivorState};
+use crate::replication::group::status::GroupStatus;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, SALES_GROUP, name};
 
 impl Coordinator<'_> {
     /// Checks that a recovery is needed and can succeed. Returns the survivors.

@@ -10,10 +10,10 @@ use std::io::ErrorKind;
 use futures::future::join_all;
 
 use super::{ALIVE_TIMEOUT, Coordinator};
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::NodeInfo;
-use crate::messages::{RecoverRequest, SurvivorState};
-use crate::peer::rpc::{self, MessageKind};
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::operation::messages::{RecoverRequest, SurvivorState};
 
 /// The nodes that may be in the cluster, and their responses.
 #[derive(Default)]

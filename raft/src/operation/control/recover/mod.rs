@@ -44,18 +44,18 @@ use tokio::time::{Instant, sleep};
 
 use self::checks::check_fenced;
 use self::plan::plan;
-use crate::cluster::desired_state::ClusterChange;
-use crate::cluster::member::NodeInfo;
-use crate::control::meta_leader::MetaLeader;
-use crate::control::new_history::new_history_id;
-use crate::discovery::MemberDiscovery;
-use crate::group::groups::Groups;
-use crate::lineage::Lineage;
-use crate::log::group_id::META_GROUP;
-use crate::messages::{Fenced, MetaResponse, RecoverRequest};
-use crate::peer::TrafficClass;
-use crate::peer::rpc::{self, MessageKind};
-use crate::runtime::random_u64;
+use crate::base::cluster::desired_state::ClusterChange;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::TrafficClass;
+use crate::base::peer::rpc::{self, MessageKind};
+use crate::base::runtime::random_u64;
+use crate::operation::control::meta_leader::MetaLeader;
+use crate::operation::control::new_history::new_history_id;
+use crate::operation::discovery::MemberDiscovery;
+use crate::operation::lineage::Lineage;
+use crate::operation::messages::{Fenced, MetaResponse, RecoverRequest};
+use crate::replication::group::groups::Groups;
+use crate::replication::log::group_id::META_GROUP;
 
 /// Timeout of the request that checks whether a node is alive.
 const ALIVE_TIMEOUT: Duration = Duration::from_millis(700);

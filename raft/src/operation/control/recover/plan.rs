@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use super::RecoverError;
 use super::discovery::Discovery;
-use crate::cluster::member::NodeInfo;
-use crate::log::group_id::{GROUPS, name};
-use crate::messages::{GroupEnd, ResumePlan};
+use crate::base::cluster::member::NodeInfo;
+use crate::operation::messages::{GroupEnd, ResumePlan};
+use crate::replication::log::group_id::{GROUPS, name};
 
 /// Added to the highest known term, to get far above any term that unreachable nodes may have
 /// reached.

@@ -15,27 +15,27 @@ use qiang_engine::{codec, protocol};
 use qiang_storage::GroupId;
 use tokio::sync::oneshot;
 
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::NodeInfo;
-use crate::cluster::state::MetaState;
-use crate::control::generations::Generations;
-use crate::control::recover::abandoned::record_abandoned;
-use crate::group::groups::{Groups, RecoveryFence, Voters};
-use crate::group::raft::GroupRaft;
-use crate::lineage::Lineage;
-use crate::log::group_id::{GROUPS, META_GROUP, name};
-use crate::log::log_store::LogStore;
-use crate::log::types::{Entry, LogId, encode_entry};
-use crate::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
-use crate::peer::Exclusion;
-use crate::status::Reporter;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::cluster::state::MetaState;
+use crate::base::peer::Exclusion;
+use crate::operation::control::generations::Generations;
+use crate::operation::control::recover::abandoned::record_abandoned;
+use crate::operation::lineage::Lineage;
+use crate::operation::messages::{Fenced, GroupEnd, ResumePlan, SurvivorState};
+use crate::operation::status::Reporter;
+use crate::replication::group::groups::{Groups, RecoveryFence, Voters};
+use crate::replication::group::raft::GroupRaft;
+use crate::replication::log::group_id::{GROUPS, META_GROUP, name};
+use crate::replication::log::log_store::LogStore;
+use crate::replication::log::types::{Entry, LogId, encode_entry};
 
 /// Executes the coordinator's requests on this node.
 pub struct Survivor {
-    pub(in crate::control) groups: Arc<Groups>,
-    pub(in crate::control) lineage: Arc<Lineage>,
-    pub(in crate::control) status: Arc<Reporter>,
-    pub(in crate::control) generations: Generations,
+    pub(in crate::operation::control) groups: Arc<Groups>,
+    pub(in crate::operation::control) lineage: Arc<Lineage>,
+    pub(in crate::operation::control) status: Arc<Reporter>,
+    pub(in crate::operation::control) generations: Generations,
 }
 
 impl Survivor {
@@ -226,7 +226,7 @@ pub(super) fn successor_of(lineage: &Lineage) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::MetaResponse;
+    use crate::operation::messages::MetaResponse;
     use crate::testing::start_node;
 
     #[tokio::test(flavor = "multi_thread")]

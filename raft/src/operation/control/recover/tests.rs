@@ -3,9 +3,9 @@
 use super::checks::check_majorities;
 use super::discovery::Discovery;
 use super::*;
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::{Duty, Member};
-use crate::messages::GroupEnd;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::{Duty, Member};
+use crate::operation::messages::GroupEnd;
 use crate::testing::log_id;
 
 /// A desired state with these nodes in data centre b and these voters. Each address contains the

@@ -14,9 +14,9 @@ use qiang_storage::node_number;
 use tokio::time::Instant;
 
 use super::throttle::{Line, Throttle, spell};
-use crate::clock::uptime::ExpiryHold;
-use crate::health_state::{Cause, DiskHealth, NotSelling};
-use crate::peer::ConnectFailure;
+use crate::base::health_state::{Cause, DiskHealth, NotSelling};
+use crate::base::peer::ConnectFailure;
+use crate::replication::clock::uptime::ExpiryHold;
 
 /// A shorter stop of sales is a failover, which only delays requests. The new leader gets a line.
 const STOP_MIN: Duration = Duration::from_secs(1);

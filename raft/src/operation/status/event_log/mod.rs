@@ -21,13 +21,13 @@ use tokio::time::Instant;
 use self::changes::{Changes, Leader, Membership, Observation, Peer};
 use self::throttle::Line;
 use super::Reporter;
-use crate::clock::uptime::Uptime;
-use crate::cluster::desired_state::Cluster;
-use crate::cluster::member::Duty;
-use crate::group::status::members;
-use crate::log::group_id::{META_GROUP, SALES_GROUP};
-use crate::options::PolicyCell;
-use crate::runtime::sleep_to_tick;
+use crate::base::cluster::desired_state::Cluster;
+use crate::base::cluster::member::Duty;
+use crate::base::options::PolicyCell;
+use crate::base::runtime::sleep_to_tick;
+use crate::replication::clock::uptime::Uptime;
+use crate::replication::group::status::members;
+use crate::replication::log::group_id::{META_GROUP, SALES_GROUP};
 
 /// The time between two observations, and so the precision of the logged durations.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);

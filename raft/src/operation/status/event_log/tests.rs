@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use super::changes::{Changes, LONG_STOP, Leader, Observation, Peer};
 use super::throttle::{BURST, INTERVAL, spell};
 use super::{LOST_AFTER_MIN, OBSERVE_INTERVAL};
-use crate::clock::uptime::ExpiryHold;
-use crate::health_state::{Cause, NotSelling};
-use crate::peer::ConnectFailure;
+use crate::base::health_state::{Cause, NotSelling};
+use crate::base::peer::ConnectFailure;
+use crate::replication::clock::uptime::ExpiryHold;
 
 const NOTHING: [&str; 0] = [];
 

@@ -11,9 +11,9 @@ use qiang_engine::{Fatal, UnixMs};
 use tokio::time::Instant;
 
 use super::SequencerTask;
-use crate::group::status::members;
-use crate::mailbox::command_list::ReplySender;
-use crate::runtime::spawn;
+use crate::base::runtime::spawn;
+use crate::replication::group::status::members;
+use crate::replication::mailbox::command_list::ReplySender;
 
 /// How often the leader checks for ended promotions and data past its retention.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,11 +10,11 @@ use qiang_engine::shard::Shard;
 use tokio::time::Instant;
 
 use super::SequencerTask;
-use crate::clock::uptime::Serving;
-use crate::health_state::GRAB_TIMEOUT;
-use crate::lease::leadership::Leadership;
-use crate::mailbox::command_list::ReplySender;
-use crate::options::ExpiryPolicy;
+use crate::base::health_state::GRAB_TIMEOUT;
+use crate::base::options::ExpiryPolicy;
+use crate::replication::clock::uptime::Serving;
+use crate::replication::lease::leadership::Leadership;
+use crate::replication::mailbox::command_list::ReplySender;
 
 impl SequencerTask {
     /// Records that this leader serves. Returns how long past its deadline an order must be to

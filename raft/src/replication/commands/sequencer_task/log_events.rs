@@ -11,10 +11,10 @@ use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{SequencerTask, new_sequencer};
-use crate::log::types::LogId;
-use crate::mailbox::LogEvent;
-use crate::mailbox::command_list::ReplySender;
-use crate::runtime::{Random, blocking_in_place};
+use crate::base::runtime::{Random, blocking_in_place};
+use crate::replication::log::types::LogId;
+use crate::replication::mailbox::LogEvent;
+use crate::replication::mailbox::command_list::ReplySender;
 
 impl SequencerTask {
     /// Handles the queued log events. Returns whether there were any.

@@ -8,7 +8,7 @@
 //!
 //! A write session is a span of time in which the leader accepts writes. It starts when a no-op
 //! entry of that leader is committed. Within a session, batches run only while the group has its
-//! [permit](crate::group::sales_permit).
+//! [permit](crate::replication::group::sales_permit).
 
 mod batch;
 mod expiry_delay;
@@ -28,23 +28,23 @@ use tokio::time::{Instant, timeout_at};
 
 use self::batch::SalesBlock;
 use self::pacer::Pacer;
-use crate::clock::agreed_time::AgreedTime;
-use crate::clock::lone_expiry::LoneExpiry;
-use crate::clock::steady_time::SteadyTime;
-use crate::clock::uptime::Uptime;
-use crate::commands::proposal::propose;
-use crate::commands::read_view::ReadView;
-use crate::group::shard_group::ShardGroup;
-use crate::group::status::raft_status;
-use crate::lease::liveness::Lease;
-use crate::log::types::LogId;
-use crate::mailbox::LogEvent;
-use crate::mailbox::command_list::ReplySender;
-use crate::options::PolicyCell;
-use crate::runtime::{
+use crate::base::options::PolicyCell;
+use crate::base::runtime::{
     InjectedDelays, blocking_in_place, capacity, in_background, is_simulated, random_u64,
     sleep_to_tick, spawn,
 };
+use crate::replication::clock::agreed_time::AgreedTime;
+use crate::replication::clock::lone_expiry::LoneExpiry;
+use crate::replication::clock::steady_time::SteadyTime;
+use crate::replication::clock::uptime::Uptime;
+use crate::replication::commands::proposal::propose;
+use crate::replication::commands::read_view::ReadView;
+use crate::replication::group::shard_group::ShardGroup;
+use crate::replication::group::status::raft_status;
+use crate::replication::lease::liveness::Lease;
+use crate::replication::log::types::LogId;
+use crate::replication::mailbox::LogEvent;
+use crate::replication::mailbox::command_list::ReplySender;
 
 /// The maximum number of log events, and of commands, that one iteration handles. The limit keeps
 /// iterations short, so that Raft and the peer connections can run between them.

@@ -15,13 +15,13 @@ use qiang_engine::shard::DecisionContext;
 use qiang_engine::{Command, PromotionId, Replica, ShardIndex, UnixMs};
 
 use super::*;
-use crate::commands::early_response::EarlyResponder;
-use crate::health_state::CommitBlock;
-use crate::log::group_id::SALES_GROUP;
-use crate::mailbox::Mailbox;
-use crate::mailbox::command_list::{CommandList, chunks_of};
-use crate::options::{ExpiryPolicy, Policy, Timing};
-use crate::runtime::Clock;
+use crate::base::health_state::CommitBlock;
+use crate::base::options::{ExpiryPolicy, Policy, Timing};
+use crate::base::runtime::Clock;
+use crate::replication::commands::early_response::EarlyResponder;
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::mailbox::Mailbox;
+use crate::replication::mailbox::command_list::{CommandList, chunks_of};
 
 fn task() -> SequencerTask {
     let policy = Policy {
@@ -255,7 +255,7 @@ async fn a_stale_read_reports_no_entry_that_the_read_view_lacks() {
     let applied = &groups.shards.applied;
     applied.send_if_modified(|index| std::mem::replace(index, 5) != 5);
     let context = task().context;
-    let reads = crate::across_nodes::stale_reads::ReplicaReads {
+    let reads = crate::operation::across_nodes::stale_reads::ReplicaReads {
         groups,
         read_view: context.read_view,
         clock: context.clock,

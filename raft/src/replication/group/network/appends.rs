@@ -14,10 +14,10 @@ use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::time::{Instant, timeout_at};
 
 use super::{RaftConnection, response, rpc_error, unreachable};
-use crate::group::messages::{Append, AppendResponse};
-use crate::log::types::{LogId, TypeConfig};
-use crate::peer::rpc::MessageKind;
-use crate::peer::{Call, CallError, TrafficClass, transfer_time};
+use crate::base::peer::rpc::MessageKind;
+use crate::base::peer::{Call, CallError, TrafficClass, transfer_time};
+use crate::replication::group::messages::{Append, AppendResponse};
+use crate::replication::log::types::{LogId, TypeConfig};
 
 /// Maximum appends in flight to one follower of one group. openraft's receiver buffers this many.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::cluster::member::NodeInfo;
-use crate::group::network::Network;
-use crate::log::election_hold::ElectionHold;
-use crate::log::group_id::SALES_GROUP;
-use crate::log::types::{Entry, LogId};
-use crate::peer::{Credentials, Peers, Tcp, TrafficClass};
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::{Credentials, Peers, Tcp, TrafficClass};
+use crate::replication::group::network::Network;
+use crate::replication::log::election_hold::ElectionHold;
+use crate::replication::log::group_id::SALES_GROUP;
+use crate::replication::log::types::{Entry, LogId};
 
 /// A request with `entries` entries after index `prev`, and the commit index `commit`.
 fn request(prev: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {

@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout};
 
 use super::appends::AppendResult;
 use super::{RaftConnection, rpc_error};
-use crate::log::types::TypeConfig;
-use crate::peer::{CallError, TrafficClass};
+use crate::base::peer::{CallError, TrafficClass};
+use crate::replication::log::types::TypeConfig;
 
 /// How long heartbeats are duplicated after a missed response. A lossy network misses another
 /// response within this time, so the duplication continues. On a healthy network, it stops.

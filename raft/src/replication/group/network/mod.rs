@@ -30,15 +30,15 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
 use self::appends::{AppendResult, InFlight, coalesce_commits};
-use crate::cluster::member::NodeInfo;
-use crate::group::messages::RequestVote;
-use crate::group::site_gate::SiteGate;
-use crate::log::election_hold::{ElectionHold, VOTE_STORED_WITHIN};
-use crate::log::types::TypeConfig;
-use crate::peer::rpc::{self, GroupMessage, MessageKind};
-use crate::peer::{Call, CallError, Peers, TrafficClass};
-use crate::runtime::yield_to_others;
-use crate::snapshot::SnapshotFile;
+use crate::base::cluster::member::NodeInfo;
+use crate::base::peer::rpc::{self, GroupMessage, MessageKind};
+use crate::base::peer::{Call, CallError, Peers, TrafficClass};
+use crate::base::runtime::yield_to_others;
+use crate::replication::group::messages::RequestVote;
+use crate::replication::group::site_gate::SiteGate;
+use crate::replication::log::election_hold::{ElectionHold, VOTE_STORED_WITHIN};
+use crate::replication::log::types::TypeConfig;
+use crate::replication::snapshot::SnapshotFile;
 
 /// After an append of this size, the task yields to others on its thread.
 const LARGE_APPEND_BYTES: usize = 256 << 10;

@@ -19,12 +19,12 @@ use qiang_storage::SnapshotReader;
 use tokio::time::{Instant, sleep};
 
 use super::{BACKOFF, RaftConnection, response};
-use crate::group::messages::{SnapshotChunk, SnapshotInstall};
-use crate::log::types::TypeConfig;
-use crate::peer::CallError;
-use crate::peer::rpc::MessageKind;
-use crate::runtime::{blocking, capacity, in_background};
-use crate::snapshot::SnapshotFile;
+use crate::base::peer::CallError;
+use crate::base::peer::rpc::MessageKind;
+use crate::base::runtime::{blocking, capacity, in_background};
+use crate::replication::group::messages::{SnapshotChunk, SnapshotInstall};
+use crate::replication::log::types::TypeConfig;
+use crate::replication::snapshot::SnapshotFile;
 
 /// Size of a chunk in KiB. The next chunk is sent after the previous one is acknowledged.
 const SNAPSHOT_CHUNK_KIB: usize = 1024;

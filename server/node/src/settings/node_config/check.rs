@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use qiang_engine::routing::{LogLayout, SHARDS};
 use qiang_raft::NODES_MAX;
-use tracing_subscriber::filter::{EnvFilter, LevelFilter};
 
+use super::NodeConfig;
 use super::effective::{EffectiveConfig, NodeConfigError};
-use super::{LogSection, NodeConfig};
 
 /// Minimum election timeout in milliseconds. At this timeout, heartbeats are sent on every timer
 /// tick, and a slow disk sync still causes no election.
@@ -205,45 +204,6 @@ impl EffectiveConfig {
             detail: detail.to_owned(),
         }
     }
-}
-
-impl LogSection {
-    /// Builds the log filter. Modules without a configured level log only errors.
-    ///
-    /// # Errors
-    /// An entry is neither a level nor a known module. Without this check, `EnvFilter` would accept
-    /// a misspelt level as a module name.
-    pub fn filter(&self) -> Result<EnvFilter, String> {
-        let mut parts = vec!["error".to_owned()];
-        let entries = self.level.split(',').map(str::trim);
-        for entry in entries.filter(|entry| !entry.is_empty()) {
-            parts.push(log_directive(entry)?);
-        }
-        EnvFilter::try_new(parts.join(",")).map_err(|error| error.to_string())
-    }
-}
-
-/// The one-word names of crates that log. Any other single word is probably a misspelt level.
-const LOGGING_CRATES: [&str; 9] =
-    ["qiang", "openraft", "hyper", "h2", "tokio", "mio", "rustls", "rocksdb", "tracing"];
-
-/// Converts one entry of `log.level` to a directive of [`EnvFilter`].
-fn log_directive(entry: &str) -> Result<String, String> {
-    let (module, level) = entry.split_at(entry.rfind('=').map_or(0, |at| at + 1));
-    if level.eq_ignore_ascii_case("warning") {
-        return Ok(format!("{module}warn"));
-    }
-    let is_level = !level.is_empty() && level.parse::<LevelFilter>().is_ok();
-    let is_module = module.is_empty()
-        && entry.chars().all(|c| c.is_ascii_alphanumeric() || "_:".contains(c))
-        && (entry.contains(['_', ':']) || LOGGING_CRATES.contains(&entry));
-    if is_level || is_module {
-        return Ok(entry.to_owned());
-    }
-    Err(format!(
-        "{level:?} is not a log level: write error, warn, info, debug, trace or off, and \
-         MODULE=LEVEL for a single module"
-    ))
 }
 
 /// Validates the name of a data centre or a node.

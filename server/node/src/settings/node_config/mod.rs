@@ -7,6 +7,7 @@
 
 mod check;
 mod effective;
+mod log_filter;
 mod service_links;
 mod shared;
 #[cfg(test)]
