@@ -5,8 +5,8 @@
 //! on the same state refuses it with the same code. Every uncertain case is left to the shard
 //! actors.
 
-use crate::command::{Code, Grab, Rejection, lower_of};
 use crate::ids::ShardIndex;
+use crate::model::command::{Code, Grab, Rejection, lower_of};
 use crate::shard::key_filter::KnownKeys;
 use crate::shard::{Allowance, DecisionContext, PublishedPromotion, ip_bytes, network_of};
 

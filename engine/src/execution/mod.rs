@@ -1,6 +1,6 @@
 //! Runs commands and log entries on the sixteen shard actors. This is the engine's top layer.
 
-pub(crate) mod actor;
+mod actor;
 pub mod early_refusal;
 pub mod executor;
 pub mod replica;

@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::audit::{AuditMark, AuditedChange};
 use crate::codec::{self, DecodeError};
-use crate::details::{NewDetails, OrderDetails};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::record::{ByteReader, FlowRecord, PurchaseRecord};
+use crate::log::audit::{AuditMark, AuditedChange};
+use crate::log::details::{NewDetails, OrderDetails};
+use crate::log::record::{ByteReader, FlowRecord, PurchaseRecord};
 
 /// Identifies one change set. Each write session has a random id, so a change set id never repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]

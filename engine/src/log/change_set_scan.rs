@@ -4,11 +4,11 @@
 //!
 //! Invariant: the scan reports the same values as [`ChangeSet::decode`], without the bookings.
 
-use crate::change_set::{ChangeSet, encoded_details_of, sections_in};
 use crate::codec::{self, DecodeError};
-use crate::details::OrderDetails;
 use crate::ids::UnixMs;
-use crate::record::{ByteReader, FlowRecord, PurchaseRecord, PurchaseStep};
+use crate::log::change_set::{ChangeSet, encoded_details_of, sections_in};
+use crate::log::details::OrderDetails;
+use crate::log::record::{ByteReader, FlowRecord, PurchaseRecord, PurchaseStep};
 
 /// The marker in the last field of order details that says that a release and extras follow.
 const WITH_EXTRAS: u8 = 2;
@@ -148,12 +148,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::change_set::ChangeSetId;
     use crate::ids::{ShardIndex, TryId};
-    use crate::money::{Amount, Booking, Cents, Currency, Total};
-    use crate::order::legacy::{Told, TwoPhaseCommit};
-    use crate::order::{CartRole, Item, OrderState, SubOrderLink};
-    use crate::record::GrantRecord;
+    use crate::log::change_set::ChangeSetId;
+    use crate::log::record::GrantRecord;
+    use crate::model::money::{Amount, Booking, Cents, Currency, Total};
+    use crate::model::order::legacy::{Told, TwoPhaseCommit};
+    use crate::model::order::{CartRole, Item, OrderState, SubOrderLink};
 
     fn grants() -> impl Strategy<Value = (ShardIndex, FlowRecord)> {
         let id = "[a-z抢]{1,40}";

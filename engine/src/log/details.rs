@@ -8,10 +8,12 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Answer, Command};
 use crate::ids::{Pin, PromotionId};
-use crate::order::{Items, OrderExtras, OrderLine, Prices, ReturnReason, list_of, listed_prices};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, Command};
+use crate::model::order::{
+    Items, OrderExtras, OrderLine, Prices, ReturnReason, list_of, listed_prices,
+};
 
 /// The details of one decision about an order. They belong to the decision's first record.
 ///

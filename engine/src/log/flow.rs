@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Since;
 use crate::ids::ShardId;
-use crate::money::Booking;
+use crate::log::record::FlowRecord;
+use crate::model::money::Booking;
 use crate::protocol;
-use crate::record::FlowRecord;
 
 /// One committed change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

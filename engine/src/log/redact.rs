@@ -3,10 +3,10 @@
 //! Invariant: the matches are exhaustive, so a new kind of record or event does not compile until
 //! this module handles it.
 
-use crate::change::{ChangeEvent, OrderEvent, OrderEventKind};
-use crate::erasure::{ERASED_IP, ErasedPins, remove_keys};
 use crate::ids::Pin;
-use crate::record::{FlowRecord, OrderReplaced};
+use crate::log::change::{ChangeEvent, OrderEvent, OrderEventKind};
+use crate::log::erasure::{ERASED_IP, ErasedPins, remove_keys};
+use crate::log::record::{FlowRecord, OrderReplaced};
 
 impl ErasedPins {
     /// Redacts only the fields that the record's flow shows. `index` is the record's log index.

@@ -3,9 +3,9 @@
 //! Invariant: [`Availability`] predicts the result of a grab of one unit. It ignores purchase
 //! limits and rate limits, because they depend on the buyer or change quickly.
 
-use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::UnixMs;
-use crate::promotion::{Channel, Promotion, PromotionState, PromotionView, Terms};
+use crate::model::command::{Basis, Code, Grab, Rejection};
+use crate::model::promotion::{Channel, Promotion, PromotionState, PromotionView, Terms};
 use crate::protocol;
 
 impl Grab {

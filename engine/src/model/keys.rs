@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ids::{Pin, PromotionId};
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
 
 /// A key that a request carries.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

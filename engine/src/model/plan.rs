@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{PlanName, PromotionId, UnixMs};
-use crate::promotion::{Promotion, PromotionState, Terms};
+use crate::model::promotion::{Promotion, PromotionState, Terms};
 
 /// What a plan last said about a promotion. The order of the fields is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::command::{Basis, ErasureStep, OrderChange};
-use crate::order::OrderState;
+use crate::model::command::{Basis, ErasureStep, OrderChange};
+use crate::model::order::OrderState;
 use crate::shard::rules::purchase_limits::LISTED_MAX;
 use crate::shard::state::buyers::PIN_GROUPS;
 

@@ -13,15 +13,15 @@ use super::state::numbers::{OrderSlot, PromotionNumber};
 use super::state::slab::SLOT_READS;
 use super::{Decision, DecisionContext, PROMOTION_READS, Shard, ShardSet};
 use crate::codec::Since;
-use crate::command::{
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::limits::PROMOTIONS_SCAN_BUDGET;
+use crate::model::command::{
     Answer, CallerLimits, Code, Command, Grab, GrabOptions, NewestPosition, OrderFilter,
     OrderSearch, OrderStage, Position, PromotionChange, Rejection, sum_items,
 };
-use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::limits::PROMOTIONS_SCAN_BUDGET;
-use crate::promotion::{Channel, Limits, PromotionState, Terms};
+use crate::model::promotion::{Channel, Limits, PromotionState, Terms};
+use crate::model::waiting_list::WaitingList;
 use crate::protocol;
-use crate::waiting_list::WaitingList;
 
 /// The number of unrelated orders or promotions. It is far above the work that the tests allow.
 const OTHERS: usize = 2_000;

@@ -21,8 +21,8 @@ use foldhash::SharedSeed;
 use foldhash::quality::SeedableRandomState;
 
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::keys::KeyHash;
 use crate::limits::SHARDS;
+use crate::model::keys::KeyHash;
 
 /// The keys that one chunk of memory holds. The first level has at least one chunk.
 pub(crate) const CHUNK_KEYS: u64 = 1 << 14;

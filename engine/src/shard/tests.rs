@@ -3,11 +3,11 @@
 use super::rules::rate_limit::attempts_of;
 use super::{Decision, DecisionContext, Retention, Shard, ShardSet};
 use crate::codec::Since;
-use crate::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
-use crate::order::ReturnReason;
-use crate::promotion::Channel;
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{CallerLimits, Code, Command, Grab, Rejection, sum_items};
+use crate::model::order::ReturnReason;
+use crate::model::promotion::Channel;
 
 fn accept(shard: &mut Shard, command: &Command) -> FlowRecord {
     let all = ShardSet::new(std::slice::from_ref(shard));

@@ -1,11 +1,11 @@
 //! Adds the audit marks of an accepted command to the batch's log entry.
 
 use super::ShardActor;
-use crate::audit::AuditedChange;
-use crate::command::{Answer, AuditedCommand};
 use crate::ids::ShardIndex;
 use crate::limits::AUDIT_BYTES_PER_ITEM;
-use crate::record::FlowRecord;
+use crate::log::audit::AuditedChange;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, AuditedCommand};
 
 /// Marks the `records` of a command, which the `actors` have just accepted.
 #[cold]

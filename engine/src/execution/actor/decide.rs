@@ -16,13 +16,13 @@ use smallvec::SmallVec;
 
 use super::audit::mark_records;
 use super::{Actors, RunQueue, ShardActor};
-use crate::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
-use crate::details::NewDetails;
-use crate::executor::{Executor, Job, Step};
+use crate::execution::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
+use crate::log::details::NewDetails;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, Command, CommandChunk, CommandResult, Refusal};
 use crate::protocol;
-use crate::record::FlowRecord;
 use crate::shard::{
     ApplyError, Decision, DecisionContext, PREFETCH_MAX, Prefetcher, RefusedLines, ShardMask,
     ShardSet, ShardStock,

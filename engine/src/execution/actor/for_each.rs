@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Actors, RunQueue, ShardActor};
-use crate::executor::{Executor, Job, Step, extra_threads_for};
+use crate::execution::executor::{Executor, Job, Step, extra_threads_for};
 use crate::ids::ShardIndex;
 use crate::shard::ShardMask;
 

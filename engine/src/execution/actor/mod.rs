@@ -17,12 +17,12 @@ pub(crate) use decide::{Task, decide_queued};
 pub(crate) use for_each::for_each;
 use run_queue::RunQueue;
 
-use crate::change_set::EncodedRecords;
-use crate::command::{ChangeSetSize, CommandResult};
-use crate::details::NewDetails;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::CHECKPOINT_RECORDS;
-use crate::record::FlowRecord;
+use crate::log::change_set::EncodedRecords;
+use crate::log::details::NewDetails;
+use crate::log::record::FlowRecord;
+use crate::model::command::{ChangeSetSize, CommandResult};
 use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, Shard, ViewUpdate};
 
 /// The actors of a replica, in the order of their shards. They are boxed, so that handing one to a

@@ -10,7 +10,7 @@ use crossbeam::atomic::AtomicCell;
 use crossbeam::utils::CachePadded;
 
 use super::{Actors, ShardActor};
-use crate::executor::Step;
+use crate::execution::executor::Step;
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
 use crate::shard::ShardMask;

@@ -11,18 +11,18 @@ use std::ops::Range;
 pub use replay::Applied;
 pub use snapshot::{Head, LoadError};
 
-use crate::actor::{Actors, ShardActor, for_each};
-use crate::audit::AuditTrail;
-use crate::change_set::{ChangeSet, ChangeSetId};
 use crate::codec::DecodeError;
-use crate::executor::Executor;
+use crate::execution::actor::{Actors, ShardActor, for_each};
+use crate::execution::executor::Executor;
 use crate::ids::ShardIndex;
 use crate::limits::{ORDERS_PER_THREAD_MIN, PROMOTIONS_PER_THREAD_MIN};
-use crate::order::Order;
+use crate::log::audit::AuditTrail;
+use crate::log::change_set::{ChangeSet, ChangeSetId};
+use crate::log::sites::SiteMode;
+use crate::model::order::Order;
 use crate::routing::shard_of;
 use crate::shard::key_filter::Filters;
 use crate::shard::{ApplyError, KeptChange, KeptRules, RemovedLimit, Shard, ShardSet, ViewUpdate};
-use crate::sites::SiteMode;
 
 /// The promotions that a change set has changed, by shard.
 pub(crate) type Updates = Vec<(ShardIndex, Vec<ViewUpdate>)>;

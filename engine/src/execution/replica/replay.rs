@@ -8,14 +8,14 @@
 use bytes::Bytes;
 
 use super::{Fatal, Replica};
-use crate::actor::{ShardActor, for_each};
-use crate::change_set::{ChangeSet, ChangeSetId, SectionReader, marks_in, sections_in};
 use crate::codec::DecodeError;
-use crate::executor::Executor;
+use crate::execution::actor::{ShardActor, for_each};
+use crate::execution::executor::Executor;
 use crate::ids::ShardIndex;
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, SHARDS};
+use crate::log::change_set::{ChangeSet, ChangeSetId, SectionReader, marks_in, sections_in};
+use crate::log::sites::SiteSwitch;
 use crate::shard::{ApplyError, PREFETCH_MAX};
-use crate::sites::SiteSwitch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {

@@ -10,17 +10,17 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Replica;
-use crate::actor::{ShardActor, for_each};
-use crate::audit::AuditTrail;
-use crate::change_set::ChangeSetId;
 use crate::codec::{self, DecodeError};
-use crate::executor::Executor;
+use crate::execution::actor::{ShardActor, for_each};
+use crate::execution::executor::Executor;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::{ENTRY_BYTES_PER_THREAD_MIN, ORDERS_PER_THREAD_MIN, SHARDS};
-use crate::promotion::Promotion;
+use crate::log::audit::AuditTrail;
+use crate::log::change_set::ChangeSetId;
+use crate::log::sites::SiteMode;
+use crate::model::promotion::Promotion;
 pub use crate::shard::LoadError;
 use crate::shard::{BlockReader, SaveCursor, SavedBlock, read_block, write_block};
-use crate::sites::SiteMode;
 
 /// The version of a header without an audit trail.
 const HEAD_VERSION: u8 = 2;
@@ -261,10 +261,10 @@ impl Head {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Command;
-    use crate::executor::{Job, SingleThread};
+    use crate::execution::executor::{Job, SingleThread};
     use crate::ids::{OrderId, PromotionId, UnixMs};
-    use crate::order::ReturnReason;
+    use crate::model::command::Command;
+    use crate::model::order::ReturnReason;
     use crate::shard::{Decision, DecisionContext, Shard, ShardSet};
 
     /// An executor that reports several threads, so that a wave covers several shards.

@@ -2,15 +2,15 @@
 //! are decided, and all accepted changes are proposed as one change set.
 
 use super::{DeferredReply, Fatal, Pending, Sequencer, SequencerAction};
-use crate::actor::{ShardActor, for_each};
-use crate::change_set::ChangeSet;
-use crate::command::{ChangeSetSize, Refusal};
-use crate::details::NewDetails;
+use crate::execution::actor::{ShardActor, for_each};
 use crate::limits::{
     CLOCK_PAUSE_MS_MAX, ENTRIES_IN_FLIGHT_MAX, PROMOTIONS_PER_THREAD_MIN, UNCOMMITTED_CHANGES_FEW,
 };
+use crate::log::change_set::ChangeSet;
+use crate::log::details::NewDetails;
+use crate::log::record::FlowRecord;
+use crate::model::command::{ChangeSetSize, Refusal};
 use crate::protocol;
-use crate::record::FlowRecord;
 use crate::shard::{DecisionContext, Records};
 
 impl<R> Sequencer<R> {

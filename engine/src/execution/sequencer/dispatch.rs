@@ -14,11 +14,13 @@ use std::sync::atomic::AtomicU8;
 
 use super::find_shards::{FindShardsJob, RoutedCommand};
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
-use crate::actor::decide_queued;
-use crate::command::{Answer, ChangeSetSize, Command, CommandChunk, CommandResults, Refusal};
-use crate::executor::extra_threads_for;
+use crate::execution::actor::decide_queued;
+use crate::execution::executor::extra_threads_for;
 use crate::ids::ShardIndex;
 use crate::limits::{CART_ITEM_ITEMS_MAX, COMMANDS_PER_THREAD_MIN, SHARDS};
+use crate::model::command::{
+    Answer, ChangeSetSize, Command, CommandChunk, CommandResults, Refusal,
+};
 use crate::shard::ShardMask;
 use crate::shard::key_filter::Key;
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::Sequencer;
-use crate::change_set::ChangeSetId;
+use crate::log::change_set::ChangeSetId;
 use crate::shard::Shard;
 use crate::shard::key_filter::{CHUNK_KEYS, Filters};
 

@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use crate::actor::{Actors, Task};
-use crate::command::CommandChunk;
-use crate::executor::{Executor, Job, Step};
+use crate::execution::actor::{Actors, Task};
+use crate::execution::executor::{Executor, Job, Step};
 use crate::ids::ShardIndex;
+use crate::model::command::CommandChunk;
 use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::{PREFETCH_MAX, Prefetcher, ShardMask, ShardSet};
 

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{DeferredReply, Fatal, Sequencer, SequencerAction};
-use crate::change_set::{ChangeSet, ChangeSetId, marks_in};
-use crate::command::Refusal;
+use crate::execution::replica::{Replica, Updates};
 use crate::ids::ShardIndex;
-use crate::replica::{Replica, Updates};
+use crate::log::change_set::{ChangeSet, ChangeSetId, marks_in};
+use crate::log::sites::SiteSwitch;
+use crate::model::command::Refusal;
 use crate::shard::{Discarded, Shard, ViewUpdate};
-use crate::sites::SiteSwitch;
 
 impl<R> Sequencer<R> {
     /// Handles committed change sets, each with its log index. Change sets that other nodes

@@ -13,9 +13,9 @@ use crate::limits::{
     EXPIRY_BUDGET, EXPIRY_BUDGET_IDLE, PROMOTION_END_BUDGET, PURGE_BUDGET, REVENUE_COUNT_BUDGET,
     REVENUE_SCAN_BUDGET,
 };
-use crate::order::SubOrder;
+use crate::log::record::FlowRecord;
+use crate::model::order::SubOrder;
 use crate::protocol;
-use crate::record::FlowRecord;
 use crate::shard::{Records, Retention, ScheduleRules, ShardSet, ShardStock, statement_purge};
 
 /// A batch with fewer records than this counts as idle, and gets the larger expiry budget.

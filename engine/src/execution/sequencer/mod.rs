@@ -32,11 +32,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::change_set::ChangeSetId;
-use crate::command::{ChangeSetSize, CommandResults, Refusal};
-use crate::executor::Executor;
+use crate::execution::executor::Executor;
+use crate::execution::replica::{Fatal, RemovedLimits, Replica, Updates};
 use crate::ids::{ShardIndex, UnixMs};
-use crate::replica::{Fatal, RemovedLimits, Replica, Updates};
+use crate::log::change_set::ChangeSetId;
+use crate::model::command::{ChangeSetSize, CommandResults, Refusal};
 use crate::shard::key_filter::KnownKeys;
 use crate::shard::{DecisionContext, Discarded, ViewUpdate};
 

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use smallvec::smallvec;
 
 use super::{Fatal, Sequencer};
-use crate::command::Answer;
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{LISTS_SCAN_BUDGET, WAITING_BUDGET};
+use crate::model::command::Answer;
 use crate::shard::{
     Candidate, KeptUnits, ListRef, NextOrder, Records, ScheduleRules, ShardSet, WaitingRules,
 };

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use super::Sequencer;
 use crate::codec::Since;
-use crate::command::{
+use crate::execution::executor::SingleThread;
+use crate::execution::replica::Replica;
+use crate::ids::{PromotionId, UnixMs};
+use crate::limits::LISTS_SCAN_BUDGET;
+use crate::log::record::{FlowRecord, PromotionChanged};
+use crate::model::command::{
     CallerLimits, ChangeOptions, Command, CommandChunk, ExtraTermsChange, Grab, GrabOptions,
     OrderChange, PromotionChange, sum_items,
 };
-use crate::executor::SingleThread;
-use crate::ids::{PromotionId, UnixMs};
-use crate::limits::LISTS_SCAN_BUDGET;
-use crate::order::ReturnReason;
-use crate::promotion::{Channel, Terms};
-use crate::record::{FlowRecord, PromotionChanged};
-use crate::replica::Replica;
+use crate::model::order::ReturnReason;
+use crate::model::promotion::{Channel, Terms};
+use crate::model::waiting_list::{Draw, WaitingList};
 use crate::routing::{SHARDS, shard_of};
 use crate::shard::key_filter::KnownKeys;
 use crate::shard::{DecisionContext, PROMOTION_READS};
-use crate::waiting_list::{Draw, WaitingList};
 
 fn leader() -> Sequencer<()> {
     let shards = usize::from(SHARDS);

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::order::{AuditedOrder, AuditedWaitingOrder, OrderEffect};
-use crate::command::{Answer, AuditedCommand, ErasureStep, OrderStage};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::promotion::{CloseReason, Promotion, Terms};
-use crate::record::{FlowRecord, PromotionChanged};
+use crate::log::record::{FlowRecord, PromotionChanged};
+use crate::model::command::{Answer, AuditedCommand, ErasureStep, OrderStage};
+use crate::model::promotion::{CloseReason, Promotion, Terms};
 
 /// One audited change in the sales log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ pub(crate) use mark::AuditMark;
 pub use order::{AuditedItem, AuditedOrder, AuditedWaitingOrder};
 
 use crate::ids::{ShardIndex, UnixMs};
-use crate::sites::{SiteMode, SiteSwitch};
+use crate::log::sites::{SiteMode, SiteSwitch};
 
 /// The size limits of the trail's three lists, in encoded bytes. Each list drops its own oldest
 /// audit records, so that many routine changes of orders cannot push out a refund or a price

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, OrderStage};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{Item, Order, OrderLine, OrderState, ReturnReason, UnitPrice};
-use crate::record::{FlowRecord, OrderReplaced, ReturnedFrom};
+use crate::log::record::{FlowRecord, OrderReplaced, ReturnedFrom};
+use crate::model::command::{Command, OrderStage};
+use crate::model::order::{Item, Order, OrderLine, OrderState, ReturnReason, UnitPrice};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedOrder {

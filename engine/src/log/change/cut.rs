@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use super::ChangeEvent;
 use super::decisions::{StoredRecord, decisions_in};
-use crate::change_set::ChangeSet;
 use crate::codec::DecodeError;
-use crate::details::OrderDetails;
 use crate::ids::{PromotionId, ShardIndex};
-use crate::record::FlowRecord;
+use crate::log::change_set::ChangeSet;
+use crate::log::details::OrderDetails;
+use crate::log::record::FlowRecord;
 
 /// The position by which a cursor names the last event of a log entry.
 const LAST: u16 = u16::MAX;

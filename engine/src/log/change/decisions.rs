@@ -14,12 +14,12 @@ use std::ops::Range;
 use smallvec::{SmallVec, smallvec};
 
 use super::erasure_event::step_of;
-use crate::change_set::{ChangeSet, decode_records, details_of, marks_in, sections_in};
 use crate::codec::DecodeError;
-use crate::details::OrderDetails;
 use crate::ids::{OrderId, ShardIndex};
-use crate::money::Booking;
-use crate::record::{FlowRecord, ReturnedFrom, with_bookings};
+use crate::log::change_set::{ChangeSet, decode_records, details_of, marks_in, sections_in};
+use crate::log::details::OrderDetails;
+use crate::log::record::{FlowRecord, ReturnedFrom, with_bookings};
+use crate::model::money::Booking;
 
 /// A record of a change set, with its shard, its booking and its details.
 #[derive(Debug)]

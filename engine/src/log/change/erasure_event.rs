@@ -3,9 +3,9 @@
 //! Invariant: the event contains nothing about the erased account.
 
 use super::decisions::StoredRecord;
-use crate::erasure::{ErasedOrderIds, OrdersErased};
 use crate::ids::{PromotionId, UnixMs};
-use crate::record::FlowRecord;
+use crate::log::erasure::{ErasedOrderIds, OrdersErased};
+use crate::log::record::FlowRecord;
 
 /// An account was removed from some orders.
 #[derive(Debug, Clone, PartialEq, Eq)]

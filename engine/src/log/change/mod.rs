@@ -19,11 +19,11 @@ pub use order_event::{EventItem, OrderEvent, OrderEventKind};
 
 use self::decisions::{StoredRecord, decisions_in};
 use crate::codec::DecodeError;
-pub use crate::details::Release;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::money::{Amount, offset_refunds};
-use crate::promotion::{CloseReason, Promotion};
-use crate::record::{CallOff, FlowRecord, PromotionChanged};
+pub use crate::log::details::Release;
+use crate::log::record::{CallOff, FlowRecord, PromotionChanged};
+use crate::model::money::{Amount, offset_refunds};
+use crate::model::promotion::{CloseReason, Promotion};
 
 /// One decision, as readers of the change feed see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

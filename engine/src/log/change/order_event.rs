@@ -8,14 +8,16 @@ use smallvec::SmallVec;
 
 use super::decisions::StoredRecord;
 use super::whole_order_event;
-use crate::details::{OrderDetails, Release};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::money::Amount;
-use crate::order::pool::{units_from, units_in};
-use crate::order::{GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice, items_of};
-use crate::promotion::Channel;
-use crate::record::{FlowRecord, Grant, GrantKind, OrderChanged, ReturnedFrom};
-use crate::waiting_list::Ticket;
+use crate::log::details::{OrderDetails, Release};
+use crate::log::record::{FlowRecord, Grant, GrantKind, OrderChanged, ReturnedFrom};
+use crate::model::money::Amount;
+use crate::model::order::pool::{units_from, units_in};
+use crate::model::order::{
+    GrantedItem, Item, OrderExtras, OrderState, ReturnReason, UnitPrice, items_of,
+};
+use crate::model::promotion::Channel;
+use crate::model::waiting_list::Ticket;
 
 /// One decision about an order.
 #[derive(Debug, Clone, PartialEq, Eq)]

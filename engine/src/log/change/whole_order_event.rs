@@ -5,9 +5,9 @@ use smallvec::SmallVec;
 
 use super::decisions::StoredRecord;
 use super::order_event::{EventItem, OrderEvent, OrderEventKind, pools_of};
-use crate::details::OrderDetails;
-use crate::order::{Order, OrderExtras, OrderLine, OrderState, SubOrder};
-use crate::record::{FlowRecord, OrderReplaced};
+use crate::log::details::OrderDetails;
+use crate::log::record::{FlowRecord, OrderReplaced};
+use crate::model::order::{Order, OrderExtras, OrderLine, OrderState, SubOrder};
 
 /// The event of a decision whose records are [`FlowRecord::OrderReplaced`]. `None` if it only sets
 /// the order's revision, makes a returned order final, or clears its unpaid holds.

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::erased_pins::{ErasedPins, PinHash};
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
-pub use crate::order::ERASED_IP;
-use crate::order::{OrderExtras, SubOrder};
+pub use crate::model::order::ERASED_IP;
+use crate::model::order::{OrderExtras, SubOrder};
 
 /// The shard that stores the [`ErasedPins`] of the whole cluster.
 pub const ERASED_PINS_SHARD: ShardIndex = ShardIndex(0);

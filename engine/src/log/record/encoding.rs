@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{AfterEnd, CallOff, GrantRecord};
 use crate::ids::{PromotionId, UnixMs};
-use crate::order::legacy::EncodedLink;
+use crate::model::order::legacy::EncodedLink;
 
 const FIELD_COUNT: usize = 8;
 
@@ -147,8 +147,8 @@ pub(super) mod returned {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     use crate::ids::{OrderId, PromotionId, UnixMs};
-    use crate::order::{Items, ReturnReason};
-    use crate::record::ReturnedFrom;
+    use crate::log::record::ReturnedFrom;
+    use crate::model::order::{Items, ReturnReason};
 
     /// The first five variants are encoded like a [`ReturnReason`], so old data still decodes.
     #[derive(Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{FlowRecord, Grant, GrantKind, OrderReplaced};
 use crate::ids::TryId;
-use crate::money::Booking;
-use crate::order::legacy::TwoPhaseCommit;
+use crate::model::money::Booking;
+use crate::model::order::legacy::TwoPhaseCommit;
 use crate::routing::murmur_hash_64a;
 
 /// Pairs each of a shard's records with the booking that follows it. A booking is not a separate

@@ -14,11 +14,11 @@ use std::net::IpAddr;
 
 use super::{FlowRecord, GrantRecord, OrderReplaced, PlacedOrder};
 use crate::ids::{OrderId, Pin, UnixMs};
-use crate::keys::OrderKey;
-use crate::order::pool::PoolLink;
-use crate::order::{CartRole, Checkout, GrantedItems, Item, SubOrderLink, items_of};
-use crate::promotion::Channel;
-use crate::waiting_list::{Listing, Ticket};
+use crate::model::keys::OrderKey;
+use crate::model::order::pool::PoolLink;
+use crate::model::order::{CartRole, Checkout, GrantedItems, Item, SubOrderLink, items_of};
+use crate::model::promotion::Channel;
+use crate::model::waiting_list::{Listing, Ticket};
 
 /// What an accepted grab got on one shard: its units, or a place on a waiting list.
 #[derive(Debug, Clone)]

@@ -18,18 +18,18 @@ pub(crate) use self::byte_reader::ByteReader;
 pub use self::flows::with_bookings;
 pub use self::grant::{Grant, GrantKind};
 pub(crate) use self::purchase::{PurchaseRecord, PurchaseStep};
-use crate::erasure::{OrdersErased, PinErased};
 use crate::ids::{OrderId, Pin, PromotionId, TryId, UnixMs};
-use crate::keys::OrderKey;
-use crate::money::{Booking, RevenueCounted};
-use crate::order::legacy::Told;
-use crate::order::pool::PoolLink;
-use crate::order::{
+use crate::log::erasure::{OrdersErased, PinErased};
+use crate::model::keys::OrderKey;
+use crate::model::money::{Booking, RevenueCounted};
+use crate::model::order::legacy::Told;
+use crate::model::order::pool::PoolLink;
+use crate::model::order::{
     Checkout, GrantedItems, Items, OrderExtras, OrderState, ReturnReason, SubOrder, SubOrderLink,
 };
-use crate::plan::StatementChanged;
-use crate::promotion::{Channel, CloseReason, Promotion, Terms};
-use crate::waiting_list::{Listing, Ticket};
+use crate::model::plan::StatementChanged;
+use crate::model::promotion::{Channel, CloseReason, Promotion, Terms};
+use crate::model::waiting_list::{Listing, Ticket};
 
 /// One accepted change: a flow, in its stored form.
 ///

@@ -2,10 +2,10 @@
 //! promotions and orders that it concerns.
 
 use super::{FlowRecord, GrantRecord};
-use crate::command::ChangeSetSize;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::SubOrder;
-use crate::promotion::Terms;
+use crate::model::command::ChangeSetSize;
+use crate::model::order::SubOrder;
+use crate::model::promotion::Terms;
 use crate::protocol;
 
 impl FlowRecord {

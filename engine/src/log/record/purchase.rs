@@ -10,9 +10,9 @@ use std::str::FromStr;
 
 use super::{ByteReader, FlowRecord, GrantRecord};
 use crate::ids::{PromotionId, UnixMs};
-use crate::money::{Amount, Booking, Currency, Total};
-use crate::order::{Item, OrderState};
-use crate::promotion::Channel;
+use crate::model::money::{Amount, Booking, Currency, Total};
+use crate::model::order::{Item, OrderState};
+use crate::model::promotion::Channel;
 
 // The stored variant indexes of `FlowRecord`.
 const GRANTED: u8 = 3;

@@ -7,10 +7,10 @@ use super::search::Position;
 use super::settle::Settlement;
 use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::money::LineTotal;
-use crate::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
-use crate::plan::PlannedPromotion;
-use crate::promotion::{Channel, PromotionView};
+use crate::model::money::LineTotal;
+use crate::model::order::{GrantedItem, GrantedItems, Order, Prices, listed_prices};
+use crate::model::plan::PlannedPromotion;
+use crate::model::promotion::{Channel, PromotionView};
 use crate::protocol;
 
 /// The response to a successful grab.

@@ -8,8 +8,8 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::money::LineTotal;
-use crate::order::{Item, Items};
+use crate::model::money::LineTotal;
+use crate::model::order::{Item, Items};
 
 /// The total that the buyer was shown for each item, in item order. It may end early.
 pub type StatedTotals = SmallVec<[Option<LineTotal>; 1]>;

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::Replace;
 use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId};
-use crate::keys::RequestKey;
-use crate::order::Items;
-use crate::promotion::Channel;
+use crate::model::keys::RequestKey;
+use crate::model::order::Items;
+use crate::model::promotion::Channel;
 use crate::protocol;
 
 /// A request to reserve stock. Either all items are granted or none.
@@ -100,7 +100,7 @@ pub fn sum_items(
     let mut summed = Items::new();
     for (promotion_id, quantity) in items {
         match summed.iter_mut().find(|item| item.promotion_id == promotion_id) {
-            None => summed.push(crate::order::Item { promotion_id, quantity }),
+            None => summed.push(crate::model::order::Item { promotion_id, quantity }),
             Some(item) => match item.quantity.checked_add(quantity) {
                 Some(sum) if u64::from(sum) <= crate::limits::QUANTITY_MAX => item.quantity = sum,
                 _ => return Err(promotion_id),

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId};
-use crate::order::ReturnReason;
-use crate::promotion::{PromotionState, Terms};
+use crate::model::order::ReturnReason;
+use crate::model::promotion::{PromotionState, Terms};
 use crate::protocol;
 
 pub use answer::{

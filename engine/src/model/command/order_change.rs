@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Since;
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::keys::RequestKey;
-use crate::order::{Items, ReturnReason};
+use crate::model::keys::RequestKey;
+use crate::model::order::{Items, ReturnReason};
 use crate::protocol;
 
 /// The desired state of an order. Fields that are `None` stay unchanged.

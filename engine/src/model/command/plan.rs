@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use crate::ids::{PlanName, PromotionId};
-use crate::plan::{PlannedPromotion, Statement};
+use crate::model::plan::{PlannedPromotion, Statement};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlanCommand {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Since;
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{CallerRate, Channels, Limits, Price, Rate};
+use crate::model::promotion::{CallerRate, Channels, Limits, Price, Rate};
+use crate::model::waiting_list::WaitingList;
 use crate::protocol;
-use crate::waiting_list::WaitingList;
 
 /// A change of a promotion. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::DEADLINE_BUCKET_MS_LOG2;
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
 
 /// Selects promotions by the period of their sale, and by text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

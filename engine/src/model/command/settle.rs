@@ -12,9 +12,9 @@ use super::checkout::Payment;
 use super::unsold_reason::UnsoldReason;
 use crate::codec::Since;
 use crate::ids::{OrderId, PromotionId};
-use crate::keys::RequestKey;
-use crate::money::LineTotal;
-use crate::order::{Item, Order, OrderState, line_of};
+use crate::model::keys::RequestKey;
+use crate::model::money::LineTotal;
+use crate::model::order::{Item, Order, OrderState, line_of};
 use crate::protocol;
 
 /// Confirms as much of a payment as possible, and cancels the order if that is nothing.

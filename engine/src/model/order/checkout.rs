@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ERASED_IP, Order, OrderExtras, OrderState, ReturnReason};
 use crate::ids::{PromotionId, UnixMs};
-use crate::keys::OrderKey;
 use crate::limits::LATE_PAYMENT_WINDOW_MS;
+use crate::model::keys::OrderKey;
 
 /// Every sub-order of an order has the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

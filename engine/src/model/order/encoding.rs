@@ -14,9 +14,9 @@ use super::{
     OrderState, Prices, SubOrder,
 };
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::keys::OrderKey;
-use crate::money::Refund;
-use crate::waiting_list::Listing;
+use crate::model::keys::OrderKey;
+use crate::model::money::Refund;
+use crate::model::waiting_list::Listing;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EncodedOrder {

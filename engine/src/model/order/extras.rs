@@ -7,9 +7,9 @@ use super::encoding::EncodedExtras;
 use super::pool::PoolLink;
 use super::{Checkout, EarlierUnpaid, SubOrder, UnitPrice};
 use crate::ids::{Pin, PromotionId, UnixMs};
-use crate::keys::OrderKey;
 use crate::limits::ITEMS_MAX;
-use crate::waiting_list::Listing;
+use crate::model::keys::OrderKey;
+use crate::model::waiting_list::Listing;
 
 /// The optional parts of an order. If all are empty, the order stores `None` instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::{Order, OrderLine, UnitPrice, line_of};
 use crate::ids::PromotionId;
-use crate::money::{Amount, Cents, Currency, LineTotal, Total};
+use crate::model::money::{Amount, Cents, Currency, LineTotal, Total};
 
 /// Units of one item that have the same price.
 #[derive(Debug, Clone, Copy)]

@@ -29,9 +29,9 @@ pub(crate) use self::lots::amounts_between;
 pub(crate) use self::whole::line_of;
 pub use self::whole::{Order, OrderLine, OrderLines};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::money::{Currency, Refund};
-use crate::promotion::{Channel, Price};
-use crate::waiting_list::Ticket;
+use crate::model::money::{Currency, Refund};
+use crate::model::promotion::{Channel, Price};
+use crate::model::waiting_list::Ticket;
 
 /// The placeholder for an erased IP address. No grab has this address: it is IPv4-mapped, and every
 /// protocol converts such addresses to IPv4.

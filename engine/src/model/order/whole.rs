@@ -11,7 +11,7 @@ use super::extras::NO_EXTRAS;
 use super::pool::{PoolLink, units_from};
 use super::{Addition, Buyer, Item, OrderExtras, OrderState, UnitPrice};
 use crate::ids::{OrderId, Pin, PromotionId, UnixMs};
-use crate::money::{Cents, Refund, RefundedAmount};
+use crate::model::money::{Cents, Refund, RefundedAmount};
 
 /// An order with the items of all its shards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

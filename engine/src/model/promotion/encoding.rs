@@ -17,9 +17,9 @@ use super::{
     CallerRate, Channels, CloseReason, Counters, KeyLimit, Limits, Price, Promotion, Rate, Terms,
 };
 use crate::ids::{PromotionId, UnixMs};
-use crate::money::Revenue;
+use crate::model::money::Revenue;
+use crate::model::waiting_list::{Draw, WaitingList};
 use crate::protocol::{FAIR_SALES, LIST_OPTIONS, OLDEST, REVISIONS};
-use crate::waiting_list::{Draw, WaitingList};
 
 /// Defines the tags of a struct. Each row names a tag, its field, and the protocol that added it.
 /// The order of the rows is the stored format: append, never reorder.

@@ -17,9 +17,9 @@ use crate::limits::{
     PAYMENT_TIMEOUT_MS_DEFAULT, SKU_OVERHEAD_BYTES, TERMS_EXTRAS_BYTES_MAX, TERMS_OVERHEAD_BYTES,
     WINDOW_MS_DEFAULT,
 };
-use crate::money::Revenue;
+use crate::model::money::Revenue;
+use crate::model::waiting_list::{Draw, Kept, WaitingList};
 use crate::protocol;
-use crate::waiting_list::{Draw, Kept, WaitingList};
 
 /// Purchase limits per order, pin, IP address and key. `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]

@@ -5,8 +5,8 @@
 
 use super::direction::Direction::{self, Apply, Revert};
 use super::units::Units;
-use crate::order::{CartRole, Item};
-use crate::record::OrderChanged;
+use crate::log::record::OrderChanged;
+use crate::model::order::{CartRole, Item};
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};
 

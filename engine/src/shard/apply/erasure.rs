@@ -2,8 +2,8 @@
 //! inserted again without the account. This updates every index that refers to the account.
 
 use super::direction::Direction;
-use crate::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
-use crate::order::SubOrder;
+use crate::log::erasure::{ERASED_IP, ErasedPins, OrdersErased, PinErased, PinHash};
+use crate::model::order::SubOrder;
 use crate::shard::read::digest;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};

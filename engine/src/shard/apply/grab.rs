@@ -1,8 +1,8 @@
 //! Applies and reverts the record of a grab: takes its units from the stock, and stores its order.
 
 use super::units::Units;
-use crate::order::{GrantedItem, OrderExtras, OrderState};
-use crate::record::GrantRecord;
+use crate::log::record::GrantRecord;
+use crate::model::order::{GrantedItem, OrderExtras, OrderState};
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::{ApplyError, Shard};

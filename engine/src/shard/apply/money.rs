@@ -2,7 +2,7 @@
 
 use super::direction::Direction::{self, Apply, Revert};
 use crate::ids::PromotionId;
-use crate::money::{Booking, Refund, Revenue, RevenueCounted};
+use crate::model::money::{Booking, Refund, Revenue, RevenueCounted};
 use crate::shard::read::digest;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{ApplyError, Shard};

@@ -2,15 +2,15 @@
 //! affected, and the digest. None of them moves units.
 
 use crate::ids::OrderId;
-use crate::money::Refund;
-use crate::order::{CartRole, OrderState, ReturnReason, SubOrder};
+use crate::model::money::Refund;
+use crate::model::order::{CartRole, OrderState, ReturnReason, SubOrder};
+use crate::model::waiting_list::Ticket;
 use crate::shard::read::digest;
 use crate::shard::state::index::Vacancy;
 use crate::shard::state::numbers::{OrderSlot, UsageSlot};
 use crate::shard::state::orders::{Line, NewOrder, stored_remaining};
 use crate::shard::state::waiting_lists::WaitingOrder;
 use crate::shard::{ApplyError, Shard};
-use crate::waiting_list::Ticket;
 
 impl Shard {
     /// Inserts a saved order without changing the counters of its promotions.

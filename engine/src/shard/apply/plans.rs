@@ -1,7 +1,7 @@
 //! Applies the changes of plans' statements.
 
 use crate::ids::PromotionId;
-use crate::plan::Statement;
+use crate::model::plan::Statement;
 use crate::shard::read::digest::statement_term;
 use crate::shard::{ApplyError, Shard};
 

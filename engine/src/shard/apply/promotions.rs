@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::direction::Direction;
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{CloseReason, Limits, Promotion};
-use crate::record::{CallOff, PromotionChanged};
+use crate::log::record::{CallOff, PromotionChanged};
+use crate::model::promotion::{CloseReason, Limits, Promotion};
 use crate::shard::read::digest;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{ApplyError, Shard};

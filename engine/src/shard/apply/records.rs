@@ -4,8 +4,8 @@
 
 use super::direction::Direction::{Apply, Revert};
 use super::grab::state_of;
-use crate::order::{OrderState, SubOrder};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::order::{OrderState, SubOrder};
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {

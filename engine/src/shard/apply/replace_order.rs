@@ -3,7 +3,7 @@
 
 use super::direction::Direction::{self, Apply, Revert};
 use super::units::Units;
-use crate::record::OrderReplaced;
+use crate::log::record::OrderReplaced;
 use crate::shard::{ApplyError, Shard};
 
 impl Shard {

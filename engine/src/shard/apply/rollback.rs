@@ -3,8 +3,8 @@
 
 use super::direction::Direction::Revert;
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{OrderState, ReturnReason};
-use crate::record::ReturnedFrom;
+use crate::log::record::ReturnedFrom;
+use crate::model::order::{OrderState, ReturnReason};
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::orders::{Line, NewOrder};
 use crate::shard::{ApplyError, Shard};

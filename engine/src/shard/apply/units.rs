@@ -2,7 +2,7 @@
 //!
 //! Invariant: a unit that leaves one counter enters another.
 
-use crate::order::{OrderState, list_of};
+use crate::model::order::{OrderState, list_of};
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::{ApplyError, Shard};
 

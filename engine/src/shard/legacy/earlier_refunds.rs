@@ -7,8 +7,8 @@
 //! them.
 
 use crate::ids::{OrderId, PromotionId};
-use crate::money::{Cents, Revenue, Total};
-use crate::order::{Order, OrderState, amounts_between};
+use crate::model::money::{Cents, Revenue, Total};
+use crate::model::order::{Order, OrderState, amounts_between};
 use crate::shard::apply::direction::Direction;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{ApplyError, Shard};

@@ -2,8 +2,8 @@
 //!
 //! Invariant: an order gets a price only if replaying the log would give it the same price.
 
-use crate::order::UnitPrice;
-use crate::promotion::Promotion;
+use crate::model::order::UnitPrice;
+use crate::model::promotion::Promotion;
 use crate::shard::Shard;
 
 /// A promotion starts at version 1. Changing its price and then restoring it takes it to version 3.

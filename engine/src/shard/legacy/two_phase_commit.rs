@@ -11,9 +11,9 @@
 //! before anything else is decided.
 
 use crate::ids::{OrderId, ShardIndex, UnixMs};
-use crate::order::legacy::Told;
-use crate::order::{GrantedItem, GrantedItems, OrderState, SubOrder};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::order::legacy::Told;
+use crate::model::order::{GrantedItem, GrantedItems, OrderState, SubOrder};
 use crate::shard::apply::direction::Direction;
 use crate::shard::read::order::OrderView;
 use crate::shard::rules::close_order::{Closing, closing_record};

@@ -2,13 +2,13 @@
 
 use super::order::OrderView;
 use crate::codec::Since;
-use crate::command::{Answer, ErasureStep, Granted, Waiting};
 use crate::ids::PromotionId;
-use crate::order::{
+use crate::log::record;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, ErasureStep, Granted, Waiting};
+use crate::model::order::{
     GrantedItem, GrantedItems, Item, OrderExtras, OrderState, Prices, listed_prices,
 };
-use crate::record;
-use crate::record::FlowRecord;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::orders::stored_remaining;
 use crate::shard::{DecisionContext, Shard};

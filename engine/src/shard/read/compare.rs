@@ -1,6 +1,6 @@
 //! Compares two shards by content. The memory layout, attempts and the hash seed are ignored.
 
-use crate::order::{SubOrder, listed_prices};
+use crate::model::order::{SubOrder, listed_prices};
 use crate::shard::Shard;
 
 impl PartialEq for Shard {

@@ -3,10 +3,10 @@
 //! and adding the new one.
 
 use crate::ids::PromotionId;
-use crate::money::{Cents, Currency, Refund, Revenue};
-use crate::order::OrderState;
-use crate::plan::Statement;
-use crate::promotion::{CloseReason, Promotion};
+use crate::model::money::{Cents, Currency, Refund, Revenue};
+use crate::model::order::OrderState;
+use crate::model::plan::Statement;
+use crate::model::promotion::{CloseReason, Promotion};
 use crate::routing::murmur_hash_64a;
 
 /// What a promotion adds to the digest: a hash of its id, counters and lifecycle state.

@@ -6,10 +6,10 @@
 //! promotion. The orders of one waiting list are found in list order. `newest_orders` has the
 //! search by the time of the grant.
 
-use crate::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
 use crate::ids::{OrderId, Pin, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
-use crate::order::{OrderState, SubOrderLink};
+use crate::model::command::{Answer, OrderFilter, OrderSearch, OrderStage, Position};
+use crate::model::order::{OrderState, SubOrderLink};
 use crate::protocol;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;

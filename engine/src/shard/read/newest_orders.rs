@@ -7,9 +7,9 @@
 use std::cmp::{Ordering, Reverse};
 use std::ops::Bound;
 
-use crate::command::{NewestPosition, OrderFilter, OrderSearch};
 use crate::ids::{OrderId, ShardIndex, UnixMs};
 use crate::limits::{ORDERS_FOUND_MAX, SEARCH_SCAN_BUDGET};
+use crate::model::command::{NewestPosition, OrderFilter, OrderSearch};
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::numbers::OrderSlot;

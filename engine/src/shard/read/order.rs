@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 
 use crate::ids::{OrderId, Pin, PromotionId};
-use crate::order::pool::{PoolLink, units_from, units_in, without_pools};
-use crate::order::{
+use crate::model::order::pool::{PoolLink, units_from, units_in, without_pools};
+use crate::model::order::{
     AsGranted, Buyer, CartRole, GrantedItem, GrantedItems, Item, Items, OrderExtras, OrderState,
     Prices, SubOrder, SubOrderLink, UnitPrice, items_of, list_of, listed_prices,
 };

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use smallvec::SmallVec;
 
-use crate::command::{Command, Grab};
 use crate::ids::{OrderId, Pin, PromotionId};
-use crate::order::{Item, SubOrder};
-use crate::promotion::{Promotion, Terms};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Command, Grab};
+use crate::model::order::{Item, SubOrder};
+use crate::model::promotion::{Promotion, Terms};
 use crate::shard::key_filter::{Key, KeyFilter};
 use crate::shard::state::index::Search;
 use crate::shard::state::numbers::PromotionNumber;

@@ -21,10 +21,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use crossbeam::atomic::AtomicCell;
 
 use crate::codec::Since;
-use crate::command::{Code, Grab};
 use crate::ids::{PromotionId, UnixMs};
-use crate::keys::{KeyHash, RequestKey};
-use crate::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
+use crate::model::command::{Code, Grab};
+use crate::model::keys::{KeyHash, RequestKey};
+use crate::model::promotion::{CloseReason, Counters, Promotion, PromotionView, Terms};
+use crate::model::waiting_list::Kept;
 use crate::protocol;
 use crate::shard::state::attempts::Attempts;
 use crate::shard::state::caller_rate::{CallerAttempts, Callers};
@@ -32,7 +33,6 @@ use crate::shard::state::caller_windows::Allowance;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard};
-use crate::waiting_list::Kept;
 
 /// A promotion that any thread may read: its last committed state, and its live attempt counters.
 #[derive(Debug)]

@@ -8,12 +8,12 @@
 use std::io::{self, Read, Write};
 
 use crate::codec::{self, DecodeError, Since};
-use crate::erasure::PinHash;
 use crate::ids::{PromotionId, TryId, UnixMs};
 use crate::limits::TERMS_BYTES_MAX;
-use crate::order::{EncodedOrder, SubOrder};
-use crate::plan::Statement;
-use crate::promotion::Promotion;
+use crate::log::erasure::PinHash;
+use crate::model::order::{EncodedOrder, SubOrder};
+use crate::model::plan::Statement;
+use crate::model::promotion::Promotion;
 use crate::protocol;
 use crate::shard::{ApplyError, PREFETCH_MAX, Prefetcher, Shard};
 

@@ -1,6 +1,6 @@
 //! Reads whole orders from their sub-orders.
 
-use crate::order::{Order, SubOrderLink};
+use crate::model::order::{Order, SubOrderLink};
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::numbers::OrderSlot;

@@ -9,11 +9,11 @@ use smallvec::SmallVec;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::{OrderId, ShardIndex, UnixMs};
-use crate::money::{Amount, Booking, Refund, offset_refunds};
-use crate::order::pool::units_in;
-use crate::order::{Order, OrderLines, OrderState, amounts_between, list_of};
+use crate::log::record::FlowRecord;
+use crate::model::money::{Amount, Booking, Refund, offset_refunds};
+use crate::model::order::pool::units_in;
+use crate::model::order::{Order, OrderLines, OrderState, amounts_between, list_of};
 use crate::protocol;
-use crate::record::FlowRecord;
 use crate::shard::DecisionContext;
 use crate::shard::state::orders::Orders;
 

@@ -18,11 +18,11 @@ use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
-use crate::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
 use crate::ids::{OrderId, PromotionId};
 use crate::limits::CART_ITEM_ITEMS_MAX;
-use crate::order::pool::with_pools;
-use crate::order::{GrantedItem, Item, Order, OrderLine, OrderState, Prices, line_of};
+use crate::model::command::{Answer, Code, Exchange, Grab, Granted, OrderChange, Rejection};
+use crate::model::order::pool::with_pools;
+use crate::model::order::{GrantedItem, Item, Order, OrderLine, OrderState, Prices, line_of};
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {

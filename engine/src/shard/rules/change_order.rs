@@ -13,12 +13,12 @@ use super::purchase_limits::LimitRules;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::stock::pools::links_of;
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::{Pin, ShardIndex, UnixMs};
 use crate::limits::{ITEMS_MAX, PAYMENT_TIMEOUT_MS_MAX};
-use crate::order::pool::{PoolLink, units_in, with_pools};
-use crate::order::{Item, Items, OrderState};
-use crate::record::{FlowRecord, OrderChanged};
+use crate::log::record::{FlowRecord, OrderChanged};
+use crate::model::command::{Code, OrderChange, Rejection};
+use crate::model::order::pool::{PoolLink, units_in, with_pools};
+use crate::model::order::{Item, Items, OrderState};
 use crate::shard::DecisionContext;
 use crate::shard::read::order::OrderView;
 

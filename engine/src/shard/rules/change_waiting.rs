@@ -9,12 +9,12 @@ use super::close_order::Closing;
 use super::shard_set::{Decision, ShardSet};
 use super::stock::waiting::WaitingRules;
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, OrderChange, Rejection};
 use crate::ids::UnixMs;
-use crate::order::{OrderLine, OrderState};
+use crate::model::command::{Code, OrderChange, Rejection};
+use crate::model::order::{OrderLine, OrderState};
+use crate::model::waiting_list::Ticket;
 use crate::protocol;
 use crate::shard::DecisionContext;
-use crate::waiting_list::Ticket;
 
 impl ShardSet<'_> {
     pub(super) fn decide_change_waiting(

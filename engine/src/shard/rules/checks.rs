@@ -1,10 +1,10 @@
 //! The checks that several rules share: there is room, and a promotion exists and is on sale.
 
-use crate::command::{Basis, Code, Rejection};
 use crate::ids::{PromotionId, UnixMs};
-use crate::money::LineTotal;
-use crate::order::Item;
-use crate::promotion::Channel;
+use crate::model::command::{Basis, Code, Rejection};
+use crate::model::money::LineTotal;
+use crate::model::order::Item;
+use crate::model::promotion::Channel;
 use crate::protocol;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;

@@ -5,10 +5,10 @@
 use super::checks::reject;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, Payment, Rejection};
 use crate::ids::{OrderId, PromotionId, UnixMs};
-use crate::order::{OrderState, ReturnReason};
-use crate::record::{FlowRecord, ReturnedFrom};
+use crate::log::record::{FlowRecord, ReturnedFrom};
+use crate::model::command::{Code, Payment, Rejection};
+use crate::model::order::{OrderState, ReturnReason};
 use crate::shard::DecisionContext;
 use crate::shard::read::order::OrderView;
 

@@ -9,10 +9,10 @@ use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::PoolRules;
 use crate::codec::Since;
-use crate::command::{Answer, Code, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::promotion::{CloseReason, Promotion, PromotionView};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, Code, Rejection};
+use crate::model::promotion::{CloseReason, Promotion, PromotionView};
 
 /// Decides a discard. It needs all shards, because any of them may hold a member of the promotion.
 pub(super) fn decide(

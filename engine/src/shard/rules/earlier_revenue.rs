@@ -16,10 +16,10 @@ use super::shard_set::ShardSet;
 use super::stock::pools::PoolRules;
 use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
-use crate::money::{Coverage, Revenue, RevenueCounted, Total};
-use crate::order::{OrderState, ReturnReason, UnitPrice};
-use crate::promotion::Promotion;
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::money::{Coverage, Revenue, RevenueCounted, Total};
+use crate::model::order::{OrderState, ReturnReason, UnitPrice};
+use crate::model::promotion::Promotion;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::orders::Line;
 

@@ -12,11 +12,11 @@ use super::checks::reject;
 use super::purchase_limits::LISTED_MAX;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Answer, Basis, Code, ErasureStep, Rejection};
-use crate::erasure::{ERASED_PINS_SHARD, ErasedOrder, OrdersErased, PinErased, PinHash};
 use crate::ids::{Pin, ShardIndex};
 use crate::limits::ERASURE_ITEMS_MAX;
-use crate::record::FlowRecord;
+use crate::log::erasure::{ERASED_PINS_SHARD, ErasedOrder, OrdersErased, PinErased, PinHash};
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, Basis, Code, ErasureStep, Rejection};
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{DecisionContext, Shard};
 

@@ -9,16 +9,16 @@ use super::checks::{check_capacity, check_on_sale, known_promotion, reject};
 use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{CallerLimits, Code, OrderChange, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::keys::OrderKey;
-use crate::order::pool::{PoolLink, units_from, units_in};
-use crate::order::{
+use crate::log::record::{FlowRecord, OrderReplaced};
+use crate::model::command::{CallerLimits, Code, OrderChange, Rejection};
+use crate::model::keys::OrderKey;
+use crate::model::order::pool::{PoolLink, units_from, units_in};
+use crate::model::order::{
     Item, LineUnits, Order, OrderLine, OrderLines, OrderState, PricedUnits, SubOrder, line_of,
 };
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
 use crate::protocol;
-use crate::record::{FlowRecord, OrderReplaced};
 use crate::shard::DecisionContext;
 use crate::shard::state::numbers::PromotionNumber;
 

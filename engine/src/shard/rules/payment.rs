@@ -9,11 +9,11 @@ use super::close_order::Closing;
 use super::purchase_limits::{LimitRules, Purchase};
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{CallerLimits, Code, Payment, Rejection};
 use crate::ids::UnixMs;
-use crate::keys::OrderKey;
-use crate::order::{Item, Items, Order, OrderLines, OrderState, items_of};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{CallerLimits, Code, Payment, Rejection};
+use crate::model::keys::OrderKey;
+use crate::model::order::{Item, Items, Order, OrderLines, OrderState, items_of};
 use crate::shard::DecisionContext;
 
 impl ShardSet<'_> {

@@ -5,17 +5,19 @@
 use super::checks::{check_room, reject};
 use super::shard_set::{Records, ShardSet};
 use super::stock::pools::links_of;
-use crate::command::{Code, Grab, Rejection};
 use crate::ids::{ShardIndex, UnixMs};
-use crate::keys::OrderKey;
 use crate::limits::PAYMENT_TIMEOUT_MS_MAX;
-use crate::order::pool::{PoolLink, units_in};
-use crate::order::{CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of};
-use crate::record::{FlowRecord, GrantRecord, PlacedOrder};
+use crate::log::record::{FlowRecord, GrantRecord, PlacedOrder};
+use crate::model::command::{Code, Grab, Rejection};
+use crate::model::keys::OrderKey;
+use crate::model::order::pool::{PoolLink, units_in};
+use crate::model::order::{
+    CartRole, GrantedItem, GrantedItems, Item, Items, SubOrderLink, copy_of,
+};
+use crate::model::waiting_list::Ticket;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard, ShardMask};
-use crate::waiting_list::Ticket;
 
 /// What the checks of a grab have found so far.
 pub(super) struct Placement {

@@ -4,11 +4,11 @@
 
 use super::checks::reject;
 use super::shard_set::{Decision, Records, ShardSet};
-use crate::command::{Answer, Code, PlanCommand, Rejection};
 use crate::ids::{PlanName, PromotionId, ShardIndex, UnixMs};
 use crate::limits::{PLAN_PAGE_BYTES, PROMOTIONS_SCAN_BUDGET};
-use crate::plan::{PlannedPromotion, StatementChanged};
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::command::{Answer, Code, PlanCommand, Rejection};
+use crate::model::plan::{PlannedPromotion, StatementChanged};
 use crate::shard::state::plans::Plans;
 use crate::shard::state::promotions::Promotions;
 use crate::shard::{DecisionContext, Shard};

@@ -7,16 +7,16 @@ use smallvec::smallvec;
 use super::checks::{known_promotion, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::{PoolRules, new_pools};
-use crate::command::{Answer, Code, Command, PromotionChange, PromotionSearch, Rejection};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
 use crate::limits::{
     HOLDERS_MAX, HOLDERS_SCAN_BUDGET, ORDERS_INDEXED_MAX, PROMOTIONS_SCAN_BUDGET, QUANTITY_MAX,
 };
-use crate::money::Revenue;
-use crate::order::OrderState;
-use crate::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
+use crate::log::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
+use crate::model::command::{Answer, Code, Command, PromotionChange, PromotionSearch, Rejection};
+use crate::model::money::Revenue;
+use crate::model::order::OrderState;
+use crate::model::promotion::{CloseReason, Counters, Promotion, PromotionState, Terms};
 use crate::protocol;
-use crate::record::{AfterEnd, CallOff, FlowRecord, PromotionChanged};
 use crate::shard::state::buyers::Buyers;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::orders::Orders;

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use super::checks::reject;
-use crate::command::{Basis, CallerLimits, Code, Rejection, lower_of};
-use crate::erasure::ERASED_IP;
 use crate::ids::{Pin, PromotionId, UnixMs};
-use crate::keys::{OrderKey, RequestKey};
-use crate::promotion::Limits;
+use crate::log::erasure::ERASED_IP;
+use crate::model::command::{Basis, CallerLimits, Code, Rejection, lower_of};
+use crate::model::keys::{OrderKey, RequestKey};
+use crate::model::promotion::Limits;
 use crate::shard::Shard;
 use crate::shard::state::buyers::{Buyers, CHAIN_SCAN_MAX, PeriodUsage, network_of};
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};

@@ -5,10 +5,10 @@
 use super::checks::{check_on_sale, reject};
 use super::shard_set::{Decision, ShardSet};
 use super::stock::pools::PoolRules;
-use crate::command::{Code, Grab, Rejection};
 use crate::ids::ShardIndex;
-use crate::order::Item;
-use crate::order::pool::units_in;
+use crate::model::command::{Code, Grab, Rejection};
+use crate::model::order::Item;
+use crate::model::order::pool::units_in;
 use crate::shard::DecisionContext;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::promotions::Promotions;

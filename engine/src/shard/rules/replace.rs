@@ -12,13 +12,13 @@ use super::rate_limit::check_open;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
-use crate::command::{
+use crate::ids::{PromotionId, ShardIndex, UnixMs};
+use crate::model::command::{
     Answer, Basis, Code, Exchange, Grab, Granted, OrderChange, Rejection, Replace,
 };
-use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::keys::{OrderKey, RequestKey};
-use crate::order::pool::{units_in, with_pools};
-use crate::order::{
+use crate::model::keys::{OrderKey, RequestKey};
+use crate::model::order::pool::{units_in, with_pools};
+use crate::model::order::{
     Buyer, Checkout, GrantedItems, Item, Items, Order, OrderExtras, OrderLine, OrderLines,
     OrderState, Prices, ReturnReason, Reuse, line_of,
 };

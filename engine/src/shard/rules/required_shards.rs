@@ -12,9 +12,9 @@ use super::shard_set::ShardSet;
 use super::stock::pools::{PoolRules, new_pools};
 use super::stock::view::ShardStock;
 use crate::codec::Since;
-use crate::command::{CancelScope, Command, Payment};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::order::CartRole;
+use crate::model::command::{CancelScope, Command, Payment};
+use crate::model::order::CartRole;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::{Prefetcher, ShardMask};
 

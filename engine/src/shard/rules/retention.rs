@@ -9,9 +9,9 @@ use super::shard_set::{Records, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::ids::{ShardIndex, UnixMs};
 use crate::limits::PURGE_SCAN_BUDGET;
-use crate::order::SubOrder;
-use crate::promotion::CloseReason;
-use crate::record::FlowRecord;
+use crate::log::record::FlowRecord;
+use crate::model::order::SubOrder;
+use crate::model::promotion::CloseReason;
 use crate::shard::state::numbers::OrderSlot;
 
 /// How long closed orders and promotions are kept, in milliseconds.

@@ -9,11 +9,11 @@ use super::checks::{check_capacity, known_promotion, reject};
 use super::close_order::Closing;
 use super::shard_set::{Decision, Records, ShardSet};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex, UnixMs};
-use crate::order::pool::{units_in, with_pools};
-use crate::order::{Item, Items, OrderState, ReturnReason};
-use crate::record::{FlowRecord, ReturnedFrom};
+use crate::log::record::{FlowRecord, ReturnedFrom};
+use crate::model::command::{Code, Rejection};
+use crate::model::order::pool::{units_in, with_pools};
+use crate::model::order::{Item, Items, OrderState, ReturnReason};
 use crate::shard::DecisionContext;
 use crate::shard::state::numbers::OrderSlot;
 

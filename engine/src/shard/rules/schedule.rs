@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::retention::Retention;
 use crate::ids::{PromotionId, UnixMs};
 use crate::limits::CLOCK_TOLERANCE_MS;
-use crate::promotion::{CloseReason, Terms};
-use crate::record::{FlowRecord, PromotionChanged};
+use crate::log::record::{FlowRecord, PromotionChanged};
+use crate::model::promotion::{CloseReason, Terms};
 use crate::shard::Shard;
 use crate::shard::state::promotions::{PromotionStage, Promotions};
 

@@ -10,11 +10,11 @@ use super::rollback::Cancel;
 use super::shard_set::{Decision, ShardSet};
 use super::sub_orders::SubOrderRef;
 use crate::codec::Since;
-use crate::command::{
+use crate::ids::PromotionId;
+use crate::model::command::{
     Answer, Code, Payment, Rejection, Settle, SettledLine, UnsoldReason, UnsoldReasons,
 };
-use crate::ids::PromotionId;
-use crate::order::{Items, Order, OrderState, ReturnReason, Reuse, copy_of};
+use crate::model::order::{Items, Order, OrderState, ReturnReason, Reuse, copy_of};
 use crate::protocol;
 use crate::shard::DecisionContext;
 

@@ -6,11 +6,11 @@
 use super::checks::known_promotion;
 use super::purchase_limits::LimitRules;
 use super::shard_set::ShardSet;
-use crate::command::Rejection;
 use crate::ids::UnixMs;
-use crate::keys::{OrderKey, RequestKey};
-use crate::order::pool::units_in;
-use crate::order::{ERASED_IP, Item, Order};
+use crate::model::command::Rejection;
+use crate::model::keys::{OrderKey, RequestKey};
+use crate::model::order::pool::units_in;
+use crate::model::order::{ERASED_IP, Item, Order};
 
 impl ShardSet<'_> {
     /// The keys of an unpaid order that get another value. An expired order takes its units anew,

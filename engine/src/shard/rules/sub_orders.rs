@@ -6,9 +6,9 @@ use smallvec::{SmallVec, smallvec};
 
 use super::checks::reject;
 use super::shard_set::ShardSet;
-use crate::command::{Code, Rejection};
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::order::CartRole;
+use crate::model::command::{Code, Rejection};
+use crate::model::order::CartRole;
 use crate::shard::state::numbers::OrderSlot;
 
 /// The location of a sub-order: the items of an order that one shard stores.

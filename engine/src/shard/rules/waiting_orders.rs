@@ -7,15 +7,15 @@ use super::shard_set::{Records, ShardSet};
 use super::stock::view::{ListRef, ShardStock};
 use super::stock::waiting::{NextOrder, WaitingRules};
 use super::sub_orders::SubOrderRef;
-use crate::command::{Basis, Code, Grab, Rejection};
 use crate::ids::UnixMs;
-use crate::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
-use crate::promotion::Promotion;
+use crate::log::record::{FlowRecord, OrderReplaced};
+use crate::model::command::{Basis, Code, Grab, Rejection};
+use crate::model::order::{CartRole, GrantedItem, OrderState, ReturnReason, listed_prices};
+use crate::model::promotion::Promotion;
+use crate::model::waiting_list::Ticket;
 use crate::protocol;
-use crate::record::{FlowRecord, OrderReplaced};
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::{DecisionContext, Shard};
-use crate::waiting_list::Ticket;
 
 const NOT_SERVED: Closing = Closing::Returned(ReturnReason::NotServed);
 

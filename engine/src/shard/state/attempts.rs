@@ -5,9 +5,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::ids::{ShardIndex, UnixMs};
-use crate::promotion::{Rate, Terms};
+use crate::log::record::FlowRecord;
+use crate::model::promotion::{Rate, Terms};
 use crate::protocol;
-use crate::record::FlowRecord;
 
 /// The inputs of a decision other than the command and the shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::caller_windows::{Allowance, CallerWindows, LimitedCaller};
 use super::index::KeyHasher;
 use super::numbers::PromotionNumber;
-use crate::command::Grab;
 use crate::ids::UnixMs;
-use crate::promotion::Terms;
+use crate::model::command::Grab;
+use crate::model::promotion::Terms;
 use crate::shard::{ip_bytes, network_of};
 
 /// A shard's rate limit windows. Its clones and its published promotions share them. The shard's

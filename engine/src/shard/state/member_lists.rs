@@ -26,8 +26,8 @@ use super::numbers::PromotionNumber;
 use super::rank_tree::{RankKey, RankTree};
 use super::waiting_lists::{Age, WaitingOrders};
 use crate::ids::PromotionId;
-use crate::promotion::Promotion;
-use crate::waiting_list::Ticket;
+use crate::model::promotion::Promotion;
+use crate::model::waiting_list::Ticket;
 
 /// The most candidates of one list. It bounds the work for each change of that list.
 const CANDIDATES_MAX: usize = 8;

@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::size::entries_bytes;
 use crate::ids::{PlanName, PromotionId};
-use crate::plan::Statement;
+use crate::model::plan::Statement;
 
 /// The id is never `None`, which sorts before all ids of its plan.
 type PlanKey = (PlanName, Option<PromotionId>);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::chunk::ChunkedVec;
-use crate::order::UnitPrice;
+use crate::model::order::UnitPrice;
 
 /// An interned price. Real prices are numbered from 1, and the default means "no price".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

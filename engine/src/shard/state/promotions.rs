@@ -19,13 +19,13 @@ use super::chunk::ChunkedVec;
 use super::index::{Index, KeyHasher};
 use super::numbers::{OrderSlot, PromotionNumber, RowNumber};
 use super::prices::{PriceNumber, PriceTable};
-use crate::command::Grab;
 use crate::ids::{PromotionId, UnixMs};
-use crate::order::UnitPrice;
-use crate::promotion::{CloseReason, Promotion, PromotionState, Terms};
+use crate::model::command::Grab;
+use crate::model::order::UnitPrice;
+use crate::model::promotion::{CloseReason, Promotion, PromotionState, Terms};
+use crate::model::waiting_list::Kept;
 use crate::shard::DecisionContext;
 use crate::shard::read::published::{PublishedPromotion, SharedCounters};
-use crate::waiting_list::Kept;
 
 #[cfg(test)]
 thread_local! {

@@ -13,8 +13,8 @@ use super::orders::Line;
 use super::rank_tree::{RankKey, RankTree};
 use super::size::map_bytes;
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::Promotion;
-use crate::waiting_list::{Draw, Ticket};
+use crate::model::promotion::Promotion;
+use crate::model::waiting_list::{Draw, Ticket};
 
 /// `rank[0]` of an order that is sorted by its ticket. Such orders sort after those of a draw.
 const BY_TICKET: u64 = u64::MAX;

@@ -12,10 +12,10 @@ use std::iter::successors;
 use super::view::ListRef;
 use super::waiting::{KeptUnits, NextOrder, WaitingRules};
 use crate::ids::{PromotionId, ShardIndex, UnixMs};
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
+use crate::model::waiting_list::Ticket;
 use crate::shard::state::member_lists::{PoolLists, Queue, queue_key};
 use crate::shard::state::rank_tree::RankKey;
-use crate::waiting_list::Ticket;
 
 /// A position in a queue of candidates. Older candidates sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,10 +12,10 @@ use super::view::{ListRef, Stock};
 use super::waiting::{KeptUnits, NextOrder, WaitingRules};
 use crate::ids::ShardIndex;
 use crate::limits::SHARDS;
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
+use crate::model::waiting_list::Kept;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::state::numbers::PromotionNumber;
-use crate::waiting_list::Kept;
 
 /// A pool with units to spare and more queues than this shows no kept units, so that its grabs stay
 /// cheap. Its members and their scarce pools still do. One set of pools has a queue on each shard.

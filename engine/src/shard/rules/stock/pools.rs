@@ -6,10 +6,10 @@
 //! - A promotion's pools do not change while it has orders.
 
 use super::view::{ShardStock, Stock};
-use crate::command::{Code, Command, Rejection};
 use crate::ids::{PromotionId, ShardIndex};
-use crate::order::pool::PoolLink;
-use crate::promotion::Promotion;
+use crate::model::command::{Code, Command, Rejection};
+use crate::model::order::pool::PoolLink;
+use crate::model::promotion::Promotion;
 use crate::shard::ShardMask;
 use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;

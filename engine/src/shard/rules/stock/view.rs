@@ -1,7 +1,7 @@
 //! The part of the shards that the rules for pools and waiting lists may read.
 
 use crate::ids::{OrderId, PromotionId, ShardIndex};
-use crate::promotion::Promotion;
+use crate::model::promotion::Promotion;
 use crate::shard::read::published::Dirty;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};

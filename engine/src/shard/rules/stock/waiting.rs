@@ -13,16 +13,16 @@
 use std::collections::BTreeMap;
 
 use super::view::{ListRef, ShardStock, Stock};
-use crate::command::{Code, Rejection};
 use crate::ids::{PromotionId, UnixMs};
-use crate::promotion::{Promotion, PromotionState};
-use crate::record::{FlowRecord, PromotionChanged};
+use crate::log::record::{FlowRecord, PromotionChanged};
+use crate::model::command::{Code, Rejection};
+use crate::model::promotion::{Promotion, PromotionState};
+use crate::model::waiting_list::Ticket;
 use crate::shard::rules::checks::reject;
 use crate::shard::rules::shard_set::ShardSet;
 use crate::shard::rules::sub_orders::SubOrderRef;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber};
 use crate::shard::state::waiting_lists::{Age, WaitingOrders};
-use crate::waiting_list::Ticket;
 
 /// By promotion: the free units that are kept for the first orders of strict lists.
 pub(crate) type KeptUnits = BTreeMap<PromotionId, u32>;

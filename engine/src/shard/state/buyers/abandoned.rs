@@ -9,8 +9,8 @@
 //! Invariant: a line counts as expired or as abandoned, never as both.
 
 use super::Buyers;
-use crate::order::ReturnReason;
-use crate::promotion::Promotion;
+use crate::model::order::ReturnReason;
+use crate::model::promotion::Promotion;
 use crate::shard::state::numbers::{OrderSlot, UsageSlot};
 use crate::shard::state::orders::{Line, Orders};
 use crate::shard::state::promotions::Promotions;

@@ -25,7 +25,7 @@ use super::orders::{Line, Link, Orders};
 use super::promotions::Promotions;
 use super::size::{entries_bytes, map_bytes};
 use crate::ids::{Pin, PromotionId};
-use crate::order::OrderState;
+use crate::model::order::OrderState;
 use crate::shard::key_filter::{Key, KeyFilter};
 use limit_usage::LimitUsage;
 use networks::Networks;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use super::{Buyers, ip_bytes, stored_ip};
-use crate::erasure::known_ip;
+use crate::log::erasure::known_ip;
 use crate::shard::state::discarded::Discards;
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
 use crate::shard::state::orders::Orders;

@@ -8,7 +8,7 @@
 //! on when a table is freed.
 
 use super::Buyers;
-use crate::promotion::Limits;
+use crate::model::promotion::Limits;
 use crate::shard::state::discarded::Discards;
 use crate::shard::state::numbers::PromotionNumber;
 use crate::shard::state::orders::Orders;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::keys::StoredKeys;
 use crate::ids::PromotionId;
-use crate::order::pool::PoolLink;
-use crate::order::{Addition, OrderExtras};
+use crate::model::order::pool::PoolLink;
+use crate::model::order::{Addition, OrderExtras};
 use crate::shard::state::interner::Interner;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::size::map_bytes;

@@ -10,7 +10,7 @@ use compact_str::CompactString;
 use smallvec::SmallVec;
 
 use crate::ids::{Pin, PromotionId};
-use crate::keys::{KeyHash, OrderKey};
+use crate::model::keys::{KeyHash, OrderKey};
 use crate::shard::state::interner::Interner;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::size::entries_bytes;

@@ -27,13 +27,13 @@ use super::slot_map::SlotMap;
 use super::texts::Texts;
 use crate::ids::{OrderId, Pin, PromotionId, ShardIndex, UnixMs};
 use crate::limits::ORDERS_MAX;
-use crate::money::Refund;
-use crate::order::legacy::Told;
-use crate::order::pool::PoolLink;
-use crate::order::{
+use crate::model::money::Refund;
+use crate::model::order::legacy::Told;
+use crate::model::order::pool::PoolLink;
+use crate::model::order::{
     AsGranted, CartRole, Checkout, GrantedItem, GrantedItems, OrderExtras, OrderState, SubOrderLink,
 };
-use crate::promotion::Channel;
+use crate::model::promotion::Channel;
 use crate::shard::key_filter::KeyFilter;
 use closing_times::ClosingTimes;
 use deadlines::Deadlines;

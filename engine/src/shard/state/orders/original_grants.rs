@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::ids::Pin;
-use crate::order::AsGranted;
+use crate::model::order::AsGranted;
 use crate::shard::state::numbers::OrderSlot;
 use crate::shard::state::size::entries_bytes;
 use crate::shard::state::slot_map::SlotMap;

@@ -4,12 +4,12 @@
 //! order stores its ticket there, and a closed order stores its closing time.
 
 use crate::ids::UnixMs;
-use crate::order::{OrderState, ReturnReason};
-use crate::promotion::Channel;
+use crate::model::order::{OrderState, ReturnReason};
+use crate::model::promotion::Channel;
+use crate::model::waiting_list::{Listing, Ticket};
 use crate::shard::state::numbers::{OrderSlot, PromotionNumber, UsageSlot};
 use crate::shard::state::prices::PriceNumber;
 use crate::shard::state::texts::TextAddress;
-use crate::waiting_list::{Listing, Ticket};
 
 /// A link in a buyer's chain of orders: an order's slot, or an *end mark*. The first chain of a pin
 /// ends with [`Link::END`], and each later one with a lower mark. So a mark identifies its chain.
