@@ -1,6 +1,5 @@
 //! The work of a rare command does not grow with the orders and promotions that it leaves alone.
 
-#[path = "erasure_tests.rs"]
 mod erasure;
 
 use std::net::{IpAddr, Ipv6Addr};

@@ -414,5 +414,4 @@ fn is_unsent(entry: LedgerEntry) -> bool {
 }
 
 #[cfg(test)]
-#[path = "replay_tests.rs"]
 mod tests;

@@ -173,5 +173,4 @@ impl Codec for HttpCodec {
 }
 
 #[cfg(test)]
-#[path = "http_tests.rs"]
 mod tests;

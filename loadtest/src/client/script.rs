@@ -387,5 +387,4 @@ fn status_of(step: &LoadStep, reply: RespReply<'_>) -> Option<ResponseStatus> {
 }
 
 #[cfg(test)]
-#[path = "script_tests.rs"]
 mod tests;

@@ -298,5 +298,4 @@ fn number(number: f64) -> String {
 }
 
 #[cfg(test)]
-#[path = "print_tests.rs"]
 mod tests;

@@ -243,5 +243,4 @@ impl<R> Sequencer<R> {
 }
 
 #[cfg(test)]
-#[path = "waiting_lists_tests.rs"]
 mod tests;

@@ -361,5 +361,4 @@ impl Partition {
 }
 
 #[cfg(test)]
-#[path = "index_tests.rs"]
 mod tests;

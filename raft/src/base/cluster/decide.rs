@@ -327,5 +327,4 @@ impl Cluster {
 }
 
 #[cfg(test)]
-#[path = "decide_tests.rs"]
 mod tests;

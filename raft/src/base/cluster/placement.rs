@@ -138,5 +138,4 @@ pub fn plan(
 }
 
 #[cfg(test)]
-#[path = "placement_tests.rs"]
 mod tests;

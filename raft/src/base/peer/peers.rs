@@ -225,5 +225,4 @@ impl WeakPeers {
 }
 
 #[cfg(test)]
-#[path = "peers_tests.rs"]
 mod tests;

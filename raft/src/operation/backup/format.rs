@@ -452,5 +452,4 @@ impl<R: Read> Read for Reader<R> {
 }
 
 #[cfg(test)]
-#[path = "format_tests.rs"]
 mod tests;

@@ -323,5 +323,4 @@ impl Backup {
 }
 
 #[cfg(test)]
-#[path = "take_tests.rs"]
 mod tests;

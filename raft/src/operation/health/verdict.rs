@@ -302,5 +302,4 @@ impl Member {
 }
 
 #[cfg(test)]
-#[path = "verdict_tests.rs"]
 mod tests;

@@ -391,5 +391,4 @@ fn standing_after(verdict: &Verdict, other: &GenerationId) -> Standing {
 }
 
 #[cfg(test)]
-#[path = "knowledge_tests.rs"]
 pub(crate) mod tests;

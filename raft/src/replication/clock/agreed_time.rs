@@ -250,5 +250,4 @@ fn agree(one: i64, other: i64) -> bool {
 }
 
 #[cfg(test)]
-#[path = "agreed_time_tests.rs"]
 mod tests;

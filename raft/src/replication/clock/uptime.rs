@@ -238,5 +238,4 @@ impl UptimeRecord {
 }
 
 #[cfg(test)]
-#[path = "uptime_tests.rs"]
 mod tests;

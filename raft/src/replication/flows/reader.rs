@@ -286,5 +286,4 @@ pub(crate) fn redact(flows: &mut [Flow], erased_pins: &ErasedPins) {
 }
 
 #[cfg(test)]
-#[path = "reader_tests.rs"]
 mod tests;

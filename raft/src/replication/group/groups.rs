@@ -430,5 +430,4 @@ pub fn group_error(group: &str, why: &dyn std::fmt::Display) -> StartError {
 }
 
 #[cfg(test)]
-#[path = "groups_tests.rs"]
 mod tests;

@@ -170,5 +170,4 @@ pub struct SnapshotInstall {
 }
 
 #[cfg(test)]
-#[path = "messages_tests.rs"]
 mod tests;

@@ -261,5 +261,4 @@ pub fn stored_index(metrics: &Metrics, mode: &SiteMode) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[path = "site_gate_tests.rs"]
 mod tests;

@@ -295,5 +295,4 @@ impl Mailbox {
 }
 
 #[cfg(test)]
-#[path = "mailbox_tests.rs"]
 mod tests;

@@ -393,5 +393,4 @@ pub fn current(
 }
 
 #[cfg(test)]
-#[path = "snapshot_tests.rs"]
 mod tests;

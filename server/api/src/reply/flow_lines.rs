@@ -313,5 +313,4 @@ fn told_name(told: Told) -> &'static str {
 }
 
 #[cfg(test)]
-#[path = "flow_lines_tests.rs"]
 mod tests;

@@ -366,5 +366,4 @@ impl Serializer for NameCopier<'_> {
 }
 
 #[cfg(test)]
-#[path = "json_writer_tests.rs"]
 mod tests;

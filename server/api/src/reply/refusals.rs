@@ -329,5 +329,4 @@ fn of_code(code: Code, promotion: &str) -> Problem {
 }
 
 #[cfg(test)]
-#[path = "refusals_tests.rs"]
 mod tests;

@@ -148,5 +148,4 @@ pub(super) fn parse_plain_requests(
 }
 
 #[cfg(test)]
-#[path = "grab_body_tests.rs"]
 mod tests;

@@ -331,5 +331,4 @@ fn check_order(starts_at: Option<UnixMs>, ends_at: Option<UnixMs>) -> Result<(),
 }
 
 #[cfg(test)]
-#[path = "promotion_body_tests.rs"]
 mod tests;

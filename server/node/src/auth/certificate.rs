@@ -200,5 +200,4 @@ fn values(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 }
 
 #[cfg(test)]
-#[path = "certificate_tests.rs"]
 mod tests;

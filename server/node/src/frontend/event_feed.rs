@@ -301,5 +301,4 @@ impl EventFeed {
 }
 
 #[cfg(test)]
-#[path = "event_feed_tests.rs"]
 mod tests;

@@ -173,5 +173,4 @@ fn is_http(args: &[&[u8]]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "parser_tests.rs"]
 mod tests;

@@ -224,5 +224,4 @@ fn note_if_unresolved<'a>(
 }
 
 #[cfg(test)]
-#[path = "rounds_tests.rs"]
 mod tests;

@@ -266,5 +266,4 @@ async fn counters_by_id(
 }
 
 #[cfg(test)]
-#[path = "online_tests.rs"]
 mod tests;

@@ -377,5 +377,4 @@ impl FlowTally {
 }
 
 #[cfg(test)]
-#[path = "tally_tests.rs"]
 mod tests;

@@ -274,5 +274,4 @@ impl UpdateArgs {
 }
 
 #[cfg(test)]
-#[path = "terms_tests.rs"]
 mod tests;

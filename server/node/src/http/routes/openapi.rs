@@ -14,5 +14,4 @@ pub(crate) fn document() -> Reply {
 }
 
 #[cfg(test)]
-#[path = "openapi_tests.rs"]
 mod tests;

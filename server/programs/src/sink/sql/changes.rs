@@ -369,5 +369,4 @@ fn pay_by(flow: &SinkFlow) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "changes_tests.rs"]
 mod tests;

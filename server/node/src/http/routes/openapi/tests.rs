@@ -11,7 +11,6 @@ use serde_json::Value;
 
 use super::*;
 
-#[path = "openapi_generator_tests.rs"]
 mod generators;
 
 /// Error codes that belong to no particular operation.
@@ -81,7 +80,10 @@ fn sources() -> Vec<String> {
     gather(&root.join("../../api/src"), &mut files);
     gather(&root.join("frontend"), &mut files);
     gather(&root.join("http"), &mut files);
-    let is_test = |path: &PathBuf| path.to_string_lossy().ends_with("tests.rs");
+    let is_test = |path: &PathBuf| {
+        path.to_string_lossy().ends_with("tests.rs")
+            || path.parent().is_some_and(|folder| folder.ends_with("tests"))
+    };
     let text = |path: PathBuf| fs::read_to_string(path).expect("a source is text");
     let texts = files.into_iter().filter(|path| !is_test(path)).map(text);
     let product = |text: String| text.split("#[cfg(test)]\nmod tests").next().map(str::to_owned);

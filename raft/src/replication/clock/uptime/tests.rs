@@ -148,7 +148,7 @@ async fn of_two_holds_the_later_one_counts() {
 
 #[test]
 fn the_file_keeps_its_format_and_a_damaged_one_is_replaced() {
-    let golden = include_str!("uptime_v1.golden");
+    let golden = include_str!("../uptime_v1.golden");
     let record = UptimeRecord { served_at: at(0), held_until: at(LIMIT_MS) };
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(UptimeRecord::load(dir.path()), None);
