@@ -1,5 +1,6 @@
-//! The periodic task behind the [disk budget](crate::base::disk). It measures this node's disk, keeps the
-//! reserve as large as the node's need, and decides whether the cluster has room for more orders.
+//! The periodic task behind the [disk budget](crate::base::disk). It measures this node's disk,
+//! keeps the reserve as large as the node's need, and decides whether the cluster has room for more
+//! orders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,5 @@
-//! Applies the rule of [`crate::operation::lineage`] on a running node: observes the cluster, exchanges cards
-//! with the known peers, and commits what the meta leader must record.
+//! Applies the rule of [`crate::operation::lineage`] on a running node: observes the cluster,
+//! exchanges cards with the known peers, and commits what the meta leader must record.
 //!
 //! Invariant: a node contacts only addresses that it was given, that a member has had, or that a
 //! node of its lineage has named. So a copy with its own addresses finds no other cluster.

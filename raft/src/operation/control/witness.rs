@@ -17,7 +17,8 @@ use crate::replication::group::raft::GroupRaft;
 use crate::replication::log::group_id::GROUPS;
 
 /// Time for the other voters to elect a leader, in multiples of the liveness timeout. It allows for
-/// several elections. With slow disks, their [holds](crate::replication::log::election_hold) make it longer.
+/// several elections. With slow disks, their [holds](crate::replication::log::election_hold) make
+/// it longer.
 const ELECTION_GRACE_FACTOR: u32 = 4;
 
 /// For each group without a known leader: when the group lost its leader, or when this node last

@@ -21,7 +21,8 @@
 //!
 //! `control::generations` feeds this module from a running node.
 //!
-//! Invariant: the [permit](crate::replication::group::sales_permit) follows every change of the state at once.
+//! Invariant: the [permit](crate::replication::group::sales_permit) follows every change of the
+//! state at once.
 
 pub(crate) mod card;
 mod files;

@@ -1,4 +1,5 @@
-//! Connects the [memory budget](crate::base::memory) to the node's settings and to its peers' reports.
+//! Connects the [memory budget](crate::base::memory) to the node's settings and to its peers'
+//! reports.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Whether this node's sequencer may decide commands. [`crate::operation::lineage`] sets the permit, and the
-//! sequencer's task enforces it.
+//! Whether this node's sequencer may decide commands. [`crate::operation::lineage`] sets the
+//! permit, and the sequencer's task enforces it.
 //!
 //! Invariant: a permit expires unless it is renewed. So a process that was frozen does not sell
 //! before it has asked whether another cluster has replaced its own.
