@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
 
-use super::node::{qiang, qiang_load};
+use super::node::qiang_load;
 
 /// Runs a row, by default for one round, and checks that every contender has results. Returns the
 /// row and stderr.
@@ -16,7 +16,7 @@ fn compare(row: &str, further: &[&str]) -> (Value, String) {
     // PostgreSQL runs as another user if the tests run as root.
     std::fs::set_permissions(&home, Permissions::from_mode(0o755)).expect("it is ours");
     let directory = home.path().to_str().expect("a plain path");
-    let qiang = qiang();
+    let qiang = binary();
     let arguments = [
         "compare",
         "--quick",
@@ -61,7 +61,7 @@ fn one_node_is_measured_and_audited() {
 
 #[test]
 fn the_rows_with_tigerbeetle_are_skipped_unless_it_is_named() {
-    let qiang = qiang();
+    let qiang = binary();
     let qiang = qiang.to_str().unwrap();
     let output = qiang_load(&["compare", "--only", "tigerbeetle", "-o", "json", "--qiang", qiang]);
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -144,7 +144,7 @@ fn purchases_through_the_go_library_are_measured_and_audited() {
     let Ok(output) = std::process::Command::new("go")
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../clients/go"))
         .args(["run", "./internal/purchases", "-buyers=64", "-duration=1s", "-qiang"])
-        .arg(std::path::absolute(qiang()).expect("a path"))
+        .arg(std::path::absolute(binary()).expect("a path"))
         .arg("-data-dir")
         .arg(home.path())
         .output()
@@ -214,7 +214,7 @@ fn the_cpu_time_of_a_rush_is_measured_on_the_systems_that_are_not_skipped() {
 fn a_preloaded_server_is_started_once_for_all_rounds() {
     let home = tempfile::tempdir().expect("a directory");
     let (counter, starts) = (home.path().join("qiang"), home.path().join("starts"));
-    let (log, real) = (starts.display(), qiang());
+    let (log, real) = (starts.display(), binary());
     let script = format!("#!/bin/sh\necho $1 >>'{log}'\nexec '{}' \"$@\"\n", real.display());
     std::fs::write(&counter, script).expect("a scratch file");
     std::fs::set_permissions(&counter, Permissions::from_mode(0o755)).expect("it is ours");
@@ -247,7 +247,7 @@ fn postgresql_is_measured_and_audited_in_both_designs() {
 fn the_baseline_cases_run_the_second_binary() {
     let home = tempfile::tempdir().unwrap();
     let (wrapper, started) = (home.path().join("old"), home.path().join("started"));
-    let (log, qiang) = (started.display(), qiang());
+    let (log, qiang) = (started.display(), binary());
     let script = format!("#!/bin/sh\necho >>'{log}'\nexec '{}' \"$@\"\n", qiang.display());
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();

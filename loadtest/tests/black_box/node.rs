@@ -4,36 +4,18 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use qiang_load::client::{AdminClient, Credentials};
-use qiang_testkit::assert_no_panic_in_logs;
+use qiang_testkit::{assert_no_panic_in_logs, binary};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 /// The startup timeout, long enough for a loaded machine.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The `qiang` binary: `QIANG_BINARY`, or `qiang` in the parent of the test executable's directory.
-pub fn qiang() -> PathBuf {
-    if let Some(named) = std::env::var_os("QIANG_BINARY") {
-        return PathBuf::from(named);
-    }
-    let test = std::env::current_exe().expect("a test knows its executable");
-    let release = test.ancestors().nth(2);
-    let beside =
-        release.expect("a test lives two folders deep in the target directory").join("qiang");
-    assert!(
-        beside.is_file(),
-        "{} does not exist: run `./dev test`, which builds it first, or name the binary in QIANG_BINARY",
-        beside.display()
-    );
-    beside
-}
 
 /// A currently free port below the ephemeral range.
 ///
@@ -75,7 +57,7 @@ impl TestNode {
         let home = TempDir::with_prefix("qiang-load-test-").expect("a temporary directory");
         let address = format!("127.0.0.1:{}", free_port());
         let log = File::create(home.path().join("node.log")).expect("a log file");
-        let child = Command::new(qiang())
+        let child = Command::new(binary())
             .args(["serve", "--bootstrap", "--data-dir"])
             .arg(home.path().join("data"))
             .args(["--listen", &address])

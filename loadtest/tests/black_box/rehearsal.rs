@@ -4,7 +4,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::node::{TestNode, qiang};
+use qiang_testkit::binary;
+
+use super::node::TestNode;
 
 #[test]
 fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
@@ -18,7 +20,7 @@ fn the_rehearsal_works_as_printed_and_leaves_nothing_on_sale() {
     let programs = r#"qiang() { "$SERVER" "$@"; }; qiang-load() { "$LOAD" "$@"; }"#;
     let output = Command::new("bash")
         .args(["-ec", &format!("{programs}\n{script}")])
-        .env("SERVER", qiang())
+        .env("SERVER", binary())
         .env("LOAD", env!("CARGO_BIN_EXE_qiang-load"))
         .env("QIANG_SERVER", &node.address)
         .output()

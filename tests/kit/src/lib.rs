@@ -1,11 +1,13 @@
 //! Helpers for the tests of every crate. This crate depends on no other crate of the workspace.
 
+mod binary;
 mod corpus;
 mod golden;
 mod panics;
 mod skip;
 mod terminal;
 
+pub use binary::binary;
 pub use corpus::keep_for_fuzzer;
 pub use golden::{GoldenFolder, assert_generated, golden, golden_files};
 pub use panics::{assert_no_panic, assert_no_panic_in_logs};

@@ -3,7 +3,7 @@
 //! Invariant: a node never outlives the test that started it. If the test fails, the node's log is
 //! printed. A panic in the log fails the test.
 
-use crate::{Client, Host, Run, TcpProxy, assert_no_panic, free_port, run, wait_until};
+use crate::{Client, Host, Run, TcpProxy, assert_no_panic, binary, free_port, run, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, OpenOptions};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,27 +19,6 @@ const START_WITHIN: Duration = Duration::from_mins(2);
 const STOP_WITHIN: Duration = Duration::from_mins(1);
 /// How many lines of the node's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 120;
-
-/// The binary under test: `QIANG_BINARY`, or `qiang` in the target folder of the test executable.
-pub fn binary() -> PathBuf {
-    if let Some(named) = std::env::var_os("QIANG_BINARY") {
-        let named = PathBuf::from(named);
-        assert!(named.is_file(), "QIANG_BINARY names {}, which is not a file", named.display());
-        return named;
-    }
-    let test = std::env::current_exe().expect("a test knows its executable");
-    let beside = test
-        .ancestors()
-        .nth(2)
-        .expect("a test lives two folders deep in the target directory")
-        .join("qiang");
-    assert!(
-        beside.is_file(),
-        "{} does not exist: run `./dev test`, which builds it first, or name the binary in QIANG_BINARY",
-        beside.display()
-    );
-    beside
-}
 
 /// The settings for starting a node.
 #[derive(Debug)]
