@@ -5,6 +5,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
+use qiang_testkit::binary;
 use serde_json::Value;
 
 use super::node::qiang_load;
