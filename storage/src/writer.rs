@@ -67,6 +67,7 @@ impl WriterThread {
         while let Some(operation) = self.next() {
             self.run_batch(Some(operation));
         }
+
         self.run_batch(None);
         self.update_watermark();
     }
@@ -89,10 +90,12 @@ impl WriterThread {
                 Err(RecvTimeoutError::Disconnected) => return None,
                 Err(RecvTimeoutError::Timeout) => self.update_watermark(),
             }
+
             if self.core.dirty_committed.load(Ordering::SeqCst) != 0 {
                 self.run_batch(None);
                 continue;
             }
+
             // Set `asleep` first, then check `dirty_committed` again. `save_committed` does the two
             // in the opposite order, so no wake-up is lost.
             self.core.asleep.store(true, Ordering::SeqCst);
@@ -101,6 +104,7 @@ impl WriterThread {
                 _ => None,
             };
             self.core.asleep.store(false, Ordering::SeqCst);
+
             if let Some(operation) = received {
                 return operation;
             }
@@ -119,20 +123,24 @@ impl WriterThread {
             self.batcher.add_committed_indexes(&mut open_batch);
         }
         let summary = open_batch.summary;
+
         let begun = Instant::now();
         if let Some(database) = self.core.database.rocks() {
             self.flushes.before_write(database, summary.bytes);
         }
         let status = self.batcher.write(open_batch);
+
         if status == Ok(WriteStatus::Synced) {
             self.synced = self.core.database.last_change();
             if self.last_watermark_update.elapsed() >= WATERMARK_INTERVAL {
                 self.update_watermark();
             }
         }
+
         if summary.awaited && matches!(status, Ok(WriteStatus::Unsynced | WriteStatus::Synced)) {
             self.core.stats.on_sync(begun.elapsed(), summary.entries, summary.bytes);
         }
+
         let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
         let is_disk_tested = !needs_test || self.core.test_disk();
         let result = status.map(|_| ());

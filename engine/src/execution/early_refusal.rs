@@ -41,6 +41,7 @@ pub fn refuse(
     {
         return None;
     }
+
     let (terms, attempts) = (published.terms(), published.attempts());
     // The shard actor checks the channel before the promotion.
     grab.check_channel().ok()?;
@@ -53,13 +54,16 @@ pub fn refuse(
         }
         Some(EarlyRefusal { rejection, counts_as_attempt: false, overtakes_max: u64::MAX })
     };
+
     if let Err(code) = published.check_on_sale(grab, context.now) {
         return uncounted(code);
     }
+
     // Only the shard actor knows the waiting orders.
     if grab.waits() && terms.waiting_list.is_some() {
         return None;
     }
+
     let caller_attempts = match published.caller_allowance(grab, context.now) {
         None => None,
         Some(Allowance::Attempts(left)) => Some(left),
@@ -70,11 +74,13 @@ pub fn refuse(
     if let Some(retry_after_ms) = attempts.used_up(terms, grab.caller_limits.attempts, context) {
         return uncounted(Code::RateLimited { retry_after_ms });
     }
+
     let remaining = published.counters().remaining;
     // Only the shard actor starts a new rate window.
     if remaining >= u64::from(item.quantity) || attempts.has_passed(terms, context) {
         return None;
     }
+
     let counted = |code| {
         Some(EarlyRefusal {
             rejection: Rejection::new(code, Some(item.promotion_id.clone())),
@@ -82,9 +88,13 @@ pub fn refuse(
             overtakes_max: overtakes_max(published, grab, caller_attempts, context),
         })
     };
+
+    // The purchase limits come before the stock. If a filter shows that this buyer may have bought
+    // before, only the shard actor knows which check fails.
     let buyers = known_keys.buyers(shard_index);
     let limits = &terms.limits;
     let over = |limit: Option<u32>| limit.is_some_and(|limit| item.quantity > limit);
+
     // A missing key comes before all limits in the order of checks, so leave it to the actor here.
     for limit in &limits.per_key {
         let key = grab.keys().iter().find(|key| key.name == limit.name)?;
@@ -92,9 +102,11 @@ pub fn refuse(
             return None;
         }
     }
+
     if over(limits.per_order) {
         return counted(Code::OrderLimit);
     }
+
     let per_pin = lower_of(limits.per_pin, grab.caller_limits.per_pin);
     let is_pin_limited = per_pin.is_some() || limits.unpaid_per_pin.is_some();
     if is_pin_limited && buyers.may_have(buyers.pin(&item.promotion_id, grab.pin.as_bytes())) {
@@ -103,6 +115,7 @@ pub fn refuse(
     if over(per_pin) {
         return counted(Code::PinLimit);
     }
+
     let per_ip = lower_of(limits.per_ip, grab.caller_limits.per_ip);
     if per_ip.is_some() {
         let key = if let Some(network) = network_of(grab.ip, limits.ipv6_prefix) {
@@ -118,6 +131,7 @@ pub fn refuse(
     if over(per_ip) {
         return counted(Code::IpLimit);
     }
+
     counted(Code::SoldOut { remaining })
 }
 
@@ -130,10 +144,12 @@ fn overtakes_max(
     context: &DecisionContext,
 ) -> u64 {
     let terms = published.terms();
+
     // An earlier grab may take the remaining units.
     if published.counters().remaining > 0 {
         return 0;
     }
+
     // Earlier grabs use up the rate window's attempts. They may all be from the same caller, too.
     // One attempt must remain for this grab.
     let left = published.attempts().left(terms, grab.caller_limits.attempts, context);

@@ -64,8 +64,10 @@ pub(crate) fn decide_queued(
         barriers,
         context,
     });
+
     executor.run(job.clone(), extra_threads);
     job.actors.drain_into(actors);
+
     let failure = actors.iter_mut().find_map(|actor| actor.failure.take());
     failure.map_or(Ok(()), Err)
 }
@@ -93,12 +95,14 @@ impl DecideJob {
                 self.execute(std::slice::from_mut(&mut actor), task);
                 continue;
             }
+
             // Park before counting down, so that the last thread to arrive finds every actor.
             let own = actor.index;
             self.actors.park(actor);
             if self.barriers[task.barrier as usize].fetch_sub(1, Ordering::AcqRel) > 1 {
                 return;
             }
+
             self.execute_at_barrier(task);
             self.actors.wake(task.required.without(own));
             actor = self.actors.take(own);
@@ -117,6 +121,7 @@ impl DecideJob {
             }
             prefetcher.fetch();
         }
+
         let task = actor.queue.pop_front()?;
         actor.prefetched -= 1;
         Some(task)
@@ -127,9 +132,11 @@ impl DecideJob {
     fn execute_at_barrier(&self, task: Task) {
         let actors = task.required.iter().map(|index| self.actors.take(index));
         let mut actors: SmallVec<[_; SHARDS as usize]> = actors.collect();
+
         let shards = self.shard_set(&actors, task);
         shards.prefetch(task.first_shard, self.command(task));
         self.execute(&mut actors, task);
+
         for actor in actors {
             self.actors.park(actor);
         }
@@ -141,6 +148,7 @@ impl DecideJob {
         if actors.iter().any(|actor| actor.failure.is_some()) {
             return;
         }
+
         match self.decide_and_apply(actors, task) {
             Ok(outcome) => actors[0].outcomes.push_back(outcome),
             Err(error) => {
@@ -158,6 +166,7 @@ impl DecideJob {
     ) -> Result<CommandResult, ApplyError> {
         let (command, context) = (self.command(task), &self.context);
         let shards = self.shard_set(actors, task);
+
         let mut refused = RefusedLines::default();
         let decision = match command {
             Command::Settle(settle) => shards.decide_settle(settle, &mut refused, context),
@@ -166,30 +175,36 @@ impl DecideJob {
         if let Command::Grab(grab) = command {
             shards.count_attempts(task.first_shard, grab, &decision, context);
         }
+
         let (records, paid) = match decision {
             Ok(Decision::Records(ref records)) => (records, None),
             Ok(Decision::Paid(ref records, order)) => (records, Some(order)),
             Ok(Decision::Answer(answer)) => return Ok(Ok(answer)),
             Err(rejection) => return Ok(Err(Refusal::Rejected(rejection))),
         };
+
         // Both conditions are temporary, so reply `unavailable`. The router then retries.
         let (first_shard, first) = &records[0];
         let stock = ShardStock::of(shards.shard(*first_shard));
         if !context.allows(records) || stock.interrupts_dismissal(first) {
             return Ok(Err(Refusal::Unavailable));
         }
+
+        // Apply each record at once, so that the next command sees its effect.
         for (shard, record) in records {
             let owner = actors.iter_mut().find(|actor| actor.index == *shard);
             let owner = owner.expect("a command writes only to shards that it requires");
             owner.accept(record)?;
             owner.accepted.size += record.size();
         }
+
         let accepted = &mut actors[0].accepted;
         accepted.changes += 1;
         if command.is_cancel() {
             accepted.cancels += 1;
         }
         accepted.first_chunk.get_or_insert(task.chunk as usize);
+
         let read_answer = || self.shard_set(actors, task).answer_to(records, context);
         let answer = match paid {
             None => read_answer(),
@@ -198,6 +213,9 @@ impl DecideJob {
                 Answer::Order(order)
             }
         };
+
+        // Add what readers of the log need besides the records: the order's details and audit
+        // marks.
         if context.protocol_version >= protocol::ORDER_DETAILS
             && let Some(details) = NewDetails::of(first, &answer, Some(command))
             && let Some(owner) = actors.iter_mut().find(|actor| actor.index == *first_shard)
@@ -213,6 +231,7 @@ impl DecideJob {
         {
             mark_records(actors, audited, records, &answer);
         }
+
         Ok(Ok(match (answer, command) {
             (Answer::Order(order), Command::Grab(grab)) if grab.replace().is_some() => {
                 self.shard_set(actors, task).answer_to_replace(*order, false)

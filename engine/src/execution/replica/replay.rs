@@ -36,6 +36,8 @@ impl Replica {
         if entries.is_empty() {
             return Ok(());
         }
+
+        // Go through the entries in log order, and sort their sections by shard.
         let mut sections: [Vec<(u64, Bytes)>; SHARDS as usize] = Default::default();
         let mut loads = [0; SHARDS as usize];
         for (index, bytes) in entries {
@@ -45,6 +47,7 @@ impl Replica {
             if self.advance(index, change_set_id, previous) == Applied::Skipped {
                 continue;
             }
+
             self.audit.append(marks_in(bytes).map_err(undecodable)?);
             for section in sections_in(bytes) {
                 let (shard, section) = section.map_err(undecodable)?;
@@ -55,6 +58,7 @@ impl Replica {
                 }
             }
         }
+
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let apply = move |actor: &mut ShardActor| {
             let mut sections = sections[actor.index.index()].iter();
@@ -62,6 +66,7 @@ impl Replica {
         };
         let per_thread = ENTRY_BYTES_PER_THREAD_MIN;
         let results = for_each(&mut self.actors, executor, load, per_thread, apply);
+
         // Several shards may fail. The operator needs to know the first damaged entry.
         let errors = results.into_iter().filter_map(Result::err);
         errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
@@ -90,11 +95,13 @@ impl Replica {
         if applied == Applied::Skipped {
             return Ok(applied);
         }
+
         for section in &change_set.sections {
             if let Some(actor) = self.actor_for(section.shard_index)? {
                 actor.apply(&section.records)?;
             }
         }
+
         Ok(applied)
     }
 
@@ -110,6 +117,7 @@ impl Replica {
             self.skipped_entries.push(index);
             return Applied::Skipped;
         }
+
         self.last_change_set = change_set_id;
         Applied::Effective
     }
@@ -120,6 +128,7 @@ impl Replica {
         if self.skips(shard) {
             return Ok(None);
         }
+
         let position = shard.index() - self.first_shard();
         match self.actors.get_mut(position) {
             Some(actor) => Ok(Some(actor)),
@@ -137,9 +146,11 @@ impl Replica {
 fn apply_section(actor: &mut ShardActor, index: u64, section: &[u8]) -> Result<(), Fatal> {
     let undecodable = |source| Fatal::Decode { index, source };
     let mut reader = SectionReader::new(section).map_err(undecodable)?;
+
     while let records @ [_, ..] = reader.next_records(PREFETCH_MAX).map_err(undecodable)? {
         let applied = actor.apply(records);
         applied.map_err(|source| Fatal::Apply { index, source })?;
     }
+
     Ok(())
 }

@@ -45,6 +45,7 @@ impl<R> Sequencer<R> {
         } else {
             context.now.max(last)
         };
+
         let log_index = self.applied_index + self.pending.len() as u64;
         self.batch.context = DecisionContext { now, log_index, ..context };
     }
@@ -75,17 +76,20 @@ impl<R> Sequencer<R> {
     pub fn end_batch(&mut self, has_lease: bool) {
         self.batch.changed_waiting.clear();
         self.release_awaiting_lease(has_lease);
+
         if let Some(write_session) = self.write_session
             && !self.batch.is_empty()
         {
             self.propose_batch(write_session);
         }
+
         debug_assert!(self.batch.replies.is_empty(), "replies wait only for a change set");
     }
 
     /// Joins the actors' records into one change set, and asks the caller to propose it.
     fn propose_batch(&mut self, write_session: u64) {
         let at = self.batch.context.now;
+
         self.replica.note_kept_units();
         for_each(
             &mut self.replica.actors,
@@ -97,6 +101,9 @@ impl<R> Sequencer<R> {
             PROMOTIONS_PER_THREAD_MIN,
             move |actor: &mut ShardActor| actor.end_batch(at),
         );
+
+        // Chain the change set to the one that was decided before it, even if that is still
+        // pending.
         let previous = self
             .pending
             .back()
@@ -105,12 +112,14 @@ impl<R> Sequencer<R> {
         let counts = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
         let client_changes = std::mem::take(&mut self.batch.client_changes);
         let change_set_id = previous.next(write_session, if counts { client_changes } else { 0 });
+
         let actors = &mut self.replica.actors;
         let sections = actors.iter().map(|actor| (actor.index, &actor.records));
         let bytes = ChangeSet::join(change_set_id, previous, sections);
         for actor in actors {
             actor.records.clear();
         }
+
         self.batch.size = ChangeSetSize::default();
         // The next batch is likely to have as many replies as this one.
         let next_replies = Vec::with_capacity(self.batch.replies.len());
@@ -122,6 +131,7 @@ impl<R> Sequencer<R> {
             removed_limits: self.replica.take_removed_limits(),
             replies: std::mem::replace(&mut self.batch.replies, next_replies),
         });
+
         self.actions.push(SequencerAction::Propose { change_set_id, bytes });
     }
 
@@ -131,12 +141,14 @@ impl<R> Sequencer<R> {
         if records.is_empty() || !self.batch.context.allows(records) {
             return Ok(());
         }
+
         self.batch.changes += 1;
         for (shard, record) in records {
             let actor = &mut self.replica.actors[shard.index()];
             actor.accept(record).map_err(Fatal::undecided)?;
             self.batch.size += record.size();
         }
+
         self.describe(records);
         Ok(())
     }
@@ -154,6 +166,7 @@ impl<R> Sequencer<R> {
         let (context, (shard, first)) = (&self.batch.context, &records[0]);
         let closes_order =
             matches!(first, FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. });
+
         if closes_order && context.protocol_version >= protocol::ORDER_DETAILS {
             let answer = self.shard_set().answer_to(records, context);
             if let Some(details) = NewDetails::of(first, &answer, None) {

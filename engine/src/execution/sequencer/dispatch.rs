@@ -106,6 +106,7 @@ impl<R> Sequencer<R> {
             self.refuse_submitted();
             return Ok(());
         }
+
         let chunks = Arc::new(std::mem::take(&mut self.submitted.chunks));
         let order_filter = self.known_keys.filters().orders().clone();
         // The distribution over the shards is not known yet, so use as many threads as last time.
@@ -116,6 +117,7 @@ impl<R> Sequencer<R> {
             &*self.executor,
             self.extra_threads,
         );
+
         let plan = self.plan(&routed);
         let actors = &mut self.replica.actors;
         let queued = actors.iter().map(|actor| actor.queue.len());
@@ -123,6 +125,7 @@ impl<R> Sequencer<R> {
         for actor in actors.iter_mut() {
             actor.decisions += actor.queue.len() as u64;
         }
+
         decide_queued(
             actors,
             chunks.clone(),
@@ -150,6 +153,7 @@ impl<R> Sequencer<R> {
         let mut plan = Plan { outcome_holders: Vec::with_capacity(commands), barriers: Vec::new() };
         let mut earlier = EarlierCommands::with_capacity(commands);
         let mut tied = ShardMask::NONE;
+
         for unit in routed.work_units() {
             for &RoutedCommand { mut task, order_key, ties_shards } in unit {
                 // `task.required` predates the commands of this call. An earlier command of the
@@ -160,6 +164,7 @@ impl<R> Sequencer<R> {
                 if ties_shards {
                     tied |= task.required;
                 }
+
                 if let Some(key) = order_key {
                     // The order was looked up before any command of this call was decided. An
                     // earlier command may still create the order, on any of that command's shards.
@@ -172,22 +177,26 @@ impl<R> Sequencer<R> {
                     }
                     *earlier |= task.required;
                 }
+
                 plan.outcome_holders.push(task.required.lowest());
                 if !task.required.is_single() {
                     task.barrier = plan.barriers.len() as u32;
                     plan.barriers.push(AtomicU8::new(task.required.len()));
                 }
+
                 for shard in task.required.iter() {
                     self.replica.actors[shard.index()].queue.push_back(task);
                 }
             }
         }
+
         plan
     }
 
     /// Adds what the actors accepted to the batch, and queues a reply for each chunk.
     fn collect(&mut self, chunks: &[CommandChunk], outcome_holders: &[ShardIndex]) {
         let actors = &mut self.replica.actors;
+
         // The index of the first chunk whose reply waits for the change set to commit. Earlier
         // replies were decided before the batch had a record, so they wait for the lease.
         let mut first_awaiting_commit = if self.batch.is_empty() { usize::MAX } else { 0 };
@@ -199,8 +208,12 @@ impl<R> Sequencer<R> {
             first_awaiting_commit =
                 first_awaiting_commit.min(accepted.first_chunk.unwrap_or(usize::MAX));
         }
+
         self.submitted.size_max = ChangeSetSize::default();
         self.submitted.cart_ids.0.clear();
+
+        // Each actor stored its outcomes in the order of the batch, so they are taken in that
+        // order.
         let mut holders = outcome_holders.iter();
         for (chunk, (to, commands)) in self.submitted.callers.drain(..).enumerate() {
             let mut outcomes = CommandResults::with_capacity(commands);
@@ -208,11 +221,13 @@ impl<R> Sequencer<R> {
                 let outcome = actors[shard.index()].outcomes.pop_front();
                 outcomes.push(outcome.expect("every command was decided"));
             }
+
             if chunk >= first_awaiting_commit {
                 let reply = self.batch.replies.len();
                 let changed = changed_waiting(&chunks[chunk], &outcomes);
                 (self.batch.changed_waiting).extend(changed.map(|position| (reply, position)));
             }
+
             if chunk < first_awaiting_commit {
                 self.batch.awaiting_lease.push(DeferredReply { to, outcomes });
             } else {

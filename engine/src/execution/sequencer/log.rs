@@ -30,6 +30,8 @@ impl<R> Sequencer<R> {
         let Some(&(last_index, _)) = change_sets.last() else {
             return Ok(());
         };
+
+        // While change sets are pending, compare each committed one with the oldest of them.
         while let Some(oldest) = self.pending.front()
             && let [(index, bytes), rest @ ..] = change_sets
         {
@@ -37,6 +39,7 @@ impl<R> Sequencer<R> {
             let change_set_ids = ChangeSet::peek(bytes);
             let (change_set_id, previous) =
                 change_set_ids.map_err(|source| Fatal::Decode { index, source })?;
+
             if change_set_id == oldest.change_set_id {
                 let marks = marks_in(bytes).map_err(|source| Fatal::Decode { index, source })?;
                 self.replica.audit.append(marks);
@@ -52,8 +55,11 @@ impl<R> Sequencer<R> {
                 self.replica.skipped_entries.push(index);
                 self.handle_refused(change_set_id)?;
             }
+
             change_sets = rest;
         }
+
+        // The shards do not contain the remaining change sets, so replay them.
         let last_change_set = self.replica.last_change_set;
         self.replica.apply_entries(change_sets, &*self.executor)?;
         if self.replica.last_change_set != last_change_set {
@@ -62,6 +68,7 @@ impl<R> Sequencer<R> {
             let updates = self.replica.take_updates();
             self.publish(updates);
         }
+
         self.applied_index = last_index;
         Ok(())
     }
@@ -75,6 +82,7 @@ impl<R> Sequencer<R> {
         self.applied_index = index;
         self.abort_pending()?;
         self.free_removed_limits();
+
         self.write_session = write_session;
         self.two_phase_orders_from = Some((ShardIndex(0), 0));
         self.visit_all_lists();
@@ -103,6 +111,7 @@ impl<R> Sequencer<R> {
     /// the published promotions. [`Sequencer::handle_snapshot`] must follow before any other entry.
     pub fn unload(&mut self) -> Result<(), Fatal> {
         self.abort_pending()?;
+
         if !self.is_unloaded() {
             let empty = Replica::new(self.replica.shards().len(), 0);
             let old = std::mem::replace(&mut self.replica, empty);
@@ -124,9 +133,11 @@ impl<R> Sequencer<R> {
             self.replica.shards().len(),
             "every node has the same shards"
         );
+
         self.replica = replica;
         self.register_keys();
         self.applied_index = index;
+
         let mut updates = self.replica.publish_all();
         // The snapshot may no longer contain some published promotions, so remove those from the
         // read view.
@@ -135,6 +146,7 @@ impl<R> Sequencer<R> {
             let is_gone = |old: &ViewUpdate| shard.promotion(old.promotion().0.id()).is_none();
             updates.extend(removals.into_iter().filter(is_gone));
         }
+
         self.actions.push(SequencerAction::Publish(updates));
         Ok(())
     }
@@ -165,6 +177,7 @@ impl<R> Sequencer<R> {
         else {
             return Ok(());
         };
+
         self.write_session = None;
         self.revert_from(position, &Refusal::Unavailable)
     }
@@ -183,10 +196,12 @@ impl<R> Sequencer<R> {
             previous == self.replica.last_change_set,
             "the oldest pending change set follows the tail"
         );
+
         let committed =
             self.pending.pop_front().expect("the caller checked that a change set is pending");
         self.replica.last_change_set = committed.change_set_id;
         self.replica.free_tables_of(committed.removed_limits);
+
         self.publish(committed.updates);
         self.actions.extend(committed.replies.into_iter().map(DeferredReply::send));
     }
@@ -204,9 +219,11 @@ impl<R> Sequencer<R> {
             self.replica.revert(&pending.bytes)?;
             self.replica.withdraw(std::mem::take(&mut pending.updates));
         }
+
         for pending in reverted {
             self.refuse_all(pending.replies, refusal);
         }
+
         // Readers never saw the reverted changes.
         self.replica.clear_dirty();
         Ok(())

@@ -259,6 +259,7 @@ impl OrderReplaced {
             let mut known = known.iter();
             known.any(|known| known.is_of(&key.promotion_id, &key.name) && known.hash != key.hash)
         };
+
         self.after.extras().keys.iter().any(is_changed)
     }
 
@@ -283,6 +284,7 @@ impl OrderReplaced {
             let item = order.items.iter().find(|item| item.promotion_id == *id);
             item.map_or(0, |item| item.quantity)
         };
+
         self.after.items.iter().map(move |item| {
             let id = &item.promotion_id;
             let before = self.before.as_ref().map_or(0, |before| held(before, id));

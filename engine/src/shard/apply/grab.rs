@@ -16,10 +16,12 @@ impl Shard {
         extras: Option<&OrderExtras>,
     ) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(&granted.order_id)?;
+
         let mut lines = smallvec::SmallVec::<[Line; 1]>::new();
         for item in &granted.items {
             let number = self.number(&item.promotion_id)?;
             let mut line = Line { promotion: number, quantity: item.quantity, ..Line::default() };
+
             // A waiting order gets its price when it is served.
             if state.holds_units() {
                 self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
@@ -29,6 +31,7 @@ impl Shard {
             }
             lines.push(line);
         }
+
         let order = NewOrder {
             order_id: &granted.order_id,
             vacancy,
@@ -54,6 +57,7 @@ impl Shard {
         if state.holds_units() {
             self.revert_granted_units(slot)?;
         }
+
         self.take_order(slot);
         Ok(())
     }

@@ -112,6 +112,7 @@ impl Shard {
         orders.iter().try_for_each(|order| {
             let slot = self.slot_in(&order.order_id, order.state)?;
             self.take_order(slot);
+
             // Only the order shows which of its lines belong to pools. Once it is purged, the
             // tracked refunds of its promotions cannot be trusted.
             for item in &order.items {

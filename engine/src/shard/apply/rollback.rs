@@ -29,10 +29,12 @@ impl Shard {
                 return self.put_tombstone(order_id, promotion_id, returned, at);
             }
         };
+
         let slot = self.slot_in(order_id, from)?;
         if from == OrderState::Held {
             self.mark_abandoned(slot, reason);
         }
+
         self.orders.mark(slot, |extras| &mut extras.missing, missing);
         self.move_order(slot, returned)
     }
@@ -47,6 +49,7 @@ impl Shard {
     ) -> Result<(), ApplyError> {
         let vacancy = self.vacancy(order_id)?;
         let line = Line { promotion: self.number(promotion_id)?, ..Line::default() };
+
         let tombstone = NewOrder {
             order_id,
             vacancy,
@@ -58,6 +61,7 @@ impl Shard {
             extras: None,
             checkout: None,
         };
+
         self.put_order(tombstone, &mut [line])?;
         Ok(())
     }
@@ -73,6 +77,7 @@ impl Shard {
         let returned = OrderState::Returned { at, reason };
         let slot = self.slot_in(order_id, returned)?;
         self.orders.unmark(slot, |extras| &mut extras.missing);
+
         match from {
             ReturnedFrom::Held => {
                 self.move_order(slot, OrderState::Held)?;
@@ -102,6 +107,7 @@ impl Shard {
             is_abandoned.then(|| promotion.id.clone())
         };
         let abandoned: Vec<PromotionId> = self.orders.lines(slot).filter_map(abandoned).collect();
+
         if !self.orders.get(slot).is_offer() {
             self.orders.mark(slot, |extras| &mut extras.abandoned, &abandoned);
         }

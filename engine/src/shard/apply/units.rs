@@ -35,6 +35,7 @@ impl Shard {
     pub(crate) fn move_order(&mut self, slot: OrderSlot, to: OrderState) -> Result<(), ApplyError> {
         let from = self.orders.get(slot).state();
         let lines = list_of(self.orders.lines(slot));
+
         // No units move when a waiting order is closed, because it never held any.
         if from.holds_units() || to.holds_units() {
             let (from, to) = (Units::of(from), Units::of(to));
@@ -42,6 +43,7 @@ impl Shard {
                 self.move_units(line.promotion, line.quantity, from, to)?;
             }
         }
+
         if from.live() != to.live() {
             self.buyers.count_usage(
                 slot,
@@ -51,6 +53,7 @@ impl Shard {
                 &self.promotions,
             );
         }
+
         self.change_state(slot, from, to);
         Ok(())
     }
@@ -65,6 +68,7 @@ impl Shard {
         let quantity = u64::from(quantity);
         self.change_promotion_at(number, |promotion| {
             let counters = &mut promotion.counters;
+
             // Units count as granted when they leave the stock, and as returned when an order
             // releases them. Reverting a grant lowers `granted`, and reverting a return lowers
             // `returned`.
@@ -79,6 +83,8 @@ impl Shard {
                 }
                 _ => {}
             }
+
+            // Take the units from one counter, and add them to the other.
             for (units, add) in [(from, false), (to, true)] {
                 let counter = match units {
                     Units::Remaining | Units::Returned => &mut counters.remaining,

@@ -32,6 +32,7 @@ impl ShardSet<'_> {
             let decided = self.decide_payment(sub_order, payment, context);
             return decided.map_err(|rejection| self.showing_order(rejection, sub_order));
         }
+
         match self.order_at(sub_order).state() {
             OrderState::Confirmed { .. } => Ok(self.answer(sub_order)),
             OrderState::Returned { .. } => reject(Code::OrderReturned, None),
@@ -54,9 +55,11 @@ impl ShardSet<'_> {
                 records.push((sub_order.shard_index, record));
             }
         }
+
         if let Some(ack) = self.two_phase_ack_of_closing(sub_orders[0], outcome, now) {
             records.push(ack);
         }
+
         records
     }
 }
@@ -85,10 +88,12 @@ pub(crate) fn closing_record(
                 OrderState::Returned { .. } => return None,
                 OrderState::Waiting { ticket } => ReturnedFrom::Waiting { ticket },
             };
+
             let (order_id, mut lines) = (order.id(), order.local_items());
             if !state.holds_units() {
                 lines.iter_mut().for_each(|line| line.quantity = 0);
             }
+
             Some(FlowRecord::Returned { order_id, lines, reason, missing: Vec::new(), from, at })
         }
     }

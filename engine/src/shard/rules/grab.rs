@@ -46,9 +46,11 @@ impl ShardSet<'_> {
         {
             return self.decide_cart_item(first, grab, context);
         }
+
         if let Some(first) = self.check_order_id(grab)? {
             return Ok(Decision::Answer(self.answer_retry(first, context)));
         }
+
         self.decide_new_order(first_shard, grab, Vec::new(), context)
     }
 
@@ -62,28 +64,39 @@ impl ShardSet<'_> {
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
         grab.check_channel()?;
+
+        // Check each item against its promotion, and note its shard and its pools.
         let (mut placement, now) = (Placement::with_keys(keys), context.now);
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
             let (shard, id) = (self.shard(shard_index), &item.promotion_id);
             let purchase = purchase_of(grab, item, now);
+
             let number = check_on_sale(&shard.promotions, id, &grab.channel, grab.waits(), now)?;
             check_rate_limit(&shard.promotions, number, grab, context)
                 .map_err(|rejection| self.noting_sell_out(rejection, grab, context))?;
             LimitRules::of(shard).check_limits(number, &purchase, &mut placement.keys)?;
+
             placement.allow_waiting(grab, &shard.promotions, number);
             self.check_stock(shard, number, item.quantity, now)
                 .or_else(|sold_out| placement.wait_instead(sold_out))?;
+
             placement.add_item(shard_index, shard, number);
         }
+
         if placement.has_pools() {
             self.check_pools(grab, &mut placement, now)?;
         }
+
         let ticket = self.ticket_if_waiting(first_shard, grab, &placement, now)?;
         placement.check_capacity(context)?;
+
+        // A waiting order needs other records, and so does an order with several shards, pools or
+        // keys.
         if ticket.is_some() || !placement.is_plain() {
             let records = self.other_records(first_shard, grab, &mut placement, ticket, context);
             return Ok(Decision::Records(records));
         }
+
         let items = copy_of(&grab.items);
         let granted = grant_record(grab, items, None, placement.pay_within_ms, context);
         let record = (first_shard, FlowRecord::Granted(granted));
@@ -106,6 +119,7 @@ impl ShardSet<'_> {
         if remaining >= u64::from(units) && shard.waiting.depends_on(number) {
             remaining = WaitingRules::of(self).unclaimed(ShardStock::of(shard), number, units, now);
         }
+
         if remaining < u64::from(units) {
             return reject(Code::SoldOut { remaining }, Some(&promotion.id));
         }
@@ -124,22 +138,27 @@ impl ShardSet<'_> {
         if grab.items.len() + placement.pools.len() > ITEMS_MAX {
             return reject(Code::TooManyItems, None);
         }
+
         let lines = with_pools(&grab.items, &placement.pools);
         for line in &lines {
             let id = &line.promotion_id;
             if !placement.pools.iter().any(|link| link.pool == *id) {
                 continue;
             }
+
             let shard_index = self.shard_index_of(id);
             let shard = self.shard(shard_index);
             let purchase =
                 Purchase { caller_limits: CallerLimits::default(), ..purchase_of(grab, line, now) };
+
             let number = check_on_sale(&shard.promotions, id, &grab.channel, false, now)?;
             LimitRules::of(shard).check_limits(number, &purchase, &mut placement.keys)?;
             self.check_stock(shard, number, line.quantity, now)
                 .or_else(|sold_out| placement.wait_instead(sold_out))?;
+
             placement.add_shard(shard_index, shard);
         }
+
         placement.lines_with_pools = Some(lines);
         Ok(())
     }
@@ -178,6 +197,7 @@ impl ShardSet<'_> {
                 order.granted_pin.is_some() || !order.holds_exactly(&items_of(&granted.items));
             granted.current.0 = is_changed.then(|| Box::new(CurrentOrder { order, is_changed }));
         }
+
         answer
     }
 }
@@ -203,6 +223,7 @@ fn is_same_grab(order: OrderView<'_>, grab: &Grab) -> bool {
         None => order.pin_bytes(),
     };
     let items = items_of(&order.items_as_granted());
+
     pin == grab.pin.as_bytes()
         && items.len() == grab.items.len()
         && items.iter().all(|item| grab.items.contains(item))

@@ -36,6 +36,7 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let view = self.order_at(first);
         let order = view.stored();
+
         // A cancel returns the whole order, so it must not name only some of the promotions.
         let is_named =
             |item: &Item| item.quantity == 0 || cancel.promotion_ids.contains(&item.promotion_id);
@@ -45,11 +46,13 @@ impl ShardSet<'_> {
         {
             return Err(self.mismatch(first));
         }
+
         let missing = if order.tombstone() { None } else { cancel.missing };
         match (order.state(), missing) {
             (OrderState::Confirmed { .. }, _) if !cancel.refund => {
                 reject(Code::OrderConfirmed, None)
             }
+
             // The order was returned without taking these items off sale. Their units are on sale
             // again, so the caller must get an error.
             (OrderState::Returned { reason, .. }, Some(missing))
@@ -57,20 +60,24 @@ impl ShardSet<'_> {
             {
                 reject(Code::OrderReturned, None)
             }
+
             (OrderState::Returned { .. }, _) => match self.finalizing_records(first, context.now) {
                 Some(records) => records.map(Decision::Records),
                 None => Ok(self.answer(first)),
             },
+
             (state, _) => {
                 let returned = Closing::Returned(cancel.reason);
                 let mut records =
                     self.close_sub_orders(&self.sub_orders_of(first), returned, context.now);
+
                 if let Some(missing) = missing {
                     let items = self.missing_items(first, missing)?;
                     if state.holds_units() {
                         self.take_off_sale(first, &items, &mut records, context.now);
                     }
                 }
+
                 Ok(self.with_bookings(first, records, context))
             }
         }
@@ -86,6 +93,7 @@ impl ShardSet<'_> {
         if let Some(absent) = missing.iter().find(|id| units_in(&items, id) == 0) {
             return Err(Rejection { promotion_id: Some(absent.clone()), ..self.mismatch(first) });
         }
+
         items.retain(|item| {
             item.quantity > 0 && (missing.is_empty() || missing.contains(&item.promotion_id))
         });
@@ -114,6 +122,7 @@ impl ShardSet<'_> {
                 missing.extend(ids.filter(|id| units_in(items, id) > 0).cloned());
             }
         }
+
         let lines = with_pools(items, self.order_at(first).pool_links());
         let lines = lines.iter().filter(|line| line.quantity > 0);
         records.extend(lines.map(|line| self.withdrawal_record(line, now)));
@@ -131,15 +140,19 @@ impl ShardSet<'_> {
         let Some(first) = promotion_ids.first() else {
             return reject(Code::OrderNotFound, None);
         };
+
         // Order ids are unique, so reject the cancel if an order of other promotions has this id.
         if let Some(sub_order) = self.orders(order_id).next() {
             return Err(self.mismatch(sub_order));
         }
+
         for id in promotion_ids {
             known_promotion(&self.shard(self.shard_index_of(id)).promotions, id)?;
         }
+
         let shard_index = self.shard_index_of(first);
         check_capacity(self.shard(shard_index))?;
+
         let nothing = Item { promotion_id: first.clone(), quantity: 0 };
         let record = FlowRecord::Returned {
             order_id: order_id.clone(),
@@ -160,6 +173,7 @@ impl ShardSet<'_> {
         let sub_order = SubOrderRef { shard_index, slot };
         let first = self.first_sub_order(sub_order).unwrap_or(sub_order);
         let expired = Closing::Returned(ReturnReason::Expired);
+
         match self.order_at(first).state() {
             OrderState::Confirmed { .. } => {
                 self.close_sub_orders(&[sub_order], Closing::Confirmed, now)

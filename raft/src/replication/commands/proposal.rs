@@ -31,10 +31,12 @@ pub fn propose(
             }
             Some(Err(_)) | None => mailbox.push_log(LogEvent::Unknown { change_set_id }),
         });
+
     let refused = || group.mailbox.push_log(LogEvent::Refused { change_set_id });
     let (Some(raft), Some(leadership)) = (group.raft(), leadership) else {
         return refused();
     };
+
     let write = raft.write(Payload(bytes)).with_leader(leadership.leader_id).responder(callback);
     // Submitting does not wait unless Raft's queue is full. A write that was not submitted was
     // never appended.

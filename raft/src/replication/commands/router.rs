@@ -48,6 +48,7 @@ fn merge(early: EarlyResults, decided: PerCommand<CommandResult>) -> PerCommand<
     if early.is_empty() {
         return decided;
     }
+
     let mut results = PerCommand::with_capacity(early.len() + decided.len());
     let mut decided = decided.into_iter();
     let first = early.into_iter().filter_map(|early| early.or_else(|| decided.next()));
@@ -86,6 +87,7 @@ impl Router {
         if matches!(kind, ListKind::Shard(shard) if shard.0 >= SHARDS) {
             return RetryState::new(&commands).finish();
         }
+
         let early = self.take_answered(kind, &mut commands);
         merge(early, self.route(kind, commands, deadline).await)
     }
@@ -101,6 +103,7 @@ impl Router {
         deadline: Instant,
         on_complete: impl FnOnce(PerCommand<CommandResult>) + Send + 'static,
     ) {
+        // Another node may be the leader, and forwarding needs a task.
         if self.leader(0) != Some(self.groups.node_id) {
             let router = self.clone();
             let request_task = async move {
@@ -109,6 +112,7 @@ impl Router {
             };
             return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
         }
+
         // The router owns the mailbox, so a queued list must not keep the router alive.
         let router = Arc::downgrade(self);
         let on_first_attempt = move |commands: &[Command], outcomes: PerCommand<CommandResult>| {
@@ -116,6 +120,7 @@ impl Router {
             let Some(router) = needs_retry.then(|| router.upgrade()).flatten() else {
                 return on_complete(outcomes);
             };
+
             let (commands, node_runtime) = (commands.to_vec(), router.groups.node_runtime.clone());
             let request_task = async move {
                 let here = Some(Target::Leader(router.groups.node_id));
@@ -125,6 +130,7 @@ impl Router {
             };
             node_runtime.enter(|| spawn(request_task));
         };
+
         let mailbox = &self.groups.shards.mailbox;
         mailbox.put(None, &CommandList::with_callback(commands.into(), on_first_attempt));
         mailbox.wake();
@@ -140,6 +146,7 @@ impl Router {
         if commands.is_empty() {
             return PerCommand::new();
         }
+
         let list = &CommandList::new(commands);
         let (target, commands) = (self.target(0), list.commands());
         match self.attempt(target, kind, list, deadline).await {
@@ -163,28 +170,33 @@ impl Router {
         let mut unresolved = retry.unresolved();
         let mut backoff = BACKOFF_MIN;
         let mut attempt = 0;
+
         loop {
             let unreached = if matches!(result, AttemptResult::NotSent) { target } else { None };
             let hint = retry.record_attempt(unresolved, result);
             if !matches!(kind, ListKind::Shard(_)) {
                 retry.fail_overtaken();
             }
+
             unresolved = retry.unresolved();
             let should_stop =
                 || Instant::now() + backoff >= deadline || self.is_waiting_pointless();
             if unresolved.is_empty() || should_stop() {
                 return retry.finish();
             }
+
             attempt += 1;
             if hint.is_none() {
                 sleep(backoff).await;
                 backoff = (backoff * 2).min(BACKOFF_MAX);
             }
+
             target = hint.map(Target::Leader).or_else(|| self.target(attempt));
             if (target.is_none() || target == unreached) && self.has_lost_leader() {
                 let relay = self.relay.find(&self.groups);
                 target = relay.map(Target::Relay).or(target);
             }
+
             let again = unresolved.iter().map(|at| commands[*at].clone());
             let again = CommandList::new(again.collect::<PerCommand<_>>());
             result = self.attempt(target, kind, &again, deadline).await;
@@ -230,6 +242,7 @@ impl Router {
         if group.leader_term().is_none() {
             return early;
         }
+
         if kind == ListKind::Transaction || commands.iter().all(Command::is_read) {
             if let Some(results) = self.early.answer_all(group, commands) {
                 commands.clear();
@@ -237,6 +250,8 @@ impl Router {
             }
             return early;
         }
+
+        // Move the commands that need the sequencer to the front, and keep their order.
         let mut sampler = RefusalSampler::default();
         let (list, mut kept) = (commands.as_mut_slice(), 0);
         for at in 0..list.len() {
@@ -253,11 +268,13 @@ impl Router {
                 early.push(Some(result));
                 continue;
             }
+
             if kept < at {
                 list.swap(kept, at);
             }
             kept += 1;
         }
+
         commands.truncate(kept);
         early
     }
@@ -270,10 +287,12 @@ impl Router {
         let answer = |to: Responder, answer| {
             to.respond(&rpc::encode_response::<ForwardResponse>(&Ok(answer)));
         };
+
         let kind = match ListKind::decode(shard & !RELAY_FLAG) {
             Some(kind) if should_relay || !commands.is_empty() => kind,
             _ => return answer(to, ForwardResponse::NotLeader { leader: None }),
         };
+
         let group = &self.groups.shards;
         if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
             let leader = group.leader();
@@ -296,15 +315,18 @@ impl Router {
             }
             return answer(to, ForwardResponse::NotLeader { leader });
         }
+
         if commands.is_empty() {
             let leader = Some(self.groups.node_id);
             return answer(to, ForwardResponse::NotLeader { leader });
         }
+
         let early = self.take_answered(kind, &mut commands);
         let respond = move |decided| answer(to, ForwardResponse::Decided(merge(early, decided)));
         if commands.is_empty() {
             return respond(PerCommand::new());
         }
+
         let on_complete = move |_: &[Command], outcomes| respond(outcomes);
         let list = CommandList::with_callback(commands, on_complete);
         group.mailbox.submit(kind.shard_index(), &list);
@@ -321,6 +343,7 @@ impl Router {
             }
             self.relay.clear();
         }
+
         leader.map(Target::Leader)
     }
 
@@ -362,6 +385,7 @@ impl Router {
         if let Some(leader) = self.groups.shards.with_metrics(leader).flatten() {
             return leader;
         }
+
         let state = self.groups.meta_state.borrow();
         let placement = &state.cluster.placement;
         let first = placement.leader.into_iter();
@@ -379,6 +403,7 @@ impl Router {
         if group.permit.is_refused() {
             return true;
         }
+
         let stopped = || group.stopped().is_some() || self.groups.store.fault().is_some();
         let own = self.groups.node_id;
         let alone = || {

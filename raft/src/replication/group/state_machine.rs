@@ -65,6 +65,7 @@ pub struct ToSequencer {
 impl ToSequencer {
     async fn deliver(&self, log_id: LogId, payload: PayloadOf<TypeConfig>) -> io::Result<()> {
         self.mailbox.wait_for_log_capacity().await;
+
         let LogId { leader_id, index } = log_id;
         let is_own = leader_id.node_id == self.node_id && leader_id.term > self.inherited_term;
         let event = match payload {
@@ -72,6 +73,7 @@ impl ToSequencer {
             EntryPayload::Blank => LogEvent::Blank { index, leader: is_own.then_some(log_id) },
             EntryPayload::Membership(_) => LogEvent::Other { index },
         };
+
         self.sites.deliver(log_id, event, is_own);
         Ok(())
     }
@@ -79,6 +81,7 @@ impl ToSequencer {
     fn normal_event(&self, index: u64, bytes: Bytes) -> io::Result<LogEvent> {
         let length = bytes.len() as u64;
         self.log_bytes.fetch_add(length, Ordering::Relaxed);
+
         let to_error = |error| io::Error::other(format!("sales log entry {index}: {error}"));
         let switch = SiteSwitch::decode(&bytes).map_err(to_error)?;
         Ok(match switch.map(Box::new) {
@@ -106,6 +109,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.membership = StoredMembership::new(Some(log_id), membership.clone());
             }
+
             let outcome = match &mut self.state {
                 Machine::Sales(sequencer) => {
                     sequencer.deliver(log_id, entry.payload).await?;
@@ -113,11 +117,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
                 Machine::Meta(meta) => meta.apply(log_id.index, entry.payload)?,
             };
+
             self.applied = Some(log_id);
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
         }
+
         Ok(())
     }
 
@@ -142,6 +148,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         file: SnapshotFile,
     ) -> Result<(), io::Error> {
         let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
+
         match &mut self.state {
             Machine::Sales(sequencer) => {
                 // The memory budget has room for the load's buffers, but not for all shards twice.
@@ -149,6 +156,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 if self.applied.is_some() {
                     sequencer.sites.unload().await;
                 }
+
                 let executor = self.executor.clone();
                 let load = move |mut reader| {
                     let mut replica = snapshot::load(&mut reader, &*executor)?;
@@ -157,6 +165,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 };
                 let import = move || snapshot::import(&log, &snapshots, &file, load);
                 let replica = Box::new(blocking(import).await??);
+
                 sequencer.sites.deliver_snapshot(meta.last_log_id, index, replica);
             }
             Machine::Meta(meta) => {
@@ -164,6 +173,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 meta.replace(blocking(import).await??);
             }
         }
+
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         Ok(())
@@ -176,6 +186,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if let Some(intact) = blocking(move || snapshot::current(&snapshots)).await?? {
             return Ok(Some(intact));
         }
+
         // The snapshot may have to be rebuilt, which copies the shards.
         let _copy = match &self.state {
             Machine::Sales(sequencer) => Some(sequencer.memory.wait_for_raft_copy().await),

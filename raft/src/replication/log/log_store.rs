@@ -60,6 +60,7 @@ impl LogStore {
         let Some(index) = self.log.last_index() else {
             return self.floor();
         };
+
         let last = self.id_at(index)?;
         let missing = || io::Error::other(format!("log entry {index} is missing"));
         last.ok_or_else(missing).map(Some)
@@ -120,11 +121,13 @@ impl LogStore {
         write: impl FnOnce(qiang_storage::WriteCallback),
     ) -> io::Result<()> {
         self.wait_for_capacity().await;
+
         let (sender, receiver) = oneshot::channel();
         write(Box::new(move |result: Result<(), WriteError>| {
             // The receiver is gone only if the group is being shut down.
             let _ = sender.send(result);
         }));
+
         let closed = |_| io::Error::other("the store was closed before the write was durable");
         receiver.await.map_err(closed)?.map_err(io::Error::other)
     }
@@ -155,10 +158,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(to) => *to,
             Bound::Unbounded => u64::MAX,
         };
+
         // Entries that Raft has purged stay on disk for readers of the change feed. Raft must not
         // see them.
         let above_floor = self.log.floor().map_or(0, |(floor, _)| floor + 1);
         let mut next = from.max(above_floor).max(self.log.first_index().unwrap_or(0));
+
         let mut entries = Vec::new();
         while next < to {
             let read = self.read(next, to, READ_BYTES_MAX)?;
@@ -169,9 +174,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 self.log.check_fault().map_err(io::Error::other)?;
                 break;
             }
+
             next += read.len() as u64;
             entries.extend(read);
         }
+
         Ok(entries)
     }
 
@@ -239,6 +246,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let values: Vec<Bytes> = entries.into_iter().map(encode).collect();
         let first = first.unwrap_or_default();
+
         self.wait_for_capacity().await;
         self.log.append(
             first,

@@ -93,20 +93,25 @@ impl SequencerTask {
             is_disk_full: self.group.disk.refuses_grabs(),
             ..DecisionContext::at(now)
         });
+
         // This comes before the commands, whose new orders an earlier outage cannot have affected.
         let expiry_delay_ms = self.record_serving(sequencer, policy.expiry);
         let site_delay_ms = self.site_delay_ms(sequencer, policy.expiry);
+
         let takes_commands = sequencer.resolve_two_phase_orders()?;
         let own_changes = sequencer.batch_changes();
         let had_commands = takes_commands && self.decide_queued(sequencer)?;
         self.has_client_change = sequencer.batch_changes() > own_changes;
+
         if let Some(delay_ms) = expiry_delay_ms {
             sequencer.expire_orders(delay_ms.max(site_delay_ms))?;
         }
         if self.next_maintenance_at <= Instant::now() {
             self.run_maintenance(sequencer, now, policy.order_retention_ms)?;
         }
+
         sequencer.serve_waiting_lists()?;
+
         // Check the lease after the batch's last command has arrived. If the check came first, a
         // new leader could take over before that command arrives. The command's client might then
         // have seen newer state than this node has.
@@ -129,11 +134,13 @@ impl SequencerTask {
                 self.group.buyer_contact.observe(chunk.commands());
                 sequencer.submit(chunk, reply);
             }
+
             if commands == before {
                 break;
             }
             sequencer.decide()?;
         }
+
         // A batch takes at most one order search. A search costs as much time as many grabs, but it
         // writes no records, so the batch's size limit would not restrict searches.
         if let Some((search, reply)) = self.group.mailbox.take_search() {
@@ -141,6 +148,7 @@ impl SequencerTask {
             sequencer.submit(search, reply);
             sequencer.decide()?;
         }
+
         Ok(commands > 0)
     }
 
@@ -151,12 +159,14 @@ impl SequencerTask {
         retention_ms: u64,
     ) -> Result<(), Fatal> {
         self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL;
+
         sequencer.undo_early_ends(self.context.steady_time.now())?;
         let ahead_ms = self.context.steady_time.ahead_ms(now);
         let is_behind = sequencer.run_maintenance(Retention {
             closed_ms: retention_ms.saturating_add(ahead_ms),
             while_open_ms: retention_ms.max(GRAB_RETRY_WINDOW_MS).saturating_add(ahead_ms),
         })?;
+
         if is_behind {
             // Set a timer for the next maintenance, because no command may arrive to wake the task.
             self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL_BEHIND;
@@ -166,6 +176,7 @@ impl SequencerTask {
                 mailbox.wake();
             });
         }
+
         Ok(())
     }
 
@@ -186,6 +197,7 @@ impl SequencerTask {
         let voters = self.group.with_metrics(|metrics| members(metrics).0);
         let voters = voters.unwrap_or_default();
         let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
+
         // Wait for at least three readings, because it takes two other clocks to overrule this
         // node's clock.
         let needed = (voters.len() / 2 + 1).max(3).min(voters.len());

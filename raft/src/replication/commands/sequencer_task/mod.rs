@@ -132,6 +132,7 @@ pub async fn run_sequencer_task(mut task: SequencerTask, stop: Arc<AtomicBool>) 
     // A simulation detects stalled shards by itself.
     let _guard = (!is_simulated()).then_some(AbortOnPanic);
     let mailbox = task.group.mailbox.clone();
+
     while !stop.load(Ordering::Acquire) {
         if !task.run_iteration().await {
             match task.wake_at.take() {
@@ -141,6 +142,7 @@ pub async fn run_sequencer_task(mut task: SequencerTask, stop: Arc<AtomicBool>) 
         }
         task.end_iteration().await;
     }
+
     task.shut_down();
 }
 
@@ -217,6 +219,7 @@ impl SequencerTask {
         if let Some(took) = self.pacer.track(sequencer.pending()) {
             self.group.health().last_commit = Some((took, self.has_backlog()));
         }
+
         if sequencer.is_unloaded() {
             // The empty shards must not be published. Loading the snapshot may fail and stop Raft.
             if let Some(fault) = self.group.raft().and_then(|raft| raft.fault()) {
@@ -224,10 +227,12 @@ impl SequencerTask {
             }
             return Ok(refuse_queued(&self.group) || had_events);
         }
+
         self.injected_delays.before_deciding().await;
         if self.context.waits_for_clocks && sequencer.deciding() {
             self.context.waits_for_clocks = self.lacks_clock_readings();
         }
+
         let block = self.sales_block(sequencer);
         let had_commands = match block {
             None if self.should_run_batch(sequencer) => {
@@ -249,12 +254,15 @@ impl SequencerTask {
                 self.has_lost_quorum() && refuse_queued(&self.group)
             }
         };
+
         self.pacer.track(sequencer.pending());
         sequencer.take_actions(&mut self.actions);
         let had_actions = !self.actions.is_empty();
+
         // Publish before replying. A client that has its reply must be able to read the flow of its
         // command.
         self.group.publish(sequencer, block.is_none());
+
         if had_actions {
             self.injected_delays.before_acting().await;
         }
@@ -264,13 +272,17 @@ impl SequencerTask {
         self.apply_actions();
         let read_view_index = &self.group.read_view_index;
         read_view_index.store(sequencer.applied_index(), Ordering::Release);
+
         // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
         let may_sell = self.sales_block(sequencer).is_none();
         let leadership = if may_sell { self.leadership } else { None };
         self.group.publish_leader_term(leadership.map(|leadership| leadership.leader_id.term));
+
         sequencer.rebuild_filters();
         self.manage_memory(sequencer);
+
+        // Decide whether the next iteration starts at once, or when the pacer allows it.
         let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
         let has_work = has_work && may_sell;
         let has_more = has_work && self.should_run_batch(sequencer);
@@ -278,6 +290,7 @@ impl SequencerTask {
         if has_work && !is_busy {
             self.wake_at = self.paced_batch_at();
         }
+
         Ok(is_busy)
     }
 
@@ -288,9 +301,11 @@ impl SequencerTask {
             return;
         }
         self.next_size_at = now + SIZE_INTERVAL;
+
         let shards = sequencer.replica().shards();
         let bytes: Vec<u64> = shards.map(|shard| shard.heap_bytes() as u64).collect();
         self.group.memory.set_shard_bytes(&bytes);
+
         let discarded = sequencer.take_discarded();
         if !discarded.is_empty() {
             in_background(|| drop(discarded));
@@ -339,6 +354,7 @@ impl SequencerTask {
             self.no_quorum_since = None;
             return false;
         }
+
         let since = *self.no_quorum_since.get_or_insert_with(Instant::now);
         since.elapsed() >= NO_QUORUM_TIMEOUT
     }
@@ -353,19 +369,23 @@ impl SequencerTask {
         if let Some(fault) = raft.fault() {
             return Err(StopReason::Raft(fault));
         }
+
         let now = Instant::now();
         let leads = raft.is_leader();
         if leads && now < self.next_blank_at {
             return Ok(());
         }
+
         // Raft itself proposes a no-op entry after an election. Advance the timer on a follower
         // too. If this node is then elected, Raft's entry has time to commit before another is
         // proposed.
         self.next_blank_at = now + BLANK_INTERVAL;
+
         // Another no-op entry would only queue behind the entries that wait for a data centre.
         if !leads || self.group.sites.is_holding() {
             return Ok(());
         }
+
         raft.propose_blank();
         Ok(())
     }
@@ -376,10 +396,12 @@ impl SequencerTask {
             why,
             "the shards stopped: restart the node to recover them from their flows"
         );
+
         self.group.set_stopped(Some(why.to_owned()));
         self.group.deciding.store(false, Ordering::Relaxed);
         self.group.publish_leader_term(None);
         self.shut_down_raft();
+
         // This frees all orders, and the `meta` group must keep running meanwhile.
         self.actions = blocking_in_place(|| sequencer.abandon()).await;
         self.apply_actions();
@@ -398,6 +420,7 @@ impl SequencerTask {
                 return was_busy;
             }
         }
+
         self.shut_down_raft();
         was_busy
     }
@@ -419,6 +442,7 @@ impl SequencerTask {
             self.actions = sequencer.abandon();
             self.apply_actions();
         }
+
         refuse_queued(&self.group);
         while self.group.mailbox.take_log().is_some() {}
     }
@@ -437,6 +461,7 @@ fn refuse_queued(group: &ShardGroup) -> bool {
         reply.refuse(&Refusal::Unavailable);
         any = true;
     }
+
     mailbox.end_batch();
     any
 }
