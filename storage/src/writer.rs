@@ -76,7 +76,8 @@ impl WriterThread {
     fn update_watermark(&mut self) {
         if self.synced > self.watermark {
             self.core.on_synced(self.synced);
-            (self.watermark, self.last_watermark_update) = (self.synced, Instant::now());
+            self.watermark = self.synced;
+            self.last_watermark_update = Instant::now();
         }
     }
 
@@ -124,7 +125,7 @@ impl WriterThread {
         }
         let summary = open_batch.summary;
 
-        let begun = Instant::now();
+        let started = Instant::now();
         if let Some(database) = self.core.database.rocks() {
             self.flushes.before_write(database, summary.bytes);
         }
@@ -138,11 +139,12 @@ impl WriterThread {
         }
 
         if summary.awaited && matches!(status, Ok(WriteStatus::Unsynced | WriteStatus::Synced)) {
-            self.core.stats.on_sync(begun.elapsed(), summary.entries, summary.bytes);
+            self.core.stats.on_sync(started.elapsed(), summary.entries, summary.bytes);
         }
 
         let needs_test = summary.tests_disk && status != Ok(WriteStatus::Synced);
-        let is_disk_tested = !needs_test || self.core.test_disk();
+        let is_disk_tested = if needs_test { self.core.test_disk() } else { true };
+
         let result = status.map(|_| ());
         for operation in self.taken.drain(..) {
             operation.finish_tested(result.clone(), is_disk_tested);

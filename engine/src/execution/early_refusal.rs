@@ -42,7 +42,9 @@ pub fn refuse(
         return None;
     }
 
-    let (terms, attempts) = (published.terms(), published.attempts());
+    let terms = published.terms();
+    let attempts = published.attempts();
+
     // The shard actor checks the channel before the promotion.
     grab.check_channel().ok()?;
     let item = grab.items.first()?;
@@ -152,7 +154,7 @@ fn overtakes_max(
 
     // Earlier grabs use up the rate window's attempts. They may all be from the same caller, too.
     // One attempt must remain for this grab.
-    let left = published.attempts().left(terms, grab.caller_limits.attempts, context);
-    let left = left.into_iter().chain(caller_attempts).min();
+    let window_attempts = published.attempts().left(terms, grab.caller_limits.attempts, context);
+    let left = window_attempts.into_iter().chain(caller_attempts).min();
     left.map_or(u64::MAX, |left| left.saturating_sub(1))
 }

@@ -55,8 +55,8 @@ pub(crate) fn decide_queued(
     executor: &dyn Executor,
     extra_threads: usize,
 ) -> Result<(), ApplyError> {
-    let busy = actors.iter().filter(|actor| !actor.queue.is_empty());
-    let busy = busy.map(|actor| actor.index).collect();
+    let busy =
+        actors.iter().filter(|actor| !actor.queue.is_empty()).map(|actor| actor.index).collect();
     let job = Arc::new(DecideJob {
         shard_count: actors.len(),
         actors: RunQueue::new(actors, busy),
@@ -97,15 +97,15 @@ impl DecideJob {
             }
 
             // Park before counting down, so that the last thread to arrive finds every actor.
-            let own = actor.index;
+            let shard_index = actor.index;
             self.actors.park(actor);
             if self.barriers[task.barrier as usize].fetch_sub(1, Ordering::AcqRel) > 1 {
                 return;
             }
 
             self.execute_at_barrier(task);
-            self.actors.wake(task.required.without(own));
-            actor = self.actors.take(own);
+            self.actors.wake(task.required.without(shard_index));
+            actor = self.actors.take(shard_index);
         }
         self.actors.finish(actor);
     }
@@ -115,8 +115,9 @@ impl DecideJob {
         if actor.prefetched == 0 && !actor.queue.is_empty() {
             actor.prefetched = actor.queue.len().min(PREFETCH_MAX);
             let mut prefetcher = Prefetcher::default();
-            let upcoming = actor.queue.iter().take(PREFETCH_MAX);
-            for task in upcoming.filter(|task| task.required.is_single()) {
+            for task in
+                actor.queue.iter().take(PREFETCH_MAX).filter(|task| task.required.is_single())
+            {
                 prefetcher.command(&actor.shard, self.command(*task));
             }
             prefetcher.fetch();
@@ -130,8 +131,8 @@ impl DecideJob {
     // Kept out of line, so that its stack frame does not slow down commands of one shard.
     #[inline(never)]
     fn execute_at_barrier(&self, task: Task) {
-        let actors = task.required.iter().map(|index| self.actors.take(index));
-        let mut actors: SmallVec<[_; SHARDS as usize]> = actors.collect();
+        let mut actors: SmallVec<[_; SHARDS as usize]> =
+            task.required.iter().map(|index| self.actors.take(index)).collect();
 
         let shards = self.shard_set(&actors, task);
         shards.prefetch(task.first_shard, self.command(task));
@@ -164,7 +165,8 @@ impl DecideJob {
         actors: &mut [Box<ShardActor>],
         task: Task,
     ) -> Result<CommandResult, ApplyError> {
-        let (command, context) = (self.command(task), &self.context);
+        let command = self.command(task);
+        let context = &self.context;
         let shards = self.shard_set(actors, task);
 
         let mut refused = RefusedLines::default();
@@ -192,8 +194,10 @@ impl DecideJob {
 
         // Apply each record at once, so that the next command sees its effect.
         for (shard, record) in records {
-            let owner = actors.iter_mut().find(|actor| actor.index == *shard);
-            let owner = owner.expect("a command writes only to shards that it requires");
+            let owner = actors
+                .iter_mut()
+                .find(|actor| actor.index == *shard)
+                .expect("a command writes only to shards that it requires");
             owner.accept(record)?;
             owner.accepted.size += record.size();
         }

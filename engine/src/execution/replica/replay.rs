@@ -61,15 +61,15 @@ impl Replica {
 
         let load = |actor: &ShardActor| loads[actor.index.index()];
         let apply = move |actor: &mut ShardActor| {
-            let mut sections = sections[actor.index.index()].iter();
-            sections.try_for_each(|(index, section)| apply_section(actor, *index, section))
+            sections[actor.index.index()]
+                .iter()
+                .try_for_each(|(index, section)| apply_section(actor, *index, section))
         };
-        let per_thread = ENTRY_BYTES_PER_THREAD_MIN;
-        let results = for_each(&mut self.actors, executor, load, per_thread, apply);
+        let results = for_each(&mut self.actors, executor, load, ENTRY_BYTES_PER_THREAD_MIN, apply);
 
         // Several shards may fail. The operator needs to know the first damaged entry.
-        let errors = results.into_iter().filter_map(Result::err);
-        errors.min_by_key(Fatal::index).map_or(Ok(()), Err)
+        let first_error = results.into_iter().filter_map(Result::err).min_by_key(Fatal::index);
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Applies a primary's switch between one and both data centres. All earlier change sets must
@@ -137,8 +137,7 @@ impl Replica {
     }
 
     fn skips(&self, shard: ShardIndex) -> bool {
-        let range = self.shard_range.as_ref();
-        range.is_some_and(|shards| !shards.contains(&shard.index()))
+        self.shard_range.as_ref().is_some_and(|shards| !shards.contains(&shard.index()))
     }
 }
 
@@ -148,8 +147,7 @@ fn apply_section(actor: &mut ShardActor, index: u64, section: &[u8]) -> Result<(
     let mut reader = SectionReader::new(section).map_err(undecodable)?;
 
     while let records @ [_, ..] = reader.next_records(PREFETCH_MAX).map_err(undecodable)? {
-        let applied = actor.apply(records);
-        applied.map_err(|source| Fatal::Apply { index, source })?;
+        actor.apply(records).map_err(|source| Fatal::Apply { index, source })?;
     }
 
     Ok(())

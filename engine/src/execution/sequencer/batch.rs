@@ -109,9 +109,10 @@ impl<R> Sequencer<R> {
             .back()
             .map_or(self.replica.last_change_set, |pending| pending.change_set_id);
         // An older leader would reset the count, so counting starts when there is none.
-        let counts = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
+        let is_counted = self.batch.context.protocol_version >= protocol::REPLACEMENTS;
         let client_changes = std::mem::take(&mut self.batch.client_changes);
-        let change_set_id = previous.next(write_session, if counts { client_changes } else { 0 });
+        let change_set_id =
+            previous.next(write_session, if is_counted { client_changes } else { 0 });
 
         let actors = &mut self.replica.actors;
         let sections = actors.iter().map(|actor| (actor.index, &actor.records));
@@ -163,7 +164,8 @@ impl<R> Sequencer<R> {
     /// If the change that was just accepted closes an order, adds the order's details to the log
     /// entry.
     fn describe(&mut self, records: &Records) {
-        let (context, (shard, first)) = (&self.batch.context, &records[0]);
+        let context = &self.batch.context;
+        let (shard, first) = &records[0];
         let closes_order =
             matches!(first, FlowRecord::Confirmed { .. } | FlowRecord::Returned { .. });
 

@@ -222,15 +222,12 @@ impl<R> Sequencer<R> {
                 outcomes.push(outcome.expect("every command was decided"));
             }
 
-            if chunk >= first_awaiting_commit {
-                let reply = self.batch.replies.len();
-                let changed = changed_waiting(&chunks[chunk], &outcomes);
-                (self.batch.changed_waiting).extend(changed.map(|position| (reply, position)));
-            }
-
             if chunk < first_awaiting_commit {
                 self.batch.awaiting_lease.push(DeferredReply { to, outcomes });
             } else {
+                let reply = self.batch.replies.len();
+                let changed = changed_waiting(&chunks[chunk], &outcomes);
+                self.batch.changed_waiting.extend(changed.map(|position| (reply, position)));
                 self.batch.replies.push(DeferredReply { to, outcomes });
             }
         }
@@ -260,11 +257,14 @@ impl EarlierCommands {
     /// The entry of a key. The caller must add at least one shard, because an empty mask means that
     /// the slot is free.
     fn shards_mut(&mut self, Key(hash): Key) -> &mut ShardMask {
-        let (fingerprint, last) = ((hash >> 48) as u16, self.0.len() - 1);
+        let fingerprint = (hash >> 48) as u16;
+        let last = self.0.len() - 1;
+
         let mut slot = hash as usize & last;
         while self.0[slot].1 != ShardMask::NONE && self.0[slot].0 != fingerprint {
             slot = (slot + 1) & last;
         }
+
         let entry = &mut self.0[slot];
         entry.0 = fingerprint;
         &mut entry.1

@@ -36,9 +36,8 @@ impl<R> Sequencer<R> {
             && let [(index, bytes), rest @ ..] = change_sets
         {
             let index = *index;
-            let change_set_ids = ChangeSet::peek(bytes);
             let (change_set_id, previous) =
-                change_set_ids.map_err(|source| Fatal::Decode { index, source })?;
+                ChangeSet::peek(bytes).map_err(|source| Fatal::Decode { index, source })?;
 
             if change_set_id == oldest.change_set_id {
                 let marks = marks_in(bytes).map_err(|source| Fatal::Decode { index, source })?;

@@ -222,20 +222,23 @@ pub struct OrderReplaced {
 impl OrderReplaced {
     /// Whether a waiting order was served, or a returned order is held again.
     pub fn is_grant(&self) -> bool {
-        let before = self.before.as_ref();
-        before.is_some_and(|before| before.state.is_waiting()) && !self.changes_waiting_order()
-            || self.holds_again()
+        let was_waiting = self.before.as_ref().is_some_and(|before| before.state.is_waiting());
+        (was_waiting && !self.changes_waiting_order()) || self.holds_again()
     }
 
     /// Whether an order that had expired or was emptied is held again.
     pub fn holds_again(&self) -> bool {
-        let (after, extras) = (&self.after, self.after.extras());
+        let after = &self.after;
+        let extras = after.extras();
+
         after.state == OrderState::Held
             && extras.checkout.is_some()
             && match &self.before {
                 Some(before) => !before.state.live(),
                 // If an exchange adds the sub-order instead, all its units are additions.
-                None => extras.additions.is_empty() && after.items.iter().any(|it| it.quantity > 0),
+                None => {
+                    extras.additions.is_empty() && after.items.iter().any(|item| item.quantity > 0)
+                }
             }
     }
 
@@ -246,18 +249,16 @@ impl OrderReplaced {
 
     /// Whether a waiting order was moved to the front of its list.
     pub fn moves_to_front(&self) -> bool {
-        let before = self.before.as_ref();
         self.changes_waiting_order()
-            && before.is_some_and(|before| before.state != self.after.state)
+            && self.before.as_ref().is_some_and(|before| before.state != self.after.state)
     }
 
     /// Whether a key of a held order gets another value.
     pub fn changes_keys(&self) -> bool {
-        let before = self.before.as_ref().filter(|it| it.state.holds_units());
+        let before = self.before.as_ref().filter(|before| before.state.holds_units());
         let known = before.map_or(&[][..], |before| &before.extras().keys);
         let is_changed = |key: &OrderKey| {
-            let mut known = known.iter();
-            known.any(|known| known.is_of(&key.promotion_id, &key.name) && known.hash != key.hash)
+            known.iter().any(|old| old.is_of(&key.promotion_id, &key.name) && old.hash != key.hash)
         };
 
         self.after.extras().keys.iter().any(is_changed)
@@ -271,8 +272,7 @@ impl OrderReplaced {
             Some(before) if !self.is_grant() => &before.extras().keys,
             _ => &[],
         };
-        let keys = self.after.extras().keys.iter();
-        keys.filter(move |key| !known.contains(key))
+        self.after.extras().keys.iter().filter(move |key| !known.contains(key))
     }
 
     /// For each line, its promotion and the units that the sub-order holds before and after.

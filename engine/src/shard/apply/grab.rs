@@ -26,8 +26,8 @@ impl Shard {
             if state.holds_units() {
                 self.move_units(number, item.quantity, Units::Remaining, Units::Held)?;
                 let remaining = self.promotions[number].counters.remaining;
-                (line.remaining, line.price) =
-                    (stored_remaining(remaining), self.promotions.derived(number).price);
+                line.remaining = stored_remaining(remaining);
+                line.price = self.promotions.derived(number).price;
             }
             lines.push(line);
         }

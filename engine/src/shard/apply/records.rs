@@ -47,9 +47,11 @@ impl Shard {
             FlowRecord::PinErased(erased) => self.erase_pin(erased, Apply),
             FlowRecord::Booked(booking) => self.book(booking, Apply),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Apply),
-            FlowRecord::PromotionPlanned(own) => {
-                self.replace_statement(&own.promotion_id, own.before.as_ref(), own.after.as_ref())
-            }
+            FlowRecord::PromotionPlanned(planned) => self.replace_statement(
+                &planned.promotion_id,
+                planned.before.as_ref(),
+                planned.after.as_ref(),
+            ),
             FlowRecord::PromotionReopened { changed, .. } => {
                 self.set_ended(&changed.promotion_id, None)?;
                 self.change_terms(changed, Apply)
@@ -92,9 +94,11 @@ impl Shard {
             FlowRecord::PinErased(erased) => self.erase_pin(erased, Revert),
             FlowRecord::Booked(booking) => self.book(booking, Revert),
             FlowRecord::RevenueCounted(counted) => self.count_revenue(counted, Revert),
-            FlowRecord::PromotionPlanned(own) => {
-                self.replace_statement(&own.promotion_id, own.after.as_ref(), own.before.as_ref())
-            }
+            FlowRecord::PromotionPlanned(planned) => self.replace_statement(
+                &planned.promotion_id,
+                planned.after.as_ref(),
+                planned.before.as_ref(),
+            ),
             FlowRecord::PromotionReopened { changed, ended_at } => {
                 self.change_terms(changed, Revert)?;
                 self.set_ended(&changed.promotion_id, Some(*ended_at))
@@ -123,7 +127,6 @@ impl Shard {
     }
 
     fn restore_orders(&mut self, orders: &[SubOrder]) -> Result<(), ApplyError> {
-        let mut orders = orders.iter();
-        orders.try_for_each(|order| self.restore_order(order))
+        orders.iter().try_for_each(|order| self.restore_order(order))
     }
 }

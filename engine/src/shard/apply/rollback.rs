@@ -101,12 +101,13 @@ impl Shard {
 
     /// Marks a held order that is about to be returned, if that abandons it. See `abandoned`.
     fn mark_abandoned(&mut self, slot: OrderSlot, reason: ReturnReason) {
-        let abandoned = |line: Line| {
+        let abandoned_id = |line: Line| {
             let promotion = &self.promotions[line.promotion];
             let is_abandoned = promotion.is_abandoned_by(reason, line.quantity);
             is_abandoned.then(|| promotion.id.clone())
         };
-        let abandoned: Vec<PromotionId> = self.orders.lines(slot).filter_map(abandoned).collect();
+        let abandoned: Vec<PromotionId> =
+            self.orders.lines(slot).filter_map(abandoned_id).collect();
 
         if !self.orders.get(slot).is_offer() {
             self.orders.mark(slot, |extras| &mut extras.abandoned, &abandoned);

@@ -29,8 +29,9 @@ impl ShardSet<'_> {
     ) -> Result<Decision, Rejection> {
         let sub_order = self.find(order_id, promotion_hint)?;
         if let Some(payment) = payment {
-            let decided = self.decide_payment(sub_order, payment, context);
-            return decided.map_err(|rejection| self.showing_order(rejection, sub_order));
+            return self
+                .decide_payment(sub_order, payment, context)
+                .map_err(|rejection| self.showing_order(rejection, sub_order));
         }
 
         match self.order_at(sub_order).state() {
@@ -89,7 +90,8 @@ pub(crate) fn closing_record(
                 OrderState::Waiting { ticket } => ReturnedFrom::Waiting { ticket },
             };
 
-            let (order_id, mut lines) = (order.id(), order.local_items());
+            let order_id = order.id();
+            let mut lines = order.local_items();
             if !state.holds_units() {
                 lines.iter_mut().for_each(|line| line.quantity = 0);
             }

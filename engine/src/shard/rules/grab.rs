@@ -63,12 +63,14 @@ impl ShardSet<'_> {
         keys: Vec<OrderKey>,
         context: &DecisionContext,
     ) -> Result<Decision, Rejection> {
+        let now = context.now;
         grab.check_channel()?;
 
         // Check each item against its promotion, and note its shard and its pools.
-        let (mut placement, now) = (Placement::with_keys(keys), context.now);
+        let mut placement = Placement::with_keys(keys);
         for (shard_index, item) in self.items_with_shards(first_shard, grab) {
-            let (shard, id) = (self.shard(shard_index), &item.promotion_id);
+            let shard = self.shard(shard_index);
+            let id = &item.promotion_id;
             let purchase = purchase_of(grab, item, now);
 
             let number = check_on_sale(&shard.promotions, id, &grab.channel, grab.waits(), now)?;

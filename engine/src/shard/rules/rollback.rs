@@ -108,7 +108,9 @@ impl ShardSet<'_> {
         missing: &[PromotionId],
         has_same_reason: bool,
     ) -> Result<bool, Rejection> {
-        let (items, order) = (self.missing_items(first, missing)?, self.whole_order(first));
+        let items = self.missing_items(first, missing)?;
+        let order = self.whole_order(first);
+
         let is_withdrawn = |item: &Item| order.extras().missing.contains(&item.promotion_id);
         Ok(if order.was_granted() { items.iter().all(is_withdrawn) } else { has_same_reason })
     }
@@ -124,8 +126,8 @@ impl ShardSet<'_> {
         }
 
         let lines = with_pools(items, self.order_at(first).pool_links());
-        let lines = lines.iter().filter(|line| line.quantity > 0);
-        records.extend(lines.map(|line| self.withdrawal_record(line, now)));
+        let lines_with_units = lines.iter().filter(|line| line.quantity > 0);
+        records.extend(lines_with_units.map(|line| self.withdrawal_record(line, now)));
     }
 
     /// Cancels an order whose grab has not arrived. It stores a tombstone, which makes the late

@@ -51,8 +51,7 @@ fn merge(early: EarlyResults, decided: PerCommand<CommandResult>) -> PerCommand<
 
     let mut results = PerCommand::with_capacity(early.len() + decided.len());
     let mut decided = decided.into_iter();
-    let first = early.into_iter().filter_map(|early| early.or_else(|| decided.next()));
-    results.extend(first);
+    results.extend(early.into_iter().filter_map(|early| early.or_else(|| decided.next())));
     results.extend(decided);
     results
 }
@@ -107,26 +106,31 @@ impl Router {
         if self.leader(0) != Some(self.groups.node_id) {
             let router = self.clone();
             let request_task = async move {
-                let outcomes = router.route(ListKind::Batch, commands.into(), deadline);
-                on_complete(outcomes.await);
+                let outcomes = router.route(ListKind::Batch, commands.into(), deadline).await;
+                on_complete(outcomes);
             };
-            return drop(self.groups.node_runtime.enter(|| spawn(request_task)));
+            self.groups.node_runtime.enter(|| spawn(request_task));
+            return;
         }
 
         // The router owns the mailbox, so a queued list must not keep the router alive.
         let router = Arc::downgrade(self);
         let on_first_attempt = move |commands: &[Command], outcomes: PerCommand<CommandResult>| {
-            let needs_retry = !are_final(commands, &outcomes);
-            let Some(router) = needs_retry.then(|| router.upgrade()).flatten() else {
+            if are_final(commands, &outcomes) {
+                return on_complete(outcomes);
+            }
+            let Some(router) = router.upgrade() else {
                 return on_complete(outcomes);
             };
 
-            let (commands, node_runtime) = (commands.to_vec(), router.groups.node_runtime.clone());
+            let commands = commands.to_vec();
+            let node_runtime = router.groups.node_runtime.clone();
             let request_task = async move {
-                let here = Some(Target::Leader(router.groups.node_id));
-                let result = (here, AttemptResult::Completed(outcomes));
-                let outcomes = router.retry(ListKind::Batch, &commands, result, deadline);
-                on_complete(outcomes.await);
+                let target = Some(Target::Leader(router.groups.node_id));
+                let first_attempt = (target, AttemptResult::Completed(outcomes));
+                let outcomes =
+                    router.retry(ListKind::Batch, &commands, first_attempt, deadline).await;
+                on_complete(outcomes);
             };
             node_runtime.enter(|| spawn(request_task));
         };
@@ -148,7 +152,9 @@ impl Router {
         }
 
         let list = &CommandList::new(commands);
-        let (target, commands) = (self.target(0), list.commands());
+        let target = self.target(0);
+        let commands = list.commands();
+
         match self.attempt(target, kind, list, deadline).await {
             AttemptResult::Completed(outcomes) if are_final(commands, &outcomes) => outcomes,
             result => Box::pin(self.retry(kind, commands, (target, result), deadline)).await,
@@ -197,9 +203,9 @@ impl Router {
                 target = relay.map(Target::Relay).or(target);
             }
 
-            let again = unresolved.iter().map(|at| commands[*at].clone());
-            let again = CommandList::new(again.collect::<PerCommand<_>>());
-            result = self.attempt(target, kind, &again, deadline).await;
+            let resent: PerCommand<_> = unresolved.iter().map(|at| commands[*at].clone()).collect();
+            let list = CommandList::new(resent);
+            result = self.attempt(target, kind, &list, deadline).await;
         }
     }
 
@@ -231,7 +237,7 @@ impl Router {
         command: &Command,
         unsubmitted: &[Command],
     ) -> Option<CommandResult> {
-        (self.early).answer(&self.groups.shards, None, command, unsubmitted)
+        self.early.answer(&self.groups.shards, None, command, unsubmitted)
     }
 
     /// Removes the commands that this node can answer without the sequencer, and returns their
@@ -253,12 +259,13 @@ impl Router {
 
         // Move the commands that need the sequencer to the front, and keep their order.
         let mut sampler = RefusalSampler::default();
-        let (list, mut kept) = (commands.as_mut_slice(), 0);
+        let list = commands.as_mut_slice();
+        let mut kept = 0;
         for at in 0..list.len() {
             if matches!(list[at], Command::Grab(_))
                 && sampler.selects(kept)
                 && let Some(result) =
-                    (self.early).answer(group, kind.shard_index(), &list[at], &list[..kept])
+                    self.early.answer(group, kind.shard_index(), &list[at], &list[..kept])
             {
                 sampler.on_refused();
                 if early.len() < at {
@@ -295,8 +302,7 @@ impl Router {
 
         let group = &self.groups.shards;
         if group.with_metrics(|metrics| metrics.state.is_leader()) != Some(true) {
-            let leader = group.leader();
-            let mut leader = leader.filter(|leader| *leader != self.groups.node_id);
+            let mut leader = group.leader().filter(|leader| *leader != self.groups.node_id);
             if should_relay {
                 // Raft keeps reporting the last leader even after it has become unreachable.
                 if leader.is_some() && self.has_lost_leader() {
@@ -388,10 +394,12 @@ impl Router {
 
         let state = self.groups.meta_state.borrow();
         let placement = &state.cluster.placement;
-        let first = placement.leader.into_iter();
-        let others =
-            first.chain(placement.voters.iter().copied()).filter(|id| *id != self.groups.node_id);
-        let others: Vec<u64> = others.collect();
+        let others: Vec<u64> = placement
+            .leader
+            .into_iter()
+            .chain(placement.voters.iter().copied())
+            .filter(|id| *id != self.groups.node_id)
+            .collect();
         others.get(attempt % others.len().max(1)).copied()
     }
 
@@ -405,10 +413,9 @@ impl Router {
         }
 
         let stopped = || group.stopped().is_some() || self.groups.store.fault().is_some();
-        let own = self.groups.node_id;
         let alone = || {
             let state = self.groups.meta_state.borrow();
-            state.cluster.voters().iter().all(|id| *id == own)
+            state.cluster.voters().iter().all(|id| *id == self.groups.node_id)
         };
         stopped() && alone()
     }

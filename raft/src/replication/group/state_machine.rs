@@ -147,7 +147,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMetaOf<TypeConfig>,
         file: SnapshotFile,
     ) -> Result<(), io::Error> {
-        let (log, snapshots, index) = (self.log.clone(), self.snapshots.clone(), file.index);
+        let log = self.log.clone();
+        let snapshots = self.snapshots.clone();
+        let index = file.index;
 
         match &mut self.state {
             Machine::Sales(sequencer) => {

@@ -39,20 +39,17 @@ pub struct LogStore {
 
 impl LogStore {
     pub fn new(log: GroupLog) -> Self {
-        let election_hold = None;
-        LogStore { log, election_hold }
+        LogStore { log, election_hold: None }
     }
 
     /// Makes each vote that Raft stores start or end this hold.
     pub fn with_election_hold(self, hold: ElectionHold) -> Self {
-        let election_hold = Some(hold);
-        LogStore { election_hold, ..self }
+        LogStore { election_hold: Some(hold), ..self }
     }
 
     /// The last entry that Raft has purged.
     pub fn floor(&self) -> io::Result<Option<LogId>> {
-        let floor = self.log.floor();
-        floor.map(|(_, marker)| decode("the purge marker", &marker)).transpose()
+        self.log.floor().map(|(_, marker)| decode("the purge marker", &marker)).transpose()
     }
 
     /// The id of the last entry, or of the last purged entry if the log is empty.
@@ -68,22 +65,18 @@ impl LogStore {
 
     /// The id of the entry at `index`, if the log has it.
     pub fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
-        let values = self.log.read(index, index + 1, 1);
-        let values = values.map_err(io::Error::other)?;
-        let value = values.first();
-        value.map(|value| decode_log_id(index, value)).transpose()
+        let values = self.log.read(index, index + 1, 1).map_err(io::Error::other)?;
+        values.first().map(|value| decode_log_id(index, value)).transpose()
     }
 
     /// The last log id that this node had when it left the group.
     pub fn tombstone(&self) -> io::Result<Option<LogId>> {
-        let tombstone = self.log.tombstone();
-        tombstone.map(|marker| decode("the tombstone", &marker)).transpose()
+        self.log.tombstone().map(|marker| decode("the tombstone", &marker)).transpose()
     }
 
     /// The last entry that this node knows to be committed.
     pub fn committed(&self) -> io::Result<Option<LogId>> {
-        let committed = self.log.committed();
-        committed.map(|(_, marker)| decode("the committed marker", &marker)).transpose()
+        self.log.committed().map(|(_, marker)| decode("the committed marker", &marker)).transpose()
     }
 
     /// Whether this node has ever stored anything for the group.
@@ -94,8 +87,7 @@ impl LogStore {
 
     /// The vote as last saved.
     pub fn vote(&self) -> io::Result<Option<VoteOf<TypeConfig>>> {
-        let vote = self.log.vote();
-        vote.map(|vote| decode("the stored vote", &vote)).transpose()
+        self.log.vote().map(|vote| decode("the stored vote", &vote)).transpose()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -202,8 +194,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Raft instance may have left unsynced writes, so this method waits until they are durable.
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         self.wait_until_durable().await?;
-        let (purged, last) = (self.floor()?, self.last()?);
-        Ok(LogState { last_purged_log_id: purged, last_log_id: last })
+        Ok(LogState { last_purged_log_id: self.floor()?, last_log_id: self.last()? })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {

@@ -99,9 +99,9 @@ impl SequencerTask {
         let site_delay_ms = self.site_delay_ms(sequencer, policy.expiry);
 
         let takes_commands = sequencer.resolve_two_phase_orders()?;
-        let own_changes = sequencer.batch_changes();
-        let had_commands = takes_commands && self.decide_queued(sequencer)?;
-        self.has_client_change = sequencer.batch_changes() > own_changes;
+        let changes_before = sequencer.batch_changes();
+        let had_commands = if takes_commands { self.decide_queued(sequencer)? } else { false };
+        self.has_client_change = sequencer.batch_changes() > changes_before;
 
         if let Some(delay_ms) = expiry_delay_ms {
             sequencer.expire_orders(delay_ms.max(site_delay_ms))?;
@@ -170,7 +170,8 @@ impl SequencerTask {
         if is_behind {
             // Set a timer for the next maintenance, because no command may arrive to wake the task.
             self.next_maintenance_at = Instant::now() + MAINTENANCE_INTERVAL_BEHIND;
-            let (at, mailbox) = (self.next_maintenance_at, self.group.mailbox.clone());
+            let at = self.next_maintenance_at;
+            let mailbox = self.group.mailbox.clone();
             spawn(async move {
                 tokio::time::sleep_until(at).await;
                 mailbox.wake();
@@ -194,8 +195,7 @@ impl SequencerTask {
     /// been wrong since its machine booted, and only enough other readings can correct it.
     pub(super) fn lacks_clock_readings(&mut self) -> bool {
         let since = *self.first_write_session_at.get_or_insert_with(Instant::now);
-        let voters = self.group.with_metrics(|metrics| members(metrics).0);
-        let voters = voters.unwrap_or_default();
+        let voters = self.group.with_metrics(|metrics| members(metrics).0).unwrap_or_default();
         let has_reading = |voter: &&u64| self.context.clock.has_reading(**voter);
 
         // Wait for at least three readings, because it takes two other clocks to overrule this

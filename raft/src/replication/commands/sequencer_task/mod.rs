@@ -225,7 +225,8 @@ impl SequencerTask {
             if let Some(fault) = self.group.raft().and_then(|raft| raft.fault()) {
                 return Err(StopReason::Raft(fault));
             }
-            return Ok(refuse_queued(&self.group) || had_events);
+            let had_commands = refuse_queued(&self.group);
+            return Ok(had_commands || had_events);
         }
 
         self.injected_delays.before_deciding().await;
@@ -234,26 +235,7 @@ impl SequencerTask {
         }
 
         let block = self.sales_block(sequencer);
-        let had_commands = match block {
-            None if self.should_run_batch(sequencer) => {
-                self.no_quorum_since = None;
-                self.run_batch(sequencer)?
-            }
-            Some(SalesBlock::NoWriteSession) => {
-                self.seek_write_session()?;
-                refuse_queued(&self.group)
-            }
-            Some(SalesBlock::Superseded) => refuse_queued(&self.group),
-            Some(SalesBlock::LeaderTransfer) => {
-                self.no_quorum_since = None;
-                false
-            }
-            // Refuse the queued commands, which would otherwise be decided long after their callers
-            // have timed out.
-            None | Some(SalesBlock::NoPermit | SalesBlock::NoClockReadings) => {
-                self.has_lost_quorum() && refuse_queued(&self.group)
-            }
-        };
+        let had_commands = self.handle_commands(sequencer, block)?;
 
         self.pacer.track(sequencer.pending());
         sequencer.take_actions(&mut self.actions);
@@ -270,8 +252,7 @@ impl SequencerTask {
             self.withdraw_proposals();
         }
         self.apply_actions();
-        let read_view_index = &self.group.read_view_index;
-        read_view_index.store(sequencer.applied_index(), Ordering::Release);
+        self.group.read_view_index.store(sequencer.applied_index(), Ordering::Release);
 
         // Publishing the term enables early refusals. Do it only after the actions have updated the
         // read view, so that no refusal is based on an outdated view.
@@ -283,8 +264,7 @@ impl SequencerTask {
         self.manage_memory(sequencer);
 
         // Decide whether the next iteration starts at once, or when the pacer allows it.
-        let has_work = !self.group.mailbox.idle() || sequencer.is_scanning_lists();
-        let has_work = has_work && may_sell;
+        let has_work = (!self.group.mailbox.idle() || sequencer.is_scanning_lists()) && may_sell;
         let has_more = has_work && self.should_run_batch(sequencer);
         let is_busy = had_events || had_commands || had_actions || has_more;
         if has_work && !is_busy {
@@ -292,6 +272,35 @@ impl SequencerTask {
         }
 
         Ok(is_busy)
+    }
+
+    /// Decides the queued commands, refuses them, or leaves them queued. Returns whether it took
+    /// any from the mailbox.
+    fn handle_commands(
+        &mut self,
+        sequencer: &mut Sequencer<ReplySender>,
+        block: Option<SalesBlock>,
+    ) -> Result<bool, StopReason> {
+        Ok(match block {
+            None if self.should_run_batch(sequencer) => {
+                self.no_quorum_since = None;
+                self.run_batch(sequencer)?
+            }
+            Some(SalesBlock::NoWriteSession) => {
+                self.seek_write_session()?;
+                refuse_queued(&self.group)
+            }
+            Some(SalesBlock::Superseded) => refuse_queued(&self.group),
+            Some(SalesBlock::LeaderTransfer) => {
+                self.no_quorum_since = None;
+                false
+            }
+            // Refuse the queued commands, which would otherwise be decided long after their callers
+            // have timed out.
+            None | Some(SalesBlock::NoPermit | SalesBlock::NoClockReadings) => {
+                if self.has_lost_quorum() { refuse_queued(&self.group) } else { false }
+            }
+        })
     }
 
     /// Publishes the size of the shards, and frees what they have discarded.
@@ -302,8 +311,8 @@ impl SequencerTask {
         }
         self.next_size_at = now + SIZE_INTERVAL;
 
-        let shards = sequencer.replica().shards();
-        let bytes: Vec<u64> = shards.map(|shard| shard.heap_bytes() as u64).collect();
+        let bytes: Vec<u64> =
+            sequencer.replica().shards().map(|shard| shard.heap_bytes() as u64).collect();
         self.group.memory.set_shard_bytes(&bytes);
 
         let discarded = sequencer.take_discarded();
@@ -313,9 +322,9 @@ impl SequencerTask {
     }
 
     async fn end_iteration(&mut self) {
-        let (group, lease) = (&self.group, self.context.lease.get());
+        let lease = self.context.lease.get();
         let leads_without_lease = || {
-            let status = group.with_metrics(|metrics| raft_status(metrics, lease));
+            let status = self.group.with_metrics(|metrics| raft_status(metrics, lease));
             status.is_some_and(|status| status.leads && !status.has_quorum)
         };
         self.injected_delays.end_round(leads_without_lease).await;
@@ -325,8 +334,7 @@ impl SequencerTask {
     fn withdraw_proposals(&mut self) {
         self.actions.retain(|action| match *action {
             SequencerAction::Propose { change_set_id, .. } => {
-                let refused = LogEvent::Refused { change_set_id };
-                self.group.mailbox.push_log(refused);
+                self.group.mailbox.push_log(LogEvent::Refused { change_set_id });
                 false
             }
             _ => true,
@@ -455,13 +463,13 @@ fn new_sequencer(group: &ShardGroup) -> Sequencer<ReplySender> {
 
 /// Replies `unavailable` to every command in the mailbox. Returns whether there was any.
 fn refuse_queued(group: &ShardGroup) -> bool {
-    let mut any = false;
+    let mut had_commands = false;
     let mailbox = &group.mailbox;
     while let Some((_, reply)) = mailbox.take_commands().or_else(|| mailbox.take_search()) {
         reply.refuse(&Refusal::Unavailable);
-        any = true;
+        had_commands = true;
     }
 
     mailbox.end_batch();
-    any
+    had_commands
 }
