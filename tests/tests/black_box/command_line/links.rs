@@ -162,8 +162,8 @@ fn a_missing_file_or_heading_is_detected() {
     assert_eq!(links, ["#comment-ab", "gone.md"]);
     assert_eq!(
         mentioned_pages(
-            "See ../docs/comparison.md. Or `docs/comparison.md#when-not-to-use-qiang`, not docs/node.toml"
+            "See ../docs/comparison.md. Or `docs/comparison.md#when-your-database-is-enough`, not docs/node.toml"
         ),
-        ["docs/comparison.md", "docs/comparison.md#when-not-to-use-qiang"]
+        ["docs/comparison.md", "docs/comparison.md#when-your-database-is-enough"]
     );
 }
