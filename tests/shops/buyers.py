@@ -153,7 +153,7 @@ class ShopBuyer(Buyer):
         self._key += refusal in ("order_returned", "stock_taken")
         if refusal not in (None, "unavailable"):
             for sku, line in self._cart.items():
-                if line["promotion_id"] not in reply.get("kept", []):
+                if line["promotion_id"] not in reply.get("kept", []) or sku in reply.get("repriced", []):
                     line.update(await self._product(sku))
         return refusal
 

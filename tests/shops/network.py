@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import ssl
 from collections.abc import Awaitable, Callable
 from urllib.parse import urlsplit
 
@@ -12,14 +13,16 @@ class Network:
         self.is_down = False
         self.loses_responses = False
         self.loses_settles = False
+        self.loses_polls = False
         # Runs once, after qiang has granted a grab and before the shop learns of it.
         self.after_next_grant: Callable[[], Awaitable[None]] | None = None
         self._writers: set[asyncio.StreamWriter] = set()
 
-    async def route_to(self, node: str) -> str:
-        """Returns the URL under which the shop reaches a local node."""
-        server = await asyncio.start_server(functools.partial(self._connect, urlsplit(node).port), "127.0.0.1", 0)
-        return f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async def route_to(self, node: str, tls: ssl.SSLContext | None = None) -> str:
+        """Returns the URL under which the shop reaches a local node. TLS ends here, so that faults see the requests."""
+        connect = functools.partial(self._connect, urlsplit(node).port)
+        server = await asyncio.start_server(connect, "127.0.0.1", 0, ssl=tls)
+        return f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
     def cut(self) -> None:
         self.is_down = True
@@ -38,6 +41,8 @@ class Network:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             while data := await reader.read(65536):
                 if self.loses_settles and b"settle" in data:
+                    return
+                if self.loses_polls and b"/v1/availability/list" in data:
                     return
                 if self.after_next_grant and b'"outcome":"granted"' in data:
                     action, self.after_next_grant = self.after_next_grant, None

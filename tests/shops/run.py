@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import random
+import ssl
 import tempfile
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
@@ -98,7 +99,7 @@ def token_in(folder: str, name: str) -> str:
 
 
 async def play_with_shop_token(scenarios: list[Scenario], shop: str, port: int) -> None:
-    """The demo has no tokens, so this starts a node with those of `qiang init`."""
+    """The demo has no tokens and no TLS, so this uses the tokens and the certificates of `qiang init`."""
     async with contextlib.AsyncExitStack() as stack:
         folder, binary = stack.enter_context(tempfile.TemporaryDirectory()), os.environ["QIANG_BINARY"]
         quiet = asyncio.subprocess.DEVNULL
@@ -115,11 +116,14 @@ async def play_with_shop_token(scenarios: list[Scenario], shop: str, port: int) 
         qiang = await stack.enter_async_context(AsyncClient([url], token=admin_token, timeout=WITHIN_S))
         # The client retries until the node is ready.
         await qiang.create_promotion("ready", quantity=1)
+        tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        tls.load_cert_chain(f"{folder}/cluster/127.0.0.1/node.pem", f"{folder}/cluster/127.0.0.1/node.key")
         command = [
             "env",
             f"QIANG_TOKEN={shop_token}",
+            f"QIANG_CA={folder}/cluster/authority.pem",
             f"{EXAMPLES}/{shop}/run",
-            f"--qiang={await network.route_to(url)}",
+            f"--qiang={await network.route_to(url, tls)}",
         ]
         stage = Stage(command, BUYERS[shop], port + 1, folder, qiang, network)
         stack.push_async_callback(stage.close)

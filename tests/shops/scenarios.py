@@ -12,7 +12,7 @@ from shop.checkout import SETTLE_MARGIN
 from stage import SALE, WITHIN_S, Stage, eventually
 
 MUG, CABLE, SNEAKERS = (PRODUCTS[sku].usual_cents for sku in ("mug", "cable", "sneakers"))
-EARBUDS = PRODUCTS["earbuds"].usual_cents
+EARBUDS, WATCH = PRODUCTS["earbuds"].usual_cents, PRODUCTS["smartwatch"].usual_cents
 MARGIN_MS = SETTLE_MARGIN.seconds * 1000
 # The default timeout of a call of the client library.
 CLIENT_TIMEOUT_S = 10
@@ -447,6 +447,102 @@ async def a_refused_checkout_does_not_hide_the_last_unit_from_its_buyer(s: Stage
     await s.pays(await s.reserves(ann), SALE + 3_000, mug=1, cable=2)
 
 
+async def mistaken_sale(s: Stage, payment_timeout_ms: int = 600_000) -> str:
+    """A sale of cables that also names the watch."""
+    return await s.sale("cable", 9, sku_ids=["cable", "smartwatch"], payment_timeout_ms=payment_timeout_ms)
+
+
+async def remove_watch(s: Stage, sale: str) -> None:
+    await s.qiang.merge_promotion(sale, sku_ids=["cable"])
+    await s.shows("smartwatch", WATCH)
+
+
+@scenario
+async def a_removed_sku_keeps_its_price_only_for_the_held_units(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), await s.reserves(smartwatch=1)
+    await remove_watch(s, sale)
+    await ann.choose(smartwatch=3)
+    assert await s.checks_out(ann) == "only_held_units"
+    await s.pays(await s.reserves(ann, smartwatch=1, cable=2), 3 * SALE, smartwatch=1, cable=2)
+
+
+@scenario
+async def a_removed_sku_loses_its_price_in_a_cart_that_holds_nothing(s: Stage) -> None:
+    sale, expired = await mistaken_sale(s), await s.reserves(smartwatch=1)
+    await s.expire(sale)
+    await (new := s.buyer()).choose(smartwatch=1)
+    await remove_watch(s, sale)
+    for buyer in (expired, new):
+        assert await s.checks_out(buyer) == "price_changed"
+        await s.pays(await s.reserves(buyer), WATCH, smartwatch=1)
+
+
+@scenario
+async def a_removed_sku_does_not_get_the_held_units_of_another_sku(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), await s.reserves(cable=2, smartwatch=1)
+    await remove_watch(s, sale)
+    await ann.choose(cable=0, smartwatch=3)
+    assert await s.checks_out(ann) == "only_held_units"
+    await s.pays(await s.reserves(ann, smartwatch=1), SALE, smartwatch=1)
+
+
+@scenario
+async def a_removed_sku_is_swapped_in_while_the_payment_page_is_open(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), s.buyer()
+    await ann.choose(cable=3, smartwatch=3)
+    await s.reserves(ann, smartwatch=0)
+    await remove_watch(s, sale)
+    await ann.choose(cable=0, smartwatch=3)
+    if isinstance(ann, OscarBuyer):
+        # Oscar would place the order from the edited basket, in which qiang sees the same line.
+        assert await ann.pay() == "price_changed"
+        await ann.choose(cable=3, smartwatch=0)
+        await s.reserves(ann)
+    await s.pays(ann, 3 * SALE, cable=3)
+
+
+@scenario
+async def a_removed_sku_is_not_reserved_again_by_a_payment_page_that_has_ended(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s, payment_timeout_ms=1_000), await s.reserves(smartwatch=1)
+    await s.holds(sale, 0)
+    await remove_watch(s, sale)
+    assert await ann.pay() == "price_changed"
+    await s.gets(ann, 0)
+
+
+@scenario
+async def a_removed_sku_is_settled_if_its_payment_has_started(s: Stage) -> None:
+    sale, ann = await mistaken_sale(s), await s.reserves(smartwatch=1)
+    await s.expire(sale)
+    await remove_watch(s, sale)
+    await s.pays(ann, SALE, smartwatch=1)
+
+
+@scenario
+async def an_ended_sale_keeps_its_holder_and_its_late_payer(s: Stage) -> None:
+    sale, late = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.expire(sale)
+    holder = await s.reserves(mug=2)
+    await s.qiang.merge_promotion(sale, ends_at=datetime.now(UTC))
+    await s.shows("mug", MUG)
+    await s.pays(await s.reserves(holder, cable=1), 2 * SALE + CABLE, mug=2, cable=1)
+    await s.pays(late, SALE, mug=1)
+
+
+@scenario
+async def a_stale_view_asks_the_buyer_to_retry_and_keeps_her_price(s: Stage) -> None:
+    sale, ann = await s.sale("mug", 9), await s.reserves(mug=1)
+    await s.expire(sale)
+    # The new process knows of no sale, so it cannot tell whether staff have removed the mug.
+    s.network.loses_polls = True
+    await s.kill_shop()
+    await s.start_shop()
+    assert await ann.check_out() == "unavailable"
+    s.network.loses_polls = False
+    await s.shows("mug", SALE)
+    await s.pays(await s.reserves(ann), SALE, mug=1)
+
+
 async def gets_no_sneakers(s: Stage, buyer: Buyer) -> None:
     """She insists, because a shop could fall back to the usual price after a refusal."""
     await buyer.choose(sneakers=1)
@@ -729,6 +825,26 @@ async def payment_notices_arrive_after_the_real_stock_has_returned(s: Stage) -> 
 
 
 @scenario
+@needs_notices
+async def a_late_notice_refunds_a_whole_line_that_lacks_a_unit_at_any_price(s: Stage) -> None:
+    s.set_stock("earbuds", 4)
+    at_usual_price = await s.reserves(earbuds=2)
+    sale, at_sale_price = await s.sale("earbuds", 2), await s.reserves(earbuds=2)
+    assert isinstance(at_usual_price, ShopBuyer) and isinstance(at_sale_price, ShopBuyer)
+    for buyer in (at_usual_price, at_sale_price):
+        await buyer.pay_without_notice()
+        s.query("UPDATE orders SET stock_until = ? WHERE buyer = ?", datetime.now(UTC).isoformat(), buyer.name)
+    await s.has_free_stock("earbuds", 4)
+    await s.expire(sale)
+    s.set_stock("earbuds", 1)
+    for buyer in (at_usual_price, at_sale_price):
+        await buyer.deliver_notice()
+    await s.is_idle()
+    await s.gets(at_sale_price, 0)
+    assert s.free_stock("earbuds") == 1
+
+
+@scenario
 async def an_order_is_paid_on_delivery_and_its_parcel_is_refused(s: Stage) -> None:
     mugs, lamps = await asyncio.gather(s.sale("mug", 1, limits=Limits(per_key={"card": 1})), s.sale("lamp", 1))
     ann = await s.reserves(mug=1, lamp=1)
@@ -835,11 +951,12 @@ RETENTION_SCENARIOS: dict[Scenario, str] = {
     the_shop_restarts_after_its_place_in_the_feed_was_deleted: "flow_retention_ms",
 }
 
-# In these, the shop has only the `shop.token` of `qiang init`. They make every call of the checkout guide.
+# In these, the shop has only the `shop.token` and the CA of `qiang init`. They make every call of the checkout guide.
 SHOP_TOKEN_SCENARIOS: list[Scenario] = [
     a_buyer_whose_payment_page_has_ended_keeps_her_pay_by,
     the_stock_is_taken_between_the_check_and_the_deduction,
     the_cart_is_edited,
+    a_removed_sku_keeps_its_price_only_for_the_held_units,
 ]
 
 QUICK_SCENARIOS: list[Scenario] = [
@@ -848,6 +965,7 @@ QUICK_SCENARIOS: list[Scenario] = [
     support_refunds_in_qiang,
     a_late_payment_finds_its_units,
     one_of_two_sales_is_called_off,
+    a_removed_sku_does_not_get_the_held_units_of_another_sku,
     sales_for_the_app_and_in_other_currencies_are_skipped,
     a_release_at_the_list_price_keeps_its_start_its_limit_and_its_stock,
     the_catalogue_has_fallen_below_the_price_of_the_sale,

@@ -1,4 +1,4 @@
-"""Connects Oscar to qiang, as docs/guides/checkout.md describes."""
+"""Connects Oscar to qiang, as docs/guides/checkout.md and checkout-stock.md describe."""
 
 import contextlib
 import logging
@@ -38,7 +38,7 @@ CHARGE_TIME_MAX = timedelta(seconds=20)
 # The time to pay that a buyer gets at least when she checks out again.
 TIME_TO_PAY_MIN = timedelta(seconds=10)
 
-qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN)
+qiang = Client(settings.QIANG_NODES, token=settings.QIANG_TOKEN, ssl=settings.QIANG_TLS)
 sales = qiang.sales_view("web")
 background = ThreadPoolExecutor()
 
@@ -128,12 +128,50 @@ def set_deadline(cart: Any, grant: Granted) -> datetime:
     return pay_by
 
 
+def held_units(number: str, cart: Any, lines: dict[str, list[Any]]) -> dict[str, int]:
+    """How many units of each line the order still holds, by SKU. The lines have the form of `Cart.granted`."""
+    try:
+        order = qiang.get_order(number, timeout=2)
+        held = Counter({it.promotion_id: it.quantity for it in order.items if order.state == "held"})
+    except ApiError as error:
+        if error.code != "order_not_found":
+            raise
+        held = Counter()
+
+    granted = Counter({(sku, sale): quantity for sku, (sale, quantity) in cart.granted.items()})
+    units = {}
+    for sku, (sale, quantity) in lines.items():
+        units[sku] = min(quantity, granted[sku, sale], held[sale])
+        held[sale] -= units[sku]
+    return units
+
+
+def check_sales(number: str, cart: Any, lines: dict[str, list[Any]]) -> str | None:
+    """Refuses a line whose sale has ended or has lost its SKU, unless the order still holds its units."""
+    left = {sku: line for sku, line in lines.items() if all(it.promotion_id != line[0] for it in sales.sales(sku))}
+    held = held_units(number, cart, left) if left else {}
+    if all(quantity <= held[sku] for sku, (_, quantity) in left.items()):
+        return None
+    if sales.stale:
+        return "unavailable"
+
+    repriced = {sku for sku in left if not held[sku]}
+    cart.quotes = {sku: quote for sku, quote in cart.quotes.items() if sku not in repriced}
+    cart.save(update_fields=["quotes"])
+    return "price_changed" if repriced else "only_held_units"
+
+
 class PreviewView(CardPaymentView):
     def generate_order_number(self, basket: Any) -> str:
         return str(100_000 + cart_of(basket).pk)
 
     def items(self) -> list[Line]:
         return sale_lines(cart_of(self.request.basket).quotes, self.request.basket.all_lines())
+
+    def items_by_sku(self) -> dict[str, list[Any]]:
+        """The sale lines in the form of `Cart.granted`."""
+        quotes, lines = cart_of(self.request.basket).quotes, self.request.basket.all_lines()
+        return {it.product.upc: [quotes[it.product.upc][0], it.quantity] for it in lines if it.product.upc in quotes}
 
     def get(self, request: Any, *args: Any, **kwargs: Any) -> Any:
         if refusal := self.reserve_or_redirect():
@@ -145,8 +183,8 @@ class PreviewView(CardPaymentView):
 
     def handle_place_order_submission(self, request: Any) -> Any:
         cart, items = cart_of(request.basket), self.items()
-        if cart.reserved != repr(items):
-            # A refusal or another tab has changed the prices that this page shows.
+        if cart.reserved != repr(items) or (items and cart.granted != self.items_by_sku()):
+            # A refusal or another tab has changed the goods or the prices that this page shows.
             return redirect("checkout:preview")
         is_late = items and cart.deadline <= timezone.now()
         if is_late and (refusal := self.reserve_or_redirect()):
@@ -205,11 +243,15 @@ class PreviewView(CardPaymentView):
             background.submit(qiang.reserve, **order, items=[], revision=time.time_ns() // 1000, timeout=2)
             stock.give_back(cart)
             return None
+        if refusal := check_sales(number, cart, self.items_by_sku()):
+            return refusal
         result = qiang.reserve(**order, items=items, timeout=2)
         if result.granted:
             # A call with fewer items only gives up a line, after a refusal.
             if items != self.items():
                 return None
+            cart.granted = self.items_by_sku()
+            cart.save(update_fields=["granted"])
             return self.deduct(until=set_deadline(cart, result) - STOCK_LEAD)
         held = {it.promotion_id for it in result.order.items if result.order.state == "held"} if result.order else set()
         if result.code == "price_changed" and result.promotion_id in held:

@@ -12,6 +12,8 @@ class Cart(models.Model):
     quotes = models.JSONField(default=dict)
     # The sale lines of the last preview, which qiang has granted.
     reserved = models.TextField()
+    # The promotion and the units of each SKU in the last grant. qiang knows only the promotions.
+    granted = models.JSONField(default=dict)
     # The end of the preview page, which is before qiang's `pay_by`, and whether the shop has tried to move that.
     deadline = models.DateTimeField(null=True)
     is_extended = models.BooleanField(default=False)

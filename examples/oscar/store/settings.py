@@ -8,6 +8,7 @@ from django.conf import settings
 from oscar import defaults
 
 from shop.catalogue import CURRENCY
+from shop.launch import tls_settings
 
 APPS = [app.replace("oscar.apps.partner.", "store.partner.") for app in oscar.INSTALLED_APPS]
 OSCAR = {name: value for name, value in vars(defaults).items() if name.isupper()} | {
@@ -49,6 +50,7 @@ def configure(nodes: list[str], database: str, proxies: int) -> None:
         **OSCAR,
         QIANG_NODES=nodes,
         QIANG_TOKEN=os.environ.get("QIANG_TOKEN"),
+        QIANG_TLS=tls_settings(),
         # The number of proxies in front of the shop that append to X-Forwarded-For.
         PROXIES=proxies,
         # The product class of the goods that are sold only through a sale.

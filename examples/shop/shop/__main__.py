@@ -21,7 +21,8 @@ async def serve(qiang: AsyncClient, arguments: argparse.Namespace) -> None:
         db.fill_warehouse(arguments.stock)
     except sqlite3.Error as error:
         raise launch.StartError(f"cannot open the database {arguments.database}: {error}") from None
-    checkout, view = Checkout(qiang, db, provider), qiang.sales_view("web")
+    view = qiang.sales_view("web")
+    checkout = Checkout(qiang, view, db, provider)
     feed = Feed(checkout, db)
     await view.wait_until_fresh(launch.FIRST_PRICES_S)
     runner = web.AppRunner(create_app(checkout, view, arguments.proxies), access_log=None)

@@ -57,7 +57,7 @@ def checked(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> Lin
     has_usual_price = line.price_cents == product.usual_cents
     if line.promotion_id is None:
         return line if has_usual_price and not lacks_sale(line) else None
-    # A buyer keeps reserved units after their sale has ended.
+    # A buyer keeps held units after their sale has left the view. The checkout asks qiang how many those are.
     has_price = {it.promotion_id: it.has_sale_price for it in reserved if it.sku == line.sku}
     has_price |= {it.promotion_id: it.price is not None for it in offers_of(product, view)}
     if line.promotion_id not in has_price:
@@ -65,6 +65,11 @@ def checked(line: Line, view: qiang.AsyncSalesView, reserved: list[Line]) -> Lin
     if not has_price[line.promotion_id]:
         return replace(line, has_sale_price=False) if has_usual_price else None
     return line if product.is_sale_only or line.price_cents <= product.usual_cents else None
+
+
+def has_left_sale(line: Line, view: qiang.AsyncSalesView) -> bool:
+    """Whether the line's sale has ended, or staff have removed the SKU from it."""
+    return bool(line.promotion_id) and all(it.promotion_id != line.promotion_id for it in view.sales(line.sku))
 
 
 def sale_lines(cart: list[Line]) -> list[qiang.Line]:

@@ -1,6 +1,6 @@
 """Everything that the shop asks qiang about an order.
 
-docs/guides/checkout.md explains the purchase, and docs/guides/checkout-refunds.md what can follow it.
+docs/guides/checkout.md explains the purchase, checkout-stock.md the real stock, and checkout-refunds.md the rest.
 
 Invariant: a paid unit is shipped only if the warehouse has it and qiang has sold it. Otherwise it is refunded, even if
 the shop crashes.
@@ -15,9 +15,9 @@ from datetime import UTC, datetime, timedelta
 from weakref import WeakValueDictionary
 
 import qiang
-from qiang import ApiError, AsyncClient, Granted, QiangError, Refusal
+from qiang import ApiError, AsyncClient, AsyncSalesView, Granted, QiangError, Refusal
 
-from .cart import Line, lacks_sale, sale_lines, sale_units
+from .cart import Line, has_left_sale, lacks_sale, sale_lines, sale_units
 from .database import Database
 from .provider import Provider
 
@@ -38,11 +38,13 @@ class CartRefusal:
     code: str
     # The promotions whose lines keep their prices. The other lines get today's.
     kept: Collection[str] = ()
+    # The SKUs that get today's prices even if their promotion is in `kept`, because several SKUs can share one.
+    repriced: Collection[str] = ()
 
 
 class Checkout:
-    def __init__(self, qiang: AsyncClient, db: Database, provider: Provider) -> None:
-        self.qiang, self.db, self.provider = qiang, db, provider
+    def __init__(self, qiang: AsyncClient, view: AsyncSalesView, db: Database, provider: Provider) -> None:
+        self.qiang, self.view, self.db, self.provider = qiang, view, db, provider
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._releases: set[asyncio.Task[None]] = set()
 
@@ -57,6 +59,8 @@ class Checkout:
                 return CartRefusal(code)
             if not self.db.has_stock(order_id, cart):
                 return CartRefusal("out_of_stock", sale_units(cart))
+            if refusal := await self.check_sales(order_id, cart):
+                return refusal
             if items := sale_lines(cart):
                 try:
                     result, held = await self.reserve(order_id, ip, items)
@@ -80,6 +84,38 @@ class Checkout:
                 # Another buyer has taken the stock since the check. The page gives the cart a new order number.
                 await self.cancel(order_id, "stock")
             return CartRefusal(code) if code else None
+
+    async def check_sales(self, order_id: str, cart: list[Line]) -> CartRefusal | None:
+        """Refuses a line that has left its sale, unless the order still holds its units. qiang checks no SKUs."""
+        lines = [line for line in cart if has_left_sale(line, self.view)]
+        held = await self.held_units(order_id, lines) if lines else {}
+        if all(line.quantity <= held[line.sku] for line in lines):
+            return None
+        if self.view.stale:
+            return CartRefusal("unavailable")
+
+        repriced = [line.sku for line in lines if not held[line.sku]]
+        kept = sale_units(cart + self.db.cart(order_id))
+        return CartRefusal("price_changed" if repriced else "only_held_units", kept, repriced)
+
+    async def held_units(self, order_id: str, lines: list[Line]) -> dict[str, int]:
+        """How many units of each line the order still holds, by SKU."""
+        try:
+            order = await self.qiang.get_order(order_id, timeout=RESERVE_TIMEOUT_S)
+            held = Counter({item.promotion_id: item.quantity for item in order.items if order.state == "held"})
+        except ApiError as error:
+            if error.code != "order_not_found":
+                raise
+            held = Counter()
+
+        # qiang counts by promotion. Only the last granted cart tells which SKUs those units are.
+        granted = Counter({(line.sku, line.promotion_id): line.quantity for line in self.db.cart(order_id)})
+        units = {}
+        for line in lines:
+            sale = str(line.promotion_id)
+            units[line.sku] = min(line.quantity, granted[line.sku, sale], held[sale])
+            held[sale] -= units[line.sku]
+        return units
 
     async def reserve(self, order_id: str, ip: str, items: list[qiang.Line]) -> tuple[Granted | Refusal, set[str]]:
         """Also returns the promotions that the order now holds."""

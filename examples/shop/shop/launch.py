@@ -8,6 +8,7 @@ import logging
 import os
 import signal
 import sqlite3
+import ssl
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -24,7 +25,7 @@ SLOTS = [{"earbuds": 19_900, "speaker": 32_900}, {"smartwatch": 99_900, "lamp": 
 # How long a starting shop waits for the sales. Without them, it opens with its usual prices.
 FIRST_PRICES_S = 5.0
 # Raise this when the tables of either shop change. The examples have no migrations.
-DATABASE_VERSION = 1
+DATABASE_VERSION = 2
 
 Serve = Callable[[AsyncClient, argparse.Namespace], Awaitable[None]]
 
@@ -36,7 +37,7 @@ class StartError(Exception):
 def parse_arguments(program: str) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog=program,
-        description="A storefront on qiang. QIANG_TOKEN has the token for a cluster that needs one.",
+        description="A storefront on qiang. QIANG_TOKEN has the cluster's token, and QIANG_CA names its CA's file.",
     )
     add = parser.add_argument
     add("--port", type=port, default=8080, help="the shop's port on 127.0.0.1 (default: %(default)s)")
@@ -71,6 +72,15 @@ def seconds(text: str) -> int:
     if not 0 <= int(text) <= timedelta(days=365).total_seconds():
         raise ValueError(text)
     return int(text)
+
+
+def tls_settings() -> ssl.SSLContext | None:
+    """Trusts the CA in the file that QIANG_CA names. Without it, the client trusts the system's CAs."""
+    path = os.environ.get("QIANG_CA")
+    try:
+        return ssl.create_default_context(cafile=path) if path else None
+    except OSError as error:
+        raise StartError(f"cannot read the CA {path}, which QIANG_CA names: {error.strerror}") from None
 
 
 @contextlib.asynccontextmanager
@@ -144,7 +154,8 @@ async def prepare_and_serve(serve: Serve, arguments: argparse.Namespace) -> None
         arguments.qiang = arguments.qiang or await stack.enter_async_context(demo_cluster(arguments.demo_port))
         arguments.database = arguments.database or f"{stack.enter_context(tempfile.TemporaryDirectory())}/shop.db"
         check_database(arguments.database)
-        qiang = await stack.enter_async_context(AsyncClient(arguments.qiang, token=os.environ.get("QIANG_TOKEN")))
+        client = AsyncClient(arguments.qiang, token=os.environ.get("QIANG_TOKEN"), ssl=tls_settings())
+        qiang = await stack.enter_async_context(client)
         try:
             await plan_sales(qiang, arguments)
         except UnavailableError as error:

@@ -92,9 +92,9 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
         reserved = db.cart(order_id)
         lines = {line: checked(line, view, reserved) for line in submitted}
         if outdated := [line for line, offered in lines.items() if not offered]:
-            kept = sale_units(submitted + reserved).keys() - sale_units(outdated)
+            kept, repriced = sale_units(submitted + reserved), [line.sku for line in outdated]
             code = "not_on_sale" if any(map(lacks_sale, outdated)) else "price_changed"
-            return refusal_response(CartRefusal("unavailable" if view.stale else code, kept))
+            return refusal_response(CartRefusal("unavailable" if view.stale else code, kept, repriced))
         cart = [line for line in lines.values() if line]
         account = request.cookies.get("account", "")
         db.open_cart(order_id, pin=account if re.fullmatch(ID, account) else buyer)
@@ -158,7 +158,11 @@ def create_app(checkout: Checkout, view: AsyncSalesView, proxies: int) -> web.Ap
 
 
 def refusal_response(refusal: CartRefusal) -> web.Response:
-    return web.json_response({"code": refusal.code, "kept": sorted(refusal.kept)}, status=409)
+    if refusal.code == "unavailable":
+        # The buyer retries, and her cart keeps its prices.
+        return web.json_response({"code": refusal.code}, status=503)
+    body = {"code": refusal.code, "kept": sorted(refusal.kept), "repriced": sorted(refusal.repriced)}
+    return web.json_response(body, status=409)
 
 
 def shown(product: Product, view: AsyncSalesView) -> dict[str, object]:

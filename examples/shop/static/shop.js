@@ -9,7 +9,11 @@ import { drawShelves } from "./shelves.js";
 
 /** @typedef {import("./shelves.js").Product} Product */
 /** @typedef {{ sku: string, quantity: number, price_cents: number, promotion_id: string | null }} Line */
-/** @typedef {{ code?: string, kept?: string[] }} Refusal The lines of the promotions in `kept` keep their prices. */
+
+/**
+ * The lines of the promotions in `kept` keep their prices, except for the SKUs in `repriced`.
+ * @typedef {{ code?: string, kept?: string[], repriced?: string[] }} Refusal
+ */
 
 /**
  * @typedef {object} Order
@@ -43,6 +47,7 @@ const REFUSALS = {
   out_of_stock: "Some of these goods are out of stock.",
   stock_taken: "Another buyer has just taken some of these goods.",
   price_changed: "A price has changed. Please check your cart.",
+  only_held_units: "A sale in your cart is over. Only the units that you have reserved keep its price.",
   not_on_sale: "Some of these goods are sold only in their sale, which is not open.",
   cart_too_large: "Your cart has too many different sale goods. Please remove some.",
   not_started: "The sale has not started yet.",
@@ -229,10 +234,10 @@ async function act(method, path, body, onResponse) {
   draw();
   try {
     const response = await fetch(`api/${path}`, { method, body: body ? JSON.stringify(body) : null });
-    const { code, kept } = await response.json();
+    const { code, kept, repriced } = await response.json();
     if (!response.ok) refusal = REFUSALS[code] ?? "This offer is not available.";
     // After a 503, the grab may still be granted, so a retry must use the same order id.
-    if (response.status !== 503) onResponse?.({ code, kept });
+    if (response.status !== 503) onResponse?.({ code, kept, repriced });
   } catch {
     refusal = REFUSALS.unavailable ?? "";
   } finally {
@@ -268,7 +273,7 @@ find("#buy").addEventListener("click", () => {
   }));
   const { key, lines: before } = draft;
   setDraft(key, body);
-  return act("PUT", `orders/${key}`, body, ({ code, kept = [] }) => {
+  return act("PUT", `orders/${key}`, body, ({ code, kept = [], repriced = [] }) => {
     if (!code) {
       cart.clear();
       sessionStorage.setItem("ordered", key);
@@ -276,7 +281,9 @@ find("#buy").addEventListener("click", () => {
     if (!code || FINAL.includes(code)) return setDraft(newKey(), []);
     // The order may still hold a line that the buyer has removed.
     const removed = before.filter(({ sku, promotion_id }) => promotion_id && !body.some((line) => line.sku === sku));
-    const own = [...body, ...removed].filter(({ promotion_id }) => !promotion_id || kept.includes(promotion_id));
+    const own = [...body, ...removed].filter(
+      ({ sku, promotion_id }) => !promotion_id || (kept.includes(promotion_id) && !repriced.includes(sku)),
+    );
     setDraft(key, own);
   });
 });
