@@ -1,5 +1,7 @@
 import java.time.Duration;
 import java.time.Instant;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -22,7 +24,7 @@ import qiang.client.QiangException;
 import qiang.client.SalesView;
 import qiang.client.Settlement;
 
-/** Everything that a Java shop asks qiang. docs/zh-CN/checkout.md explains it. */
+/** Everything that a Java shop asks qiang. docs/zh-CN/checkout.md and the pages after it explain it. */
 public final class FlashSale {
     private static final String CURRENCY = "CNY";
 
@@ -47,6 +49,12 @@ public final class FlashSale {
 
         /** Whether the order is paid, or accepted without a payment. Its settle may still be queued. */
         boolean isFinal(String orderId);
+
+        /** Stores the granted sale lines by SKU, in place of the earlier ones. Returns false if the order is final. */
+        boolean recordGrant(String orderId, Map<String, Line> cart);
+
+        /** The units of this SKU and promotion in the last grant, or in the order's entry on a waiting list. */
+        long grantedUnits(String orderId, String sku, String promotionId);
 
         /** Whether the warehouse has the cart's units, including those that this order has deducted. Takes no lock. */
         boolean hasStock(String orderId);
@@ -79,11 +87,16 @@ public final class FlashSale {
         }
     }
 
-    /** The end of the payment page, or else a refusal with the promotions whose lines keep their prices. */
-    public record Checkout(Instant deadline, String refusal, Set<String> held) {}
+    /** The end of the payment page and {@code pay_by}, or else a refusal with the SKUs that keep their prices. */
+    public record Checkout(Instant deadline, Instant payBy, String refusal, Set<String> kept) {
+        static Checkout granted(Instant deadline, Instant payBy) {
+            return new Checkout(deadline, payBy, null, Set.of());
+        }
 
-    /** The end of the payment page, and the order's {@code pay_by}. */
-    private record Deadlines(Instant page, Instant payBy) {}
+        static Checkout refused(String code, Set<String> kept) {
+            return new Checkout(null, null, code, kept);
+        }
+    }
 
     private final QiangClient qiang;
     private final QiangClient quick;
@@ -111,43 +124,114 @@ public final class FlashSale {
                 .orElse(new Offer(null, usualCents, false, !saleOnly));
     }
 
-    /** Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id. */
-    public Checkout checkOut(String orderId, String pin, String ip, List<Line> saleLines) {
-        Set<String> promotions = saleLines.stream().map(Line::promotionId).collect(Collectors.toSet());
+    /**
+     * The checkout of a shop that sets its sale units aside. {@code cart} has the sale lines by SKU.
+     * Throws a {@code QiangException} if qiang is down. The buyer then tries again, with the same order id.
+     */
+    public Checkout checkOut(String orderId, String pin, String ip, Map<String, Line> cart) {
         if (orders.isFinal(orderId)) {
-            return new Checkout(null, Codes.ORDER_CONFIRMED, promotions);
+            return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
         }
-        if (!orders.hasStock(orderId)) {
-            return new Checkout(null, "out_of_stock", promotions);
+        Checkout checkout = checkSales(orderId, cart).orElseGet(() -> reserve(orderId, pin, ip, cart));
+        if (checkout.refusal() == null && !orders.recordGrant(orderId, cart)) {
+            return Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
         }
-        Instant ordinary = Instant.now().plus(TIME_TO_PAY_ORDINARY);
-        Deadlines deadlines = new Deadlines(ordinary, ordinary.plus(SETTLE_MARGIN));
+        return checkout;
+    }
+
+    private Checkout reserve(String orderId, String pin, String ip, Map<String, Line> cart) {
+        List<Line> saleLines = List.copyOf(cart.values());
         if (saleLines.isEmpty()) {
             // This releases the units of an earlier checkout. Ordinary goods do not wait for it.
-            quick.async().reserve(cart(orderId, pin, ip, saleLines));
-        } else {
-            Detailed<GrabResult> reply;
-            try {
-                reply = quick.reserveWithDetails(cart(orderId, pin, ip, saleLines));
-            } catch (ApiException error) {
-                if ("items".equals(error.problem().field())) {
-                    return new Checkout(null, "cart_too_large", promotions);
-                }
+            quick.async().reserve(grab(orderId, pin, ip, saleLines));
+            Instant deadline = Instant.now().plus(TIME_TO_PAY_ORDINARY);
+            return Checkout.granted(deadline, deadline.plus(SETTLE_MARGIN));
+        }
+
+        Detailed<GrabResult> reply;
+        try {
+            reply = quick.reserveWithDetails(grab(orderId, pin, ip, saleLines));
+        } catch (ApiException error) {
+            if ("items".equals(error.problem().field())) {
+                return Checkout.refused("cart_too_large", cart.keySet());
+            }
+            throw error;
+        }
+        if (reply.result() instanceof Grant grant) {
+            return deadlines(grant, reply.order() != null);
+        }
+
+        Set<String> held = heldAfter(reply.problem(), orderId, pin, ip, saleLines);
+        Set<String> kept = new HashSet<>(cart.keySet());
+        kept.removeIf(sku -> !held.contains(cart.get(sku).promotionId()));
+        return Checkout.refused(reply.problem().code(), kept);
+    }
+
+    private static Grab grab(String orderId, String pin, String ip, List<Line> saleLines) {
+        return Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId).lines(saleLines);
+    }
+
+    /** Refuses a line whose sale has ended or has lost its SKU, unless the order still holds its units. */
+    private Optional<Checkout> checkSales(String orderId, Map<String, Line> cart) {
+        Map<String, Line> left = new HashMap<>(cart);
+        left.entrySet().removeIf(line -> view.sales(line.getKey()).stream()
+                .anyMatch(sale -> sale.promotionId().equals(line.getValue().promotionId())));
+        Map<String, Long> held = left.isEmpty() ? Map.of() : heldUnits(orderId, left);
+        if (left.keySet().stream().allMatch(sku -> left.get(sku).quantity() <= held.get(sku))) {
+            return Optional.empty();
+        }
+        if (view.stale()) {
+            return Optional.of(Checkout.refused("unavailable", cart.keySet()));
+        }
+
+        Set<String> kept = new HashSet<>(cart.keySet());
+        boolean isRepriced = kept.removeIf(sku -> left.containsKey(sku) && held.get(sku) == 0);
+        return Optional.of(Checkout.refused(isRepriced ? Codes.PRICE_CHANGED : "only_held_units", kept));
+    }
+
+    /** How many units of each line the order still holds, by SKU. */
+    private Map<String, Long> heldUnits(String orderId, Map<String, Line> lines) {
+        Map<String, Long> held = new HashMap<>();
+        try {
+            Order order = quick.getOrder(orderId);
+            if (order.state().equals("held")) {
+                order.items().forEach(item -> held.put(item.promotionId(), item.quantity()));
+            }
+        } catch (ApiException error) {
+            if (!error.code().equals(Codes.ORDER_NOT_FOUND)) {
                 throw error;
             }
-            if (!(reply.result() instanceof Grant grant)) {
-                return refused(orderId, pin, ip, saleLines, reply.problem());
-            }
-            deadlines = deadlines(grant, reply.order() != null);
         }
-        return switch (orders.deductStock(orderId, deadlines.payBy().minus(STOCK_LEAD))) {
-            case DEDUCTED -> new Checkout(deadlines.page(), null, Set.of());
-            case FINAL -> new Checkout(null, Codes.ORDER_CONFIRMED, promotions);
+
+        // qiang counts by promotion. Only the shop knows which SKUs those units are.
+        Map<String, Long> units = new HashMap<>();
+        lines.forEach((sku, line) -> {
+            String sale = line.promotionId();
+            long most = Math.min(orders.grantedUnits(orderId, sku, sale), held.getOrDefault(sale, 0L));
+            units.put(sku, Math.min(line.quantity(), most));
+            held.merge(sale, -units.get(sku), Long::sum);
+        });
+        return units;
+    }
+
+    /** The checkout of a shop that counts the real stock of its sale goods. */
+    public Checkout checkOutWithStock(String orderId, String pin, String ip, Map<String, Line> cart) {
+        if (!orders.isFinal(orderId) && !orders.hasStock(orderId)) {
+            return Checkout.refused("out_of_stock", cart.keySet());
+        }
+        Checkout checkout = checkOut(orderId, pin, ip, cart);
+        if (checkout.refusal() != null) {
+            return checkout;
+        }
+
+        return switch (orders.deductStock(orderId, checkout.payBy().minus(STOCK_LEAD))) {
+            case DEDUCTED -> checkout;
+            case FINAL -> Checkout.refused(Codes.ORDER_CONFIRMED, cart.keySet());
             case RENUMBERED -> {
-                if (!saleLines.isEmpty()) {
+                if (!cart.isEmpty()) {
                     cancelForStock(orderId);
                 }
-                yield new Checkout(null, "out_of_stock", Set.of());
+                yield Checkout.refused("out_of_stock", Set.of());
             }
         };
     }
@@ -160,30 +244,28 @@ public final class FlashSale {
         }
     }
 
-    private static Grab cart(String orderId, String pin, String ip, List<Line> saleLines) {
-        return Grab.order(orderId).pin(pin).ip(ip).channel("web").key("card", orderId).lines(saleLines);
-    }
-
-    private Checkout refused(String orderId, String pin, String ip, List<Line> saleLines, Details.Problem refusal) {
+    /** The promotions that the order holds after a refusal. It gives up a line whose price has changed. */
+    private Set<String> heldAfter(Details.Problem refusal, String orderId, String pin, String ip, List<Line> lines) {
         Details.Order order = refusal.order();
         Set<String> held = order != null && order.state().equals("held")
                 ? order.items().stream().map(Details.Item::promotionId).collect(Collectors.toSet())
                 : Set.of();
-        if (refusal.code().equals(Codes.PRICE_CHANGED) && held.contains(refusal.promotionId())) {
-            List<Line> rest = saleLines.stream().filter(it -> !it.promotionId().equals(refusal.promotionId())).toList();
-            Details.Problem next = quick.reserveWithDetails(cart(orderId, pin, ip, rest)).problem();
-            held = next == null
-                    ? rest.stream().map(Line::promotionId).collect(Collectors.toSet())
-                    : refused(orderId, pin, ip, rest, next).held();
+        if (!refusal.code().equals(Codes.PRICE_CHANGED) || !held.contains(refusal.promotionId())) {
+            return held;
         }
-        return new Checkout(null, refusal.code(), held);
+
+        List<Line> rest = lines.stream().filter(it -> !it.promotionId().equals(refusal.promotionId())).toList();
+        Details.Problem next = quick.reserveWithDetails(grab(orderId, pin, ip, rest)).problem();
+        return next == null
+                ? rest.stream().map(Line::promotionId).collect(Collectors.toSet())
+                : heldAfter(next, orderId, pin, ip, rest);
     }
 
-    private Deadlines deadlines(Grant grant, boolean isRepeated) {
+    private Checkout deadlines(Grant grant, boolean isRepeated) {
         Instant payBy = grant.payBy();
         Instant earliest = Instant.now().plus(TIME_TO_PAY_MIN);
         if (payBy.minus(SETTLE_MARGIN).isAfter(earliest) || !isRepeated) {
-            return new Deadlines(payBy.minus(SETTLE_MARGIN), payBy);
+            return Checkout.granted(payBy.minus(SETTLE_MARGIN), payBy);
         }
         if (!orders.isExtended(grant.orderId())) {
             OrderChange later = new OrderChange().payBy(earliest.plus(SETTLE_MARGIN));
@@ -198,13 +280,13 @@ public final class FlashSale {
             }
             orders.recordExtension(grant.orderId());
         }
-        return new Deadlines(earliest, payBy);
+        return Checkout.granted(earliest, payBy);
     }
 
     /**
      * The job of a payment, or of an accepted order that gets none. Run it again until it no longer throws.
-     * The transaction that queues it makes the order final, and replaces the order's deduction with the paid lines.
-     * {@code paid} has the sale lines whose real stock is deducted. If there are none, the order needs no job.
+     * The transaction that queues it makes the order final. If the shop counts the real stock, it also deducts the
+     * paid lines, and leaves those out of {@code paid} whose stock is gone. Without paid sale lines, there is no job.
      */
     public void settle(String orderId, List<Line> paid, String card) {
         Detailed<Settlement> settled = qiang.settleWithDetails(orderId, paid, Map.of("card", card));

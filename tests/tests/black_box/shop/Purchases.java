@@ -7,8 +7,10 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import qiang.client.Cancel;
+import qiang.client.Grab;
 import qiang.client.Line;
 import qiang.client.OutcomeUnknownException;
 import qiang.client.PromotionPatch;
@@ -23,6 +25,7 @@ public final class Purchases implements FlashSale.Orders {
 
     private final Set<String> extended = new HashSet<>();
     private final Map<String, Instant> deductedUntil = new HashMap<>();
+    private final Map<String, Map<String, Line>> granted = new HashMap<>();
     private final Set<String> paid = new HashSet<>();
     private final Set<String> renumbered = new HashSet<>();
     private final Map<String, Settlement> results = new HashMap<>();
@@ -51,6 +54,7 @@ public final class Purchases implements FlashSale.Orders {
             purchases.keepsTheDeadlineWithoutSupport();
             purchases.movesTheDeadlineOnce();
             purchases.releasesARepricedLine();
+            purchases.sellsOnlyTheHeldUnitsOfARemovedSku();
         }
     }
 
@@ -60,6 +64,9 @@ public final class Purchases implements FlashSale.Orders {
         is(new FlashSale.Offer(null, 349, false, true), shop.offer("kettle", 349, false));
         becomes(new FlashSale.Offer("sneakers", 899, false, true), () -> shop.offer("sneakers", 899, true));
         is(new FlashSale.Offer(null, 899, false, false), shop.offer("boots", 899, true));
+        for (FlashSale each : List.of(shop, shopWithSupport)) {
+            becomes("mixed", () -> each.offer("watch", 899, true).promotionId());
+        }
     }
 
     private void buysAndReturns() {
@@ -95,7 +102,7 @@ public final class Purchases implements FlashSale.Orders {
 
     private void leavesMissingUnitsOnSale() throws InterruptedException {
         List<Line> lines = List.of(new Line("lost", 1));
-        is(new FlashSale.Checkout(null, "out_of_stock", Set.of("lost")), checkOut("empty", lines));
+        is(FlashSale.Checkout.refused("out_of_stock", Set.of("lost")), checkOut("empty", lines));
         is(0L, qiang.getPromotion("lost").granted());
         is("out_of_stock", checkOut("taken", lines).refusal());
         is(Set.of("taken"), renumbered);
@@ -111,6 +118,7 @@ public final class Purchases implements FlashSale.Orders {
         is("order_confirmed", checkOut("hal", List.of()).refusal());
         is(1L, qiang.getPromotion("lost").held());
 
+        is("order_confirmed", checkOut("paid-during-reserve", lines).refusal());
         is("order_confirmed", checkOut("paid-meanwhile", lines).refusal());
         shop.settle("paid-meanwhile", lines, "own");
         is(lines, results.get("paid-meanwhile").sold());
@@ -143,8 +151,34 @@ public final class Purchases implements FlashSale.Orders {
         Line sneakers = new Line("sneakers", 1);
         is(null, checkOut("eve", List.of(kettles(1, 399), sneakers)).refusal());
         qiang.mergePromotion("kettle", new PromotionPatch().set("price.promotion_cents", 450));
-        is(Set.of("sneakers"), checkOut("eve", List.of(kettles(2, 399), sneakers)).held());
+        is(Set.of("sneakers"), checkOut("eve", List.of(kettles(2, 399), sneakers)).kept());
         is(null, checkOut("eve", List.of(kettles(2, 450), sneakers)).refusal());
+    }
+
+    private void sellsOnlyTheHeldUnitsOfARemovedSku() throws InterruptedException {
+        Line one = new Line("mixed", 1);
+        Line two = new Line("mixed", 2);
+        is(null, checkOut(shop, "holder", Map.of("watch", one, "cable", one)).refusal());
+        is(null, checkOut(shop, "released", Map.of("watch", one)).refusal());
+        is(null, checkOut(shop, "swapper", Map.of("cable", two)).refusal());
+        qiang.grabOrWait(Grab.order("served").pin("served").ip("203.0.113.9").channel("web").item("mixed", 1));
+        granted.put("served", Map.of("watch", one));
+        is("waiting", qiang.getOrder("served").state());
+
+        qiang.mergePromotion("mixed", new PromotionPatch().set("sku_ids", List.of("cable")));
+        qiang.cancel("released", Cancel.because(Cancel.Reason.USER));
+        // The view has seen the change once it has this later one.
+        qiang.mergePromotion("kettle", new PromotionPatch().set("price.promotion_cents", 460));
+        becomes(460L, () -> shop.offer("kettle", 499, false).priceCents());
+
+        FlashSale.Checkout grown = checkOut(shop, "holder", Map.of("watch", two));
+        is(FlashSale.Checkout.refused("only_held_units", Set.of("watch")), grown);
+        for (String buyer : List.of("released", "swapper", "new")) {
+            is(FlashSale.Checkout.refused("price_changed", Set.of()), checkOut(shop, buyer, Map.of("watch", one)));
+        }
+        for (String buyer : List.of("holder", "served")) {
+            is(null, checkOut(shop, buyer, Map.of("watch", one)).refusal());
+        }
     }
 
     private static Line kettles(long quantity, long cents) {
@@ -155,12 +189,20 @@ public final class Purchases implements FlashSale.Orders {
         return checkOut(shop, buyer, lines);
     }
 
-    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
+    /** Each of these promotions has the id of its SKU. */
     private static FlashSale.Checkout checkOut(FlashSale shop, String buyer, List<Line> lines) {
+        return checkOut(shop, buyer, lines.stream().collect(Collectors.toMap(Line::promotionId, line -> line)));
+    }
+
+    /** The shop waits only briefly for qiang, so on a busy machine the buyer may have to try again. */
+    private static FlashSale.Checkout checkOut(FlashSale shop, String buyer, Map<String, Line> cart) {
         Instant end = Instant.now().plus(WITHIN);
         while (true) {
             try {
-                return shop.checkOut(buyer, buyer, "203.0.113.9", lines);
+                FlashSale.Checkout checkout = shop.checkOutWithStock(buyer, buyer, "203.0.113.9", cart);
+                if (!"unavailable".equals(checkout.refusal()) || Instant.now().isAfter(end)) {
+                    return checkout;
+                }
             } catch (OutcomeUnknownException | UnavailableException error) {
                 if (Instant.now().isAfter(end)) {
                     throw error;
@@ -192,6 +234,18 @@ public final class Purchases implements FlashSale.Orders {
     @Override
     public void recordExtension(String orderId) {
         extended.add(orderId);
+    }
+
+    @Override
+    public boolean recordGrant(String orderId, Map<String, Line> cart) {
+        granted.put(orderId, cart);
+        return !orderId.equals("paid-during-reserve");
+    }
+
+    @Override
+    public long grantedUnits(String orderId, String sku, String promotionId) {
+        Line line = granted.getOrDefault(orderId, Map.of()).get(sku);
+        return line != null && line.promotionId().equals(promotionId) ? line.quantity() : 0;
     }
 
     @Override

@@ -130,13 +130,13 @@ fn the_remedy_against_bots_first_shows_the_buyers_addresses() {
 fn the_guides_show_the_code_of_the_shop_and_explain_its_methods() {
     let code = ["checkout", "feed"].map(|file| read(&format!("examples/shop/shop/{file}.py")));
     let code = code.concat();
-    for page in [
-        "docs/guides/checkout.md",
-        "docs/guides/checkout-refunds.md",
-        "docs/guides/checkout-feed.md",
+    for (page, excerpts) in [
+        ("docs/guides/checkout.md", 1),
+        ("docs/guides/checkout-refunds.md", 3),
+        ("docs/guides/checkout-feed.md", 2),
     ] {
         let (text, blocks) = (read(page), blocks(page, "python"));
-        assert!(blocks.len() >= 2, "{page}");
+        assert_eq!(blocks.len(), excerpts, "{page}");
         for block in blocks {
             assert!(code.contains(&block), "the shop lacks this of {page}:\n{block}");
             for call in block.split("self.db.").skip(1) {
@@ -182,7 +182,9 @@ fn the_price_hooks_print_what_their_comments_say() {
 #[test]
 fn the_java_excerpts_of_the_chinese_guides_compile_and_run() {
     let example = "examples/java/FlashSale.java";
-    for page in ["docs/zh-CN/checkout.md", "docs/zh-CN/checkout-refunds.md"] {
+    for page in
+        ["docs/zh-CN/checkout.md", "docs/zh-CN/checkout-stock.md", "docs/zh-CN/checkout-refunds.md"]
+    {
         let blocks = blocks(page, "java");
         assert!(blocks.len() >= 2, "{page}");
         for block in blocks {
@@ -205,6 +207,11 @@ fn the_java_excerpts_of_the_chinese_guides_compile_and_run() {
     sale("boots").with("starts_at", tomorrow).create();
     let margin_ms = json!(120_000);
     sale("brief").with("payment_timeout_ms", margin_ms).create();
+    for number in 0..33 {
+        sale(&format!("p{number}")).create();
+    }
+    let mixed = admin.promotion("mixed").quantity(5).waiting_list(9);
+    mixed.with("sku_ids", json!(["cable", "watch"])).create();
 
     let classes = node.scratch("classes");
     let library = fs::read_dir(format!("{ROOT}/clients/java/src/main/java/qiang/client"));

@@ -53,6 +53,14 @@ function product_after_start(string $sku): array
     return product($sku, false);
 }
 
+/** The checkout of a new order just after a start, while another request fails to read the first list. */
+function over_hold_without_list(array $cart): array
+{
+    restart();
+    apcu_add('qiang:refreshing', true, 60);
+    return lines_over_hold('new', $cart, []);
+}
+
 function cache_bytes(): int
 {
     return (int) apcu_cache_info(true)['mem_size'];

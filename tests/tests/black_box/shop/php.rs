@@ -349,6 +349,36 @@ fn the_php_page_cancels_with_restocking() {
 }
 
 #[test]
+fn the_php_page_leaves_a_removed_sku_only_its_held_units() {
+    if !has_php() {
+        return;
+    }
+    let node = Node::start();
+    let sale = node.promotion("A").quantity(9).price(900, 500);
+    let sale = sale.with("sku_ids", json!(["cable", "watch"])).create();
+    node.grab("holder", "holder").of("A", 3).granted();
+    node.grab("released", "released").of("A", 3).granted();
+    node.order("released").cancel("user").expect(200);
+    sale.patch(&json!({"sku_ids": ["cable"]})).expect(200);
+    let php = php_for(&node);
+    php.shows("cable", false, &json!(["A", 500, true, true]));
+
+    let line = |units: u32| json!({"promotion_id": "A", "quantity": units});
+    let over_hold = |id: &str, cart: Value| {
+        let granted = json!({"cable": line(2), "watch": line(1)});
+        php.result("lines_over_hold", &json!([id, cart, granted]))
+    };
+    assert_eq!(over_hold("holder", json!({"cable": line(5), "watch": line(1)})), json!([]));
+    assert_eq!(over_hold("holder", json!({"watch": line(3)})), json!({"watch": 1}));
+    for id in ["released", "unknown"] {
+        assert_eq!(over_hold(id, json!({"watch": line(1)})), json!({"watch": 0}));
+    }
+
+    let without_list = call("over_hold_without_list", &json!([{"cable": line(1)}]));
+    php.until(&without_list, |output| output["error"].to_string().contains("stale"));
+}
+
+#[test]
 fn the_php_page_reserves_and_settles() {
     if !has_php() {
         return;
