@@ -223,7 +223,7 @@ impl StepGenerator {
             }
             // This cancel was sent before the order's grab. Now send the grab.
             LoadStep::Cancel { order, ahead: true, .. } => {
-                self.queued.push_back((LoadStep::Grab { order }, 0))
+                self.queued.push_back((LoadStep::Grab { order }, 0));
             }
             _ => {}
         }

@@ -297,7 +297,7 @@ impl ModelledStore {
                 }
             }
             LogOp::Read { group, from, length, bytes_max } => {
-                self.read(group, from, from + length, bytes_max)
+                self.read(group, from, from + length, bytes_max);
             }
             LogOp::Reopen => {
                 self.store.take().unwrap().close();

@@ -40,7 +40,7 @@ fn comparable(mut outcome: Outcome) -> Outcome {
     match &mut outcome {
         Ok(Answer::Order(order))
         | Err(Rejection { basis: Basis::Order(order) | Basis::WithOrder(_, order), .. }) => {
-            without_layout(order)
+            without_layout(order);
         }
         Ok(Answer::Settled(settled)) => without_layout(&mut settled.order),
         // `availability` compares the kept units with the decisions on grabs.

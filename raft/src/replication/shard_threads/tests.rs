@@ -137,7 +137,7 @@ impl Leader {
         for action in actions {
             match action {
                 SequencerAction::Propose { change_set_id, bytes } => {
-                    self.proposed.push((change_set_id, bytes))
+                    self.proposed.push((change_set_id, bytes));
                 }
                 SequencerAction::Publish(changes) => {
                     for change in changes {

@@ -172,7 +172,7 @@ async fn checked_shards(sim: &Arc<Sim>) -> Result<Vec<Shard>, String> {
             // Ignore flows after the backup, such as further purges.
             Some(flows) => flows.retain(|flow| flow.index <= end),
             None if sim.may_lack_flows() => {
-                sim.trace.note(format_args!("the first flows of shard {number} are missing"))
+                sim.trace.note(format_args!("the first flows of shard {number} are missing"));
             }
             None => return Err(format!("the first flows of shard {number} are missing")),
         }

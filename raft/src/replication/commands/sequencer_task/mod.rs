@@ -349,7 +349,9 @@ impl SequencerTask {
                     propose(&self.group, self.leadership, change_set_id, bytes);
                 }
                 SequencerAction::Publish(changes) => {
-                    changes.into_iter().for_each(|change| self.context.read_view.publish(change))
+                    for change in changes {
+                        self.context.read_view.publish(change);
+                    }
                 }
             }
         }
