@@ -78,13 +78,16 @@ impl Batcher {
             let full = entry_bytes >= self.batch_bytes_max || taken.len() >= BATCH_OPERATIONS_MAX;
             waiting = if full { None } else { next() };
         }
+
         let core = self.core.clone();
         let mut open_batch =
             OpenBatch { batch: core.database.batch(entry_bytes), summary: BatchSummary::default() };
         let meta = core.database.meta();
+
         for operation in taken {
             self.add(&mut open_batch, meta, operation);
         }
+
         open_batch
     }
 
@@ -97,15 +100,19 @@ impl Batcher {
                     let key = meta_key(group.id, MetaKind::First);
                     self.put(batch, meta, &key, &first.to_be_bytes());
                 }
+
                 summary.bytes += self.put_entries(batch, group.id, *first, values);
                 summary.entries += values.len() as u64;
+
                 group.on_written(*epoch, first + values.len() as u64);
             }
             WriteOperation::Change { group, edits, end, .. } => {
                 summary.awaited = true;
+
                 for edit in edits {
                     self.add_edit(batch, meta, group, edit);
                 }
+
                 if let Some((epoch, end)) = end {
                     group.on_written(*epoch, *end);
                 }
@@ -144,9 +151,11 @@ impl Batcher {
         if core.fault.get().is_some() {
             return;
         }
+
         while saved != 0 {
             let number = saved.trailing_zeros();
             saved &= saved - 1;
+
             let group = core.groups[number as usize].get().expect("only a loaded group saves");
             if let Some((index, marker)) = group.written_committed() {
                 let key = meta_key(group.id, MetaKind::Committed);
@@ -168,11 +177,13 @@ impl Batcher {
     ) -> u64 {
         let core = self.core.clone();
         let log = core.database.log(group);
+
         let mut bytes = 0;
         for (index, value) in (first..).zip(values) {
             self.put(batch, log, &log_key(group, index), value);
             bytes += value.len() as u64;
         }
+
         bytes
     }
 
@@ -184,12 +195,15 @@ impl Batcher {
     /// Writes the batch, with a sync if it needs one.
     pub(crate) fn write(&mut self, open_batch: OpenBatch) -> Result<WriteStatus, WriteError> {
         self.core.check_fault()?;
+
         let OpenBatch { batch, summary } = open_batch;
         if batch.is_empty() {
             return Ok(WriteStatus::Empty);
         }
+
         let sync = self.sync && (summary.awaited || self.unsynced);
         self.unsynced = !sync;
+
         let database = &self.core.database;
         database.write(batch, sync).map_err(|error| self.core.on_failure("writing", &error))?;
         Ok(if sync { WriteStatus::Synced } else { WriteStatus::Unsynced })

@@ -156,6 +156,7 @@ fn write_file(path: &Path, identity: &Identity, format: u64, is_becoming: bool) 
         is_becoming,
         old_logs: identity.old_logs.clone(),
     };
+
     let text = serde_json::to_string_pretty(&file).expect("plain fields always have a JSON form");
     let mut file = File::create(path)?;
     file.write_all(text.as_bytes())?;
@@ -168,6 +169,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
     struct FormatField {
         format: u64,
     }
+
     let path = root.join(IDENTITY);
     let text = fs::read_to_string(&path).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => {
@@ -175,6 +177,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
         }
         _ => OpenError::from_io("reading", &path, &error),
     })?;
+
     let corrupt = |error: serde_json::Error| OpenError::Corrupt {
         file: path.clone(),
         detail: error.to_string(),
@@ -187,6 +190,7 @@ pub(crate) fn read(root: &Path) -> Result<(Identity, u64), OpenError> {
             supported: FORMAT_VERSION,
         });
     }
+
     let file: IdentityFile = serde_json::from_str(&text).map_err(corrupt)?;
     let format = if file.is_becoming { INTEGRITY_MARKS_FORMAT - 1 } else { format };
     let identity = Identity {
@@ -212,6 +216,7 @@ pub(crate) fn check(root: &Path, found: &Identity, expected: &Identity) -> Resul
             expected: expected.cluster_id.clone(),
         });
     }
+
     if found.node_id != expected.node_id {
         return Err(OpenError::OtherNode {
             dir,
@@ -219,5 +224,6 @@ pub(crate) fn check(root: &Path, found: &Identity, expected: &Identity) -> Resul
             expected: node_number(expected.node_id),
         });
     }
+
     Ok(())
 }

@@ -73,6 +73,7 @@ impl WriteOperation {
             LogEdit::PutEntries { values, .. } => size(values),
             _ => 0,
         };
+
         match self {
             Self::Append { values, .. } => size(values),
             Self::Change { edits, .. } => edits.iter().map(size_of_edit).sum(),

@@ -93,6 +93,7 @@ impl Store {
     ) -> Result<Self, OpenError> {
         // End the previous process first, because it holds the directory's lock.
         let process_number = disk.begin_process();
+
         let directory = DataDirectory::acquire(dir, identity, |_| Ok(disk.has_database()))?;
         if directory.is_new() {
             disk.make_database();
@@ -101,8 +102,10 @@ impl Store {
             let database = directory.database();
             wal_check::check_end(&database, disk.last_change(), synced, "its end is lost")?;
         }
+
         let memory = MemoryDb::new(disk.clone(), process_number, directory.database());
         let core = StoreCore::writable(KeyValueDb::Memory(memory), directory)?;
+
         let (sender, queue) = channel::unbounded();
         let simulation = Arc::new(SimulatedWriter {
             core: core.clone(),
@@ -114,9 +117,11 @@ impl Store {
             }),
             on_work: Mutex::new(None),
         });
+
         let process: Weak<dyn DiskUser> =
             Arc::downgrade(&(simulation.clone() as Arc<dyn DiskUser>));
         disk.register_process(process);
+
         let mut inner = StoreHandle::new(core, Some(sender), None, options);
         inner.simulation = Some(simulation);
         Ok(Self { inner: Arc::new(inner) })
@@ -169,9 +174,11 @@ impl StoreHandle {
         let Some(simulation) = &self.simulation else {
             return;
         };
+
         while let Some(written) = simulation.write() {
             simulation.sync(&written, false);
         }
+
         // Also sync the batches that the simulation wrote earlier and has not synced yet.
         let number = simulation.state().built;
         let written = WrittenBatch {
@@ -188,6 +195,7 @@ impl SimulatedWriter {
         if self.memory().has_ended() {
             return None;
         }
+
         let mut state = self.state();
         let WriterState { queue, batcher, .. } = &mut *state;
         let mut operations = Vec::new();
@@ -195,12 +203,15 @@ impl SimulatedWriter {
         let mut open_batch = batcher.collect(&mut operations, first, || queue.try_recv().ok());
         // The real writer adds committed indexes on a timer. Here they go into every batch.
         batcher.add_committed_indexes(&mut open_batch);
+
         let summary = open_batch.summary;
         let status = batcher.write(open_batch);
+
         // A faulted store returns an error even for an empty batch.
         if operations.is_empty() && matches!(status, Ok(WriteStatus::Empty) | Err(_)) {
             return None;
         }
+
         state.built += 1;
         let number = state.built;
         let awaits_sync = status == Ok(WriteStatus::Synced) || summary.tests_disk;
@@ -212,6 +223,7 @@ impl SimulatedWriter {
             on_disk: self.memory().written(),
             last_change: self.core.database.last_change(),
         });
+
         Some(WrittenBatch { process_number: self.memory().process_number(), number, awaits_sync })
     }
 
@@ -219,6 +231,7 @@ impl SimulatedWriter {
         if written.process_number != self.memory().process_number() {
             return;
         }
+
         // Take one batch at a time and release the lock, because a callback may submit an operation
         // or end the process.
         while !self.memory().has_ended()
@@ -239,12 +252,14 @@ impl SimulatedWriter {
         let status = pending.status.clone()?;
         // An earlier batch may have failed after this one was written.
         self.core.check_fault()?;
+
         if status == WriteStatus::Synced {
             self.memory()
                 .sync(pending.on_disk)
                 .map_err(|error| self.core.on_failure("syncing", &BatchError::Memory(error)))?;
             self.core.on_synced(pending.last_change);
         }
+
         let summary = pending.summary;
         if summary.awaited && status != WriteStatus::Empty {
             let stats = &self.core.stats;
@@ -275,10 +290,12 @@ impl DiskUser for SimulatedWriter {
         let pending = std::mem::take(&mut state.pending);
         let waiting: Vec<WriteOperation> = state.queue.try_iter().collect();
         drop(state);
+
         let on_work = self.on_work().take();
         if let Err(error) = self.core.directory.release() {
             tracing::warn!(%error, "cannot unlock the data directory of an ended simulated process");
         }
+
         // Drop these without holding a lock, because they may own the last handle of the store.
         drop((pending, waiting, on_work));
     }

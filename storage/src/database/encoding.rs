@@ -113,6 +113,7 @@ pub(crate) fn decode_value<'a>(key: &[u8], stored: &'a [u8]) -> Result<&'a [u8],
     let Some((expected, payload)) = stored.split_first_chunk::<CHECKSUM_BYTES>() else {
         return Err(format!("the value has {} bytes, fewer than its checksum", stored.len()));
     };
+
     let expected = u32::from_le_bytes(*expected);
     let found = checksum(key, payload);
     if found == expected {

@@ -110,6 +110,7 @@ impl SimulatedDisk {
         state.keep_unsynced_prefix(keep);
         state.end_process();
         let process = state.process.take();
+
         drop(state);
         end(process);
     }
@@ -128,6 +129,7 @@ impl SimulatedDisk {
         state.end_process();
         let process_number = state.process_number;
         let process = state.process.take();
+
         drop(state);
         end(process);
         process_number
@@ -155,6 +157,7 @@ impl SimulatedDisk {
             let (_, index) = parse_log_key(key)?;
             Some((index, value.slice(CHECKSUM_BYTES..)))
         };
+
         let state = self.state();
         let family = state.durable.families.get(&log(group));
         family.into_iter().flatten().filter_map(entry).collect()
@@ -206,6 +209,7 @@ impl DiskState {
             keep(0);
             return;
         }
+
         let kept = keep(self.unsynced.len());
         for batch in self.unsynced.drain(..).take(kept) {
             batch.apply(&mut self.durable);
@@ -258,6 +262,7 @@ impl MemoryDb {
         if state.full {
             return Err(DiskFull);
         }
+
         batch.apply(&mut state.written);
         state.unsynced.push_back(batch);
         Ok(())
@@ -279,10 +284,12 @@ impl MemoryDb {
         let Some(mut state) = self.state_if_running() else {
             return Ok(());
         };
+
         let state = &mut *state;
         if state.full && state.synced < count {
             return Err(DiskFull);
         }
+
         while state.synced < count
             && let Some(batch) = state.unsynced.pop_front()
         {
@@ -306,12 +313,14 @@ impl MemoryDb {
         let Some(mut state) = self.state_if_running() else {
             return;
         };
+
         let end = index - index % FILE_ENTRIES;
         let dropped = MemoryChange::DeleteRange {
             family: log(group),
             from: log_key(group, 0).to_vec(),
             to: log_key(group, end).to_vec(),
         };
+
         dropped.apply(&mut state.durable);
         dropped.apply(&mut state.written);
     }

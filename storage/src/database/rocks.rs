@@ -54,8 +54,10 @@ impl RocksDb {
         let mut general = general_options(options);
         general.create_if_missing(create);
         general.create_missing_column_families(create);
+
         let db = DB::open_cf_descriptors(&general, path, families(options))
             .map_err(|error| OpenError::from_rocksdb("opening", path, &error))?;
+
         Ok(Self {
             db,
             path: path.to_path_buf(),
@@ -82,6 +84,7 @@ impl RocksDb {
         if let Some(wal_dir) = wal_dir {
             general.set_wal_dir(wal_dir);
         }
+
         Self::read_only(path, options, &general)
     }
 
@@ -194,24 +197,30 @@ impl RocksDb {
         if bytes == 0 {
             return Ok(());
         }
+
         let fail = |error: &rocksdb::Error| OpenError::from_rocksdb("preparing", &self.path, error);
         let padding = vec![0; PIECE];
         let mut flush = FlushOptions::default();
         flush.set_wait(true);
+
         for _ in 0..2 {
             for piece in 0..bytes.div_ceil(PIECE) {
                 let mut batch = WriteBatch::default();
                 batch.put_log_data(&padding);
+
                 let last = piece + 1 == bytes.div_ceil(PIECE);
                 if last {
                     // Write a real key, because flushing empty memtables would not switch the WAL
                     // file.
                     batch.put_cf(self.meta(), WARM_KEY, b"");
                 }
+
                 self.db.write_opt(batch, &write_options(last)).map_err(|error| fail(&error))?;
             }
+
             self.db.flush_cf_opt(self.meta(), &flush).map_err(|error| fail(&error))?;
         }
+
         Ok(())
     }
 }
@@ -230,20 +239,27 @@ fn general_options(options: &Options) -> rocksdb::Options {
     let mut general = rocksdb::Options::default();
     // A crash may truncate the newest WAL file anywhere. This mode recovers a prefix without holes.
     general.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+
     // Detect a missing or truncated WAL file when opening.
     general.set_track_and_verify_wals_in_manifest(true);
     general.set_recycle_log_file_num(options.recycled_wals);
+
     // Flush all column families together, so that one flush frees a WAL file for recycling.
     general.set_atomic_flush(true);
     general.set_db_write_buffer_size(options.memtable_bytes);
+
     general.set_paranoid_checks(true);
+
     general.set_max_background_jobs(2);
     general.set_bytes_per_sync(BACKGROUND_SYNC_BYTES);
     pace_flushes(&mut general, options.memtable_bytes);
     general.set_writable_file_max_buffer_size(FILE_BUFFER_BYTES);
+
     general.set_max_open_files(512);
+
     general.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, on_message));
     general.set_stats_dump_period_sec(0);
+
     general
 }
 
@@ -283,6 +299,7 @@ fn families(options: &Options) -> Vec<ColumnFamilyDescriptor> {
         }
         ColumnFamilyDescriptor::new(name, log)
     });
+
     let meta = ColumnFamilyDescriptor::new(META, meta_options(options, &cache));
     logs.chain([meta]).collect()
 }
@@ -304,11 +321,13 @@ fn log_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     log.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
     log.set_max_write_buffer_number(MEMTABLES_MAX);
     log.set_compression_type(DBCompressionType::None);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_size(LOG_BLOCK_BYTES);
     table.set_block_cache(cache);
     table.set_format_version(6);
     log.set_block_based_table_factory(&table);
+
     log
 }
 
@@ -317,8 +336,10 @@ fn meta_options(options: &Options, cache: &Cache) -> rocksdb::Options {
     meta.set_arena_block_size(options.memtable_bytes / ARENA_BLOCK_DIVISOR);
     meta.set_write_buffer_size(options.memtable_bytes);
     meta.set_compression_type(DBCompressionType::None);
+
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     meta.set_block_based_table_factory(&table);
+
     meta
 }

@@ -21,12 +21,14 @@ pub fn chown_to_directory_owner(root: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
+
     let dir = File::open(root)?;
     let found = dir.metadata()?;
     let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
     if user.is_root() {
         return Ok(());
     }
+
     chown_tree(&dir.into(), user, group)
 }
 
@@ -37,12 +39,14 @@ fn chown_tree(dir: &OwnedFd, user: Uid, group: Gid) -> io::Result<()> {
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
+
         let found = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let is_dir = FileType::from_raw_mode(found.st_mode).is_dir();
         if Uid::from_raw(found.st_uid).is_root() && (is_dir || found.st_nlink == 1) {
             let flags = AtFlags::SYMLINK_NOFOLLOW;
             chownat(dir, name, Some(user), Some(group), flags)?;
         }
+
         if is_dir {
             let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             chown_tree(&openat(dir, name, flags, Mode::empty())?, user, group)?;

@@ -61,6 +61,7 @@ pub(super) fn classify(root: &Path) -> Result<DirectoryState, OpenError> {
             _ => foreign_entry = Some(entry.file_name()),
         }
     }
+
     match foreign_entry {
         _ if half_created => Ok(DirectoryState::HalfCreated),
         None => Ok(DirectoryState::Empty),

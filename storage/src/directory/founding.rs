@@ -30,13 +30,16 @@ impl FoundingFile {
     /// The directory is in use, holds a node or unrelated files, or cannot be created.
     pub fn acquire(root: &Path) -> Result<Self, OpenError> {
         Identity::read(root)?;
+
         let created = fs::create_dir_all(root).and_then(|()| sync_parent(root));
         created.map_err(|error| OpenError::from_io("creating", root, &error))?;
+
         let lock = lock(root, true)?;
         if Identity::read(root)?.is_some() {
             let dir = root.to_owned();
             return Err(OpenError::InUse { dir });
         }
+
         Ok(FoundingFile { root: root.to_owned(), _lock: Some(lock) })
     }
 
@@ -60,6 +63,7 @@ impl FoundingFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(OpenError::from_io("reading", &file, &error)),
         };
+
         match bytes.split_first_chunk() {
             Some((crc, content)) if u32::from_le_bytes(*crc) == crc32c::crc32c(content) => {
                 Ok(Some(content.to_vec()))
@@ -79,9 +83,11 @@ impl FoundingFile {
             file.write_all(&crc32c::crc32c(content).to_le_bytes())?;
             file.write_all(content)?;
             file.sync_all()?;
+
             fs::rename(&next, &path)?;
             sync_directory(&self.root)
         };
+
         replace().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 }

@@ -27,6 +27,7 @@ impl DataDirectory {
                 given: incarnation,
             });
         }
+
         let next = Identity {
             incarnation,
             history: history.or_else(|| identity.history.clone()),
@@ -43,6 +44,7 @@ impl DataDirectory {
         if incarnation <= identity.incarnation || Some(incarnation) <= identity.outlived_by {
             return Ok(());
         }
+
         let next = Identity { outlived_by: Some(incarnation), ..identity.clone() };
         self.replace(&mut identity, next)
     }
@@ -60,6 +62,7 @@ impl DataDirectory {
         if identity.has_history {
             return Ok(());
         }
+
         let next = Identity { has_history: true, ..identity.clone() };
         self.replace(&mut identity, next)
     }
@@ -76,6 +79,7 @@ impl DataDirectory {
         if format <= self.format() {
             return Ok(());
         }
+
         let same = identity.clone();
         self.replace_in(format, &mut identity, same)?;
         self.raised_to.store(format, Ordering::Release);
@@ -96,6 +100,7 @@ impl DataDirectory {
             let unfinished = self.root.join(IDENTITY_NEXT);
             identity::write(&unfinished, &next, format)?;
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
+
             // From here on, the next open finds the new identity, unless the power fails before the
             // sync.
             *identity = next;
@@ -103,6 +108,7 @@ impl DataDirectory {
             *self.published.lock().unwrap_or_else(PoisonError::into_inner) = identity.clone();
             synced
         };
+
         replaced()
             .map_err(|error| IdentityError::Io { path: self.root.join(IDENTITY), source: error })
     }

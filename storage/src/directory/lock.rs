@@ -28,6 +28,7 @@ pub(super) fn lock(root: &Path, create: bool) -> Result<File, OpenError> {
         }
         Err(error) => return Err(OpenError::from_io("locking", &path, &error)),
     };
+
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {

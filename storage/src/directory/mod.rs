@@ -88,8 +88,10 @@ impl DataDirectory {
             }
             Err(error) => return Err(io("inspecting", root, &error)),
         }
+
         let known = classify(root)?;
         let lock = lock(root, known == DirectoryState::Empty)?;
+
         // Another process may have created the directory between the first check and the lock.
         let known = classify(root)?;
         let (found, format) = if known == DirectoryState::Complete {
@@ -99,6 +101,7 @@ impl DataDirectory {
         } else {
             (identity.clone(), None)
         };
+
         let directory = Self {
             root: root.to_path_buf(),
             published: Mutex::new(found.clone()),
@@ -107,11 +110,13 @@ impl DataDirectory {
             raised_to: AtomicU64::new(0),
             lock,
         };
+
         if directory.is_new() {
             directory.begin_creation(identity)?;
         } else {
             directory.check_database(has_database)?;
         }
+
         let snapshots = directory.snapshots();
         fs::create_dir_all(&snapshots).map_err(|error| io("creating", &snapshots, &error))?;
         Ok(directory)
@@ -127,13 +132,16 @@ impl DataDirectory {
             }
             Err(error) => return Err(OpenError::from_io("inspecting", root, &error)),
         }
+
         if classify(root)? != DirectoryState::Complete {
             return Err(OpenError::Missing { dir: root.to_path_buf() });
         }
+
         let lock = lock(root, false)?;
         if let Err(error) = chown_to_directory_owner(root) {
             tracing::warn!(dir = %root.display(), %error, "cannot change the owner of root's files; the directory's owner may be unable to access them");
         }
+
         let (identity, format) = identity::read(root)?;
         Ok(Self {
             root: root.to_path_buf(),
@@ -194,6 +202,7 @@ impl DataDirectory {
         if self.format >= Some(FIRST_START_FORMAT) {
             return Ok(synced);
         }
+
         let path = self.root.join(IDENTITY);
         let fail = |error: io::Error| OpenError::from_io("writing", &path, &error);
         if self.is_new() {
@@ -201,6 +210,7 @@ impl DataDirectory {
         } else {
             legacy::upgrade(self).map_err(fail)?;
         }
+
         Ok(synced)
     }
 
@@ -216,12 +226,14 @@ impl DataDirectory {
         let begin = || -> io::Result<()> {
             identity::write(&path, identity, FIRST_START_FORMAT)?;
             sync_directory(&self.root)?;
+
             // Delete the database of an interrupted creation. It was never used.
             match fs::remove_dir_all(self.database()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             }
         };
+
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 

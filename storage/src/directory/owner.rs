@@ -42,6 +42,7 @@ impl Owner {
     pub(crate) fn tag_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
         let text = serde_json::to_string_pretty(self).expect("plain fields have a JSON form");
+
         let write = || -> io::Result<()> {
             let mut file = File::create(&path)?;
             file.write_all(text.as_bytes())?;
@@ -55,6 +56,7 @@ impl Owner {
     pub(crate) fn check_database(&self, database: &Path) -> Result<(), OpenError> {
         let path = database.join(DATABASE_OWNER);
         let damaged = |detail: String| OpenError::Corrupt { file: path.clone(), detail };
+
         let text = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let detail = "the file that names the database's owner is missing";
@@ -62,6 +64,7 @@ impl Owner {
             }
             read => read.map_err(|error| OpenError::from_io("reading", &path, &error))?,
         };
+
         let found = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
         self.check(database, &found)
     }

@@ -59,13 +59,16 @@ impl SyncWatermark {
                 change: AtomicU64::new(change),
                 failed: AtomicBool::new(false),
             };
+
             for _ in 0..SLOTS {
                 synced.write(change)?;
             }
             synced.file.set_len((SLOTS * SLOT_BYTES) as u64)?;
             synced.file.sync_all()?;
+
             Ok(synced)
         };
+
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
     }
 
@@ -96,9 +99,11 @@ impl SyncWatermark {
         let slot = self.updates.fetch_add(1, Ordering::Relaxed) as usize % SLOTS;
         let number = change.to_le_bytes();
         let checksum = crc32c::crc32c_append(self.owner, &number).to_le_bytes();
+
         let mut value = [0; VALUE_BYTES];
         value[..CHECKSUM_BYTES].copy_from_slice(&checksum);
         value[CHECKSUM_BYTES..].copy_from_slice(&number);
+
         self.file.write_all_at(&value, (slot * SLOT_BYTES) as u64)
     }
 }
@@ -108,12 +113,14 @@ pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
     let path = root.join(SYNCED);
     let damaged =
         |detail: &str| OpenError::Corrupt { file: path.clone(), detail: detail.to_owned() };
+
     let content = match std::fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damaged("the file is missing"));
         }
         read => read.map_err(|error| OpenError::from_io("reading", &path, &error))?,
     };
+
     let owner = owner(identity);
     let updates = content.chunks(SLOT_BYTES).filter_map(|slot| {
         let (checksum, rest) = slot.split_first_chunk::<CHECKSUM_BYTES>()?;
@@ -121,6 +128,7 @@ pub(crate) fn read(root: &Path, identity: &Identity) -> Result<u64, OpenError> {
         let found = crc32c::crc32c_append(owner, number);
         (found == u32::from_le_bytes(*checksum)).then(|| u64::from_le_bytes(*number))
     });
+
     let detail =
         "none of its values matches its checksum, so it is corrupt or belongs to another node";
     updates.max().ok_or_else(|| damaged(detail))

@@ -22,6 +22,7 @@ pub(crate) fn upgrade(directory: &DataDirectory) -> io::Result<()> {
         fs::rename(&unfinished, root.join(IDENTITY))?;
         sync_directory(root)
     };
+
     // Lock out older binaries first, because they would treat tagged snapshots as damaged.
     replace(identity::write_upgrading)?;
     tag_snapshots(&directory.snapshots(), &directory.owner())?;

@@ -47,11 +47,13 @@ impl GroupLog {
     pub fn fill(&self, first_index: u64, values: Vec<Bytes>) -> Result<(), WriteError> {
         self.writable()?;
         let filled = first_index..first_index + values.len() as u64;
+
         // Write the entries first. They stay invisible, because readers do not look inside a gap.
         // Then shrink the gap, unless the log has changed meanwhile.
         let Some(epoch) = self.put_into_gap(first_index, values)? else {
             return Ok(());
         };
+
         let (done, durable) = completion_channel();
         {
             let _order = self.group.ordered();
@@ -60,10 +62,12 @@ impl GroupLog {
             let Some(gap) = gap else {
                 return Ok(());
             };
+
             let edits = close(&mut state, self.group.id, gap, &filled);
             drop(state);
             self.submit_change(edits, None, Some(done));
         }
+
         self.wait(&durable)
     }
 
@@ -82,12 +86,15 @@ impl GroupLog {
             if gap_around(&state, &filled).is_none() {
                 return Ok(None);
             }
+
             let epoch = state.epoch;
             drop(state);
+
             let edits = vec![LogEdit::PutEntries { first: first_index, values }];
             self.submit_change(edits, None, Some(done));
             epoch
         };
+
         self.wait(&durable)?;
         Ok(Some(epoch))
     }
@@ -106,18 +113,22 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     let before = (first < filled.start).then(|| (first, filled.start - 1));
     let after = (filled.end <= last).then_some((filled.end, last));
     state.gaps.splice(gap..=gap, before.into_iter().chain(after));
+
     // The tail cache lacks the filled entries, so move its start past them to make readers use the
     // disk. The evicted entries are durable, because they were submitted earlier.
     state.tail.evict_before(filled.end);
+
     let mut edits = Vec::new();
     if before.is_none() {
         edits.push(LogEdit::Delete { key: gap_key(id, first).to_vec() });
     }
     edits.extend(before.into_iter().chain(after).map(|gap| put_gap(id, gap)));
+
     if state.first.is_none_or(|known| filled.start < known) {
         state.first = Some(filled.start);
         edits.push(put_first(id, filled.start));
     }
+
     edits
 }
 

@@ -55,6 +55,7 @@ impl GroupLog {
         if values.is_empty() {
             return self.submit_change(Vec::new(), None, Some(done));
         }
+
         let values = Arc::new(values);
         let order = self.group.ordered();
         let mut state = self.group.state();
@@ -66,6 +67,7 @@ impl GroupLog {
                 WriteError::NotConsecutive { group: self.group.id, expected, given: first_index };
             return self.refuse(done, error);
         }
+
         let begins = state.first.is_none();
         state.first.get_or_insert(first_index);
         state.end = Some(first_index + values.len() as u64);
@@ -73,6 +75,7 @@ impl GroupLog {
         state.tail.push(first_index, values.clone(), durable_end);
         let epoch = state.epoch;
         drop(state);
+
         self.submit(WriteOperation::Append {
             group: self.group.clone(),
             first: first_index,
@@ -93,16 +96,19 @@ impl GroupLog {
     pub fn truncate_after(&self, last_kept: impl Into<Option<u64>>) -> Result<(), WriteError> {
         let last_kept = last_kept.into();
         self.writable()?;
+
         let _order = self.group.ordered();
         let mut state = self.group.state();
         let kept_end = last_kept.map_or(state.raft_first(), |kept| kept + 1);
         if kept_end < state.raft_first() {
             return Err(self.across_floor("truncating after", last_kept.unwrap_or(0), &state));
         }
+
         let Some(edits) = truncate(&mut state, self.group.id, kept_end) else {
             return Ok(());
         };
         let end = (state.epoch, kept_end);
+
         drop(state);
         self.submit_change(edits, Some(end), None);
         Ok(())
@@ -127,6 +133,7 @@ impl GroupLog {
         if state.floor.as_ref().is_some_and(|(floor, _)| *floor >= through) {
             return Ok(());
         }
+
         let id = self.group.id;
         let mut edits = vec![LogEdit::Put {
             key: meta_key(id, MetaKind::Floor).to_vec(),
@@ -137,8 +144,10 @@ impl GroupLog {
             skip_to(&mut state, id, through + 1, &mut edits);
             end = Some((state.epoch, through + 1));
         }
+
         state.floor = Some((through, marker));
         let committed = state.committed.is_some();
+
         drop(state);
         self.submit_change(edits, end, None);
         if committed {
@@ -204,10 +213,12 @@ impl GroupLog {
             if end <= from {
                 return Ok(Vec::new());
             }
+
             let start = state.tail.start();
             if from >= start {
                 return Ok(state.tail.read(from, end, bytes_max));
             }
+
             let epoch = state.epoch;
             drop(state);
             let database = &self.inner.core.database;
@@ -244,11 +255,13 @@ impl GroupLog {
         if let Err(error) = self.writable() {
             return self.refuse(done, error);
         }
+
         let _order = self.group.ordered();
         let edit = LogEdit::Put {
             key: meta_key(self.group.id, MetaKind::Vote).to_vec(),
             payload: vote.to_vec(),
         };
+
         self.group.state().vote = Some(vote);
         self.submit_change(vec![edit], None, Some(done));
     }
@@ -264,10 +277,12 @@ impl GroupLog {
     pub fn save_committed(&self, index: u64, marker: Bytes) {
         let mut state = self.group.state();
         state.committed = Some((index, marker));
+
         let present = state.end.is_some_and(|end| index < end);
         if present {
             state.committed_end = state.committed_end.max(index + 1);
         }
+
         drop(state);
         if present && !self.inner.read_only {
             self.mark_committed_dirty();
@@ -308,6 +323,7 @@ impl GroupLog {
     pub fn has_queue_capacity(&self) -> bool {
         let queue = self.inner.queue.read();
         let queue = queue.unwrap_or_else(PoisonError::into_inner);
+
         let has_queue_capacity = |queue: &Sender<WriteOperation>| {
             let free = queue.capacity().unwrap_or(usize::MAX);
             queue.len() <= free / 2
@@ -337,12 +353,14 @@ impl GroupLog {
         if self.inner.has_ended() {
             return;
         }
+
         let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);
         let refused = match queue.as_ref() {
             Some(queue) => queue.send(operation).err().map(|refused| refused.0),
             None => Some(operation),
         };
         drop(queue);
+
         if let Some(operation) = refused {
             operation.finish(Err(self.writable().err().unwrap_or(WriteError::Closed)));
         }
@@ -354,6 +372,7 @@ impl GroupLog {
     fn mark_committed_dirty(&self) {
         let core = &self.inner.core;
         core.dirty_committed.fetch_or(1 << self.group.id.0, Ordering::SeqCst);
+
         if core.asleep.load(Ordering::SeqCst)
             && let Some(queue) =
                 self.inner.queue.read().unwrap_or_else(PoisonError::into_inner).as_ref()
@@ -361,6 +380,7 @@ impl GroupLog {
             // If the queue is full, the writer has work and wakes up anyway.
             let _ = queue.try_send(WriteOperation::Wake);
         }
+
         self.inner.on_queued();
     }
 }
@@ -371,6 +391,7 @@ fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<LogE
     let end = state.end.filter(|end| *end > kept_end)?;
     let mut edits = vec![LogEdit::DeleteEntries { from: kept_end, to: end }];
     cut(state, kept_end);
+
     if state.first.is_some_and(|first| first >= kept_end) {
         state.first = None;
         edits.push(match state.floor {
@@ -378,9 +399,11 @@ fn truncate(state: &mut LogState, id: GroupId, kept_end: u64) -> Option<Vec<LogE
             None => LogEdit::Delete { key: meta_key(id, MetaKind::First).to_vec() },
         });
     }
+
     if state.first.is_none() && state.floor.is_none() {
         state.end = None;
     }
+
     Some(edits)
 }
 
@@ -401,16 +424,19 @@ fn skip_to(state: &mut LogState, id: GroupId, end: u64, edits: &mut Vec<LogEdit>
     if let Some(old_end) = state.end.filter(|old_end| *old_end > kept_end) {
         edits.push(LogEdit::DeleteEntries { from: kept_end, to: old_end });
     }
+
     if state.first.is_none_or(|first| first >= kept_end) {
         state.first = None;
         edits.push(put_first(id, end));
     }
+
     let gap_first = state.end.map_or(kept_end, |old_end| old_end.min(kept_end));
     // If an existing gap is adjacent, extend it.
     let gap_first = state.gaps.pop_if(|gap| gap.1 + 1 == gap_first).map_or(gap_first, |gap| gap.0);
     let gap = (gap_first, end - 1);
     state.gaps.push(gap);
     edits.push(fill::put_gap(id, gap));
+
     state.end = Some(end);
     // The kept entries may not be durable yet. They stay in the tail cache until the writer reports
     // them durable.

@@ -37,6 +37,7 @@ pub(crate) fn read_run(
     options.fill_cache(false);
     let mut found = database.cursor(database.log(group), options);
     found.seek(&log_key(group, range.start));
+
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for index in range {
         let Some((key, stored)) = found.item() else {
@@ -46,15 +47,18 @@ pub(crate) fn read_run(
         if key != log_key(group, index) {
             return Err(RunError::Missing(index));
         }
+
         let payload =
             decode_value(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
         bytes += payload.len();
         if !entries.is_empty() && bytes > bytes_max {
             break;
         }
+
         entries.push(Bytes::copy_from_slice(payload));
         found.next();
     }
+
     Ok(entries)
 }
 
@@ -68,8 +72,10 @@ pub(crate) fn read_one(
     let key = log_key(group, index);
     let stored = database.get_log(group, &key);
     let stored = stored.map_err(|error| corrupt(database, group, index, error.to_string()))?;
+
     let missing = || corrupt(database, group, index, "the entry is missing");
     let stored = Bytes::from(stored.ok_or_else(missing)?);
+
     let payload =
         decode_value(&key, &stored).map_err(|detail| corrupt(database, group, index, detail))?;
     Ok(stored.slice_ref(payload))
@@ -86,6 +92,7 @@ pub(crate) fn corrupt(
         let found = || format!("entry {index} of group {group} is corrupt");
         rocks.corruption.get_or_init(found);
     }
+
     ReadError::Corrupt {
         group,
         index,
@@ -107,10 +114,12 @@ pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     let mut groups = Vec::new();
     found.seek(&0_u16.to_be_bytes());
+
     while let Some((group, kind)) = found.item().and_then(|(key, _)| parse_meta_key(key)) {
         if group.0 >= crate::GROUPS_MAX {
             break;
         }
+
         if [MetaKind::Vote, MetaKind::Tombstone].map(|kind| kind as u8).contains(&kind) {
             found.next();
         } else {
@@ -118,6 +127,7 @@ pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
             found.seek(&(group.0 + 1).to_be_bytes());
         }
     }
+
     found.status().map_err(|error| io(database, &error))?;
     Ok(groups)
 }
@@ -135,12 +145,14 @@ pub(crate) fn load(
     let vote = state(MetaKind::Vote).read()?;
     let tombstone = state(MetaKind::Tombstone).read()?;
     let gaps = read_gaps(database, group)?;
+
     // Entries below the first index are deleted, even if a table file still contains them.
     let last = last_entry(database, group)?.filter(|last| first.is_none_or(|first| *last >= first));
     let floor_end = floor.as_ref().map(|(floor, _)| floor + 1);
     let end = last.map(|last| last + 1).max(floor_end);
     // If the log is empty, the stored first index may be the index of the next append.
     let first = first.filter(|first| end.is_none_or(|end| *first < end));
+
     match (first, last) {
         (None, Some(last)) => {
             let detail = format!("it is missing, although entry {last} exists");
@@ -151,6 +163,7 @@ pub(crate) fn load(
         }
         _ => {}
     }
+
     if let Some((committed, _)) = &committed
         && end.is_none_or(|end| *committed >= end)
     {
@@ -163,6 +176,7 @@ pub(crate) fn load(
             format!("the entry was committed here but is missing: {last}"),
         ));
     }
+
     let tail_end = end.unwrap_or(0);
     let committed_end = committed.as_ref().map_or(0, |(committed, _)| committed + 1);
     let tail = TailCache::new(tail_end, tail_bytes);
@@ -185,6 +199,7 @@ pub(crate) fn load(
 pub(crate) fn first_entry(database: &KeyValueDb, group: GroupId) -> Result<Option<u64>, ReadError> {
     let mut found = database.cursor(database.log(group), ReadOptions::default());
     found.seek(&log_key(group, 0));
+
     let index = found.item().and_then(|(key, _)| parse_log_key(key));
     check_iterator(database, &found, group, 0)?;
     Ok(index.map(|(_, index)| index))
@@ -195,6 +210,7 @@ pub(crate) fn last_entry(database: &KeyValueDb, group: GroupId) -> Result<Option
     options.set_iterate_lower_bound(log_key(group, 0));
     let mut found = database.cursor(database.log(group), options);
     found.seek_for_prev(&log_key(group, u64::MAX));
+
     let Some((key, stored)) = found.item() else {
         check_iterator(database, &found, group, 0)?;
         return Ok(None);
@@ -205,6 +221,7 @@ pub(crate) fn last_entry(database: &KeyValueDb, group: GroupId) -> Result<Option
             detail: format!("the log holds an invalid key {}", hex(key)),
         });
     };
+
     decode_value(key, stored).map_err(|detail| corrupt(database, group, index, detail))?;
     Ok(Some(index))
 }
@@ -217,18 +234,22 @@ pub(crate) fn read_gaps(
     let prefix = meta_key(group, MetaKind::Gap);
     let mut found = database.cursor(database.meta(), ReadOptions::default());
     found.seek(&gap_key(group, 0));
+
     let mut gaps = Vec::new();
     while let Some((key, stored)) = found.item() {
         let Some(first) = key.strip_prefix(&prefix[..]) else {
             break;
         };
+
         let payload = decode_value(key, stored).map_err(|detail| meta_value.corrupt(detail))?;
         let (Ok(first), Ok(last)) = (first.try_into(), payload.try_into()) else {
             return Err(meta_value.corrupt("a gap has an invalid length".into()));
         };
+
         gaps.push((u64::from_be_bytes(first), u64::from_be_bytes(last)));
         found.next();
     }
+
     found.status().map_err(|error| io(database, &error))?;
     Ok(gaps)
 }
@@ -250,6 +271,7 @@ impl MetaValue<'_> {
         let Some(stored) = stored else {
             return Ok(None);
         };
+
         let payload = decode_value(&key, &stored).map_err(|detail| self.corrupt(detail))?;
         Ok(Some(Bytes::copy_from_slice(payload)))
     }
@@ -258,6 +280,7 @@ impl MetaValue<'_> {
         let Some(payload) = self.read()? else {
             return Ok(None);
         };
+
         let index = payload[..].try_into().map_err(|_| {
             self.corrupt(format!("it has an invalid length of {} bytes", payload.len()))
         })?;
@@ -268,6 +291,7 @@ impl MetaValue<'_> {
         let Some(payload) = self.read()? else {
             return Ok(None);
         };
+
         let (index, marker) = parse_index_and_marker(&payload).ok_or_else(|| {
             self.corrupt(format!("it has an invalid length of {} bytes", payload.len()))
         })?;

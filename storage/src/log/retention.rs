@@ -26,6 +26,7 @@ impl GroupLog {
     /// The write fails, or an entry to delete is above the floor, where Raft may still need it.
     pub fn delete_below(&self, index: u64) -> Result<(), WriteError> {
         self.writable()?;
+
         let id = self.group.id;
         let (done, durable) = completion_channel();
         {
@@ -37,11 +38,14 @@ impl GroupLog {
             if state.first.is_none_or(|first| first >= index) {
                 return Ok(());
             }
+
             let edits = remove_below(&mut state, id, index);
             drop(state);
             self.submit_change(edits, None, Some(done));
         }
+
         self.wait(&durable)?;
+
         if let Err(error) = self.inner.core.database.drop_files_below(id, index) {
             // The entries are already invisible. The next call frees their space.
             tracing::warn!(group = id.0, %error, "cannot delete the table files of expired flows; the next retention run retries");
@@ -60,6 +64,7 @@ impl GroupLog {
     /// The store does not accept writes, or this write fails.
     pub fn prepare_for_snapshot(&self, through: u64) -> Result<(), WriteError> {
         self.writable()?;
+
         let (done, durable) = completion_channel();
         {
             let _order = self.group.ordered();
@@ -67,16 +72,19 @@ impl GroupLog {
             if state.end.is_none_or(|end| end > through) {
                 return Ok(());
             }
+
             let kept_end = state.committed_end.max(state.raft_first());
             // Write a deletion even if there is nothing to remove. An earlier truncation may still
             // be queued, and waiting for this write makes that truncation durable too.
             let edits = truncate(&mut state, self.group.id, kept_end).unwrap_or_else(|| {
                 vec![LogEdit::DeleteEntries { from: kept_end, to: through + 1 }]
             });
+
             let end = (state.epoch, kept_end);
             drop(state);
             self.submit_change(edits, Some(end), Some(done));
         }
+
         self.wait(&durable)
     }
 
@@ -92,6 +100,7 @@ impl GroupLog {
         if reaches {
             return Ok(());
         }
+
         self.purge(through, marker)?;
         let (done, durable) = completion_channel();
         self.submit_change(Vec::new(), None, Some(done));
@@ -131,6 +140,7 @@ fn remove_below(state: &mut LogState, id: GroupId, index: u64) -> Vec<LogEdit> {
         state.gaps.insert(0, rest);
         edits.push(put_gap(id, rest));
     }
+
     // If the log now starts with a gap, the first entry is the one after that gap.
     let gap = state.gaps.first().filter(|gap| gap.0 == index);
     let first = gap.map_or(index, |gap| gap.1 + 1);

@@ -109,6 +109,7 @@ impl LogState {
         {
             return None;
         }
+
         let end = self.gaps.iter().map(|gap| gap.0).find(|gap| *gap > from).unwrap_or(end);
         Some(from..end)
     }
@@ -118,6 +119,7 @@ impl LogState {
         let (Some(first), Some(end)) = (self.first, self.end) else {
             return Vec::new();
         };
+
         let mut runs = Vec::new();
         let mut from = first;
         for &(gap_first, gap_last) in &self.gaps {
@@ -125,6 +127,7 @@ impl LogState {
             from = gap_last + 1;
         }
         runs.push(from..end);
+
         runs.retain(|run| !run.is_empty());
         runs
     }

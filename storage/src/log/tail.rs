@@ -67,6 +67,7 @@ impl TailCache {
         self.end = first + len;
         self.bytes += bytes;
         self.chunks.push_back(TailChunk { first, len, bytes, values });
+
         while self.bytes > self.bytes_max
             && self.chunks.front().is_some_and(|oldest| oldest.end() <= durable_end)
         {
@@ -81,12 +82,14 @@ impl TailCache {
             let newest = self.chunks.pop_back().expect("the chunk was just checked");
             self.bytes -= newest.bytes;
         }
+
         if let Some(newest) = self.chunks.back_mut().filter(|newest| newest.end() > end) {
             newest.len = end - newest.first;
             let bytes = bytes_of(newest.values());
             self.bytes = self.bytes - newest.bytes + bytes;
             newest.bytes = bytes;
         }
+
         self.end = end;
     }
 
@@ -108,6 +111,7 @@ impl TailCache {
     pub(crate) fn read(&self, from: u64, to_exclusive: u64, bytes_max: usize) -> Vec<Bytes> {
         let mut found = Vec::new();
         let mut bytes = 0;
+
         let begin = self.chunks.partition_point(|chunk| chunk.end() <= from);
         for chunk in self.chunks.range(begin..) {
             let skip = from.saturating_sub(chunk.first);
@@ -122,6 +126,7 @@ impl TailCache {
                 found.push(value.clone());
             }
         }
+
         found
     }
 }

@@ -49,6 +49,7 @@ pub(crate) fn open(
         copies.copy_intact_batches(database)?;
         RocksDb::open_damaged(database, options, Some(&copies.dir))
     };
+
     match opened {
         Ok(opened) => {
             let last = opened.last_change();
@@ -85,6 +86,7 @@ impl TempDirectory {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let name = format!("qiang-{}-{:x}", std::process::id(), now.unwrap_or_default().as_nanos());
         let dir = std::env::temp_dir().join(name);
+
         // The copies contain buyers' accounts and IP addresses, so only this user may read them.
         let created = DirBuilder::new().mode(0o700).create(&dir);
         created.map_err(|error| OpenError::from_io("creating", &dir, &error))?;
@@ -100,10 +102,12 @@ impl TempDirectory {
                     WalWriter::to(File::create(dir.join(path.file_name().unwrap_or_default()))?);
                 let mut from = BufReader::with_capacity(8 * BLOCK_BYTES, File::open(&path)?);
                 copy.copy_batches_from(&mut from, number)?;
+
                 copy.to.flush()?;
             }
             Ok(())
         };
+
         copy().map_err(|error| OpenError::from_io("copying write-ahead log files to", dir, &error))
     }
 }
@@ -133,12 +137,14 @@ impl<W: Write> WalWriter<W> {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         // The first fragments of a batch that continues in the next record.
         let mut fragments = None;
+
         loop {
             block.clear();
             from.take(BLOCK_BYTES as u64).read_to_end(&mut block)?;
             if block.is_empty() {
                 return Ok(());
             }
+
             let mut at = 0;
             while block.len() - at >= HEADER_BYTES && !wal_check::is_padding(&block, at) {
                 let WalRecord::Valid { kind, content, length } =
@@ -150,6 +156,7 @@ impl<W: Write> WalWriter<W> {
                     continue;
                 };
                 at += length;
+
                 match wal_check::non_recyclable(kind) {
                     FULL => self.batch(content)?,
                     FIRST => fragments = Some(content.to_vec()),
@@ -178,6 +185,7 @@ impl<W: Write> WalWriter<W> {
                 self.put(&[0; HEADER_BYTES][..left])?;
                 continue;
             }
+
             let (content, later) = rest.split_at(rest.len().min(left - HEADER_BYTES));
             let kind = match (begins, later.is_empty()) {
                 (true, true) => FULL,
@@ -185,6 +193,7 @@ impl<W: Write> WalWriter<W> {
                 (false, true) => LAST,
                 (false, false) => MIDDLE,
             };
+
             self.put(&wal_check::header(kind, content))?;
             self.put(content)?;
             (begins, rest) = (false, later);
@@ -205,6 +214,7 @@ pub(crate) fn load(database: &KeyValueDb, group: GroupId, tail_bytes: usize) -> 
     let floor = ignore_damage(meta_value(MetaKind::Floor).read_marked());
     let committed = ignore_damage(meta_value(MetaKind::Committed).read_marked());
     let last = ignore_damage(reader::last_entry(database, group));
+
     let ends = [
         last,
         floor.as_ref().map(|(floor, _)| *floor),
@@ -212,10 +222,12 @@ pub(crate) fn load(database: &KeyValueDb, group: GroupId, tail_bytes: usize) -> 
     ];
     // A committed index proves that the log reached that far.
     let end = ends.into_iter().flatten().max().map(|last| last + 1);
+
     let first = match stored_first {
         Some(first) => Some(first),
         None => ignore_damage(reader::first_entry(database, group)).or(end.map(|_| 0)),
     };
+
     let tail_end = end.unwrap_or(0);
     LogState {
         first: first.filter(|first| end.is_some_and(|end| *first < end)),

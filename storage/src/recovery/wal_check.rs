@@ -67,15 +67,18 @@ pub(crate) fn check(
         let detail = "it has no write-ahead log file".to_owned();
         return Err(OpenError::Corrupt { file: database.to_path_buf(), detail });
     };
+
     let has_all = synced.is_none_or(|synced| readable_end(&scans) > synced);
     if first_damage(&scans).is_none() && has_all {
         return Ok(());
     }
+
     // The scan can raise false alarms. Files kept for recycling look interrupted but are obsolete,
     // and flushed changes are no longer in any WAL file. So ask RocksDB what it recovers.
     let recovered = RocksDb::open_read_only(database, options)?;
     let first_live = recovered.first_live_wal()?;
     let live = scans.partition_point(|scan| scan.number < first_live);
+
     if let Some(damaged) = first_damage(&scans[live..]) {
         let detail = match damaged.cut_at {
             Some(offset) => format!(
@@ -85,9 +88,11 @@ pub(crate) fn check(
         };
         return Err(OpenError::Corrupt { file: damaged.path.clone(), detail });
     }
+
     let Some(synced) = synced else {
         return Ok(());
     };
+
     // A missing file cannot always be named, because RocksDB does not record every new WAL file.
     let lost = if newest.number < first_live {
         let missing = database.join(format!("{first_live:06}.log"));
@@ -126,6 +131,7 @@ fn scan_all(database: &Path) -> Result<Vec<WalScan>, OpenError> {
         let scanned = scan(&path, number);
         scans.push(scanned.map_err(|error| OpenError::from_io("reading", &path, &error))?);
     }
+
     scans.sort_by_key(|scan| scan.number);
     Ok(scans)
 }
@@ -140,6 +146,7 @@ fn readable_end(scans: &[WalScan]) -> u64 {
             }
             end = scan.end;
         }
+
         if scan.batches_after_cut > 0 {
             break;
         }
@@ -174,10 +181,12 @@ fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
         } else if scan.batches_after_cut > 0 {
             (damaged, lost) = (Some(scan), scan.batches_after_cut);
         }
+
         if scan.first.is_some() {
             last = Some(scan);
         }
     }
+
     damaged.filter(|_| lost > UNSYNCED_BATCHES_MAX)
 }
 
@@ -188,12 +197,14 @@ fn scan(path: &Path, number: u64) -> io::Result<WalScan> {
     let mut block_at = 0;
     // A batch counts only once its last record has been read.
     let mut head = None;
+
     loop {
         block.clear();
         file.by_ref().take(BLOCK_BYTES as u64).read_to_end(&mut block)?;
         if block.is_empty() {
             return Ok(scan);
         }
+
         scan_block(&mut scan, &block, block_at, &mut head);
         block_at += block.len() as u64;
     }
@@ -210,9 +221,11 @@ fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option
         if is_padding(block, at) {
             return;
         }
+
         match record(&block[at..], scan.number) {
             WalRecord::Valid { kind, content, length } => {
                 at += length;
+
                 if matches!(kind, FULL | FIRST | RECYCLABLE_FULL | RECYCLABLE_FIRST) {
                     *head = Some(Vec::new());
                 }
@@ -220,6 +233,7 @@ fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option
                     let lacking = BATCH_HEADER_BYTES - head.len();
                     head.extend_from_slice(&content[..lacking.min(content.len())]);
                 }
+
                 if matches!(kind, FULL | LAST | RECYCLABLE_FULL | RECYCLABLE_LAST) {
                     scan.on_batch(head.take().and_then(|head| batch_header(&head)));
                 }
@@ -245,6 +259,7 @@ impl WalScan {
         if count == 0 {
             return;
         }
+
         self.batches += 1;
         if self.cut_at.is_none() {
             self.first.get_or_insert(sequence);
@@ -274,6 +289,7 @@ pub(crate) fn non_recyclable(kind: u8) -> u8 {
 pub(crate) fn header(kind: u8, content: &[u8]) -> [u8; HEADER_BYTES] {
     let checksum = mask(crc32c::crc32c_append(crc32c::crc32c(&[kind]), content));
     let length = u16::try_from(content.len()).expect("a record fits a block");
+
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&checksum.to_le_bytes());
     header[4..6].copy_from_slice(&length.to_le_bytes());
@@ -300,6 +316,7 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
     let content_bytes =
         usize::from(u16::from_le_bytes(header[4..6].try_into().expect("two bytes")));
     let kind = header[6];
+
     let recyclable =
         (RECYCLABLE_FULL..=RECYCLABLE_LAST).contains(&kind) || (kind > 9 && kind & 1 == 1);
     let header_bytes = if recyclable { RECYCLABLE_HEADER_BYTES } else { HEADER_BYTES };
@@ -307,11 +324,13 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
     if kind == 0 || length > bytes.len() {
         return WalRecord::Damaged { length: bytes.len() };
     }
+
     let is_ours =
         !recyclable || bytes[HEADER_BYTES..header_bytes] == file_number.to_le_bytes()[..4];
     if !is_ours {
         return WalRecord::Damaged { length };
     }
+
     let content = &bytes[header_bytes..length];
     let found =
         crc32c::crc32c_append(crc32c::crc32c(&bytes[HEADER_BYTES - 1..header_bytes]), content);

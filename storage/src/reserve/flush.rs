@@ -51,22 +51,26 @@ impl FlushPlanner {
     pub(crate) fn before_write(&mut self, database: &RocksDb, entry_bytes: u64) {
         let batch_bytes = entry_bytes + BATCH_OVERHEAD_BYTES;
         let buffered = &self.core.buffered_bytes;
+
         if self.unmeasured_bytes >= self.memtable_bytes / MEASUREMENTS_PER_MEMTABLE {
             buffered.store(database.buffered_bytes(), Ordering::Relaxed);
             self.unmeasured_bytes = 0;
         }
         self.unmeasured_bytes += batch_bytes;
+
         // RocksDB flushes at seven eighths of the limit.
         let expected = buffered.load(Ordering::Relaxed) + self.unmeasured_bytes;
         if expected < self.memtable_bytes / 4 * 3 {
             return;
         }
+
         let claim = self.core.reserve.claim(flush_bytes(self.memtable_bytes));
         if claim.used_reserve {
             // After a failed flush, RocksDB rejects the next write, which faults the store.
             if let Err(error) = database.flush() {
                 tracing::warn!(%error, "cannot flush the log, although the disk reserve was used");
             }
+
             buffered.store(0, Ordering::Relaxed);
             self.unmeasured_bytes = batch_bytes;
         }

@@ -84,6 +84,7 @@ impl Reserve {
     pub fn resize(&self, wanted_bytes: u64, kept_free_bytes: u64) -> io::Result<()> {
         let claimed_bytes = self.lock();
         let held = self.bytes();
+
         // The need changes all the time, so leave a margin in both directions.
         let with_margin = wanted_bytes + wanted_bytes / 8;
         if held > 2 * with_margin {
@@ -92,11 +93,13 @@ impl Reserve {
         if held >= wanted_bytes {
             return Ok(());
         }
+
         let spare = self.free_bytes()?;
         let spare = spare.saturating_sub(kept_free_bytes + *claimed_bytes);
         if spare < GROWTH_BYTES_MIN {
             return Ok(());
         }
+
         let file = self.open()?;
         let grown = fallocate(&file, FallocateFlags::empty(), 0, with_margin.min(held + spare));
         // A failed call may have taken all the free space.
@@ -115,6 +118,7 @@ impl Reserve {
         if held == 0 {
             return Ok(false);
         }
+
         let lacking = bytes.saturating_sub(self.free_bytes()?);
         if lacking > 0 {
             self.open()?.set_len(held.saturating_sub(lacking))?;

@@ -71,9 +71,11 @@ impl SnapshotWriter {
                 format!("its meta has {} bytes", meta.len()),
             )));
         }
+
         let file =
             OpenOptions::new().write(true).create_new(true).open(&unfinished).map_err(fail)?;
         let header = header(group, index, meta);
+
         let mut writer = Self {
             file,
             unfinished: Some(unfinished),
@@ -86,6 +88,7 @@ impl SnapshotWriter {
             good,
             owner,
         };
+
         writer.block.reserve_exact(BLOCK_BYTES);
         writer.file.write_all(&header).map_err(fail)?;
         Ok(writer)
@@ -104,6 +107,7 @@ impl SnapshotWriter {
 
     fn try_finish(&mut self) -> io::Result<()> {
         self.write_block()?;
+
         let total = self.content_bytes.to_le_bytes();
         let mut end = 0_u32.to_le_bytes().to_vec();
         end.extend_from_slice(&block_checksum(self.blocks, &total).to_le_bytes());
@@ -111,6 +115,7 @@ impl SnapshotWriter {
         self.file.write_all(&end)?;
         self.file_bytes += end.len() as u64;
         self.file_bytes += owner_tag::append(&mut self.file, &self.owner)?;
+
         self.file.sync_all()?;
         if let Some(unfinished) = &self.unfinished {
             fs::rename(unfinished, &self.path)?;
@@ -124,15 +129,18 @@ impl SnapshotWriter {
         if content.is_empty() {
             return Ok(());
         }
+
         let checksum = block_checksum(self.blocks, content);
         let length = u32::try_from(content.len()).expect("at most a block");
         self.content_bytes += u64::from(length);
         self.block[..4].copy_from_slice(&length.to_le_bytes());
         self.block[4..FRAME_BYTES].copy_from_slice(&checksum.to_le_bytes());
+
         self.file.write_all(&self.block)?;
         self.file_bytes += self.block.len() as u64;
         self.blocks += 1;
         self.block.truncate(FRAME_BYTES);
+
         if self.blocks.is_multiple_of(SYNC_BLOCKS) {
             self.file.sync_data()?;
         }
@@ -230,6 +238,7 @@ impl SnapshotReader {
         let content_at = header(self.group, self.index, &self.meta).len() as u64;
         let moved = self.file.seek(SeekFrom::Start(content_at));
         moved.map_err(|error| in_file(&self.path, &error))?;
+
         self.block.clear();
         self.taken = 0;
         self.blocks = 0;
@@ -277,6 +286,7 @@ impl SnapshotReader {
     pub(crate) fn verified_len(path: &Path) -> Result<u64, SnapshotError> {
         let mut reader = Self::open(path)?;
         let fail = |error| SnapshotError::from_io("verifying", path, error);
+
         while reader.end_at == 0 {
             let read = reader.next_block();
             if reader.end_at == 0 {
@@ -313,12 +323,14 @@ impl SnapshotReader {
         if length > BLOCK_BYTES {
             return Err(invalid(format!("block {} claims {length} bytes", self.blocks)));
         }
+
         self.block.resize(length, 0);
         self.taken = length;
         self.file.read_exact(&mut self.block)?;
         if block_checksum(self.blocks, &self.block) != expected {
             return Err(invalid(format!("block {} does not match its checksum", self.blocks)));
         }
+
         self.taken = 0;
         self.blocks += 1;
         self.content_bytes += length as u64;
@@ -337,7 +349,9 @@ impl SnapshotReader {
                 self.blocks
             )));
         }
+
         self.end_at = self.file.stream_position()?;
+
         let mut rest = Vec::new();
         let longest = owner_tag::TAG_BYTES_MAX as u64 + 1;
         self.file.by_ref().take(longest).read_to_end(&mut rest)?;
@@ -345,6 +359,7 @@ impl SnapshotReader {
         if !rest.is_empty() && !is_tag {
             return Err(invalid("it has unexpected data after its trailer".into()));
         }
+
         self.ended = true;
         Ok(())
     }
@@ -355,6 +370,7 @@ impl Read for SnapshotReader {
         if buffer.is_empty() {
             return Ok(0);
         }
+
         while self.taken == self.block.len() {
             if self.ended {
                 return Ok(0);
@@ -364,6 +380,7 @@ impl Read for SnapshotReader {
                 return Ok(0);
             }
         }
+
         let given = buffer.len().min(self.block.len() - self.taken);
         buffer[..given].copy_from_slice(&self.block[self.taken..self.taken + given]);
         self.taken += given;
@@ -387,6 +404,7 @@ fn header(group: GroupId, index: u64, meta: &[u8]) -> Vec<u8> {
     header.extend_from_slice(
         &u32::try_from(meta.len()).expect("checked against its maximum").to_le_bytes(),
     );
+
     header.extend_from_slice(meta);
     header.extend_from_slice(&crc32c::crc32c(&header).to_le_bytes());
     header
@@ -400,6 +418,7 @@ fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
     let (group, rest) = rest.split_first_chunk::<2>().expect("the header has a fixed length");
     let (index, rest) = rest.split_first_chunk::<8>().expect("the header has a fixed length");
     let length = rest.first_chunk::<4>().expect("the header has a fixed length");
+
     if magic != MAGIC {
         return Err(invalid("it is not a snapshot file".into()));
     }
@@ -409,15 +428,18 @@ fn read_header(file: &mut impl Read) -> io::Result<(GroupId, u64, Vec<u8>)> {
             "it has version {version}, but this binary reads only versions up to {VERSION}"
         )));
     }
+
     let length = u32::from_le_bytes(*length) as usize;
     if length > META_BYTES_MAX {
         return Err(invalid(format!("its header claims {length} bytes of meta")));
     }
+
     let mut meta = vec![0; length];
     file.read_exact(&mut meta)?;
     if crc32c::crc32c_append(crc32c::crc32c(&fixed), &meta) != read_u32(file)? {
         return Err(invalid("its header does not match its checksum".into()));
     }
+
     Ok((GroupId(u16::from_le_bytes(*group)), u64::from_le_bytes(*index), meta))
 }
 

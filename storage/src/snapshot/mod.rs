@@ -88,6 +88,7 @@ impl SnapshotDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(fail(error)),
         };
+
         let mut found = Vec::new();
         for entry in entries {
             let entry = entry.map_err(fail)?;
@@ -105,6 +106,7 @@ impl SnapshotDir {
                 }
             }
         }
+
         found.sort_by_key(|snapshot| snapshot.index);
         Ok(found)
     }
@@ -131,6 +133,7 @@ impl SnapshotDir {
         let reader = SnapshotReader::open_counting(&self.path(index), self.bytes_read.clone())?;
         self.check_group(&reader)?;
         self.check_owner(&reader)?;
+
         if reader.index() == index {
             Ok(reader)
         } else {
@@ -183,6 +186,7 @@ impl SnapshotDir {
     pub fn keep_newest(&self, count: usize) -> Result<(), SnapshotError> {
         let found = self.list()?;
         let surplus = found.len().saturating_sub(count);
+
         for snapshot in &found[..surplus] {
             match fs::remove_file(&snapshot.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -207,6 +211,7 @@ impl SnapshotDir {
             }
             self.dir.parent().map_or(Ok(()), sync_directory)
         };
+
         clear().map_err(|error| SnapshotError::from_io("removing", &self.dir, error))
     }
 
@@ -230,6 +235,7 @@ impl SnapshotDir {
     pub fn import(&self, path: &Path) -> Result<SnapshotInfo, SnapshotError> {
         let reader = self.verify(path)?;
         let target = self.path(reader.index());
+
         let take = || -> io::Result<u64> {
             fs::create_dir_all(&self.dir)?;
             let unfinished = file::unfinished_path(&target);
@@ -239,12 +245,15 @@ impl SnapshotDir {
                 }
                 moved => moved?,
             }
+
             let (_, snapshot_bytes) = owner_tag::read(&File::open(&unfinished)?)?;
             owner_tag::put(&unfinished, snapshot_bytes, &self.owner)?;
+
             fs::rename(&unfinished, &target)?;
             sync_directory(&self.dir)?;
             Ok(fs::metadata(&target)?.len())
         };
+
         let bytes = take().map_err(|error| SnapshotError::from_io("importing", &target, error))?;
         self.good.note(reader.index());
         Ok(SnapshotInfo { index: reader.index(), path: target, bytes })
@@ -258,6 +267,7 @@ impl SnapshotDir {
         let path = reader.path();
         let owner = reader.owner();
         let owner = owner.map_err(|error| SnapshotError::from_io("reading", path, error))?;
+
         match owner {
             Some(owner) if owner == *self.owner => Ok(()),
             None if !self.requires_owner_tag => Ok(()),
@@ -299,6 +309,7 @@ pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
 pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenError> {
     let files = files(snapshots);
     let files = files.map_err(|error| OpenError::from_io("listing", snapshots, &error))?;
+
     for path in files.iter().filter(|path| index_of(path).is_some()) {
         match File::open(path).and_then(|file| owner_tag::read(&file)) {
             Ok((Some(found), _)) => owner.check(path, &found)?,

@@ -37,10 +37,12 @@ pub(super) fn parse(bytes: &[u8]) -> Option<(Owner, usize)> {
     let (rest, checksum) = rest.split_last_chunk::<4>()?;
     let (_, length) = rest.split_last_chunk::<4>()?;
     let length = u32::from_le_bytes(*length) as usize;
+
     let checked = &rest[rest.len().checked_sub(length.checked_add(8 + 4)?)?..];
     if magic != MAGIC || crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
         return None;
     }
+
     let (cluster_id, rest) = checked.split_at(length);
     let owner = Owner {
         cluster_id: String::from_utf8(cluster_id.to_vec()).ok()?,
@@ -55,6 +57,7 @@ pub(super) fn read(file: &File) -> io::Result<(Option<Owner>, u64)> {
     let from = length.saturating_sub(TAG_BYTES_MAX as u64);
     let mut end = vec![0; usize::try_from(length - from).unwrap_or(TAG_BYTES_MAX)];
     file.read_exact_at(&mut end, from)?;
+
     Ok(match parse(&end) {
         Some((owner, bytes)) => (Some(owner), length - bytes as u64),
         None => (None, length),

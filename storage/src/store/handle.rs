@@ -68,6 +68,7 @@ impl StoreHandle {
     pub(super) fn stop(&self) {
         self.queue.write().unwrap_or_else(PoisonError::into_inner).take();
         let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+
         // A callback may drop the last handle on the writer thread. That thread cannot join itself,
         // and exits on its own.
         if let Some(writer) = writer.filter(|writer| writer.thread().id() != thread::current().id())

@@ -44,16 +44,19 @@ impl Store {
         let Some(slot) = self.inner.core.groups.get(usize::from(group.0)) else {
             return Err(ReadError::NoSuchGroup { group, max: GROUPS_MAX - 1 });
         };
+
         let _loading = self.inner.loading.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(loaded) = slot.get() {
             return Ok(GroupLog::new(self.inner.clone(), loaded.clone()));
         }
+
         let (database, tail_bytes) = (&self.inner.core.database, self.inner.tail_bytes);
         let state = if self.inner.is_damaged {
             salvage::load(database, group, tail_bytes)
         } else {
             reader::load(database, group, tail_bytes)?
         };
+
         let loaded = slot.get_or_init(|| Arc::new(GroupState::new(group, state)));
         Ok(GroupLog::new(self.inner.clone(), loaded.clone()))
     }
@@ -103,6 +106,7 @@ impl Store {
             None => Some(test),
         };
         drop(queue);
+
         match refused {
             Some(test) => test.finish(Err(WriteError::Closed)),
             None => self.inner.on_queued(),
@@ -124,6 +128,7 @@ impl Store {
         let good = core.good_snapshots[usize::from(group.0)].clone();
         let owner = Arc::new(core.directory.owner());
         let requires_owner_tag = core.watermark.is_some() || core.directory.has_integrity_marks();
+
         SnapshotDir::new(
             &core.directory.snapshots(),
             group,
@@ -157,6 +162,7 @@ impl Store {
         if let crate::database::KeyValueDb::Memory(memory) = &self.inner.core.database {
             return Ok(memory.free_bytes());
         }
+
         let reserve = self.reserve();
         Ok(reserve.free_bytes()?.saturating_add(reserve.bytes()))
     }

@@ -29,18 +29,22 @@ impl Store {
         if !directory.is_new() {
             check_integrity(&directory, options)?;
         }
+
         let reserve = Reserve::new(dir);
         let memtable_bytes = options.memtable_bytes as u64;
         let _claim = reserve.claim(flush_bytes(memtable_bytes));
         let database = RocksDb::open(&path, options, directory.is_new())?;
+
         // Warming only makes syncs faster, so it must not take the last space.
         let warming_bytes = 2 * options.wal_warm_bytes as u64 + flush_bytes(memtable_bytes);
         if reserve.free_bytes().unwrap_or(u64::MAX) >= warming_bytes {
             database.warm(options.wal_warm_bytes)?;
         }
+
         if !directory.has_integrity_marks() {
             directory.owner().tag_database(&path)?;
         }
+
         let core = StoreCore::writable(KeyValueDb::Rocks(database), directory)?;
         let (sender, receiver) = channel::bounded(options.queue_operations_max);
         let batcher = Batcher::new(core.clone(), options.sync, options.batch_bytes_max);
@@ -49,6 +53,7 @@ impl Store {
             .name("storage-writer".into())
             .spawn(move || writer.run())
             .map_err(|error| OpenError::from_io("starting the writer thread for", dir, &error))?;
+
         Ok(Self::from_parts(core, Some(sender), Some(thread), options))
     }
 
@@ -62,6 +67,7 @@ impl Store {
         let directory = DataDirectory::acquire_existing(dir)?;
         directory.check_database(directory::has_database)?;
         check_integrity(&directory, &options)?;
+
         let database = RocksDb::open_read_only(&directory.database(), &options)?;
         Ok(Self::from_parts(
             Arc::new(StoreCore::new(KeyValueDb::Rocks(database), directory, None)),
@@ -80,11 +86,13 @@ impl Store {
     pub fn open_damaged(dir: &Path) -> Result<(Self, Option<Damage>), OpenError> {
         let options = Options::default();
         let directory = DataDirectory::acquire_existing(dir)?;
+
         // The sync watermark itself may be damaged.
         let (synced, watermark_error) = match directory.synced() {
             Ok(synced) => (synced, None),
             Err(damage) => (None, Some(damage)),
         };
+
         let (database, damage) = match directory.check_database(directory::has_database) {
             Ok(()) => salvage::open(&directory.database(), &options, synced)?,
             Err(gone) => salvage::without_database(&options, &gone)?,
@@ -92,6 +100,7 @@ impl Store {
         let damage = damage
             .or(watermark_error
                 .map(|error| Damage { finding: error.finding(), is_end_lost: false }));
+
         let core = StoreCore::new(KeyValueDb::Rocks(database), directory, None);
         let mut inner = StoreHandle::new(Arc::new(core), None, None, &options);
         inner.is_damaged = true;
@@ -113,9 +122,11 @@ impl Store {
 fn check_integrity(directory: &DataDirectory, options: &Options) -> Result<(), OpenError> {
     let database = directory.database();
     let synced = directory.synced()?;
+
     if directory.has_integrity_marks() {
         directory.owner().check_database(&database)?;
         snapshot::check_owner(&directory.snapshots(), &directory.owner())?;
     }
+
     wal_check::check(&database, options, synced)
 }

@@ -44,9 +44,11 @@ impl StoreCore {
         directory: DataDirectory,
     ) -> Result<Arc<Self>, OpenError> {
         let synced = directory.complete(database.last_change())?;
+
         let snapshots = directory.snapshots();
         snapshot::remove_unfinished(&snapshots)
             .map_err(|error| OpenError::from_io("clearing", &snapshots, &error))?;
+
         Ok(Arc::new(Self::new(database, directory, Some(synced))))
     }
 
