@@ -71,12 +71,14 @@ impl Batcher {
         first: Option<WriteOperation>,
         mut next: impl FnMut() -> Option<WriteOperation>,
     ) -> OpenBatch {
-        let (mut waiting, mut entry_bytes) = (first, 0);
-        while let Some(operation) = waiting {
+        let mut next_operation = first;
+        let mut entry_bytes = 0;
+        while let Some(operation) = next_operation {
             entry_bytes += operation.entry_bytes();
             taken.push(operation);
-            let full = entry_bytes >= self.batch_bytes_max || taken.len() >= BATCH_OPERATIONS_MAX;
-            waiting = if full { None } else { next() };
+            let is_full =
+                entry_bytes >= self.batch_bytes_max || taken.len() >= BATCH_OPERATIONS_MAX;
+            next_operation = if is_full { None } else { next() };
         }
 
         let core = self.core.clone();
@@ -147,14 +149,14 @@ impl Batcher {
     /// been written yet is left for a later batch.
     pub(crate) fn add_committed_indexes(&mut self, open_batch: &mut OpenBatch) {
         let core = self.core.clone();
-        let mut saved = core.dirty_committed.swap(0, Ordering::SeqCst);
+        let mut dirty_groups = core.dirty_committed.swap(0, Ordering::SeqCst);
         if core.fault.get().is_some() {
             return;
         }
 
-        while saved != 0 {
-            let number = saved.trailing_zeros();
-            saved &= saved - 1;
+        while dirty_groups != 0 {
+            let number = dirty_groups.trailing_zeros();
+            dirty_groups &= dirty_groups - 1;
 
             let group = core.groups[number as usize].get().expect("only a loaded group saves");
             if let Some((index, marker)) = group.written_committed() {

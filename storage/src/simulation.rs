@@ -162,7 +162,9 @@ impl StoreHandle {
     pub(crate) fn on_queued(&self) {
         if let Some(simulation) = &self.simulation {
             let on_work = simulation.on_work().clone();
-            if let Some(on_work) = on_work.filter(|_| !simulation.memory().has_ended()) {
+            if let Some(on_work) = on_work
+                && !simulation.memory().has_ended()
+            {
                 on_work();
             }
         }
@@ -288,7 +290,7 @@ impl DiskUser for SimulatedWriter {
     fn end(&self) {
         let mut state = self.state();
         let pending = std::mem::take(&mut state.pending);
-        let waiting: Vec<WriteOperation> = state.queue.try_iter().collect();
+        let queued_operations: Vec<WriteOperation> = state.queue.try_iter().collect();
         drop(state);
 
         let on_work = self.on_work().take();
@@ -297,7 +299,7 @@ impl DiskUser for SimulatedWriter {
         }
 
         // Drop these without holding a lock, because they may own the last handle of the store.
-        drop((pending, waiting, on_work));
+        drop((pending, queued_operations, on_work));
     }
 }
 

@@ -67,12 +67,12 @@ pub(crate) struct WriterCounters {
 }
 
 impl WriterCounters {
-    pub(crate) fn on_sync(&self, took: Duration, entries: u64, bytes: u64) {
+    pub(crate) fn on_sync(&self, latency: Duration, entries: u64, bytes: u64) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.entries.fetch_add(entries, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.latency
-            .observe(&LATENCY_BOUNDS_US, u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+            .observe(&LATENCY_BOUNDS_US, u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
         self.batch.observe(&ENTRIES_BOUNDS, entries);
     }
 

@@ -315,14 +315,14 @@ impl MemoryDb {
         };
 
         let end = index - index % FILE_ENTRIES;
-        let dropped = MemoryChange::DeleteRange {
+        let deletion = MemoryChange::DeleteRange {
             family: log(group),
             from: log_key(group, 0).to_vec(),
             to: log_key(group, end).to_vec(),
         };
 
-        dropped.apply(&mut state.durable);
-        dropped.apply(&mut state.written);
+        deletion.apply(&mut state.durable);
+        deletion.apply(&mut state.written);
     }
 
     fn state_if_running(&self) -> Option<MutexGuard<'_, DiskState>> {
@@ -416,8 +416,8 @@ impl MemoryCursor<'_> {
         let state = self.memory.disk.state();
         let family = state.written.families.get(&self.family);
         let range = (Bound::Unbounded, Bound::Included(key));
-        let found = family.and_then(|family| family.range::<[u8], _>(range).next_back());
-        self.at = found.map(|(key, value)| (key.clone(), value.clone()));
+        let entry = family.and_then(|family| family.range::<[u8], _>(range).next_back());
+        self.at = entry.map(|(key, value)| (key.clone(), value.clone()));
     }
 
     pub(super) fn item(&self) -> Option<(&[u8], &[u8])> {
@@ -427,7 +427,7 @@ impl MemoryCursor<'_> {
     fn first_in(&mut self, range: (Bound<&[u8]>, Bound<&[u8]>)) {
         let state = self.memory.disk.state();
         let family = state.written.families.get(&self.family);
-        let found = family.and_then(|family| family.range::<[u8], _>(range).next());
-        self.at = found.map(|(key, value)| (key.clone(), value.clone()));
+        let entry = family.and_then(|family| family.range::<[u8], _>(range).next());
+        self.at = entry.map(|(key, value)| (key.clone(), value.clone()));
     }
 }

@@ -106,10 +106,11 @@ impl RocksDb {
     /// The number of the first WAL file that recovery reads. Older files are only kept for
     /// recycling.
     pub(crate) fn first_live_wal(&self) -> Result<u64, OpenError> {
-        let found = self.db.property_int_value(rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP);
-        let found =
-            found.map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
-        Ok(found.unwrap_or(0))
+        let number = self
+            .db
+            .property_int_value(rocksdb::properties::MIN_LOG_NUMBER_TO_KEEP)
+            .map_err(|error| OpenError::from_rocksdb("reading", &self.path, &error))?;
+        Ok(number.unwrap_or(0))
     }
 
     /// RocksDB's latest sequence number. After a restart it continues from the last recovered
@@ -153,8 +154,7 @@ impl RocksDb {
     }
 
     fn families(&self) -> impl Iterator<Item = &ColumnFamily> {
-        let logs = (0..GROUPS_MAX).map(|group| self.log(GroupId(group)));
-        logs.chain([self.meta()])
+        (0..GROUPS_MAX).map(|group| self.log(GroupId(group))).chain([self.meta()])
     }
 
     pub(crate) fn get_meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, rocksdb::Error> {

@@ -23,8 +23,9 @@ pub fn chown_to_directory_owner(root: &Path) -> io::Result<()> {
     }
 
     let dir = File::open(root)?;
-    let found = dir.metadata()?;
-    let (user, group) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+    let metadata = dir.metadata()?;
+    let user = Uid::from_raw(metadata.uid());
+    let group = Gid::from_raw(metadata.gid());
     if user.is_root() {
         return Ok(());
     }
@@ -40,9 +41,9 @@ fn chown_tree(dir: &OwnedFd, user: Uid, group: Gid) -> io::Result<()> {
             continue;
         }
 
-        let found = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let is_dir = FileType::from_raw_mode(found.st_mode).is_dir();
-        if Uid::from_raw(found.st_uid).is_root() && (is_dir || found.st_nlink == 1) {
+        let stat = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let is_dir = FileType::from_raw_mode(stat.st_mode).is_dir();
+        if Uid::from_raw(stat.st_uid).is_root() && (is_dir || stat.st_nlink == 1) {
             let flags = AtFlags::SYMLINK_NOFOLLOW;
             chownat(dir, name, Some(user), Some(group), flags)?;
         }

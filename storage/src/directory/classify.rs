@@ -19,7 +19,7 @@ impl Identity {
     /// The path is not a data directory, or its identity cannot be read.
     pub fn read(root: &Path) -> Result<Option<Self>, OpenError> {
         match fs::metadata(root) {
-            Ok(found) if !found.is_dir() => Err(not_a_directory(root)),
+            Ok(metadata) if !metadata.is_dir() => Err(not_a_directory(root)),
             Ok(_) => match classify(root)? {
                 DirectoryState::Complete => {
                     identity::read(root).map(|(identity, _)| Some(identity))

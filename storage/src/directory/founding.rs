@@ -31,8 +31,9 @@ impl FoundingFile {
     pub fn acquire(root: &Path) -> Result<Self, OpenError> {
         Identity::read(root)?;
 
-        let created = fs::create_dir_all(root).and_then(|()| sync_parent(root));
-        created.map_err(|error| OpenError::from_io("creating", root, &error))?;
+        fs::create_dir_all(root)
+            .and_then(|()| sync_parent(root))
+            .map_err(|error| OpenError::from_io("creating", root, &error))?;
 
         let lock = lock(root, true)?;
         if Identity::read(root)?.is_some() {
@@ -77,14 +78,16 @@ impl FoundingFile {
     /// # Errors
     /// The file cannot be written. It then has either the old or the new content.
     pub fn write(&self, content: &[u8]) -> Result<(), OpenError> {
-        let (next, path) = (self.root.join(FOUNDING_NEXT), self.path());
+        let next_path = self.root.join(FOUNDING_NEXT);
+        let path = self.path();
+
         let replace = || {
-            let mut file = File::create(&next)?;
+            let mut file = File::create(&next_path)?;
             file.write_all(&crc32c::crc32c(content).to_le_bytes())?;
             file.write_all(content)?;
             file.sync_all()?;
 
-            fs::rename(&next, &path)?;
+            fs::rename(&next_path, &path)?;
             sync_directory(&self.root)
         };
 

@@ -69,8 +69,8 @@ impl DataDirectory {
 
     /// The format version that is written to the identity file.
     pub(crate) fn format(&self) -> u64 {
-        let found = self.format.unwrap_or(0).max(FIRST_START_FORMAT);
-        found.max(self.raised_to.load(Ordering::Acquire))
+        let format_at_open = self.format.unwrap_or(0).max(FIRST_START_FORMAT);
+        format_at_open.max(self.raised_to.load(Ordering::Acquire))
     }
 
     /// Durably raises the format version. Does nothing if `format` is not higher.
@@ -80,8 +80,8 @@ impl DataDirectory {
             return Ok(());
         }
 
-        let same = identity.clone();
-        self.replace_in(format, &mut identity, same)?;
+        let unchanged_identity = identity.clone();
+        self.replace_in(format, &mut identity, unchanged_identity)?;
         self.raised_to.store(format, Ordering::Release);
         Ok(())
     }
@@ -96,7 +96,7 @@ impl DataDirectory {
         identity: &mut Identity,
         next: Identity,
     ) -> Result<(), IdentityError> {
-        let replaced = || -> io::Result<()> {
+        let replace_file = || -> io::Result<()> {
             let unfinished = self.root.join(IDENTITY_NEXT);
             identity::write(&unfinished, &next, format)?;
             fs::rename(&unfinished, self.root.join(IDENTITY))?;
@@ -109,7 +109,7 @@ impl DataDirectory {
             synced
         };
 
-        replaced()
+        replace_file()
             .map_err(|error| IdentityError::Io { path: self.root.join(IDENTITY), source: error })
     }
 }

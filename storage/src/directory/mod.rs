@@ -81,7 +81,7 @@ impl DataDirectory {
     ) -> Result<Self, OpenError> {
         let io = |action, path: &Path, error: &io::Error| OpenError::from_io(action, path, error);
         match fs::metadata(root) {
-            Ok(found) if !found.is_dir() => return Err(not_a_directory(root)),
+            Ok(metadata) if !metadata.is_dir() => return Err(not_a_directory(root)),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir_all(root).map_err(|error| io("creating", root, &error))?;
@@ -89,23 +89,23 @@ impl DataDirectory {
             Err(error) => return Err(io("inspecting", root, &error)),
         }
 
-        let known = classify(root)?;
-        let lock = lock(root, known == DirectoryState::Empty)?;
+        let state = classify(root)?;
+        let lock = lock(root, state == DirectoryState::Empty)?;
 
         // Another process may have created the directory between the first check and the lock.
-        let known = classify(root)?;
-        let (found, format) = if known == DirectoryState::Complete {
-            let (found, format) = identity::read(root)?;
-            identity::check(root, &found, identity)?;
-            (found, Some(format))
+        let state = classify(root)?;
+        let (directory_identity, format) = if state == DirectoryState::Complete {
+            let (directory_identity, format) = identity::read(root)?;
+            identity::check(root, &directory_identity, identity)?;
+            (directory_identity, Some(format))
         } else {
             (identity.clone(), None)
         };
 
         let directory = Self {
             root: root.to_path_buf(),
-            published: Mutex::new(found.clone()),
-            identity: Mutex::new(found),
+            published: Mutex::new(directory_identity.clone()),
+            identity: Mutex::new(directory_identity),
             format,
             raised_to: AtomicU64::new(0),
             lock,
@@ -125,7 +125,7 @@ impl DataDirectory {
     /// Locks an existing directory. It may belong to any node, and its database may be missing.
     pub(crate) fn acquire_existing(root: &Path) -> Result<Self, OpenError> {
         match fs::metadata(root) {
-            Ok(found) if !found.is_dir() => return Err(not_a_directory(root)),
+            Ok(metadata) if !metadata.is_dir() => return Err(not_a_directory(root)),
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(OpenError::Missing { dir: root.to_path_buf() });
@@ -198,9 +198,9 @@ impl DataDirectory {
     /// sync watermark first. Then finishes creating a new directory, or upgrades an older one.
     pub(crate) fn complete(&self, change: u64) -> Result<SyncWatermark, OpenError> {
         let identity = self.identity();
-        let synced = SyncWatermark::begin(&self.root, &identity, change)?;
+        let watermark = SyncWatermark::begin(&self.root, &identity, change)?;
         if self.format >= Some(FIRST_START_FORMAT) {
-            return Ok(synced);
+            return Ok(watermark);
         }
 
         let path = self.root.join(IDENTITY);
@@ -211,7 +211,7 @@ impl DataDirectory {
             legacy::upgrade(self).map_err(fail)?;
         }
 
-        Ok(synced)
+        Ok(watermark)
     }
 
     fn finish_creation(&self, identity: &Path) -> io::Result<()> {

@@ -51,7 +51,7 @@ impl SyncWatermark {
         let path = root.join(SYNCED);
         let begin = || -> io::Result<Self> {
             let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-            let synced = Self {
+            let watermark = Self {
                 file,
                 path: path.clone(),
                 owner: owner(identity),
@@ -61,12 +61,12 @@ impl SyncWatermark {
             };
 
             for _ in 0..SLOTS {
-                synced.write(change)?;
+                watermark.write(change)?;
             }
-            synced.file.set_len((SLOTS * SLOT_BYTES) as u64)?;
-            synced.file.sync_all()?;
+            watermark.file.set_len((SLOTS * SLOT_BYTES) as u64)?;
+            watermark.file.sync_all()?;
 
-            Ok(synced)
+            Ok(watermark)
         };
 
         begin().map_err(|error| OpenError::from_io("writing", &path, &error))
@@ -80,10 +80,10 @@ impl SyncWatermark {
 
     /// Writes the last number again, and waits for the disk. Returns whether that worked.
     pub(crate) fn sync(&self) -> bool {
-        let written = self.write(self.change.load(Ordering::Relaxed));
-        let synced = written.and_then(|()| self.file.sync_data());
-        self.warn_once(&synced);
-        synced.is_ok()
+        let change = self.change.load(Ordering::Relaxed);
+        let result = self.write(change).and_then(|()| self.file.sync_data());
+        self.warn_once(&result);
+        result.is_ok()
     }
 
     fn warn_once(&self, result: &io::Result<()>) {

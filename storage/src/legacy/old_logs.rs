@@ -31,8 +31,7 @@ pub struct OldLog {
 impl OldLogs {
     /// The highest index in any of the former logs.
     pub fn last_index(&self) -> u64 {
-        let last = self.logs.iter().map(|log| log.last_index);
-        last.max().unwrap_or(0)
+        self.logs.iter().map(|log| log.last_index).max().unwrap_or(0)
     }
 }
 
@@ -40,7 +39,7 @@ impl GroupLog {
     /// The index of the merge, if this log was merged from several former logs. The entries up to
     /// that index cover only some shards, so only a snapshot has the complete state.
     pub fn joined_up_to(&self) -> Option<u64> {
-        let old = self.inner.core.directory.identity().old_logs?;
-        (self.group.id == GroupId(0) && old.is_joined).then(|| old.last_index())
+        let old_logs = self.inner.core.directory.identity().old_logs?;
+        (self.group.id == GroupId(0) && old_logs.is_joined).then(|| old_logs.last_index())
     }
 }

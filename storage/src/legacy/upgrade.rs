@@ -14,7 +14,8 @@ use crate::{Identity, SnapshotReader};
 
 /// Adds owner tags to the snapshots and raises the format in the identity file.
 pub(crate) fn upgrade(directory: &DataDirectory) -> io::Result<()> {
-    let (root, identity) = (directory.root(), directory.identity());
+    let root = directory.root();
+    let identity = directory.identity();
     let replace = |write: fn(&Path, &Identity, u64) -> io::Result<()>| -> io::Result<()> {
         let unfinished = root.join(IDENTITY_NEXT);
         write(&unfinished, &identity, FIRST_START_FORMAT)?;

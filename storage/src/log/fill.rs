@@ -58,8 +58,10 @@ impl GroupLog {
         {
             let _order = self.group.ordered();
             let mut state = self.group.state();
-            let gap = gap_around(&state, &filled).filter(|_| state.epoch == epoch);
-            let Some(gap) = gap else {
+            if state.epoch != epoch {
+                return Ok(());
+            }
+            let Some(gap) = gap_around(&state, &filled) else {
                 return Ok(());
             };
 
@@ -102,9 +104,10 @@ impl GroupLog {
 
 /// The position of the gap that contains all of `filled`. `None` if `filled` is empty.
 fn gap_around(state: &LogState, filled: &Range<u64>) -> Option<usize> {
-    let is_around = |gap: &(u64, u64)| gap.0 <= filled.start && filled.end <= gap.1 + 1;
-    let around = state.gaps.iter().position(is_around);
-    around.filter(|_| !filled.is_empty())
+    if filled.is_empty() {
+        return None;
+    }
+    state.gaps.iter().position(|gap| gap.0 <= filled.start && filled.end <= gap.1 + 1)
 }
 
 /// Removes `filled` from a gap and returns the edits to persist.
@@ -124,7 +127,7 @@ fn close(state: &mut LogState, id: GroupId, gap: usize, filled: &Range<u64>) -> 
     }
     edits.extend(before.into_iter().chain(after).map(|gap| put_gap(id, gap)));
 
-    if state.first.is_none_or(|known| filled.start < known) {
+    if state.first.is_none_or(|first_index| filled.start < first_index) {
         state.first = Some(filled.start);
         edits.push(put_first(id, filled.start));
     }

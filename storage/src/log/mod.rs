@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use crossbeam::channel::Sender;
 
 use crate::database::encoding::{MetaKind, index_and_marker, meta_key};
 use crate::log::reader::RunError;
@@ -146,11 +145,11 @@ impl GroupLog {
         }
 
         state.floor = Some((through, marker));
-        let committed = state.committed.is_some();
+        let has_committed_index = state.committed.is_some();
 
         drop(state);
         self.submit_change(edits, end, None);
-        if committed {
+        if has_committed_index {
             self.mark_committed_dirty();
         }
         Ok(())
@@ -214,16 +213,16 @@ impl GroupLog {
                 return Ok(Vec::new());
             }
 
-            let start = state.tail.start();
-            if from >= start {
+            let tail_start = state.tail.start();
+            if from >= tail_start {
                 return Ok(state.tail.read(from, end, bytes_max));
             }
 
             let epoch = state.epoch;
             drop(state);
             let database = &self.inner.core.database;
-            match reader::read_run(database, self.group.id, from..end.min(start), bytes_max) {
-                Ok(found) => return Ok(found),
+            match reader::read_run(database, self.group.id, from..end.min(tail_start), bytes_max) {
+                Ok(entries) => return Ok(entries),
                 Err(RunError::Read(error)) => return Err(error),
                 Err(RunError::Missing(index)) => {
                     let state = self.group.state();
@@ -278,13 +277,13 @@ impl GroupLog {
         let mut state = self.group.state();
         state.committed = Some((index, marker));
 
-        let present = state.end.is_some_and(|end| index < end);
-        if present {
+        let has_entry = state.end.is_some_and(|end| index < end);
+        if has_entry {
             state.committed_end = state.committed_end.max(index + 1);
         }
 
         drop(state);
-        if present && !self.inner.read_only {
+        if has_entry && !self.inner.read_only {
             self.mark_committed_dirty();
         }
     }
@@ -315,20 +314,17 @@ impl GroupLog {
 
     /// Whether the store was opened for writing and has been closed since.
     pub fn is_closed(&self) -> bool {
-        let queue = self.inner.queue.read();
-        !self.inner.read_only && queue.unwrap_or_else(PoisonError::into_inner).is_none()
+        let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);
+        !self.inner.read_only && queue.is_none()
     }
 
     /// Whether the writer's queue is at most half full, so that the next few calls will not block.
     pub fn has_queue_capacity(&self) -> bool {
-        let queue = self.inner.queue.read();
-        let queue = queue.unwrap_or_else(PoisonError::into_inner);
-
-        let has_queue_capacity = |queue: &Sender<WriteOperation>| {
-            let free = queue.capacity().unwrap_or(usize::MAX);
-            queue.len() <= free / 2
-        };
-        queue.as_ref().is_none_or(has_queue_capacity)
+        let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);
+        queue.as_ref().is_none_or(|queue| {
+            let capacity = queue.capacity().unwrap_or(usize::MAX);
+            queue.len() <= capacity / 2
+        })
     }
 
     /// Fails an operation immediately.

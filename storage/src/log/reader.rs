@@ -35,13 +35,14 @@ pub(crate) fn read_run(
     options.set_iterate_upper_bound(log_key(group, range.end));
     // A replay must not evict the blocks that other readers use.
     options.fill_cache(false);
-    let mut found = database.cursor(database.log(group), options);
-    found.seek(&log_key(group, range.start));
+    let mut cursor = database.cursor(database.log(group), options);
+    cursor.seek(&log_key(group, range.start));
 
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for index in range {
-        let Some((key, stored)) = found.item() else {
-            check_iterator(database, &found, group, index)?;
+        let Some((key, stored)) = cursor.item() else {
+            check_iterator(database, &cursor, group, index)?;
             return Err(RunError::Missing(index));
         };
         if key != log_key(group, index) {
@@ -56,7 +57,7 @@ pub(crate) fn read_run(
         }
 
         entries.push(Bytes::copy_from_slice(payload));
-        found.next();
+        cursor.next();
     }
 
     Ok(entries)
@@ -70,11 +71,11 @@ pub(crate) fn read_one(
     index: u64,
 ) -> Result<Bytes, ReadError> {
     let key = log_key(group, index);
-    let stored = database.get_log(group, &key);
-    let stored = stored.map_err(|error| corrupt(database, group, index, error.to_string()))?;
-
-    let missing = || corrupt(database, group, index, "the entry is missing");
-    let stored = Bytes::from(stored.ok_or_else(missing)?);
+    let stored = database
+        .get_log(group, &key)
+        .map_err(|error| corrupt(database, group, index, error.to_string()))?
+        .map(Bytes::from)
+        .ok_or_else(|| corrupt(database, group, index, "the entry is missing"))?;
 
     let payload =
         decode_value(&key, &stored).map_err(|detail| corrupt(database, group, index, detail))?;
@@ -89,8 +90,8 @@ pub(crate) fn corrupt(
     detail: impl Into<String>,
 ) -> ReadError {
     if let Some(rocks) = database.rocks() {
-        let found = || format!("entry {index} of group {group} is corrupt");
-        rocks.corruption.get_or_init(found);
+        let describe = || format!("entry {index} of group {group} is corrupt");
+        rocks.corruption.get_or_init(describe);
     }
 
     ReadError::Corrupt {
@@ -111,24 +112,24 @@ impl From<ReadError> for RunError {
 /// The groups that have entries, a floor or a committed index. A vote or a tombstone does not
 /// count, because both remain after a group has left the node.
 pub(crate) fn groups(database: &KeyValueDb) -> Result<Vec<GroupId>, ReadError> {
-    let mut found = database.cursor(database.meta(), ReadOptions::default());
+    let mut cursor = database.cursor(database.meta(), ReadOptions::default());
     let mut groups = Vec::new();
-    found.seek(&0_u16.to_be_bytes());
+    cursor.seek(&0_u16.to_be_bytes());
 
-    while let Some((group, kind)) = found.item().and_then(|(key, _)| parse_meta_key(key)) {
+    while let Some((group, kind)) = cursor.item().and_then(|(key, _)| parse_meta_key(key)) {
         if group.0 >= crate::GROUPS_MAX {
             break;
         }
 
         if [MetaKind::Vote, MetaKind::Tombstone].map(|kind| kind as u8).contains(&kind) {
-            found.next();
+            cursor.next();
         } else {
             groups.push(group);
-            found.seek(&(group.0 + 1).to_be_bytes());
+            cursor.seek(&(group.0 + 1).to_be_bytes());
         }
     }
 
-    found.status().map_err(|error| io(database, &error))?;
+    cursor.status().map_err(|error| io(database, &error))?;
     Ok(groups)
 }
 
@@ -138,12 +139,12 @@ pub(crate) fn load(
     group: GroupId,
     tail_bytes: usize,
 ) -> Result<LogState, ReadError> {
-    let state = |kind| MetaValue { database, group, kind };
-    let first = state(MetaKind::First).read_index()?;
-    let floor = state(MetaKind::Floor).read_marked()?;
-    let committed = state(MetaKind::Committed).read_marked()?;
-    let vote = state(MetaKind::Vote).read()?;
-    let tombstone = state(MetaKind::Tombstone).read()?;
+    let meta_value = |kind| MetaValue { database, group, kind };
+    let first = meta_value(MetaKind::First).read_index()?;
+    let floor = meta_value(MetaKind::Floor).read_marked()?;
+    let committed = meta_value(MetaKind::Committed).read_marked()?;
+    let vote = meta_value(MetaKind::Vote).read()?;
+    let tombstone = meta_value(MetaKind::Tombstone).read()?;
     let gaps = read_gaps(database, group)?;
 
     // Entries below the first index are deleted, even if a table file still contains them.
@@ -156,7 +157,7 @@ pub(crate) fn load(
     match (first, last) {
         (None, Some(last)) => {
             let detail = format!("it is missing, although entry {last} exists");
-            return Err(state(MetaKind::First).corrupt(detail));
+            return Err(meta_value(MetaKind::First).corrupt(detail));
         }
         (Some(first), None) => {
             return Err(corrupt(database, group, first, "the log's first entry is missing"));
@@ -197,22 +198,22 @@ pub(crate) fn load(
 
 /// The first entry in the database, including entries that retention has logically deleted.
 pub(crate) fn first_entry(database: &KeyValueDb, group: GroupId) -> Result<Option<u64>, ReadError> {
-    let mut found = database.cursor(database.log(group), ReadOptions::default());
-    found.seek(&log_key(group, 0));
+    let mut cursor = database.cursor(database.log(group), ReadOptions::default());
+    cursor.seek(&log_key(group, 0));
 
-    let index = found.item().and_then(|(key, _)| parse_log_key(key));
-    check_iterator(database, &found, group, 0)?;
+    let index = cursor.item().and_then(|(key, _)| parse_log_key(key));
+    check_iterator(database, &cursor, group, 0)?;
     Ok(index.map(|(_, index)| index))
 }
 
 pub(crate) fn last_entry(database: &KeyValueDb, group: GroupId) -> Result<Option<u64>, ReadError> {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(log_key(group, 0));
-    let mut found = database.cursor(database.log(group), options);
-    found.seek_for_prev(&log_key(group, u64::MAX));
+    let mut cursor = database.cursor(database.log(group), options);
+    cursor.seek_for_prev(&log_key(group, u64::MAX));
 
-    let Some((key, stored)) = found.item() else {
-        check_iterator(database, &found, group, 0)?;
+    let Some((key, stored)) = cursor.item() else {
+        check_iterator(database, &cursor, group, 0)?;
         return Ok(None);
     };
     let Some((_, index)) = parse_log_key(key) else {
@@ -232,11 +233,11 @@ pub(crate) fn read_gaps(
 ) -> Result<Vec<(u64, u64)>, ReadError> {
     let meta_value = MetaValue { database, group, kind: MetaKind::Gap };
     let prefix = meta_key(group, MetaKind::Gap);
-    let mut found = database.cursor(database.meta(), ReadOptions::default());
-    found.seek(&gap_key(group, 0));
+    let mut cursor = database.cursor(database.meta(), ReadOptions::default());
+    cursor.seek(&gap_key(group, 0));
 
     let mut gaps = Vec::new();
-    while let Some((key, stored)) = found.item() {
+    while let Some((key, stored)) = cursor.item() {
         let Some(first) = key.strip_prefix(&prefix[..]) else {
             break;
         };
@@ -247,10 +248,10 @@ pub(crate) fn read_gaps(
         };
 
         gaps.push((u64::from_be_bytes(first), u64::from_be_bytes(last)));
-        found.next();
+        cursor.next();
     }
 
-    found.status().map_err(|error| io(database, &error))?;
+    cursor.status().map_err(|error| io(database, &error))?;
     Ok(gaps)
 }
 
@@ -312,11 +313,11 @@ impl MetaValue<'_> {
 /// Checks whether an iterator stopped because of an error instead of the end of the data.
 fn check_iterator(
     database: &KeyValueDb,
-    found: &DbCursor<'_>,
+    cursor: &DbCursor<'_>,
     group: GroupId,
     index: u64,
 ) -> Result<(), ReadError> {
-    found.status().map_err(|error| match error.kind() {
+    cursor.status().map_err(|error| match error.kind() {
         rocksdb::ErrorKind::Corruption => corrupt(database, group, index, error.to_string()),
         _ => io(database, &error),
     })

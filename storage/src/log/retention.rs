@@ -96,8 +96,8 @@ impl GroupLog {
     /// # Errors
     /// The store does not accept writes, or this write fails.
     pub fn resume_after_snapshot(&self, through: u64, marker: Bytes) -> Result<(), WriteError> {
-        let reaches = self.group.state().end.is_some_and(|end| end > through);
-        if reaches {
+        let covers_snapshot = self.group.state().end.is_some_and(|end| end > through);
+        if covers_snapshot {
             return Ok(());
         }
 
@@ -131,14 +131,14 @@ pub(super) fn completion_channel() -> (WriteCallback, Receiver<Result<(), WriteE
 /// Removes the entries below `index` from the state and returns the edits to persist.
 fn remove_below(state: &mut LogState, id: GroupId, index: u64) -> Vec<LogEdit> {
     let mut edits = Vec::new();
-    let mut rest = None;
+    let mut remaining_gap = None;
     for gap in state.gaps.extract_if(.., |gap| gap.0 < index) {
         edits.push(LogEdit::Delete { key: gap_key(id, gap.0).to_vec() });
-        rest = (gap.1 >= index).then_some((index, gap.1));
+        remaining_gap = (gap.1 >= index).then_some((index, gap.1));
     }
-    if let Some(rest) = rest {
-        state.gaps.insert(0, rest);
-        edits.push(put_gap(id, rest));
+    if let Some(remaining_gap) = remaining_gap {
+        state.gaps.insert(0, remaining_gap);
+        edits.push(put_gap(id, remaining_gap));
     }
 
     // If the log now starts with a gap, the first entry is the one after that gap.

@@ -109,7 +109,7 @@ impl TailCache {
     /// Reads the entries in `from..to_exclusive`, up to about `bytes_max` bytes but at least one.
     /// `from` must be cached.
     pub(crate) fn read(&self, from: u64, to_exclusive: u64, bytes_max: usize) -> Vec<Bytes> {
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         let mut bytes = 0;
 
         let begin = self.chunks.partition_point(|chunk| chunk.end() <= from);
@@ -120,14 +120,14 @@ impl TailCache {
                 .skip(usize::try_from(skip).expect("within a vector"))
             {
                 bytes += value.len();
-                if index >= to_exclusive || (bytes > bytes_max && !found.is_empty()) {
-                    return found;
+                if index >= to_exclusive || (bytes > bytes_max && !entries.is_empty()) {
+                    return entries;
                 }
-                found.push(value.clone());
+                entries.push(value.clone());
             }
         }
 
-        found
+        entries
     }
 }
 

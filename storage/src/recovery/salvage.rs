@@ -41,8 +41,8 @@ pub(crate) fn open(
     options: &Options,
     synced: Option<u64>,
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
-    let checked = wal_check::check(database, options, synced);
-    let opened = if checked.is_ok() {
+    let wal_check_result = wal_check::check(database, options, synced);
+    let opened = if wal_check_result.is_ok() {
         RocksDb::open_damaged(database, options, None)
     } else {
         let copies = TempDirectory::create()?;
@@ -53,26 +53,26 @@ pub(crate) fn open(
     match opened {
         Ok(opened) => {
             let last = opened.last_change();
-            let damage = checked.err().map(|error| Damage {
+            let damage = wal_check_result.err().map(|error| Damage {
                 finding: error.finding(),
                 is_end_lost: synced.is_some_and(|synced| last < synced),
             });
             Ok((opened, damage))
         }
         // Even RocksDB's manifest is unusable.
-        Err(gone @ OpenError::Corrupt { .. }) => without_database(options, &gone),
+        Err(loss @ OpenError::Corrupt { .. }) => without_database(options, &loss),
         Err(error) => Err(error),
     }
 }
 
-/// Returns an empty database as a substitute for a lost one. `gone` describes the loss.
+/// Returns an empty database as a substitute for a lost one. `loss` describes the loss.
 pub(crate) fn without_database(
     options: &Options,
-    gone: &OpenError,
+    loss: &OpenError,
 ) -> Result<(RocksDb, Option<Damage>), OpenError> {
     let temp = TempDirectory::create()?;
     drop(RocksDb::open(&temp.dir, options, true)?);
-    let damage = Damage { finding: gone.finding(), is_end_lost: true };
+    let damage = Damage { finding: loss.finding(), is_end_lost: true };
     Ok((RocksDb::open_read_only(&temp.dir, options)?, Some(damage)))
 }
 
@@ -88,8 +88,10 @@ impl TempDirectory {
         let dir = std::env::temp_dir().join(name);
 
         // The copies contain buyers' accounts and IP addresses, so only this user may read them.
-        let created = DirBuilder::new().mode(0o700).create(&dir);
-        created.map_err(|error| OpenError::from_io("creating", &dir, &error))?;
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&dir)
+            .map_err(|error| OpenError::from_io("creating", &dir, &error))?;
         Ok(TempDirectory { dir })
     }
 
@@ -152,7 +154,8 @@ impl<W: Write> WalWriter<W> {
                 else {
                     // The record's length may be damaged too, so the next record could start at any
                     // byte.
-                    (fragments, at) = (None, at + 1);
+                    fragments = None;
+                    at += 1;
                     continue;
                 };
                 at += length;
@@ -178,16 +181,16 @@ impl<W: Write> WalWriter<W> {
 
     /// Appends a batch, split into records at block boundaries.
     fn batch(&mut self, mut rest: &[u8]) -> io::Result<()> {
-        let mut begins = true;
-        while begins || !rest.is_empty() {
-            let left = BLOCK_BYTES - self.written % BLOCK_BYTES;
-            if left < HEADER_BYTES {
-                self.put(&[0; HEADER_BYTES][..left])?;
+        let mut is_first_record = true;
+        while is_first_record || !rest.is_empty() {
+            let free_bytes = BLOCK_BYTES - self.written % BLOCK_BYTES;
+            if free_bytes < HEADER_BYTES {
+                self.put(&[0; HEADER_BYTES][..free_bytes])?;
                 continue;
             }
 
-            let (content, later) = rest.split_at(rest.len().min(left - HEADER_BYTES));
-            let kind = match (begins, later.is_empty()) {
+            let (content, later) = rest.split_at(rest.len().min(free_bytes - HEADER_BYTES));
+            let kind = match (is_first_record, later.is_empty()) {
                 (true, true) => FULL,
                 (true, false) => FIRST,
                 (false, true) => LAST,
@@ -196,7 +199,8 @@ impl<W: Write> WalWriter<W> {
 
             self.put(&wal_check::header(kind, content))?;
             self.put(content)?;
-            (begins, rest) = (false, later);
+            is_first_record = false;
+            rest = later;
         }
         Ok(())
     }
@@ -244,8 +248,8 @@ pub(crate) fn load(database: &KeyValueDb, group: GroupId, tail_bytes: usize) -> 
     }
 }
 
-fn ignore_damage<T>(found: Result<Option<T>, ReadError>) -> Option<T> {
-    found.unwrap_or_else(|error| {
+fn ignore_damage<T>(result: Result<Option<T>, ReadError>) -> Option<T> {
+    result.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read part of a group's state; salvaging continues without it");
         None
     })

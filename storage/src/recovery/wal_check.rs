@@ -68,8 +68,8 @@ pub(crate) fn check(
         return Err(OpenError::Corrupt { file: database.to_path_buf(), detail });
     };
 
-    let has_all = synced.is_none_or(|synced| readable_end(&scans) > synced);
-    if first_damage(&scans).is_none() && has_all {
+    let reaches_watermark = synced.is_none_or(|synced| readable_end(&scans) > synced);
+    if first_damage(&scans).is_none() && reaches_watermark {
         return Ok(());
     }
 
@@ -77,9 +77,9 @@ pub(crate) fn check(
     // and flushed changes are no longer in any WAL file. So ask RocksDB what it recovers.
     let recovered = RocksDb::open_read_only(database, options)?;
     let first_live = recovered.first_live_wal()?;
-    let live = scans.partition_point(|scan| scan.number < first_live);
+    let live_start = scans.partition_point(|scan| scan.number < first_live);
 
-    if let Some(damaged) = first_damage(&scans[live..]) {
+    if let Some(damaged) = first_damage(&scans[live_start..]) {
         let detail = match damaged.cut_at {
             Some(offset) => format!(
                 "the record at byte {offset} does not match its checksum, although intact records follow it"
@@ -125,11 +125,14 @@ pub(crate) fn check_end(
 
 /// Scans all WAL files, ordered by number.
 fn scan_all(database: &Path) -> Result<Vec<WalScan>, OpenError> {
+    let wal_files =
+        files(database).map_err(|error| OpenError::from_io("listing", database, &error))?;
+
     let mut scans = Vec::new();
-    let found = files(database);
-    for (path, number) in found.map_err(|error| OpenError::from_io("listing", database, &error))? {
-        let scanned = scan(&path, number);
-        scans.push(scanned.map_err(|error| OpenError::from_io("reading", &path, &error))?);
+    for (path, number) in wal_files {
+        let file_scan =
+            scan(&path, number).map_err(|error| OpenError::from_io("reading", &path, &error))?;
+        scans.push(file_scan);
     }
 
     scans.sort_by_key(|scan| scan.number);
@@ -156,38 +159,44 @@ fn readable_end(scans: &[WalScan]) -> u64 {
 
 /// The WAL files of a database, with their numbers.
 pub(crate) fn files(database: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
-    let mut found = Vec::new();
+    let mut wal_files = Vec::new();
     for entry in std::fs::read_dir(database)? {
         let path = entry?.path();
         let is_wal = path.extension().is_some_and(|extension| extension == "log");
-        let stem = path.file_stem().filter(|_| is_wal);
-        if let Some(number) = stem.and_then(|stem| stem.to_str()?.parse().ok()) {
-            found.push((path, number));
+        if is_wal
+            && let Some(number) = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok())
+        {
+            wal_files.push((path, number));
         }
     }
-    Ok(found)
+    Ok(wal_files)
 }
 
 /// Finds the first damaged file. A file is damaged if more than `UNSYNCED_BATCHES_MAX` intact
 /// batches follow its readable part. Batches in later files count too.
 fn first_damage(scans: &[WalScan]) -> Option<&WalScan> {
-    let (mut last, mut damaged, mut lost) = (None::<&WalScan>, None, 0);
+    let mut previous_scan: Option<&WalScan> = None;
+    let mut damaged = None;
+    let mut lost_batches = 0;
     for scan in scans {
-        let hole = last.filter(|last| scan.first.is_some_and(|first| first > last.end));
+        let scan_before_hole = previous_scan
+            .filter(|previous_scan| scan.first.is_some_and(|first| first > previous_scan.end));
         if damaged.is_some() {
-            lost += scan.batches;
-        } else if hole.is_some() {
-            (damaged, lost) = (hole, scan.batches);
+            lost_batches += scan.batches;
+        } else if scan_before_hole.is_some() {
+            damaged = scan_before_hole;
+            lost_batches = scan.batches;
         } else if scan.batches_after_cut > 0 {
-            (damaged, lost) = (Some(scan), scan.batches_after_cut);
+            damaged = Some(scan);
+            lost_batches = scan.batches_after_cut;
         }
 
         if scan.first.is_some() {
-            last = Some(scan);
+            previous_scan = Some(scan);
         }
     }
 
-    damaged.filter(|_| lost > UNSYNCED_BATCHES_MAX)
+    if lost_batches > UNSYNCED_BATCHES_MAX { damaged } else { None }
 }
 
 fn scan(path: &Path, number: u64) -> io::Result<WalScan> {
@@ -230,8 +239,8 @@ fn scan_block(scan: &mut WalScan, block: &[u8], block_at: u64, head: &mut Option
                     *head = Some(Vec::new());
                 }
                 if let Some(head) = head.as_mut() {
-                    let lacking = BATCH_HEADER_BYTES - head.len();
-                    head.extend_from_slice(&content[..lacking.min(content.len())]);
+                    let missing_bytes = BATCH_HEADER_BYTES - head.len();
+                    head.extend_from_slice(&content[..missing_bytes.min(content.len())]);
                 }
 
                 if matches!(kind, FULL | LAST | RECYCLABLE_FULL | RECYCLABLE_LAST) {
@@ -325,9 +334,9 @@ pub(crate) fn record(bytes: &[u8], file_number: u64) -> WalRecord<'_> {
         return WalRecord::Damaged { length: bytes.len() };
     }
 
-    let is_ours =
+    let belongs_to_file =
         !recyclable || bytes[HEADER_BYTES..header_bytes] == file_number.to_le_bytes()[..4];
-    if !is_ours {
+    if !belongs_to_file {
         return WalRecord::Damaged { length };
     }
 

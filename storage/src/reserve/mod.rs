@@ -55,8 +55,7 @@ impl Reserve {
 
     /// The space that the reserve holds. A sparse copy of the file holds none.
     pub fn bytes(&self) -> u64 {
-        let file = fs::metadata(self.path());
-        file.map_or(0, |file| file.len().min(file.blocks() * BLOCK_BYTES))
+        fs::metadata(self.path()).map_or(0, |file| file.len().min(file.blocks() * BLOCK_BYTES))
     }
 
     /// The total of all current claims.
@@ -83,53 +82,51 @@ impl Reserve {
     /// The file cannot be written, or the file system cannot allocate space in advance.
     pub fn resize(&self, wanted_bytes: u64, kept_free_bytes: u64) -> io::Result<()> {
         let claimed_bytes = self.lock();
-        let held = self.bytes();
+        let held_bytes = self.bytes();
 
         // The need changes all the time, so leave a margin in both directions.
         let with_margin = wanted_bytes + wanted_bytes / 8;
-        if held > 2 * with_margin {
+        if held_bytes > 2 * with_margin {
             return self.open()?.set_len(with_margin);
         }
-        if held >= wanted_bytes {
+        if held_bytes >= wanted_bytes {
             return Ok(());
         }
 
-        let spare = self.free_bytes()?;
-        let spare = spare.saturating_sub(kept_free_bytes + *claimed_bytes);
-        if spare < GROWTH_BYTES_MIN {
+        let spare_bytes = self.free_bytes()?.saturating_sub(kept_free_bytes + *claimed_bytes);
+        if spare_bytes < GROWTH_BYTES_MIN {
             return Ok(());
         }
 
         let file = self.open()?;
-        let grown = fallocate(&file, FallocateFlags::empty(), 0, with_margin.min(held + spare));
+        let allocation =
+            fallocate(&file, FallocateFlags::empty(), 0, with_margin.min(held_bytes + spare_bytes));
         // A failed call may have taken all the free space.
-        grown.or_else(|error| file.set_len(held).and(Err(error.into())))
+        allocation.or_else(|error| file.set_len(held_bytes).and(Err(error.into())))
     }
 
     /// The bytes available to this user on the file system, without the reserve.
     pub(crate) fn free_bytes(&self) -> io::Result<u64> {
-        let found = rustix::fs::statvfs(&self.0.dir)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let file_system = rustix::fs::statvfs(&self.0.dir)?;
+        Ok(file_system.f_bavail.saturating_mul(file_system.f_frsize))
     }
 
     /// Shrinks the reserve until `bytes` are free. Returns whether it has shrunk.
     fn release_for(&self, bytes: u64) -> io::Result<bool> {
-        let held = self.bytes();
-        if held == 0 {
+        let held_bytes = self.bytes();
+        if held_bytes == 0 {
             return Ok(false);
         }
 
-        let lacking = bytes.saturating_sub(self.free_bytes()?);
-        if lacking > 0 {
-            self.open()?.set_len(held.saturating_sub(lacking))?;
+        let missing_bytes = bytes.saturating_sub(self.free_bytes()?);
+        if missing_bytes > 0 {
+            self.open()?.set_len(held_bytes.saturating_sub(missing_bytes))?;
         }
-        Ok(lacking > 0)
+        Ok(missing_bytes > 0)
     }
 
     fn open(&self) -> io::Result<File> {
-        let mut options = File::options();
-        options.write(true).create(true).truncate(false);
-        options.open(self.path())
+        File::options().write(true).create(true).truncate(false).open(self.path())
     }
 
     fn path(&self) -> PathBuf {
@@ -137,8 +134,7 @@ impl Reserve {
     }
 
     fn lock(&self) -> MutexGuard<'_, u64> {
-        let claimed_bytes = self.0.claimed_bytes.lock();
-        claimed_bytes.unwrap_or_else(PoisonError::into_inner)
+        self.0.claimed_bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -50,7 +50,7 @@ pub struct SnapshotWriter {
     blocks: u64,
     content_bytes: u64,
     file_bytes: u64,
-    good: Arc<LastVerified>,
+    last_verified: Arc<LastVerified>,
     owner: Arc<Owner>,
 }
 
@@ -60,7 +60,7 @@ impl SnapshotWriter {
         group: GroupId,
         index: u64,
         meta: &[u8],
-        good: Arc<LastVerified>,
+        last_verified: Arc<LastVerified>,
         owner: Arc<Owner>,
     ) -> Result<Self, SnapshotError> {
         let unfinished = unfinished_path(path);
@@ -85,7 +85,7 @@ impl SnapshotWriter {
             blocks: 0,
             content_bytes: 0,
             file_bytes: header.len() as u64,
-            good,
+            last_verified,
             owner,
         };
 
@@ -101,7 +101,7 @@ impl SnapshotWriter {
     /// Any of these steps failed. The unfinished file is then deleted.
     pub fn finish(mut self) -> Result<SnapshotInfo, SnapshotError> {
         self.try_finish().map_err(|error| SnapshotError::from_io("writing", &self.path, error))?;
-        self.good.note(self.index);
+        self.last_verified.note(self.index);
         Ok(SnapshotInfo { index: self.index, path: self.path.clone(), bytes: self.file_bytes })
     }
 
@@ -109,11 +109,11 @@ impl SnapshotWriter {
         self.write_block()?;
 
         let total = self.content_bytes.to_le_bytes();
-        let mut end = 0_u32.to_le_bytes().to_vec();
-        end.extend_from_slice(&block_checksum(self.blocks, &total).to_le_bytes());
-        end.extend_from_slice(&total);
-        self.file.write_all(&end)?;
-        self.file_bytes += end.len() as u64;
+        let mut trailer = 0_u32.to_le_bytes().to_vec();
+        trailer.extend_from_slice(&block_checksum(self.blocks, &total).to_le_bytes());
+        trailer.extend_from_slice(&total);
+        self.file.write_all(&trailer)?;
+        self.file_bytes += trailer.len() as u64;
         self.file_bytes += owner_tag::append(&mut self.file, &self.owner)?;
 
         self.file.sync_all()?;
@@ -150,10 +150,10 @@ impl SnapshotWriter {
 
 impl Write for SnapshotWriter {
     fn write(&mut self, content: &[u8]) -> io::Result<usize> {
-        let free = BLOCK_BYTES + FRAME_BYTES - self.block.len();
-        let taken = &content[..content.len().min(free)];
+        let free_bytes = BLOCK_BYTES + FRAME_BYTES - self.block.len();
+        let taken = &content[..content.len().min(free_bytes)];
         self.block.extend_from_slice(taken);
-        if taken.len() == free {
+        if taken.len() == free_bytes {
             self.write_block()?;
         }
         Ok(taken.len())
@@ -236,8 +236,7 @@ impl SnapshotReader {
     /// The file cannot be read.
     pub fn rewind(&mut self) -> io::Result<()> {
         let content_at = header(self.group, self.index, &self.meta).len() as u64;
-        let moved = self.file.seek(SeekFrom::Start(content_at));
-        moved.map_err(|error| in_file(&self.path, &error))?;
+        self.file.seek(SeekFrom::Start(content_at)).map_err(|error| in_file(&self.path, &error))?;
 
         self.block.clear();
         self.taken = 0;
@@ -381,10 +380,10 @@ impl Read for SnapshotReader {
             }
         }
 
-        let given = buffer.len().min(self.block.len() - self.taken);
-        buffer[..given].copy_from_slice(&self.block[self.taken..self.taken + given]);
-        self.taken += given;
-        Ok(given)
+        let count = buffer.len().min(self.block.len() - self.taken);
+        buffer[..count].copy_from_slice(&self.block[self.taken..self.taken + count]);
+        self.taken += count;
+        Ok(count)
     }
 }
 

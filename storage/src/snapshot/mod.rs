@@ -27,7 +27,7 @@ const UNFINISHED: &str = "part";
 pub struct SnapshotDir {
     dir: PathBuf,
     group: GroupId,
-    good: Arc<LastVerified>,
+    last_verified: Arc<LastVerified>,
     bytes_read: Arc<AtomicU64>,
     owner: Arc<Owner>,
     /// Whether every file must have an owner tag. Directories in older formats have none.
@@ -44,8 +44,8 @@ impl LastVerified {
     }
 
     fn has(&self, index: u64) -> bool {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *known == Some(index)
+        let verified_index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *verified_index == Some(index)
     }
 }
 
@@ -62,7 +62,7 @@ impl SnapshotDir {
     pub(crate) fn new(
         snapshots: &Path,
         group: GroupId,
-        good: Arc<LastVerified>,
+        last_verified: Arc<LastVerified>,
         bytes_read: Arc<AtomicU64>,
         owner: Arc<Owner>,
         requires_owner_tag: bool,
@@ -70,7 +70,7 @@ impl SnapshotDir {
         Self {
             dir: snapshots.join(group.to_string()),
             group,
-            good,
+            last_verified,
             bytes_read,
             owner,
             requires_owner_tag,
@@ -89,7 +89,7 @@ impl SnapshotDir {
             Err(error) => return Err(fail(error)),
         };
 
-        let mut found = Vec::new();
+        let mut snapshots = Vec::new();
         for entry in entries {
             let entry = entry.map_err(fail)?;
             let path = entry.path();
@@ -97,7 +97,7 @@ impl SnapshotDir {
                 match entry.metadata() {
                     Ok(metadata) => {
                         let bytes = metadata.len();
-                        found.push(SnapshotInfo { index, path, bytes });
+                        snapshots.push(SnapshotInfo { index, path, bytes });
                     }
                     // The file was deleted after the listing, as happens when a new snapshot
                     // replaces the oldest.
@@ -107,8 +107,8 @@ impl SnapshotDir {
             }
         }
 
-        found.sort_by_key(|snapshot| snapshot.index);
-        Ok(found)
+        snapshots.sort_by_key(|snapshot| snapshot.index);
+        Ok(snapshots)
     }
 
     /// Starts a snapshot of the state up to `index`. The opaque `meta` is stored in the header. The
@@ -121,8 +121,9 @@ impl SnapshotDir {
         let path = self.path(index);
         fs::create_dir_all(&self.dir)
             .map_err(|error| SnapshotError::from_io("creating", &path, error))?;
-        let (good, owner) = (self.good.clone(), self.owner.clone());
-        SnapshotWriter::create(&path, self.group, index, meta, good, owner)
+        let last_verified = self.last_verified.clone();
+        let owner = self.owner.clone();
+        SnapshotWriter::create(&path, self.group, index, meta, last_verified, owner)
     }
 
     /// Opens the snapshot at `index`. Each block and the trailer are verified as they are read.
@@ -150,11 +151,14 @@ impl SnapshotDir {
     /// The directory cannot be read.
     pub fn newest(&self) -> Result<Option<SnapshotReader>, SnapshotError> {
         let newest = self.list()?.pop();
-        let known = newest.filter(|newest| self.good.has(newest.index));
-        match known.map(|known| self.open(known.index)) {
-            Some(Ok(reader)) => Ok(Some(reader)),
-            _ => self.newest_good(),
+        if let Some(newest) = newest
+            && self.last_verified.has(newest.index)
+            && let Ok(reader) = self.open(newest.index)
+        {
+            return Ok(Some(reader));
         }
+
+        self.newest_good()
     }
 
     /// The newest snapshot that passes a full verification. Damaged snapshots are skipped with a
@@ -168,7 +172,7 @@ impl SnapshotDir {
                 self.open(snapshot.index).and_then(|reader| reader.verify().map(|()| reader));
             match verified {
                 Ok(reader) => {
-                    self.good.note(snapshot.index);
+                    self.last_verified.note(snapshot.index);
                     return Ok(Some(reader));
                 }
                 Err(error) => {
@@ -184,10 +188,10 @@ impl SnapshotDir {
     /// # Errors
     /// A file cannot be deleted. The older ones are already gone then.
     pub fn keep_newest(&self, count: usize) -> Result<(), SnapshotError> {
-        let found = self.list()?;
-        let surplus = found.len().saturating_sub(count);
+        let snapshots = self.list()?;
+        let surplus = snapshots.len().saturating_sub(count);
 
-        for snapshot in &found[..surplus] {
+        for snapshot in &snapshots[..surplus] {
             match fs::remove_file(&snapshot.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(SnapshotError::from_io("deleting", &snapshot.path, error));
@@ -236,7 +240,7 @@ impl SnapshotDir {
         let reader = self.verify(path)?;
         let target = self.path(reader.index());
 
-        let take = || -> io::Result<u64> {
+        let move_into_place = || -> io::Result<u64> {
             fs::create_dir_all(&self.dir)?;
             let unfinished = file::unfinished_path(&target);
             match fs::rename(path, &unfinished) {
@@ -254,8 +258,9 @@ impl SnapshotDir {
             Ok(fs::metadata(&target)?.len())
         };
 
-        let bytes = take().map_err(|error| SnapshotError::from_io("importing", &target, error))?;
-        self.good.note(reader.index());
+        let bytes = move_into_place()
+            .map_err(|error| SnapshotError::from_io("importing", &target, error))?;
+        self.last_verified.note(reader.index());
         Ok(SnapshotInfo { index: reader.index(), path: target, bytes })
     }
 
@@ -265,8 +270,8 @@ impl SnapshotDir {
 
     fn check_owner(&self, reader: &SnapshotReader) -> Result<(), SnapshotError> {
         let path = reader.path();
-        let owner = reader.owner();
-        let owner = owner.map_err(|error| SnapshotError::from_io("reading", path, error))?;
+        let owner =
+            reader.owner().map_err(|error| SnapshotError::from_io("reading", path, error))?;
 
         match owner {
             Some(owner) if owner == *self.owner => Ok(()),
@@ -298,17 +303,17 @@ impl SnapshotDir {
 
 /// Deletes the unfinished files that killed processes left in any group's snapshot directory.
 pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
-    let is_unfinished =
-        |path: &PathBuf| path.extension().is_some_and(|extension| extension == UNFINISHED);
-    let mut unfinished = files(snapshots)?.into_iter().filter(is_unfinished);
-    unfinished.try_for_each(fs::remove_file)
+    files(snapshots)?
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|extension| extension == UNFINISHED))
+        .try_for_each(fs::remove_file)
 }
 
 /// Checks that the snapshots of all groups belong to `owner`. Damaged snapshots are skipped, as
 /// they are everywhere else.
 pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenError> {
-    let files = files(snapshots);
-    let files = files.map_err(|error| OpenError::from_io("listing", snapshots, &error))?;
+    let files =
+        files(snapshots).map_err(|error| OpenError::from_io("listing", snapshots, &error))?;
 
     for path in files.iter().filter(|path| index_of(path).is_some()) {
         match File::open(path).and_then(|file| owner_tag::read(&file)) {
@@ -330,19 +335,22 @@ pub(crate) fn check_owner(snapshots: &Path, owner: &Owner) -> Result<(), OpenErr
 
 /// The snapshot files of all groups, including unfinished ones.
 pub(crate) fn files(snapshots: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for group in fs::read_dir(snapshots)? {
         let group = group?.path();
         if group.is_dir() {
             for file in fs::read_dir(&group)? {
-                found.push(file?.path());
+                paths.push(file?.path());
             }
         }
     }
-    Ok(found)
+    Ok(paths)
 }
 
 pub(crate) fn index_of(path: &Path) -> Option<u64> {
     let is_snapshot = path.extension().is_some_and(|extension| extension == EXTENSION);
-    path.file_stem().filter(|_| is_snapshot)?.to_str()?.parse().ok()
+    if !is_snapshot {
+        return None;
+    }
+    path.file_stem()?.to_str()?.parse().ok()
 }

@@ -46,19 +46,20 @@ impl Store {
         };
 
         let _loading = self.inner.loading.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(loaded) = slot.get() {
-            return Ok(GroupLog::new(self.inner.clone(), loaded.clone()));
+        if let Some(group_state) = slot.get() {
+            return Ok(GroupLog::new(self.inner.clone(), group_state.clone()));
         }
 
-        let (database, tail_bytes) = (&self.inner.core.database, self.inner.tail_bytes);
+        let database = &self.inner.core.database;
+        let tail_bytes = self.inner.tail_bytes;
         let state = if self.inner.is_damaged {
             salvage::load(database, group, tail_bytes)
         } else {
             reader::load(database, group, tail_bytes)?
         };
 
-        let loaded = slot.get_or_init(|| Arc::new(GroupState::new(group, state)));
-        Ok(GroupLog::new(self.inner.clone(), loaded.clone()))
+        let group_state = slot.get_or_init(|| Arc::new(GroupState::new(group, state)));
+        Ok(GroupLog::new(self.inner.clone(), group_state.clone()))
     }
 
     /// The groups that have entries, a floor or a committed index on disk, in order. A vote or a
@@ -99,8 +100,7 @@ impl Store {
     /// fails at once if the writer's queue is full.
     pub fn test_disk(&self, done: TestCallback) {
         let test = WriteOperation::TestDisk(done);
-        let queue = self.inner.queue.read();
-        let queue = queue.unwrap_or_else(PoisonError::into_inner);
+        let queue = self.inner.queue.read().unwrap_or_else(PoisonError::into_inner);
         let refused = match queue.as_ref() {
             Some(queue) => queue.try_send(test).err().map(TrySendError::into_inner),
             None => Some(test),
@@ -125,14 +125,14 @@ impl Store {
 
     pub fn snapshots(&self, group: GroupId) -> SnapshotDir {
         let core = &self.inner.core;
-        let good = core.good_snapshots[usize::from(group.0)].clone();
+        let last_verified = core.good_snapshots[usize::from(group.0)].clone();
         let owner = Arc::new(core.directory.owner());
         let requires_owner_tag = core.watermark.is_some() || core.directory.has_integrity_marks();
 
         SnapshotDir::new(
             &core.directory.snapshots(),
             group,
-            good,
+            last_verified,
             core.snapshot_bytes_read.clone(),
             owner,
             requires_owner_tag,

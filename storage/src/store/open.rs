@@ -95,7 +95,7 @@ impl Store {
 
         let (database, damage) = match directory.check_database(directory::has_database) {
             Ok(()) => salvage::open(&directory.database(), &options, synced)?,
-            Err(gone) => salvage::without_database(&options, &gone)?,
+            Err(loss) => salvage::without_database(&options, &loss)?,
         };
         let damage = damage
             .or(watermark_error

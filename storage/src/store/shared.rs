@@ -43,13 +43,13 @@ impl StoreCore {
         database: KeyValueDb,
         directory: DataDirectory,
     ) -> Result<Arc<Self>, OpenError> {
-        let synced = directory.complete(database.last_change())?;
+        let watermark = directory.complete(database.last_change())?;
 
         let snapshots = directory.snapshots();
         snapshot::remove_unfinished(&snapshots)
             .map_err(|error| OpenError::from_io("clearing", &snapshots, &error))?;
 
-        Ok(Arc::new(Self::new(database, directory, Some(synced))))
+        Ok(Arc::new(Self::new(database, directory, Some(watermark))))
     }
 
     pub(super) fn new(
