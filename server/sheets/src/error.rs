@@ -73,6 +73,7 @@ impl From<SheetError> for Problem {
                 Problem::new(400, "sheet_needed", title, detail).with_sheets(names.clone())
             }
         };
+
         match error.layout() {
             Some(layout) => problem
                 .with_member("columns", &layout.columns)

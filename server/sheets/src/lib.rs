@@ -155,6 +155,7 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let assignments = options.mapping.columns.iter().chain(&options.saved.columns);
     let assignments: Result<Vec<_>, _> = assignments.map(|text| Assignment::parse(text)).collect();
     let assignments = assignments.map_err(|why| SheetError::InvalidMapping("column", why))?;
+
     let score = &|grid: &Grid| headings::score(grid, &assignments);
     let (mut visible, hidden) = match file::open(bytes, options.bounds, score)? {
         Opened::Lines(_) if options.mapping.filters.len() + options.saved.filters.len() > 0 => {
@@ -172,13 +173,16 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         Opened::Lines(lines) => return Ok(Content::Lines(lines)),
         Opened::Tables(visible, hidden) => (visible, hidden),
     };
+
     let grid = visible.remove(choose_sheet(&visible, score, options.sheet.as_ref())?);
     let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
     let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
+
     let table = Table::read(&grid, &assignments, options)?;
     let mentions = row::read_mentions(&table)?;
     let row::Rows { mut rows, total_rows, past_slots } = row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
+
     let unchosen = others.iter().filter(|_| options.sheet.is_none());
     let mut shared = layout.skipped_notes.clone();
     shared.extend(unchosen.map(|name| Unread::new(Warning::UnreadSheet, None, None, name)));
@@ -188,13 +192,17 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
         // per kind of warning.
         shared.dedup_by_key(|unread| unread.code);
     }
+
     let plan = SheetPlan::read(&mut rows, &table, mentions);
+
     let mut lookups = table.lookups.take();
     let with_assumed_year = rows.iter().filter_map(Row::id_if_year_is_assumed);
     lookups.extend(with_assumed_year.map(str::to_owned));
+
     let unread = layout.columns.iter().filter(|own| own.field.is_none());
     let unread = unread.filter(|own| !table.filter_heading_cells.contains(&own.cell));
     let ignored = unread.map(|column| json!({"cell": column.cell, "heading": column.heading}));
+
     Ok(Content::Sheet(Box::new(Sheet {
         name: grid.name.clone(),
         ignored: ignored.collect(),
@@ -221,10 +229,12 @@ fn choose_sheet(grids: &[Grid], score: Scorer<'_>, name: Option<&String>) -> Res
         let found = names.iter().position(|own| own == name);
         return found.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names));
     }
+
     let scores: Vec<_> = grids.iter().map(score).collect();
     let filled = (0..grids.len()).filter(|at| !grids[*at].rows.is_empty());
     let best = filled.rev().max_by_key(|at| scores[*at]);
     let best = best.ok_or(SheetError::Empty)?;
+
     let fit = |at: usize| scores[at].0;
     let rivals = (0..names.len()).filter(|at| fit(*at) == fit(best) && fit(best) > Fit::Incomplete);
     match rivals.map(|at| names[at].clone()).collect::<Vec<_>>() {

@@ -180,12 +180,14 @@ impl Row {
     /// replace the promotion's current one.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
         (self.outcome, self.changes) = (outcome, changes);
+
         let mut fields = self.changes.iter();
         let converts = fields.any(|own| own["field"] == "price.currency" && !own["old"].is_null());
         if converts && self.has_default_currency && outcome == Outcome::Changed {
             let detail = "the promotion is not in CNY, and the row states no currency: state one";
             return self.refuse("unclear_currency", detail);
         }
+
         if let (Outcome::Valid | Outcome::Changed, Some(promotion)) = (outcome, &self.promotion) {
             self.warnings = Warning::of_changes(promotion, &self.changes, now);
             self.warnings.append(&mut self.cell_warnings);
@@ -234,6 +236,7 @@ impl Row {
             "" => format!("{cell} ({heading}) is empty: the row {reason}"),
             _ => format!("{cell} ({heading}): {text:?} {reason}"),
         };
+
         self.outcome = Outcome::Refused;
         self.problems.push(RowProblem {
             code: error.code.to_owned(),

@@ -99,11 +99,13 @@ impl Warning {
         let original = promotion["price"]["original_cents"].as_u64().or(sale);
         let is_near_zero =
             |sale: u64| sale == 0 || Some(sale.saturating_mul(DISCOUNT_FACTOR_MAX)) < original;
+
         let added = promotion["added"].as_i64().unwrap_or(0);
         let quantity = (promotion["quantity"].as_i64()).map(|units| units.saturating_add(added));
         let limits =
             ["per_pin", "per_order", "per_ip"].map(|key| promotion["limits"][key].as_i64());
         let is_above = quantity.is_some() && limits.iter().any(|limit| *limit > quantity);
+
         let has_no_start = promotion["starts_at"].is_null();
         let is_strict = promotion["waiting_list"]["strict"] == true;
         let checks = [
@@ -116,6 +118,7 @@ impl Warning {
             (Self::LimitAboveQuantity, "", is_above),
             (Self::StrictWithoutPerOrder, "waiting_list", is_strict && limits[1].is_none()),
         ];
+
         let is_concerned = |field| {
             let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
             changes.is_empty() || changed.any(|name| name.starts_with(field))

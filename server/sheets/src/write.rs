@@ -111,6 +111,7 @@ impl CsvTable {
             };
             [name, if is_ms { unit } else { "" }].concat()
         };
+
         let headings = self.columns().into_iter().map(heading).collect();
         [BYTE_ORDER_MARK, &lines([headings])].concat()
     }
@@ -122,6 +123,7 @@ impl CsvTable {
             let cells = columns.iter().map(|column| cell(own, item, column, zone));
             cells.map(Option::unwrap_or_default).collect()
         };
+
         lines(listed.iter().flat_map(|own| match self {
             CsvTable::Promotions => vec![row(&as_imported(own), &Value::Null)],
             CsvTable::Orders(only) => {
@@ -135,6 +137,7 @@ impl CsvTable {
         if let CsvTable::Orders(_) = self {
             return ORDERS.to_vec();
         }
+
         let mut columns = Vec::new();
         for &field in Field::ALL.iter().filter(|own| !own.spec().path.is_empty()) {
             columns.push((field.name(), field.spec().chinese_heading, Term(field)));
@@ -164,9 +167,11 @@ fn purchases(order: &Value, only: Option<&str>) -> Vec<Value> {
         let mut pools = item["pools"].as_array().into_iter().flatten();
         item["promotion_id"] == id || pools.any(|pool| pool == id)
     };
+
     let items = order["items"].as_array().into_iter().flatten();
     let items = items.filter(|item| only.is_none_or(|id| takes_from(item, id)));
     let mut purchases: Vec<Value> = items.flat_map(by_purchase).collect();
+
     add_refunds(&mut purchases, order, only);
     purchases.resize(purchases.len().max(1), Value::Null);
     purchases
@@ -179,6 +184,7 @@ fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
         let is_of_item = |purchase: &Value| purchase["promotion_id"] == refund["promotion_id"];
         let is_same = |row: &Value| is_of_item(row) && row["currency"] == refund["currency"];
         let is_wanted = only.is_none_or(|id| refund["promotion_id"] == id);
+
         if let Some(position) = purchases.iter().position(is_same) {
             purchases[position]["refunded_cents"] = refund["refunded_cents"].clone();
         } else if is_wanted || purchases.iter().any(is_of_item) {
@@ -199,6 +205,7 @@ fn by_purchase(item: &Value) -> Vec<Value> {
         parts.insert(0, item.clone());
         parts[0]["quantity"] = granted.into();
     }
+
     for part in &mut parts {
         part["promotion_id"] = item["promotion_id"].clone();
         part["refunded_cents"] = json!(0);

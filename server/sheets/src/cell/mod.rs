@@ -83,6 +83,7 @@ pub(super) fn normalized(cell: &str) -> String {
         c if c.is_whitespace() => ' ',
         c => c,
     };
+
     let chars = trimmed(cell).chars();
     chars.map(|c| narrow(c).to_ascii_lowercase()).collect()
 }
@@ -99,6 +100,7 @@ pub(super) fn mentions(text: &str, words: &str) -> bool {
         if !word.bytes().all(|byte| byte.is_ascii_alphabetic()) {
             return text.contains(word);
         }
+
         let mut own = text.split(|c: char| !c.is_ascii_alphabetic());
         own.any(|own| own == word || own.strip_suffix('s') == Some(word))
     })
@@ -150,10 +152,12 @@ fn is_converted(text: &str) -> bool {
     if is_digits(text) {
         return text.len() >= MANGLED_DIGITS || text.len() > 1 && text.starts_with('0');
     }
+
     let text = normalized(text);
     let is_mark = |c: char| c.is_ascii_digit() || " .,:/+-%()$¥€£年月日时分秒".contains(c);
     let follows_number =
         |word| text.starts_with(|c: char| c.is_ascii_digit()) && is_one_of(word, "e|t|z|am|pm");
+
     let mut words = text.split(is_mark).filter(|word| !word.is_empty());
     is_one_of(&text, "true|false")
         || text.contains(|c: char| c.is_ascii_digit())
@@ -185,6 +189,7 @@ pub(super) fn guarded(text: &str) -> String {
     if !needs_guard(text) {
         return text.to_owned();
     }
+
     let parts = text.split_inclusive(OTHER_SEPARATORS).enumerate();
     let guard = |at: usize, part| {
         if at == 0 || may_be_formula(part) { "'" } else { "" }
@@ -198,6 +203,7 @@ pub(super) fn unguarded(cell: &str) -> Option<Cow<'_, str>> {
     let Some(marked) = cell.strip_prefix('\'').filter(|text| needs_guard(text)) else {
         return cell.strip_prefix("=\"")?.strip_suffix('"').map(Cow::from);
     };
+
     let parts = marked.split_inclusive(OTHER_SEPARATORS).enumerate();
     let parts = parts.map(|(at, part)| match part.strip_prefix('\'') {
         Some(rest) if at > 0 && may_be_formula(rest) => rest,
@@ -251,15 +257,18 @@ pub(super) fn has_two_numbers(sku: &str) -> bool {
 /// JSON array, which allows ids that contain a comma.
 pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
     let list = &*unguarded(cell).unwrap_or(trimmed(cell).into());
+
     // 100,012,043,978 is one number with thousands separators, not four ids.
     if is_mangled(list) || number::is_grouped(list, ',') && list.contains(",0") {
         return Err(mangled());
     }
+
     let items = list.split(COMMAS).map(trimmed).filter(|id| !id.is_empty());
     let ids: Parsed<Vec<String>> = match serde_json::from_str::<Vec<String>>(list) {
         Ok(ids) => ids.iter().map(|id| checked_id(id)).collect(),
         Err(_) => items.take(max + 1).map(id).collect(),
     };
+
     let too_long = CellError::new("too_long", format!("has more than {max} ids"));
     Some(ids?).filter(|ids| ids.len() <= max).ok_or(too_long)
 }
@@ -275,6 +284,7 @@ pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Optio
         let reason = format!("is not one of {} or all", names.join(", "));
         CellError::new("unknown_channel", reason)
     };
+
     let mut channels = BTreeSet::<Channel>::new();
     for word in normalized(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
         let own = declared.iter().find(|channel| channel.as_str() == word);
@@ -291,6 +301,7 @@ pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Optio
             _ => return Err(unknown()),
         }
     }
+
     channels.first().ok_or_else(unknown)?;
     let names = channels.iter().map(Channel::as_str);
     Ok(Some(names.map(str::to_owned).collect()))

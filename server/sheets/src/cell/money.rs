@@ -103,19 +103,24 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
         let reason = format!("is not an amount in {currency}, such as {example}");
         CellError::new("not_money", reason)
     };
+
     let text = normalized(cell);
     let (before, number, after) = parts(&text);
     let (factor, after) = factor_in_column(after, column);
+
     let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
     let named: Option<Vec<&str>> = signs.map(codes_of).collect();
     let named = named.ok_or_else(invalid)?;
+
     if column.is_minor && !named.is_empty() {
         let reason = "has a currency sign in a column of cents: write the cents as a plain number";
         return Err(CellError::new("unclear_format", reason));
     }
+
     let decimals = decimals(currency) * u32::from(!column.is_minor);
     check_unambiguous(number, if decimals == 3 { ',' } else { '.' })?;
     let cents = multiply(number, factor * 10_u64.pow(decimals)).ok_or_else(invalid)?;
+
     if let Some(name) = &column.unknown_name {
         let reason = format!("is in the unknown currency {name}: write a code such as USD");
         return Err(CellError::new("unclear_currency", reason));
@@ -125,6 +130,7 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
         let reason = format!("is not in {currency}: state its currency, such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
+
     let cents = u64::try_from(cents).ok().filter(|own| *own <= CENTS_MAX);
     cents.ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
 }

@@ -33,12 +33,14 @@ const FACTORS: [(&str, u64); 7] =
 /// Parses a count. A cell without a unit of its own has the unit of its column.
 pub fn count(cell: &str, column: &Unit, range: RangeInclusive<u64>) -> Parsed<u64> {
     let invalid = || CellError::new("not_a_number", "is not a whole number");
+
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
     let (factor, suffix) = factor_in_column(suffix, column);
     if !is_one_of(suffix, PIECES) {
         return Err(invalid());
     }
+
     check_unambiguous(number, '.')?;
     within(multiply(number, factor).ok_or_else(invalid)?, range, "")
 }
@@ -52,11 +54,13 @@ pub fn limit(cell: &str, column: &Unit, scopes: &str) -> Parsed<u64> {
         rest.or_else(|| text.strip_suffix(&format!("/{scope}")))
     };
     let text = scopes.split('|').find_map(without_scope).unwrap_or(&text);
+
     if text.starts_with('每') || split_unit(text).1.contains('/') && text.contains(char::is_numeric)
     {
         let reason = "is a different kind of limit than its column";
         return Err(CellError::new("other_limit", reason));
     }
+
     let text = text.trim_start_matches(['限', '购']);
     let units = Some(count(text, column, 0..=QUANTITY_MAX)?).filter(|units| *units > 0);
     let reason = "would let nobody buy: leave it empty for no limit";
@@ -72,9 +76,11 @@ pub(super) fn duration_unit(word: &str) -> Option<u64> {
 /// Parses a duration into milliseconds. The cell or its column must state the unit.
 pub fn duration(cell: &str, column: &Unit, max_ms: u64) -> Parsed<u64> {
     let reason = "is not a duration with a unit, such as 15 min";
+
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
     let unit_ms = duration_unit(suffix).or(column.duration_ms.filter(|_| suffix.is_empty()));
+
     check_unambiguous(number, '.')?;
     let ms = unit_ms.and_then(|unit_ms| multiply(number, unit_ms));
     let ms = ms.ok_or_else(|| CellError::new("not_a_duration", reason))?;
@@ -86,6 +92,7 @@ pub fn is_numeric(cell: &str) -> bool {
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
     let suffix = split_factor(suffix).1;
+
     let is_digit_or_mark = |c: char| c.is_ascii_digit() || ",. '".contains(c);
     !number.is_empty()
         && number.chars().all(is_digit_or_mark)
@@ -152,6 +159,7 @@ pub(super) fn check_unambiguous(number: &str, mark: char) -> Parsed<()> {
         let could_be_group = is_digits(last) && last.len() > decimals_max;
         could_be_group && is_digits(whole) && whole != "0" && !is_grouped(number, ',')
     });
+
     if is_long_group || is_grouped(number, mark) && number.matches(mark).count() == 1 {
         let reason = "has a separator that could mark thousands or decimals: remove the \
                       separator, or round the number";
@@ -168,17 +176,21 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
         None => (1, number),
     };
     let (number, power) = number.split_once('e').unwrap_or((number, "0"));
+
     let is_whole =
         is_grouped(number, ',') || number.matches('.').count() > 1 && !number.contains(',');
     let parts = number.rsplit_once(['.', ',']).filter(|_| !is_whole);
     let (whole, decimals) = parts.unwrap_or((number, "0"));
+
     let point = number[whole.len()..].chars().next();
     let is_grouped_by = |mark| Some(mark) != point && is_grouped(whole, mark);
     let is_valid = is_digits(whole) || ",. '".chars().any(is_grouped_by);
+
     let digits = whole.replace(|c: char| !c.is_ascii_digit(), "") + decimals;
     let digits = digits.parse::<i128>().ok();
     let digits = digits.filter(|_| is_valid && is_digits(decimals))?;
     let scaled = digits.checked_mul(sign * i128::from(factor))?;
+
     let power = i32::from(power.parse::<i8>().ok()?) - i32::try_from(decimals.len()).ok()?;
     let shift = 10_i128.checked_pow(power.unsigned_abs())?;
     if power >= 0 {

@@ -55,6 +55,7 @@ impl Unit {
             *self = trial;
             return true;
         }
+
         let words = joined.split([' ', '/', '_']);
         words.filter(|word| !self.add_word(measure, word)).count() == 0
     }
@@ -66,6 +67,7 @@ impl Unit {
         if measure == Measure::Time && self.add_zone(word) {
             return true;
         }
+
         let is_bound = word.starts_with(['>', '<', '≥', '≤']) && word.ends_with(char::is_numeric);
         let is_filler = is_bound || is_one_of(word, FILLERS);
         let word = without_introduction(word);
@@ -95,12 +97,14 @@ impl Unit {
             self.is_minor |= is_cents;
             return true;
         }
+
         let sign = number::split_factor(word).1;
         if let Some(codes) = money::codes_of(sign.trim_end_matches('分')) {
             self.is_minor |= sign.ends_with('分');
             self.currencies.push(codes);
             return sign == word || self.add_factor(word, |_| true);
         }
+
         if word.ends_with(['元', '币', '角']) && !word.contains(char::is_numeric) {
             self.unknown_name = Some(word.to_owned());
             return true;
@@ -163,6 +167,7 @@ impl Unit {
         if Place::may_be(word) && self.add_place(word) {
             return true;
         }
+
         // Detect the names of unsupported zones, such as PST, JST or 站点时间.
         let endings = ["st", "dt", "pt", "et"];
         let is_abbreviation = word.len() <= 4 && endings.iter().any(|end| word.ends_with(end));
@@ -195,6 +200,7 @@ pub(crate) fn states_other_unit(measure: Measure, phrase: &str) -> bool {
             || is_scale
             || is_scope && measure == Measure::Count
     };
+
     let mut words = phrase.split([' ', '/']).map(without_introduction);
     match measure {
         Measure::Time => mentions(phrase, "时区|utc|gmt|zone"),
@@ -218,6 +224,7 @@ pub(crate) fn without_introduction(phrase: &str) -> &str {
     let phrase = phrase.trim_matches([':', '*', ' ']);
     let ended = endings.iter().find_map(|end| phrase.strip_suffix(end));
     let mut rest = ended.unwrap_or(phrase);
+
     while let Some(shorter) = (INTRODUCTIONS.split('|')).find_map(|word| rest.strip_prefix(word)) {
         rest = shorter.trim_start();
     }

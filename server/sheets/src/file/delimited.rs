@@ -27,10 +27,12 @@ fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Resul
     let mut fields = Fields::new(text, separator);
     let mut budget = Budget::new(bounds);
     let (mut row, mut rest, mut spans_lines) = (0, text.as_bytes(), false);
+
     while let (start, Some(mut field)) = (fields.unread, fields.read()) {
         rest = start;
         // The parser skips empty lines.
         row += 1 + rest.iter().take_while(|byte| **byte == b'\n').count() as u32;
+
         let (mut record, mut stored) = (RecordShape::default(), Ok(()));
         loop {
             if stored.is_ok() && !field.text.trim().is_empty() {
@@ -43,17 +45,20 @@ fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Resul
             }
             field = fields.read().expect("a record ends with its last field");
         }
+
         spans_lines = record.spans_lines;
         if let Some(cells) = grid.rows.get_mut(&row) {
             (cells.fields, cells.oddity) = (record.fields, record.quoted_rows());
         }
         stored?;
     }
+
     // An unclosed quotation mark has put all later rows into one cell.
     if spans_lines && memchr::memchr_iter(b'"', rest).count() % 2 == 1 {
         let reason = format!("a quotation mark in row {row} is never closed");
         return Err(SheetError::Damaged(reason));
     }
+
     if let Some(last) = grid.rows.get_mut(&row).filter(|_| !text.ends_with('\n')) {
         last.oddity.get_or_insert(Oddity::Unterminated);
     }
@@ -99,6 +104,7 @@ impl<'a> Fields<'a> {
                 ReadFieldResult::End => return None,
             }
         };
+
         let text = str::from_utf8(&self.buffer[..length]);
         let text = text.expect("the parser removes only whole characters");
         Some(Field { text, is_last })
@@ -127,6 +133,7 @@ impl RecordShape {
                 self.separators += 1;
             }
         }
+
         if !field.is_last {
             self.separators += 1;
         } else if !field.text.ends_with('\n') {
@@ -151,6 +158,7 @@ impl RecordShape {
         if widths.all(|width| *width == self.fields) {
             return Some(Oddity::QuotedRows);
         }
+
         (widest >= self.fields).then_some(Oddity::QuotedLine)
     }
 }

@@ -172,6 +172,7 @@ pub(crate) fn parse_cell_name(name: &str) -> Option<(u32, Option<u32>)> {
     if !(1..=3).contains(&letters.len()) || !letters.bytes().all(|b| b.is_ascii_alphabetic()) {
         return None;
     }
+
     let digits = letters.bytes().map(|b| b.to_ascii_uppercase() - b'A' + 1);
     let column = digits.fold(0, |column, digit| column * 26 + u32::from(digit));
     Some((column - 1, name[letters.len()..].parse().ok()))

@@ -12,6 +12,7 @@ use serde_json::{Deserializer, Error};
 pub fn has_lines(bytes: &[u8]) -> bool {
     let mut lines = bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let is_json = |line: &[u8]| serde_json::from_slice::<IgnoredAny>(line).is_ok();
+
     // Rule out a multi-line array. Its last element has no trailing comma, so that line is valid
     // JSON by itself. Reading the file line by line would import only that element.
     let opens_array = |line: &[u8]| line.starts_with(b"[") && !is_json(line);
@@ -31,9 +32,11 @@ pub(super) fn to_lines(text: &str) -> Result<Vec<u8>, Error> {
             if !object.starts_with('{') {
                 return Err(Error::custom("each promotion must be an object"));
             }
+
             let start = object.as_ptr().addr() - text.as_ptr().addr();
             breaks += text[seen..start].matches('\n').count();
             seen = start;
+
             lines.extend((written..breaks).map(|_| b'\n'));
             lines.extend(object.bytes().filter(|byte| *byte != b'\n'));
             lines.push(b'\n');

@@ -66,6 +66,7 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
     if let Some((_, kind)) = OTHER_KINDS.iter().find(|own| bytes.starts_with(own.0)) {
         return Err(SheetError::OtherKind(kind));
     }
+
     let (text, encoding) = match text::decode_with_confidence(bytes) {
         Ok((text, encoding)) => (text.replace("\r\n", "\n").replace('\r', "\n"), encoding),
         // Accept JSON lines despite the decoding error. Only the lines with invalid bytes fail
@@ -73,6 +74,7 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
         Err(_) if json::has_lines(bytes) => return Ok(Opened::Lines(bytes.to_vec())),
         Err(error) => return Err(error),
     };
+
     let json_error = match json::to_lines(&text) {
         Ok(lines) if lines.is_empty() => return Err(SheetError::Empty),
         Ok(_) if encoding == Confidence::Unlikely => return Err(OTHER_ENCODING),
@@ -82,6 +84,7 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
     if json::has_lines(text.as_bytes()) {
         return Ok(Opened::Lines(text.into_bytes()));
     }
+
     let table = read_delimited(&text, bounds, score);
     let has_headings = matches!(table, Ok(((Fit::ProductId | Fit::Complete, ..), _)));
     match text.trim_start().chars().next().filter(|_| !has_headings) {
@@ -99,6 +102,7 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
         let first_row = grid.rows.values().next();
         (fit, known, first_row.map_or(0, |cells| cells.filled.len()))
     };
+
     let (mut best, mut failed) = (None::<(Score, Grid)>, None::<(Score, SheetError)>);
     for separator in delimited::SEPARATORS {
         let (grid, result) = delimited::read(text, separator, bounds);
@@ -111,6 +115,7 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
             _ => {}
         }
     }
+
     let is_better = |(own, grid): &(Score, Grid)| {
         own.0 > Fit::Incomplete
             || (failed.as_ref()).is_none_or(|(other, _)| rank(*own, grid) >= *other)

@@ -78,6 +78,7 @@ fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
         let encoding = if odd > even { UTF_16LE } else { UTF_16BE };
         return (encoding, Confidence::Certain);
     }
+
     match str::from_utf8(bytes) {
         // JSON comes from programs, which write UTF-8.
         Ok(text) if text.trim_start().starts_with(['{', '[']) => (UTF_8, Confidence::Certain),
@@ -102,6 +103,7 @@ fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
     const SCRIPTS: [u32; 8] = [0, 0x250, 0x370, 0x400, 0x530, 0x590, 0x600, 0x700];
     let script = |c: char| SCRIPTS.partition_point(|first| *first <= u32::from(c));
     let is_rare = |c: char| [2, SCRIPTS.len()].contains(&script(c));
+
     let mut confidence = Confidence::Certain;
     for word in text.split(|c: char| c.is_ascii() && !c.is_ascii_alphabetic()) {
         let chars: Vec<char> = word.chars().collect();
@@ -112,6 +114,7 @@ fn guess_valid_utf8(text: &str) -> (&'static Encoding, Confidence) {
         if is_mixed || matches!(chars[..], [only] if is_rare(only)) {
             return (GB18030, Confidence::Doubtful);
         }
+
         // Chinese text may by chance decode as one or two letters of another script.
         let is_short = chars.len() <= 2 && !chars.iter().any(char::is_ascii);
         if is_short && word.contains(char::is_alphabetic) {
@@ -133,6 +136,7 @@ fn is_double_byte(bytes: &[u8]) -> bool {
             Err(_) => invalid += 1,
         }
     }
+
     // Digits do not end a run of non-ASCII bytes, because four-byte GB18030 characters contain
     // them.
     let runs = bytes.split(|byte| byte.is_ascii() && !byte.is_ascii_digit());
@@ -158,11 +162,13 @@ fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
         }
         follows_letter = lead.is_ascii_lowercase();
     }
+
     let is_big5 = common < all && big5 * 20 >= all * 19 && decode_strictly(BIG5, bytes).is_some();
     let is_korean = decode_strictly(EUC_KR, bytes).is_some_and(|text| {
         let is_frequent = |c: &char| !c.is_ascii() && COMMON_HANGUL.contains(*c);
         all >= 2 && text.chars().filter(is_frequent).count() * 4 >= all * 3
     });
+
     if is_big5 || is_korean || kana * 2 > all || western * 2 > all {
         Confidence::Unlikely
     } else if all < CERTAIN_CHARS_MIN || common * 5 < all * 4 {

@@ -24,6 +24,7 @@ impl Table<'_> {
             }
             parts.push(IdPart::Start);
         }
+
         let first = parts.iter().find_map(|part| match part {
             IdPart::Column(at) => Some(*at),
             IdPart::Start => None,
@@ -36,6 +37,7 @@ impl Table<'_> {
         } else if !self.options.id_from().is_empty() {
             return Err(invalid("an id needs more than the start: write sku,start".to_owned()));
         }
+
         self.id_parts = parts;
         Ok(())
     }
@@ -49,6 +51,7 @@ impl Table<'_> {
         if let Some(column) = field.and_then(|field| self.column(field)) {
             return Ok(IdPart::Column(column.at));
         }
+
         match self.named(name, "id_from")?[..] {
             [at] => Ok(IdPart::Column(at)),
             _ => Err(invalid(format!("several columns are named {name:?}: use a letter"))),

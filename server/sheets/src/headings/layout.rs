@@ -88,10 +88,12 @@ impl Layout {
     pub fn missed_terms(&self) -> Vec<String> {
         let is_start = |field| [Field::Start.name(), Field::StartDay.name()].contains(&field);
         let has_start = (self.columns.iter()).any(|column| column.field.is_some_and(is_start));
+
         let unread = self.columns.iter().filter(|column| column.field.is_none());
         let mut missed: Vec<_> =
             unread.filter_map(|own| Some((own, own.suggestion?.field))).collect();
         missed.sort_by_key(|(_, field)| !is_start(*field));
+
         let sentence = |(column, field): (&ColumnReport, &'static str)| {
             let name = format!("column {} ({})", column.letters, column.heading);
             let example = column.example.as_deref().unwrap_or_default();
@@ -121,6 +123,7 @@ impl Table<'_> {
         let is_tied = |own: &Heading| ties.concat().contains(&own.at);
         let columns = self.report(|own| is_tied(own).then_some(ColumnProblem::Duplicate));
         let mut layout = Box::new(columns);
+
         let required = [Field::Id, Field::Quantity].into_iter();
         let missing = required.filter(|field| self.column(*field).is_none());
         layout.missing = missing.map(Field::name).collect();
@@ -130,6 +133,7 @@ impl Table<'_> {
             let found = shortened(&texts.join(", "));
             return Err(SheetError::HeadingsMissing(layout, self.first_row, found));
         }
+
         ties.first().map_or(Ok(()), |tie| {
             let [first, second] = tie.map(|at| cell_name(at, self.heading_row));
             Err(SheetError::HeadingTwice(layout, first, second))
@@ -150,6 +154,7 @@ impl Table<'_> {
                 None => (applied.lacks_column(heading, example)).then_some(ColumnProblem::Unread),
             }
         });
+
         for (code, cell, text) in self.notes() {
             let (stopping, skipped) = (&mut layout.notes, &mut layout.skipped_notes);
             let stopping = Some(stopping).filter(|_| applied.lacks(text));
@@ -158,6 +163,7 @@ impl Table<'_> {
                 list.push(Unread::new(code, Some(cell), None, text));
             }
         }
+
         if layout.problems().is_empty() {
             return Ok(layout);
         }
@@ -169,6 +175,7 @@ impl Table<'_> {
             let read = self.columns.iter().find(|column| column.at == heading.at);
             let problem = problem_of(heading);
             let unknown = read.filter(|_| problem == Some(ColumnProblem::UnknownWords));
+
             ColumnReport {
                 cell: cell_name(heading.at, self.heading_row),
                 letters: column_letters(heading.at),
@@ -193,6 +200,7 @@ impl Table<'_> {
         let strike = self.grid.style(self.heading_row, column.at).strike;
         let mut unknown = meaning.unknown.iter();
         let is_close = |phrase: &str| field == Field::PerPin && is_one_of(phrase, HOUSEHOLDS);
+
         if unknown.any(|phrase| states_other_unit(measure, phrase) && !is_close(phrase)) {
             Some(ColumnProblem::UnknownWords)
         } else if (self.grid.hidden_columns.iter()).any(|range| range.contains(&column.at)) {
@@ -211,11 +219,13 @@ impl Table<'_> {
             let mut lists = [&self.rows, &self.filtered_rows].into_iter();
             lists.all(|rows| rows.binary_search(&row).is_err())
         };
+
         let rows = self.grid.rows.iter();
         let rows = rows.filter(move |(row, _)| is_outside(**row));
         let cells = rows.flat_map(|(row, cells)| cells.filled.iter().map(|cell| (*row, cell)));
         let cells = cells.filter(|(row, (at, text))| self.is_note(*row, *at, text));
         let notes = cells.map(|(row, (at, text))| (Warning::UnreadNote, (row, *at), text));
+
         let comments = (self.grid.comments.iter()).filter(move |((row, _), _)| is_outside(*row));
         let comments = comments.map(|(cell, text)| (Warning::UnreadComment, *cell, text));
         (notes.chain(comments)).map(|(code, (row, at), text)| (code, cell_name(at, row), &**text))
@@ -224,6 +234,7 @@ impl Table<'_> {
     fn is_note(&self, row: u32, at: u32, text: &str) -> bool {
         let heading = self.headings.iter().find(|heading| heading.at == at);
         let is_heading = heading.is_some_and(|own| own.text.starts_with(&shortened(text)));
+
         if row < self.first_row {
             !trimmed(text).is_empty() && !is_heading
         } else if row > self.heading_row {

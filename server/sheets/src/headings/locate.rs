@@ -64,6 +64,7 @@ impl Candidate {
             if fit == Fit::Complete {
                 return Some(candidate);
             }
+
             let is_better = best.as_ref().is_none_or(|b| candidate.score > b.score);
             if is_better && (known > 0 || !has_values(cells)) {
                 best = Some(candidate);
@@ -80,6 +81,7 @@ impl Candidate {
             let field = field.or_else(|| Some(Meaning::parse(&shortened(text))?.field));
             known.extend(field.map(|field| (*at, field)));
         }
+
         let [quantity, id, product] = [Field::Quantity, Field::Id, Field::Skus]
             .map(|wanted| Some(known.iter().find(|(_, field)| *field == wanted)?.0));
         let fit = match (quantity, id, product) {
@@ -87,6 +89,7 @@ impl Candidate {
             (Some(_), None, Some(_)) => Fit::ProductId,
             _ => Fit::Incomplete,
         };
+
         let (score, id) = ((fit, known.len(), cells.filled.len()), id.or(product));
         Candidate { row, score, id }
     }
@@ -100,6 +103,7 @@ impl Candidate {
             let is_unit = |measure| Unit::default().add_word(measure, phrase);
             Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)
         };
+
         (self.id).is_some_and(|id| ["", grid.at(self.row, id)].contains(&cells.at(id)))
             && !has_values(cells)
             && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
@@ -113,6 +117,7 @@ impl Candidate {
             let (fit, ..) = Candidate::of(**row, cells, mapped).score;
             fit >= self.score.0.max(Fit::ProductId) || self.is_continued_by(cells, grid)
         });
+
         // The row directly above may hold group headings, which span several columns. A title does
         // not count as such a row.
         let first_column = |cells: &Cells| cells.filled.first().map(|(at, _)| *at);
@@ -120,9 +125,11 @@ impl Candidate {
             let is_indented = first_column(cells) > first_column(&grid.rows[&self.row]);
             (cells.filled.len() > 1 || is_indented) && !has_values(cells)
         });
+
         let mut rows: Vec<u32> = (self.row - u32::from(group.is_some())..=self.row).collect();
         rows.extend(continued.map(|(row, _)| *row));
         let last = rows[rows.len() - 1];
+
         // Two kinds of cell create no column. A cell that is alone in its row is a note. An extra
         // field in a CSV line is reported as a problem of that row.
         let width = grid.rows[&last].fields;
@@ -133,6 +140,7 @@ impl Candidate {
             columns.extend(filled.filter(|at| *row <= last || fits(*at)));
         }
         check_count(columns.len(), COLUMNS_MAX, "columns")?;
+
         let headings = columns.into_iter().map(|at| Heading::read(grid, &rows, at));
         Ok((last, headings.collect()))
     }
@@ -153,6 +161,7 @@ pub(super) fn instruction_rows(grid: &Grid, heading_row: u32) -> usize {
     if !rows.next().is_some_and(has_requirements) {
         return 0;
     }
+
     let is_prose =
         |(_, text): &(u32, String)| text.split_whitespace().count() > 2 || text.contains('，');
     let is_instruction = |cells: &&Cells| !has_values(cells) && cells.filled.iter().any(is_prose);
@@ -190,6 +199,7 @@ impl Heading {
                 texts.push(text);
             }
         }
+
         let own_text = texts.first().cloned().unwrap_or_default();
         let (mut text, mut meaning) = (own_text.clone(), Meaning::parse(&own_text));
         for upper in texts.iter().skip(1) {
@@ -200,6 +210,7 @@ impl Heading {
                 meaning.add(note);
                 (meaning.field.measure().is_some() && meaning.is_understood()).then_some(meaning)
             };
+
             let joined = join((meaning.clone(), upper)).or_else(|| join((named, &text)));
             if is_group && (joined.is_some() || meaning.is_none()) {
                 text = format!("{upper} {text}");
@@ -216,6 +227,7 @@ fn spanning(grid: &Grid, row: u32, at: u32) -> &str {
     let Some((left, text)) = grid.rows[&row].filled.iter().rfind(|(left, _)| *left < at) else {
         return "";
     };
+
     let style = grid.style(row, *left);
     let spans = if style.merged_rows.is_some() {
         style.merged_to_column >= at

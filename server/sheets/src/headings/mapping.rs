@@ -103,6 +103,7 @@ impl Assignment {
         let Some((field, column)) = parts.filter(|(_, column)| !column.trim().is_empty()) else {
             return Err("write FIELD=COLUMN, such as quantity=C or quantity=促销库存".to_owned());
         };
+
         let column = column.trim().to_owned();
         match Meaning::parse(field) {
             Some(mut meaning) if meaning.is_understood() => {

@@ -72,6 +72,7 @@ impl Meaning {
             let rest = format!("{},{},{note}", symbols(word), start.replacen(word, ",", 1));
             (Name::find(word)?, rest)
         };
+
         let mut meaning = Meaning::named(name);
         let is_named = |unit: &&str| name.text.ends_with(unit) || name.text.starts_with(unit);
         for note in NAMED_UNITS.into_iter().filter(is_named).chain([&*rest]) {
@@ -85,6 +86,7 @@ impl Meaning {
     pub(super) fn suggested(field: Field, heading: &str) -> Self {
         let text = normalized(heading);
         let (start, note) = text.split_once(BRACKETS).unwrap_or((&text, ""));
+
         let name = Name { text: field.name(), field, rank: 0 };
         let mut meaning = Meaning::named(name);
         meaning.add(&format!("{},{note}", symbols(start)));
@@ -111,6 +113,7 @@ impl Meaning {
             let Some(measure) = self.field.measure().filter(|_| !is_name) else {
                 continue;
             };
+
             // Apply and remove qualifiers, such as 单 in `件/单` or "order" in "per order".
             let qualifiers = phrase.split([' ', '/']).filter(|word| self.qualify(word));
             let rest = qualifiers.fold(phrase.to_owned(), |rest, word| rest.replacen(word, "", 1));
@@ -129,12 +132,14 @@ impl Meaning {
         if let Some(name) = completed {
             (self.field, self.name) = (name.field, name);
         }
+
         let repeats = |other: Name| {
             let is_wide = [GENERIC, PERIODS, LIMITS].map(|names| is_one_of(other.text, names));
             let topic = |field: Field| (field.measure(), field == Field::Quantity);
             other.field.day() == self.field.day()
                 || is_wide.contains(&true) && topic(other.field) == topic(self.field)
         };
+
         let is_name = completed.is_some() || Name::find(phrase).is_some_and(repeats);
         if is_name {
             self.add(&symbols(phrase));

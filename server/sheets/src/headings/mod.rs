@@ -91,6 +91,7 @@ impl<'a> Table<'a> {
         let first_row = candidate.as_ref().map_or(top, |found| found.row);
         let headings = candidate.map(|found| found.headings(grid, mapped));
         let (heading_row, headings) = headings.unwrap_or(Ok((top, Vec::new())))?;
+
         // Known Chinese headings prove that the encoding was guessed correctly.
         let is_proof = |own: &Heading| own.meaning.is_some() && !own.text.is_ascii();
         let encoding = match grid.encoding {
@@ -98,15 +99,18 @@ impl<'a> Table<'a> {
             Confidence::Unlikely => return Err(OTHER_ENCODING),
             guessed => guessed,
         };
+
         let has = |names| headings.iter().any(|own| is_one_of(&own.text, names));
         // An export of orders also has a promotion id and a quantity in each row.
         if has("order_id|订单号") {
             return Err(SheetError::OtherKind("a list of orders"));
         }
+
         // An export of promotions has counter columns such as `remaining`. An import ignores them.
         let is_export = has("added|追加数") && has("remaining|剩余数");
         let is_report = |own: &&Heading| own.meaning.is_none() && write::is_report(&own.text);
         let reports = headings.iter().filter(|own| is_export && is_report(own));
+
         let below = grid.rows.range(heading_row + 1..);
         let below = below.skip(locate::instruction_rows(grid, heading_row));
         let mut table = Table {
@@ -129,8 +133,10 @@ impl<'a> Table<'a> {
             is_export,
             lookups: RefCell::default(),
         };
+
         table.select_columns(mapped)?;
         table.select_rows()?;
+
         let is_time = |own: &&Column| own.meaning.field.measure() == Some(Measure::Time);
         let times = table.columns.iter().filter(is_time);
         let cells = times.flat_map(|column| table.values(column.at));
@@ -143,6 +149,7 @@ impl<'a> Table<'a> {
         if !self.headings.is_empty() {
             self.assign(mapped)?;
         }
+
         let assigned = self.columns.clone();
         let mut ties = self.detect();
         self.suggestions = suggest::suggestions(self);
@@ -151,6 +158,7 @@ impl<'a> Table<'a> {
             self.columns = assigned;
             ties = self.detect();
         }
+
         // If the ids cannot be built because a column is missing, the report on the columns helps
         // more than that error.
         let chosen = self.choose_id_parts();
@@ -178,6 +186,7 @@ impl<'a> Table<'a> {
         for name in &saved.fill_down {
             (self.fill_down).extend(self.find(name, |name, own| is_same(name, &own.text)));
         }
+
         let mut filters = Vec::new();
         for filter in flags.filters.iter().chain(&saved.filters) {
             let invalid = |reason| SheetError::InvalidMapping("where", reason);
@@ -187,10 +196,12 @@ impl<'a> Table<'a> {
             let [at] = self.named(name.trim_end_matches(['!', '！']), "where")?[..] else {
                 return Err(invalid(format!("several columns match {filter:?}")));
             };
+
             self.ignored.push(at);
             (self.filter_heading_cells).push(cell_name(at, self.heading_row));
             filters.push((at, values, is_negated));
         }
+
         let passes = |row: &u32| {
             filters.iter().all(|(at, values, is_negated)| {
                 let text = self.text(*row, *at);
@@ -198,11 +209,13 @@ impl<'a> Table<'a> {
             })
         };
         let holds = |row: &u32| self.holds_promotion(*row, &self.grid.rows[row]);
+
         // If no row looks like a promotion, keep the rows that have an id. Such rows resemble
         // category rows, but are probably promotions whose quantity is missing.
         let has_any = self.rows.iter().any(holds);
         let id = self.column(Field::Id).map_or(0, |column| column.at);
         let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();
+
         let rows = self.rows.iter().copied();
         let rows = rows.filter(|row| holds(row) || !has_any && has_id(row));
         (self.rows, self.filtered_rows) = rows.partition(passes);
@@ -218,18 +231,22 @@ impl<'a> Table<'a> {
         let Some((at, first)) = read.next() else {
             return false;
         };
+
         let text = normalized(first);
         // Do not treat a code such as A-1 as a note. It is a promotion id, even if the rest of its
         // row is empty.
         let is_code = text.is_ascii() && !text.contains(' ') && text.contains(char::is_numeric);
         let is_prose = text.contains(char::is_alphabetic) && !is_code && unguarded(first).is_none();
+
         let quantity = self.column(Field::Quantity).map(|own| cells.at(own.at));
         let is_label = text.contains(':')
             && !quantity.is_some_and(|own| own != first && own.contains(char::is_numeric));
+
         // A category row may also have a row number.
         let names = [Field::Id, Field::Title].map(|field| Some(self.column(field)?.at));
         let is_at_start = *at == 0 || names.contains(&Some(*at));
         let is_alone = is_at_start && cells.filled.len() <= 2 && read.next().is_none();
+
         let is_note = is_prose && !number::is_numeric(first) && (is_label || is_alone);
         !is_note && cells.filled != self.grid.rows[&self.heading_row].filled
     }
@@ -280,6 +297,7 @@ impl<'a> Table<'a> {
     /// by its text and not by its cell, because in another file the same cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
         let (flags, saved) = (&self.options.mapping, &self.options.saved);
+
         let name = |at: u32| {
             let text = &self.heading(at).text;
             let same = self.find(text, |name, own| is_same(name, &own.text));
@@ -291,8 +309,10 @@ impl<'a> Table<'a> {
             let field = field.unwrap_or(column.meaning.field.name());
             format!("{field}={}", name(column.at))
         };
+
         let unread = self.headings.iter().filter(|own| !self.reads(own.at));
         let notes = self.notes().map(|(_, _, text)| shortened(text));
+
         let mut mapping = saved.clone();
         mapping.columns = self.columns.iter().map(assignment).collect();
         mapping.id_from = self.options.id_from().to_vec();
@@ -300,6 +320,7 @@ impl<'a> Table<'a> {
         mapping.current_stock = self.is_current_stock;
         mapping.date_order = self.options.date_order();
         mapping.plan = self.options.plan().cloned();
+
         add_new(&mut mapping.ignore_columns, unread.map(|own| name(own.at)));
         add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());

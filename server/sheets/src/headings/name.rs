@@ -29,15 +29,19 @@ impl Name {
             });
             ranked.collect()
         });
+
         let name: String = heading.chars().filter(|c| c.is_alphanumeric()).collect();
+
         // Match variants such as "limits.per_pin", "limit per person", "max per order" and "per
         // person limit".
         let without = |word| name.strip_prefix(word).or(name.strip_suffix(word));
         let limits = ["limits", "limit", "max"].into_iter().filter_map(without);
         let limits = limits.filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
+
         // Match variants with a suffix that means "count", such as 每人限购数量.
         let counted = ["数量", "件数", "数"].into_iter().filter_map(without);
         let counted = counted.filter(|rest| rest.ends_with("限购") && name.starts_with(rest));
+
         let mut names = [name.as_str()].into_iter().chain(limits).chain(counted);
         let (text, &(rank, field)) = names.find_map(|name| BY_TEXT.get_key_value(name))?;
         Some(Name { text, field, rank })

@@ -65,17 +65,20 @@ impl<'a> Applied<'a> {
     /// Whether a note states a unit, currency, discount or time zone that the import does not use.
     pub(super) fn lacks(&self, note: &str) -> bool {
         let text = normalized(note).replace(" +", "+").replace(" -", "-");
+
         // A colon separates phrases, except in an offset such as +05:30.
         let markers = MARKERS.split('|');
         let split = markers.fold(text.replace(':', ","), |all, word| all.replace(word, ","));
         let split = split.replace(",30", ":30").replace(",45", ":45");
         let phrases = split.split(PUNCTUATION);
+
         // In Chinese, a space separates phrases too.
         let phrases = phrases.flat_map(|phrase| {
             let is_chinese = !phrase.is_ascii();
             phrase.split(move |c| is_chinese && c == ' ')
         });
         let mut phrases = phrases.map(|phrase| without_introduction(phrase.trim_end_matches('.')));
+
         // "Spring in Europe/Paris" names a place, and "Times in Europe/Paris" a time zone.
         let has_place = text.contains(" in ") && !mentions(&text, TIME_WORDS);
         phrases.any(|phrase| !(has_place && phrase.contains('/')) && self.lacks_unit(phrase))
@@ -106,15 +109,18 @@ impl<'a> Applied<'a> {
         } else if is_one_of(phrase, OTHER_ZONES) {
             return self.lacks_zone(None);
         }
+
         let (mut money, mut count) = (Unit::default(), Unit::default());
         let is_money = money.add_word(Measure::Money, phrase);
         let is_count = count.add_word(Measure::Count, phrase);
+
         let unit_of = |field| Some(&self.table.column(field)?.meaning.unit);
         let price = unit_of(Field::Price).filter(|_| is_money);
         let quantity = unit_of(Field::Quantity).filter(|_| is_count);
         let factor = if is_count { count.factor } else { money.factor };
         let units = price.into_iter().chain(quantity);
         let factors: Vec<Option<u64>> = units.map(|unit| unit.factor).collect();
+
         let is_absent = |codes: &&str| !self.currencies.iter().any(|own| is_one_of(own, codes));
         is_one_of(phrase, OTHER_UNITS)
             || factor.is_some() && !factors.is_empty() && !factors.contains(&factor)
@@ -128,6 +134,7 @@ impl<'a> Applied<'a> {
         let mut columns = self.table.columns.iter().map(|column| &column.meaning);
         let needs_default = self.table.column(Field::Zone).is_none()
             && columns.any(|own| own.field.measure() == Some(Measure::Time) && own.unit.is_empty());
+
         // One instant in January and one in July, so that daylight saving time is compared too.
         let instants = [1_800_000_000, 1_815_000_000].map(|at| Timestamp::constant(at, 0));
         let offsets = |zone: &TimeZone| instants.map(|at| zone.to_offset(at));
@@ -141,11 +148,13 @@ impl<'a> Applied<'a> {
     fn lacks_discount(&self, figure: f64) -> bool {
         let paid = [figure * 100.0, figure * 10.0, figure];
         let mut percentages = paid.into_iter().chain([100.0 - figure, 100.0 - paid[0]]);
+
         // Stated discounts are rounded, and so are prices.
         let is_near = |percent: f64| {
             let mut near = [percent - 1.0, percent].into_iter();
             near.any(|near| near >= 0.0 && self.percentages.contains(&(near.round() as u64)))
         };
+
         let is_saving = self.savings.contains(&(paid[0].round() as u64));
         let is_reduced = self.savings.iter().any(|saving| *saving > 0);
         let is_applied = is_reduced && (is_saving || percentages.any(is_near));
@@ -162,6 +171,7 @@ fn discount(text: &str) -> Option<f64> {
     let plain: String = text.chars().map(digit).collect();
     let plain = plain.replace("半价", "5折").replace("half price", "5折");
     let plain = plain.replace("折扣", " discount").replace("折叠", " ") + " ";
+
     let is_other = |c: char| !c.is_ascii_digit() && c != '.';
     let before = |word| {
         let (start, _) = plain.split_once(word)?;
@@ -172,6 +182,7 @@ fn discount(text: &str) -> Option<f64> {
         let rest = rest.trim_start_matches([' ', '¥', '$']);
         rest.split(is_other).next()?.parse().ok()
     };
+
     let ending = "折|% off| off |% discount".split('|').find_map(before);
     let figure = ending.or_else(|| ["减", "直降", "discount:"].into_iter().find_map(after));
     figure.filter(|figure| *figure > 0.0 && !mentions(text, CONDITIONS))

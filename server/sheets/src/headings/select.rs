@@ -18,9 +18,11 @@ impl Table<'_> {
     pub(super) fn assign(&mut self, assignments: &[Assignment]) -> Result<()> {
         let (flags, saved) = (&self.options.mapping, &self.options.saved);
         let invalid = |reason| Err(SheetError::InvalidMapping("column", reason));
+
         for name in &flags.ignore_columns {
             self.ignored.extend(self.named(name, "ignore_column")?);
         }
+
         let (own, others) = assignments.split_at(flags.columns.len());
         for assignment in own {
             let (name, field) = (&assignment.column, assignment.meaning.field);
@@ -34,6 +36,7 @@ impl Table<'_> {
             }
             self.columns.push(assigned(self.heading(at), assignment));
         }
+
         // The saved mapping describes its own quantity column, not another that a flag has chosen.
         let is_saved = |column: &Column| {
             others.iter().any(|other| {
@@ -43,6 +46,7 @@ impl Table<'_> {
         };
         let is_saved_quantity = self.column(Field::Quantity).is_none_or(is_saved);
         self.is_current_stock |= saved.current_stock && is_saved_quantity;
+
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
         for assignment in others {
             // Match the full heading, including its upper cells. A cell that was added above the
@@ -56,6 +60,7 @@ impl Table<'_> {
                 self.columns.push(assigned(self.heading(at), assignment));
             }
         }
+
         for name in &saved.ignore_columns {
             (self.ignored).extend(self.find(name, |name, own| matches(name, &own.text)));
         }
@@ -68,9 +73,11 @@ impl Table<'_> {
         let free = self.headings.iter().filter(|own| self.is_unread(own.at));
         let known = free.filter_map(|own| Some((own.at, own.meaning.clone()?)));
         let mut known: Vec<Column> = known.map(|(at, meaning)| Column { at, meaning }).collect();
+
         let is_fact = |own: &Meaning| own.is_among(PRODUCT_FACTS);
         let rank = |own: &Meaning| (is_fact(own), own.name.rank, !own.is_understood());
         known.sort_by_key(|column| rank(&column.meaning));
+
         let mut others = Vec::new();
         for column in known {
             // A recommended price is read only if there is a sale price. A release date is read
@@ -85,14 +92,17 @@ impl Table<'_> {
                 _ => others.push(column),
             }
         }
+
         self.pair_date_and_clock(Field::Start);
         self.pair_date_and_clock(Field::End);
+
         let mut ties = Vec::new();
         for mut column in others {
             let read = self.column(column.meaning.field);
             let Some(read) = read.filter(|_| self.is_unread(column.at)) else {
                 continue;
             };
+
             let is_chosen = read.meaning.assigned.is_some();
             if !is_chosen && read.meaning.name.rank == column.meaning.name.rank {
                 ties.push([read.at, column.at]);
@@ -111,11 +121,14 @@ impl Table<'_> {
                 }
             }
         }
+
+        // Without a column of ids, the SKU serves as the id.
         if let (None, Some(product)) = (self.column(Field::Id), self.column(Field::Skus)) {
             let mut id = product.clone();
             (id.meaning.field, id.meaning.assigned) = (Field::Id, None);
             self.columns.push(id);
         }
+
         // Problems are reported from left to right.
         self.columns.sort_by_key(|column| column.at);
         ties
@@ -129,6 +142,7 @@ impl Table<'_> {
         let (Some(first), None) = (self.column(time), self.column(time.day())) else {
             return;
         };
+
         type CellTest = fn(&str) -> bool;
         let has_only =
             |at, test: CellTest| self.values(at).next().is_some() && self.values(at).all(test);
@@ -138,6 +152,7 @@ impl Table<'_> {
             }
             None => (Written::is_day, Written::is_clock),
         };
+
         let partner = |heading: &Heading| {
             let meaning = match &heading.meaning {
                 _ if !self.is_unread(heading.at) => return None,
@@ -150,6 +165,7 @@ impl Table<'_> {
                 .find(|(date, clock)| has_only(*date, is_day) && has_only(*clock, is_clock))?;
             Some((heading.at, meaning.clone(), date))
         };
+
         if let Some((at, mut meaning, date)) = self.headings.iter().find_map(partner) {
             meaning.assigned = None;
             self.columns.push(Column { at, meaning });
@@ -197,6 +213,7 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
             _ => meaning.unit = unit_in(&heading.text, measure),
         }
     }
+
     meaning.unknown.clear();
     // Times are never read in another zone than the one that their heading names.
     if meaning.field.measure() == Some(Measure::Time) {
@@ -204,6 +221,7 @@ fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     } else {
         meaning.unit.unknown_name = None;
     }
+
     meaning.assigned.clone_from(&assignment.meaning.assigned);
     let at = heading.at;
     Column { at, meaning }
@@ -214,6 +232,7 @@ fn unit_in(heading: &str, measure: Measure) -> Unit {
     let text = normalized(heading);
     let mut phrases = text.split(PUNCTUATION).map(str::trim);
     let name = phrases.next().unwrap_or_default();
+
     let mut unit = Unit::default();
     unit.add_name(measure, name);
     for phrase in phrases {

@@ -76,6 +76,7 @@ pub(super) fn suggestions(table: &Table<'_>) -> Vec<Suggestion> {
         free: filled.map(|heading| (heading, key(&heading.text))).collect(),
         found: Vec::new(),
     };
+
     for headings in &SHOP_HEADINGS {
         search.by_heading(headings);
     }
@@ -109,6 +110,7 @@ impl<'a> Search<'a> {
                 let Some(field) = self.fitting_field(headings.field, at) else {
                     continue;
                 };
+
                 if self.column(field).is_none() || is_specific && self.is_general(field) {
                     self.suggest(at, field, false);
                 }
@@ -149,15 +151,18 @@ impl<'a> Search<'a> {
         let mut dates: Vec<(Timestamp, &Heading)> =
             headings.filter_map(|heading| Some((self.latest_time(heading.at)?, heading))).collect();
         dates.sort_by_key(|(time, _)| *time);
+
         let now = self.table.options.now;
         if dates.last().is_none_or(|(time, _)| *time <= now) {
             return;
         }
+
         // A third column of dates leaves open which two belong to the sale.
         let roles = [Field::Start, Field::End].into_iter();
         let open = roles.filter(|role| self.date_column(*role).is_none()).count();
         dates.retain(|(time, _)| *time > now);
         let needs_review = dates.len() > open;
+
         for (time, heading) in dates {
             let [start, end] = [Field::Start, Field::End].map(|role| self.date_column(role));
             let [start_time, end_time] = [start, end].map(|at| self.latest_time(at?));
@@ -168,6 +173,7 @@ impl<'a> Search<'a> {
                 (_, None) if !has_period && start_time < Some(time) => Field::End,
                 _ => continue,
             };
+
             let field = self.fitting_field(role, heading.at);
             if let Some(field) = field.filter(|field| self.column(*field).is_none()) {
                 self.suggest(heading.at, field, needs_review);
@@ -190,6 +196,7 @@ impl<'a> Search<'a> {
                 break;
             }
         }
+
         let price = self.column(Field::Price);
         let is_higher = |at: &u32| price.is_some_and(|price| self.is_lower(price, *at));
         let higher = prices.into_iter().find(is_higher);
@@ -204,6 +211,7 @@ impl<'a> Search<'a> {
             let decimals = cell.trim().rsplit_once(['.', ',']);
             money::codes_in(cell).is_some() || decimals.is_some_and(|(_, own)| own.len() == 2)
         };
+
         !mentions(&name, OTHER_AMOUNTS)
             && self.mostly(heading.at, |cell| amount(cell).is_some())
             && (mentions(&name, PRICE_WORDS) || self.mostly(heading.at, has_form))
@@ -228,11 +236,13 @@ impl<'a> Search<'a> {
         if !self.mostly(at, |cell| parse(cell).is_some()) {
             return None;
         }
+
         let options = self.table.options;
         // An ambiguous date may be a future start in either order. The import itself refuses it.
         let known = DateOrders::of(options.date_order(), self.sample(at)).known();
         let orders = [DateOrder::MonthFirst, DateOrder::DayFirst]
             .map(|order| DateOrders::of(known.or(Some(order)), std::iter::empty()));
+
         let zone = options.time_zone.clone().unwrap_or(TimeZone::UTC);
         let today = zone.to_datetime(options.now).date();
         let readings = |time| orders.iter().filter_map(move |own| own.resolve(time).ok());

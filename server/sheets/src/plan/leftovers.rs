@@ -63,6 +63,7 @@ impl<'a> Described<'a> {
                 refused.insert(row.number);
             }
         }
+
         for (number, mention) in mentions.iter().filter(|(_, own)| !own.frees_id) {
             let (name, is_refused) = (mention.name.as_deref(), refused.contains(number));
             if !read.contains(number) {
@@ -75,6 +76,7 @@ impl<'a> Described<'a> {
             }
             all.is_all_unclear |= is_refused && name.is_none();
         }
+
         let marks = mentions.values().flat_map(|mention| &mention.year_marks);
         all.ids.extend(marks.map(String::as_str));
         all
@@ -117,6 +119,7 @@ impl Sheet {
         let Some(plan) = &self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
         let ids: HashSet<&str> = self.rows.iter().map(Row::id).collect();
+
         let mut staying: HashMap<&str, Vec<&PlannedJson>> = HashMap::new();
         for (id, sale) in &options.planned {
             if !sale.is_open() || ids.contains(id.as_str()) {
@@ -129,10 +132,12 @@ impl Sheet {
                 }
             }
         }
+
         for row in self.rows.iter_mut().filter(|row| row.is_pool) {
             let Some(slots) = staying.get(row.id()) else {
                 continue;
             };
+
             // The first order fixes a promotion's start.
             let is_fixed = options.planned.get(row.id()).is_some_and(|own| own.has_orders);
             let start = slots.iter().filter_map(|slot| slot.starts_at).min();
@@ -140,6 +145,7 @@ impl Sheet {
                 start.filter(|at| !is_fixed && Some(at.timestamp()) < row.time("starts_at"));
             let end = slots.iter().filter_map(|slot| slot.ends_at).max();
             let end = end.filter(|at| Some(at.timestamp()) > row.time("ends_at"));
+
             for (name, at) in [("starts_at", start), ("ends_at", end)] {
                 if let (Some(pool), Some(at)) = (&mut row.promotion, at) {
                     pool[name] = json!(at);
@@ -153,13 +159,16 @@ impl Sheet {
     pub fn find_leftovers(&mut self, options: &SheetOptions) {
         let Some(plan) = &mut self.plan else { return };
         let described = Described::by(&self.rows, &plan.mentions);
+
         let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
         let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
         let wanted = wanted.iter().filter(|sale| sale.is_open());
         let wanted_pools: HashSet<&String> = wanted.flat_map(|sale| &sale.pools).collect();
         rest.retain(|sale| !wanted_pools.contains(&sale.promotion_id));
+
         // A pool has no pools itself, so it follows its members.
         rest.sort_by_key(|sale| sale.pools.is_empty());
+
         let mut used_pools = HashSet::new();
         for sale in rest {
             let id = &sale.promotion_id;
@@ -176,6 +185,7 @@ impl Sheet {
                 plan.obsolete.push(id.clone());
             }
         }
+
         // Once the plan has sales, a moved slot is a leftover, and other sales are not its concern.
         let has_no_sales = options.planned.values().all(PlannedJson::is_year_mark);
         let unplanned = self.rows.iter().flat_map(|row| &row.plan.unplanned);
@@ -183,6 +193,7 @@ impl Sheet {
             .filter(|id| has_no_sales && !described.ids.contains(id.as_str()))
             .cloned()
             .collect();
+
         let zone = options.time_zone.clone().unwrap_or_else(TimeZone::system);
         // The first and the last day on which a sale still sells.
         let days = |start: Option<Timestamp>, end: Option<Timestamp>| {
@@ -190,6 +201,7 @@ impl Sheet {
             let first = start.unwrap_or(options.now).max(options.now);
             [first, last.unwrap_or(Timestamp::MAX)].map(|at| zone.to_datetime(at).date())
         };
+
         for row in &mut self.rows {
             row.plan.unplanned.retain(|id| doubtful.contains(id));
             let [first, last] = days(row.time("starts_at"), row.time("ends_at"));

@@ -30,6 +30,7 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
     let start_of = |sale: &PlannedJson| sale.planned_starts_at.map(Time::timestamp);
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !row.is_pool;
     let is_same = |row: &Row| planned.get(row.id()).map(start_of) == Some(row.time("starts_at"));
+
     let mut used: HashSet<String> = rows.iter().map(|row| row.id().to_owned()).collect();
     let matched = rows.iter().filter(|row| !by_sku || is_same(row));
     let matched: HashSet<&str> = matched.map(Row::id).collect();
@@ -38,6 +39,7 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
         let skus = sale.planned_sku_ids.iter().cloned().collect();
         free.extend(start_of(sale).map(|start| ((goods(id, skus), Some(start)), id)));
     }
+
     for row in rows.iter_mut().filter(is_sale).filter(|row| !is_same(row)) {
         let skus = row.texts("sku_ids").map(str::to_owned).collect();
         if let Some(id) = free.remove(&(goods(row.id(), skus), row.time("starts_at"))) {
@@ -61,10 +63,12 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned, named: &HashSet<&
             free.entry(without_start(id)).or_default().push(pool);
         }
     }
+
     for own in rows.chunk_by_mut(|one, other| one.number == other.number) {
         let Some((row, slots)) = own.split_first_mut().filter(|(row, _)| row.is_pool) else {
             continue;
         };
+
         let built_id = row.id().to_owned();
         let pool = planned.get(&built_id).or_else(|| {
             let pools = free.get_mut(&without_start(&built_id))?;
@@ -72,11 +76,14 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned, named: &HashSet<&
             Some(pools.remove(at))
         });
         let Some(pool) = pool else { continue };
+
         row.rename(&pool.promotion_id);
+
         // The first order fixes a promotion's start.
         if let Some(promotion) = row.promotion.as_mut().filter(|_| pool.has_orders) {
             promotion["starts_at"] = json!(pool.planned_starts_at);
         }
+
         for slot in slots.iter_mut().filter_map(|slot| slot.promotion.as_mut()) {
             let ids = slot["pools"].as_array_mut().into_iter().flatten();
             for id in ids.filter(|id| **id == built_id) {

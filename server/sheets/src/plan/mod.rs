@@ -49,9 +49,11 @@ impl SheetPlan {
         let options = table.options;
         let name = options.plan()?;
         let planned = &options.planned;
+
         matching::match_sales(rows, planned, table.is_identified_by_sku_and_start());
         let named = mentions.values().flat_map(|mention| &mention.ids);
         matching::match_pools(rows, planned, &named.collect());
+
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
         let is_old = |number: &u32| mentions.get(number).is_some_and(|own| own.is_old);
         let mut old_rows: BTreeSet<u32> = table.rows.iter().copied().filter(is_old).collect();
@@ -65,6 +67,7 @@ impl SheetPlan {
                 row.problems.clear();
                 continue;
             }
+
             old_rows.remove(&row.number);
             if is_new_slot_of_discarded_pool(row, planned) {
                 let detail = "the pool of this row was discarded: give the new slots a row of \
@@ -72,6 +75,7 @@ impl SheetPlan {
                 row.refuse("pool_discarded", detail);
             }
         }
+
         let marks = mentions.values().flat_map(|mention| &mention.year_marks);
         let new_years = marks.filter(|id| !planned.contains_key(*id)).cloned().collect();
         Some(SheetPlan {

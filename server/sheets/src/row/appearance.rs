@@ -17,12 +17,14 @@ const STRAY_QUOTE: &str = "quotation marks have joined rows into one cell: remov
 impl RowReader<'_> {
     pub(super) fn check_appearance(&mut self) {
         let (table, cells) = (self.table, self.cells);
+
         self.check_line();
         for column in &table.columns {
             if self.given(column.meaning.field).is_some() {
                 self.check_cell(column);
             }
         }
+
         let mut read = table.columns.iter().map(|column| cells.at(column.at));
         if table.encoding == Confidence::Doubtful && !read.all(str::is_ascii) {
             self.row.warn(Warning::DoubtfulEncoding);
@@ -32,6 +34,7 @@ impl RowReader<'_> {
     fn check_line(&mut self) {
         let (filled, fields) = (&self.cells.filled, self.cells.fields);
         let width = self.table.grid.rows[&self.table.heading_row].fields;
+
         // `1,200` without quotation marks is two fields, and shifts all later fields.
         let is_beyond = |(column, _): &(u32, String)| *column as usize >= width;
         let is_split = |pair: &[(u32, String)]| {
@@ -45,6 +48,7 @@ impl RowReader<'_> {
             );
             self.row.refuse("extra_cells", &detail);
         }
+
         match self.cells.oddity {
             Some(Oddity::Hidden) => self.row.refuse("hidden_row", HIDDEN_ROW),
             Some(Oddity::QuotedRows) => self.row.refuse("stray_quote", STRAY_QUOTE),
@@ -57,12 +61,14 @@ impl RowReader<'_> {
     fn check_cell(&mut self, column: &Column) {
         let (field, unit) = (column.meaning.field, &column.meaning.unit);
         let style = self.table.grid.style(self.row.number, column.at);
+
         // Shops strike out the original price as a matter of style.
         let is_styling = field == Field::OriginalPrice && style.strike == Some(Strike::Whole);
         if style.strike.is_some() && !is_styling {
             let reason = "is struck out: delete it, or remove the strikethrough";
             self.refuse(field, &CellError::new("struck_out", reason));
         }
+
         let Some(measure) = field.measure() else {
             return;
         };
@@ -72,6 +78,7 @@ impl RowReader<'_> {
         if style.is_rounded {
             self.row.warn(Warning::RoundedByFormat);
         }
+
         let is_unclear = match &style.shown {
             shown if measure == Measure::Time || *shown == Shown::Value => false,
             // The money parser refuses a currency sign in a column of cents.
@@ -89,6 +96,7 @@ impl RowReader<'_> {
             let reason = "has a format that changes its meaning: format it as a plain number";
             self.refuse(field, &CellError::new("unclear_format", reason));
         }
+
         if let Some(reason) = self.merge_problem(column) {
             self.refuse(field, &CellError::new("merged_cell", reason));
         }
@@ -103,6 +111,7 @@ impl RowReader<'_> {
         if column.meaning.field == Field::Quantity && grid.rows.range(rows).nth(1).is_some() {
             return Some("is merged over several rows: give each row its own quantity");
         }
+
         let covered = column.at + 1..=style.merged_to_column;
         let mut others = (self.table.columns.iter()).filter(|other| covered.contains(&other.at));
         let is_period = Written::period(self.cells.at(column.at)).is_some();

@@ -38,6 +38,7 @@ impl RowReader<'_> {
         if table.id_parts.is_empty() || !self.row.problems.is_empty() {
             return None;
         }
+
         let missing = || CellError::new("missing", "lacks a part of its id");
         let mut parts = Vec::new();
         for part in &table.id_parts {
@@ -58,6 +59,7 @@ impl RowReader<'_> {
                 }
             });
         }
+
         let id = cell::checked_id(&(parts.join("-") + suffix));
         let id = id.map_err(|error| self.refuse(Field::Id, &error)).ok()?;
         Some(self.unprotected(id))
@@ -70,6 +72,7 @@ impl RowReader<'_> {
         let Some(digits) = sku.and_then(|(cell, _)| cell::protected_sku(cell)) else {
             return id;
         };
+
         let plain = id.replace(&format!("'{digits}"), digits);
         let is_planned = self.table.options.planned.contains_key(&id);
         if plain == id || is_planned || self.table.existing(&id).is_some() { id } else { plain }
@@ -82,6 +85,7 @@ impl RowReader<'_> {
     /// date may always lie in the past.
     pub(super) fn recall_year(&mut self) {
         let options = self.table.options;
+
         let mut slots = Vec::new();
         self.row.earlier_id.clone_from(&self.row.promotion_id);
         if !self.table.id_parts.is_empty() {
@@ -91,6 +95,7 @@ impl RowReader<'_> {
                 slots = own;
             }
         }
+
         let known = (self.row.earlier_id.as_ref()).and_then(|id| options.existing.get(id));
         let time = |name| time_of(&known?[name]);
         let start = time("starts_at").filter(|_| options.updates());
@@ -100,6 +105,7 @@ impl RowReader<'_> {
             }
             _ => start.or(time("created_at")),
         };
+
         let recently = options.plan().and(options.now.checked_sub(PLAN_LOOK_BACK).ok());
         let latest = recently.unwrap_or(options.now);
         self.today = from.unwrap_or(latest).min(latest);
@@ -111,6 +117,7 @@ impl RowReader<'_> {
         let mut reader = RowReader::new(self.table, self.row.number);
         reader.today = self.today.checked_sub(HALF_YEAR).ok()?;
         let schedule = reader.times().ok()?;
+
         let start = match &schedule {
             Schedule::Once(start) => start.as_ref(),
             Schedule::Slots(slots) => slots.last().map(|slot| &slot.start),
@@ -152,10 +159,12 @@ impl UsedIds {
         let (Some(id), Some(column)) = (id, table.column(Field::Id)) else {
             return;
         };
+
         let Some(first) = self.0.get(id) else {
             self.0.insert(id.clone(), row.number);
             return;
         };
+
         let error = CellError::new("duplicate_id", format!("is also in row {first}"));
         let text = table.text(row.number, column.at);
         row.refuse_cell(table.heading(column.at), text, &error);

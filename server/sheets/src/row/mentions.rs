@@ -37,6 +37,7 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
     if table.options.plan().is_none() {
         return Ok(mentions);
     }
+
     let mut open = HashSet::new();
     for sale in table.options.planned.values().filter(|sale| sale.is_open()) {
         let id = &sale.promotion_id;
@@ -45,6 +46,7 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
             open.extend(names.map(|name| (name, start.timestamp())));
         }
     }
+
     let mut sales = 0;
     for (&number, _) in table.grid.rows.range(table.heading_row + 1..) {
         let mut mention = RowReader::new(table, number).mention();
@@ -52,6 +54,7 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
             let own = mention.name.clone().zip(mention.starts.first().copied());
             mention.frees_id = own.is_some_and(|own| !open.contains(&own));
         }
+
         sales += mention.starts.len();
         table.options.bounds.check_rows(sales / PAST_SLOTS_PER_ROW)?;
         mentions.insert(number, mention);
@@ -65,6 +68,7 @@ impl RowReader<'_> {
         let name = self.id();
         self.row.promotion_id.clone_from(&name);
         self.recall_year();
+
         let whole_id = name.clone().filter(|_| self.table.id_parts.is_empty());
         let mut ids = Vec::from_iter(whole_id);
         let (starts, end) = match self.times() {
@@ -78,12 +82,14 @@ impl RowReader<'_> {
             Err(_) => (Vec::new(), None),
         };
         ids.extend(starts.iter().filter_map(|at| self.id_at(at.as_ref(), "")));
+
         let now = self.table.options.now;
         let has_ended = end.is_some_and(|end| end <= now);
         let starts: Vec<Timestamp> = starts.iter().flatten().map(Zoned::timestamp).collect();
         let first = starts.first().copied().or(end);
         let is_old = !self.year_marks.is_empty()
             && first.is_some_and(|at| now.duration_since(at) > HALF_YEAR);
+
         Mention {
             name,
             ids,

@@ -67,16 +67,19 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
     // The slots that are refused or over count too, because they take as long to read.
     let mut sales = 0;
     let mut skus = 0;
+
     let open = table.options.planned.values().filter(|sale| sale.is_open());
     let open_starts = open.filter_map(|sale| Some(sale.planned_starts_at?.timestamp()));
     let open_starts: HashSet<Timestamp> = open_starts.collect();
     let is_past = |slot: &Slot| {
         slot.end.timestamp() <= table.options.now && !open_starts.contains(&slot.start.timestamp())
     };
+
     for &number in &table.rows {
         let mut reader = RowReader::new(table, number);
         let id = reader.id();
         let quantity = reader.quantity();
+
         if totals.skip(&reader, quantity) {
             all.total_rows.push(number);
             continue;
@@ -84,9 +87,11 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         if id.is_some() && totals.add(&reader, quantity) {
             reader.row.warn(Warning::LooksLikeTotal);
         }
+
         reader.promotion = json!({"promotion_id": id, "quantity": quantity});
         reader.row.promotion_id = id;
         let schedule = reader.terms()?;
+
         if let (Some(_), Schedule::Slots(slots)) = (table.options.plan(), &schedule)
             && !slots.is_empty()
             && slots.iter().all(is_past)
@@ -95,10 +100,12 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
             bounds.check_rows(all.past_slots / PAST_SLOTS_PER_ROW)?;
             continue;
         }
+
         sales += schedule.len();
         skus += schedule.len() * reader.promotion["sku_ids"].as_array().map_or(0, Vec::len);
         bounds.check_rows(sales)?;
         check_count(skus, bounds.bytes / SKU_BYTES, "SKUs")?;
+
         let rows = match schedule {
             Schedule::Once(start) => {
                 reader.build_id(start.as_ref());
@@ -116,10 +123,12 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         }
         bounds.check_rows(all.rows.len())?;
     }
+
     // A plan without rows may still have leftovers.
     if all.rows.is_empty() && table.filtered_rows.is_empty() && table.options.plan().is_none() {
         return Err(SheetError::Empty);
     }
+
     omissions::check(&mut all.rows, table);
     Ok(all)
 }
@@ -134,10 +143,12 @@ fn keep_literal_terms(row: &mut Row, table: &Table<'_>) {
     if row.literal_terms.is_empty() || table.options.plan().is_some() {
         return;
     }
+
     let is_fixed = |known: &&Value| !table.options.update || known["state"] == "ended";
     let Some(known) = table.existing(id).filter(is_fixed) else {
         return;
     };
+
     for (pointer, literal) in &row.literal_terms {
         if known.pointer(pointer) == Some(literal) {
             let names = pointer.split('/').skip(1);
@@ -223,8 +234,10 @@ impl<'a> RowReader<'a> {
         let (table, row) = (self.table, self.row.number);
         let columns = table.headings.iter().filter(|own| table.is_unread(own.at));
         let values = columns.map(|own| (own.at, Some(&*own.text), self.cells.at(own.at)));
+
         let comments = table.grid.comments.range((row, 0)..(row + 1, 0));
         let comments = comments.map(|((_, at), text)| (*at, None, text.as_str()));
+
         let unread = comments.chain(values).filter_map(|(at, heading, text)| {
             let (cell, code) = match heading {
                 _ if trimmed(text).is_empty() => return None,
@@ -235,6 +248,7 @@ impl<'a> RowReader<'a> {
             Some(Unread::new(code, Some(cell), heading, text))
         });
         self.row.unread = unread.take(UNREAD_MAX).collect();
+
         let mut filled = self.cells.filled.iter();
         if filled.any(|(at, _)| table.suggestion(*at).is_some() && table.is_unread(*at)) {
             self.row.warn(Warning::UnreadTerm);
@@ -260,6 +274,7 @@ impl<'a> RowReader<'a> {
     /// Parses the cell of a field, if it is given. An error is recorded as a problem of the row.
     fn read<T>(&mut self, field: Field, parse: impl Fn(&str, &Unit) -> Parsed<T>) -> Option<T> {
         let (cell, unit) = self.given(field)?;
+
         let parsed = match number::gap(cell).filter(|_| is_number(field)) {
             _ if cell::is_error(cell) => {
                 let reason = "is a formula without a value: open the file in a spreadsheet, \
@@ -303,6 +318,7 @@ impl<'a> RowReader<'a> {
                 _ => Value::Null,
             };
         }
+
         field.set(&mut self.promotion, value);
     }
 }

@@ -19,11 +19,13 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
     let has_prices = rows.iter().any(|row| !row.term("price").is_null());
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
+
     let mut refused = HashSet::new();
     for row in rows.iter_mut().filter(is_sale) {
         if row.texts("sku_ids").next().is_none() {
             row.warn(Warning::NoSku);
         }
+
         match table.column(Field::Price).filter(|_| has_prices && row.lacks_price) {
             Some(column) if is_plan => {
                 let error = CellError::new("no_price", Warning::NoPrice.to_string());
@@ -32,15 +34,18 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
             Some(_) => row.warn(Warning::NoPrice),
             None => {}
         }
+
         for warning in STRICT_IN_PLAN {
             if is_plan && table.options.strict && row.cell_warnings.contains(&warning) {
                 row.refuse("doubtful", &format!("it {warning}"));
             }
         }
+
         if !row.problems.is_empty() {
             refused.insert(row.number);
         }
     }
+
     for pool in rows.iter_mut().filter(|row| row.is_pool) {
         if refused.contains(&pool.number) {
             pool.refuse("doubtful", "the slots of this pool are refused");

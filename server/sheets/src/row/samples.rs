@@ -28,6 +28,7 @@ impl Samples {
     /// Counts the samples and problems of a row, and drops most of them if there are too many.
     pub(super) fn shorten(&mut self, row: &mut Row) {
         self.left = (self.left).saturating_sub(row.unread.len() + row.problems.len());
+
         let mut kinds = Vec::new();
         row.unread.retain(|unread| {
             let is_first_of_kind = !kinds.contains(&unread.code);
@@ -35,6 +36,7 @@ impl Samples {
             self.is_first_of_column(unread) || is_first_of_kind || self.left > 0
         });
         row.unread.shrink_to_fit();
+
         if self.left == 0 {
             row.problems.truncate(1);
             row.problems.shrink_to_fit();

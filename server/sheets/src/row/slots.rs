@@ -61,6 +61,7 @@ impl RowReader<'_> {
     pub(super) fn slots(&mut self, daily: Vec<Span>) -> Result<Vec<Slot>> {
         let zone = self.zone_of(Field::Start, None)?;
         let daily = self.with_ends(daily);
+
         let slots = zone.zip(daily).and_then(|(zone, daily)| {
             let mut slots = Vec::new();
             let dates = self.dates(&zone)?;
@@ -70,6 +71,7 @@ impl RowReader<'_> {
                     slots.push(slot.map_err(|error| self.refuse(Field::Start, &error)).ok()?);
                 }
             }
+
             // "Friday 20:00 to Saturday 2:00" has the same cells as two nights.
             let is_like_one_sale = dates.len() == 2 || self.given(Field::End).is_some();
             if let ([(start, end)], [_, .., last]) = (&daily[..], &slots[..])
@@ -79,6 +81,7 @@ impl RowReader<'_> {
             {
                 self.row.warn(Warning::NightAfterEndDate);
             }
+
             // A change of the clocks can skip a whole slot.
             slots.retain(|slot| slot.start < slot.end);
             if slots.is_empty() {
@@ -98,6 +101,7 @@ impl RowReader<'_> {
             self.refuse(Field::Start, &error);
             return None;
         }
+
         for field in [Field::Start, Field::End] {
             let slots = self.given(field).and_then(|(cell, _)| Written::slots(cell));
             if slots.is_some_and(|slots| Written::lacks_part_of_day(&slots)) {
@@ -107,6 +111,7 @@ impl RowReader<'_> {
                 return None;
             }
         }
+
         if self.given(Field::End).is_some() {
             let ends = self.read(Field::End, |cell, _| {
                 let is_single = |(_, until): &Span| until.is_none();
@@ -121,6 +126,7 @@ impl RowReader<'_> {
                 slot.1 = Some(end);
             }
         }
+
         daily.sort_by_key(|(start, _)| start.clock);
         let with_end = |(at, (start, end)): (usize, &Span)| {
             let mut next = *start;
@@ -139,11 +145,13 @@ impl RowReader<'_> {
             let last = days.1.map(|last| orders.resolve(last)).transpose()?;
             Ok((orders.resolve(days.0)?, last))
         };
+
         let (first, last) = self.read(Field::StartDay, parse)?;
         let (field, last) = match self.given(Field::EndDay) {
             Some(_) => (Field::EndDay, self.read(Field::EndDay, parse)?.0),
             None => (Field::StartDay, last.unwrap_or(first)),
         };
+
         // Some zones skip midnight when the clocks change, but none skips noon.
         let at_noon = |mut day: Written| {
             day.clock = Some(DAY / 2);
@@ -151,9 +159,11 @@ impl RowReader<'_> {
         };
         let first = self.instant(Field::StartDay, &at_noon(first), zone, None)?;
         let last = self.instant(field, &at_noon(last), zone, Some(&first))?;
+
         let series = first.date().series(Days::new().days(1));
         let dates = series.take_while(|date| *date <= last.date());
         let dates: Vec<Date> = dates.take(DAYS_MAX + 1).collect();
+
         let error = match dates.len() {
             0 => CellError::new("ends_before_start", "is before the first day"),
             1..=DAYS_MAX => return Some(dates),
@@ -172,18 +182,22 @@ impl RowReader<'_> {
         let first = slots.first().filter(|_| is_shared);
         let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), POOL_SUFFIX));
         let pool = pool_id.as_ref().map(|id| self.pool_row(id, &slots));
+
         let ids = slots.iter().map(|slot| self.id_at(Some(&slot.start), ""));
         let ids: Vec<String> = ids.flatten().collect();
+
         let now = self.table.options.now;
         let is_plan = self.table.options.plan().is_some();
         let mut model = self.finish();
         let Some(promotion) = &mut model.promotion else {
             return vec![model];
         };
+
         if let Some(id) = pool_id {
             let own = promotion["pools"].as_array().cloned().unwrap_or_default();
             promotion["pools"] = own.into_iter().chain([id.into()]).collect();
         }
+
         let is_over = |slot: &Slot| slot.end.timestamp() <= now;
         let keeps_all = is_plan || slots.iter().all(is_over);
         let mut rows = Vec::from_iter(pool);
@@ -192,6 +206,7 @@ impl RowReader<'_> {
                 *past += 1;
                 continue;
             }
+
             let mut row = model.clone();
             row.rename(&id);
             if let Some(promotion) = &mut row.promotion {
@@ -199,6 +214,7 @@ impl RowReader<'_> {
                 Field::End.set(promotion, api_time(&slot.end).into());
             }
             rows.push(row);
+
             // One slot is enough to show the samples of the row.
             model.unread.dedup_by_key(|unread| unread.code);
         }
@@ -213,9 +229,11 @@ impl RowReader<'_> {
             "starts_at": slots.first().map(|slot| api_time(&slot.start)),
             "ends_at": slots.iter().map(|slot| &slot.end).max().map(api_time),
         });
+
         if let Some(title @ Value::String(_)) = self.promotion.get("title") {
             pool["title"] = title.clone();
         }
+
         Row {
             number: self.row.number,
             promotion_id: Some(id.to_owned()),
@@ -234,9 +252,11 @@ fn slot_on(date: Date, start: &Written, mut end: Written, zone: &TimeZone) -> Pa
         let reason = "has a time with an offset: write a slot as 10:00-12:00";
         return Err(CellError::new("unclear_time", reason));
     }
+
     end.follow(start, date);
     if end.clock <= start.clock {
         end.clock = end.clock.map(|clock| clock + DAY);
     }
+
     Ok(Slot { start: start.on(date).first_instant(zone)?, end: end.first_instant(zone)? })
 }

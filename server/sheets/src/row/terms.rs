@@ -15,6 +15,7 @@ impl RowReader<'_> {
     pub(super) fn price(&mut self) {
         let both = [Field::OriginalPrice, Field::Price];
         let given = both.map(|field| self.given(field));
+
         // A shop's export has 0 for a product without an original price.
         let is_zero = |(cell, _): (&str, &Unit)| {
             let mut digits = cell.chars().filter(|c| c.is_numeric()).peekable();
@@ -26,6 +27,7 @@ impl RowReader<'_> {
             self.row.lacks_price = cell.is_some_and(|cell| !is_meant(cell));
             return self.set(Field::Price, Value::Null);
         }
+
         self.require(Field::Price, "the sale price (活动价)");
         let mut amounts = given.into_iter().flatten();
         let currency = self
@@ -34,6 +36,7 @@ impl RowReader<'_> {
             .or_else(|| amounts.find_map(|(cell, unit)| money::currency_in(cell, unit)));
         self.row.has_default_currency = currency.is_none();
         let currency = currency.unwrap_or_else(|| money::CURRENCY_DEFAULT.to_owned());
+
         for field in both {
             let mut cents =
                 self.read(field, |cell, unit| money::cents_in_column(cell, unit, &currency));
@@ -65,12 +68,14 @@ impl RowReader<'_> {
                 Form::Id | Form::Time | Form::Zone | Form::Money | Form::Currency => {}
             }
         }
+
         collapse_removals(&mut self.promotion);
         // If all rate limit cells are empty, an update removes the whole `rate` object.
         let rate = self.promotion["rate"].as_object();
         if rate.is_some_and(|parts| parts.values().all(Value::is_null)) {
             self.promotion["rate"] = Value::Null;
         }
+
         if !self.promotion["rate"].is_null() {
             let for_callers = [Field::RatePerPin, Field::RatePerIp].map(|own| self.given(own));
             if for_callers.iter().all(Option::is_none) {
@@ -78,6 +83,7 @@ impl RowReader<'_> {
             }
             self.require(Field::RateWindow, "the window of its rate limit");
         }
+
         let mut given = Field::ALL.iter().filter(|own| self.given(**own).is_some());
         if given.any(|own| *own == Field::DrawAt || own.spec().path.starts_with("waiting_list.")) {
             self.require(Field::WaitingList, "the size of its waiting list");
@@ -102,11 +108,13 @@ impl RowReader<'_> {
             self.row.literal_terms.push(("/sku_ids", json!(literal)));
             *literal = vec![digits.to_owned()];
         }
+
         // A JSON array leaves no doubt where a SKU ends.
         let is_array = trimmed(text).starts_with('[');
         if !is_array && skus.iter().flatten().any(|sku| cell::has_two_numbers(sku)) {
             self.row.warn(Warning::SpaceInSku);
         }
+
         self.set(Field::Skus, skus);
     }
 
@@ -128,6 +136,7 @@ fn yes_or_no(cell: &str) -> Parsed<bool> {
 fn key_limits(cell: &str, unit: &Unit) -> Parsed<Value> {
     let reason = "is not a list of different keys with their limits, such as card=1, device=2";
     let invalid = || CellError::new("not_key_limits", reason);
+
     let list = cell::unguarded(cell).unwrap_or(cell.into());
     let mut limits = Map::new();
     for pair in list.split(COMMAS).filter(|pair| !trimmed(pair).is_empty()) {

@@ -59,6 +59,7 @@ impl RowReader<'_> {
             let reason = "is not a time zone such as Asia/Shanghai";
             time::zone(trimmed(cell)).map_err(|_| CellError::new("unknown_zone", reason))
         });
+
         let schedule = match self.daily_slots() {
             Some(daily) if self.table.slots().is_some() => Schedule::Slots(self.slots(daily)?),
             Some(daily) if self.needs_slots(&daily) => {
@@ -69,6 +70,7 @@ impl RowReader<'_> {
             }
             _ => Schedule::Once(self.start_and_end()?),
         };
+
         let (draw, _) = self.written(Field::DrawAt, false);
         let draw_at = self.moment(draw, schedule.first_start())?;
         self.set(Field::DrawAt, draw_at.as_ref().map(api_time));
@@ -82,9 +84,11 @@ impl RowReader<'_> {
         let is_slot = self.daily_slots().is_some_and(|daily| daily[0].1.is_some());
         let has_end_day =
             self.given(Field::EndDay).is_some() && !(is_slot && self.has_equal_dates());
+
         let (start, period_end) = self.written(Field::Start, !has_end_time && !has_end_day);
         let mut end = period_end.or_else(|| self.written(Field::End, false).0);
         let starts_at = self.moment(start, None)?;
+
         if let (Some((_, end)), Some((_, start)), Some(at)) = (&mut end, &start, &starts_at) {
             end.follow(start, at.date());
         }
@@ -94,10 +98,12 @@ impl RowReader<'_> {
             }
             _ => self.moment(end, starts_at.as_ref())?,
         };
+
         if let Some((field, _)) = end.filter(|_| ends_at.is_some() && ends_at <= starts_at) {
             let error = CellError::new("ends_before_start", "does not end later than the start");
             self.refuse(field, &error);
         }
+
         self.set(Field::Start, starts_at.as_ref().map(api_time));
         self.set(Field::End, ends_at.as_ref().map(api_time));
         Ok(starts_at)
@@ -118,13 +124,16 @@ impl RowReader<'_> {
             self.row.warn(Warning::EndsAsDayBegins);
             return self.moment(Some((field, day)), start);
         }
+
         // Some zones skip midnight when the clocks change, but none skips noon.
         day.clock = Some(DAY / 2);
         let Some(noon) = self.moment(Some((field, day)), start)? else {
             return Ok(None);
         };
+
         let literal = noon.start_of_day().ok().as_ref().map(api_time);
         self.row.literal_terms.push(("/ends_at", literal.into()));
+
         day.clock = Some(DAY);
         let end = day.on(noon.date()).first_instant(noon.time_zone());
         Ok(end.map_err(|error| self.refuse(field, &error)).ok())
@@ -145,6 +154,7 @@ impl RowReader<'_> {
         let field = self.given(clock).map_or(clock.day(), |_| clock);
         let day = self.given(clock.day()).filter(|_| field != clock.day());
         let is_wide = (self.table.column(field)).is_some_and(|own| own.meaning.is_among(PERIODS));
+
         let orders = &self.table.date_orders;
         let read = self.read(field, |cell, _| {
             let (from, until) = if may_end {
@@ -152,6 +162,7 @@ impl RowReader<'_> {
             } else {
                 (Written::parse(cell)?, None)
             };
+
             // A suffix such as -12:00 may be the end of a period, because no inhabited zone is 12
             // or more hours behind UTC. Under a `PERIODS` heading, smaller offsets are ambiguous
             // too.
@@ -160,11 +171,13 @@ impl RowReader<'_> {
                               period, or 2027-11-11T10:00:00-05:00 for an offset";
                 return Err(CellError::new("unclear_time", reason));
             }
+
             let from = orders.resolve(from)?;
             let until = until.map(|until| orders.resolve(until)).transpose()?;
             let day = day.map(|(day, _)| Written::parse(day).and_then(|day| orders.resolve(day)));
             Ok((day.map_or(Ok(from), |day| from.on_day(day))?, until))
         });
+
         let (from, until) = read.unzip();
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
@@ -187,6 +200,7 @@ impl RowReader<'_> {
         if let Some(zone) = offset.map(TimeZone::fixed).or(self.zone.clone()) {
             return Ok(Some(zone));
         }
+
         let default = self.table.options.time_zone.clone();
         let units = [field, field.day()].map(|field| self.given(field).map(|(_, unit)| unit));
         let mut units = units.into_iter().flatten();
@@ -199,6 +213,7 @@ impl RowReader<'_> {
                 SheetError::ZoneNeeded { cell, text }
             });
         };
+
         let name = named.unknown_name.as_deref().unwrap_or_default();
         let zone = (named.zone.clone()).or(default.filter(|zone| has_abbreviation(zone, name)));
         if zone.is_none() {
@@ -221,14 +236,17 @@ impl RowReader<'_> {
         if matches!(written.day, Some((None, ..))) {
             self.row.warn(Warning::YearAssumed);
         }
+
         let options = self.table.options;
         let key = self.year_key(written).filter(|_| start.is_none());
         let stored = key.as_ref().and_then(|key| key.stored_year(&options.planned));
         let today = zone.to_datetime(start.map_or(self.today, Zoned::timestamp)).date();
         let from = stored.and_then(|year| Date::new(year, 1, 1).ok());
         let from = from.or(Some(today));
+
         let at = written.instant(zone, from);
         let at = at.map_err(|error| self.refuse(field, &error)).ok()?;
+
         if let Some((key, date)) = key.zip(written.date(from)) {
             // Only 29 February can be so far ahead.
             if at.timestamp().duration_since(options.now) > HALF_YEAR {

@@ -30,6 +30,7 @@ impl Totals {
             Some(id) => is_label(id) && start.is_none(),
             None => row.cells.filled.iter().any(|(_, text)| is_label(text)),
         };
+
         let is_total = has_label && self.is_sum(quantity);
         if is_total {
             self.group = 0;
@@ -45,6 +46,7 @@ impl Totals {
         let cells = row.cells.filled.len();
         let is_suspect = row.given(Field::Id).is_some_and(|(id, _)| is_label(id))
             || self.promotions > 1 && self.is_sum(quantity) && Some(cells) < self.cells_min;
+
         self.all += quantity.unwrap_or(0);
         self.group += quantity.unwrap_or(0);
         self.cells_min = Some(self.cells_min.map_or(cells, |min| min.min(cells)));

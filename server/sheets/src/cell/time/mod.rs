@@ -33,12 +33,14 @@ fn offset(text: &str) -> Option<Offset> {
         "北京时间" | "北京" | "中国时间" | "东八区" | "beijing time" => "+8",
         _ => text.trim_start_matches("utc").trim_start_matches("gmt"),
     };
+
     let digits = text.strip_prefix(['+', '-'])?;
     let (hours, minutes) = match digits.split_once(':') {
         Some(parts) => parts,
         None if digits.len() == 4 => digits.split_at_checked(2)?,
         None => (digits, "0"),
     };
+
     let hours = hours.parse::<u8>().ok().filter(|hours| *hours <= 14)?;
     let minutes = minutes.parse::<u8>().ok().filter(|minutes| *minutes < 60)?;
     let sign = if text.starts_with('-') { -60 } else { 60 };

@@ -60,6 +60,7 @@ impl DateOrders {
             Evidence::Proves(separator, order) => Some((separator, order)),
             _ => None,
         });
+
         let proved = proved.collect();
         DateOrders { stated, proved }
     }
@@ -92,6 +93,7 @@ impl DateOrders {
             }
             _ => {}
         }
+
         time.evidence = Evidence::None;
         Ok(time)
     }

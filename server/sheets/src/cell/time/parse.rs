@@ -50,21 +50,25 @@ impl Written {
         if text.len() > TIME_BYTES_MAX || !text.contains(char::is_numeric) {
             return Err(not_a_time());
         }
+
         let (text, offset) = split_offset(&text);
         if text.replace(' ', "").contains("上午12") {
             let reason = "may be noon or midnight: write 12:00 or 0:00";
             return Err(CellError::new("unclear_time", reason));
         }
+
         // Handle Chinese forms such as 8点半 (8:30), 20点整 (20:00 sharp) and 20点场 (the 20:00
         // sale).
         let mut text = text.trim_end_matches(['整', '场']).replace("点半", "点30");
         let weekday = WEEKDAYS.split(' ').position(|names| take(&mut text, names));
         let part = PARTS_OF_DAY.iter().find(|part| take(&mut text, part.0));
         let hours = part.map(|(_, hours)| hours);
+
         let text = text.trim_matches([',', ' ']);
         let text = with_numeric_date(text).unwrap_or(text.to_owned());
         let parts = parts(&text);
         let (day, evidence, rest) = split_day(&parts)?;
+
         let has_clock = !rest.is_empty() || hours.is_some() || day.is_none();
         let clock = has_clock.then(|| clock(rest, hours).ok_or_else(not_a_time));
         Ok(Written {
@@ -124,10 +128,12 @@ fn with_numeric_date(text: &str) -> Option<String> {
     if let Some((day, rest)) = text.split_at_checked(8).filter(|(day, _)| is_digits(day)) {
         return Some(format!("{}-{}-{}{rest}", &day[..4], &day[4..6], &day[6..]));
     }
+
     let mut words = text.split(|c: char| !c.is_ascii_alphabetic());
     let name = words.find(|word| word.len() >= 3)?;
     let month = month_named(name)?;
     let text = text.replacen(name, " ", 1) + " ";
+
     let marks = [' ', '-', ',', '.'];
     let (day, rest) = text.trim_start_matches(marks).split_once(marks)?;
     let rest = rest.trim_start_matches(marks);
@@ -143,6 +149,7 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
         let mut pairs = parts.iter().zip(marks);
         parts.len() >= marks.len() && pairs.all(|((_, mark), marks)| is_one_of(mark, marks))
     };
+
     // 10-14 and 11.30 count as dates only if a time of day follows. Alone, they could be a range of
     // hours or a time.
     let short = parts.get(2).map_or("/|月", |_| "-|/|.|月");
@@ -150,6 +157,7 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
     if !has_year && !starts_with(&[short, "|,|日|号"]) {
         return Ok((None, Evidence::None, parts));
     }
+
     let (date, rest) = parts.split_at(2 + usize::from(has_year));
     let numbers: Result<Vec<i16>, _> = date.iter().map(|(digits, _)| digits.parse()).collect();
     let (year, first, second) = match numbers.map_err(|_| not_a_time())?[..] {
@@ -160,6 +168,7 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
         [first, second] => (None, first, second),
         _ => return Err(not_a_time()),
     };
+
     if let Some(year) = year.filter(|year| *year < 1000) {
         if date[2].0.len() != 2 || date[0].1 != date[1].1 {
             return Err(ambiguous_date());
@@ -167,6 +176,7 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
         let day = (Some(CENTURY + year), first, second);
         return Ok((Some(day), Evidence::ShortYear, rest));
     }
+
     let separator = date[0].1.chars().next().unwrap_or_default();
     let proves = |order| Evidence::Proves(separator, order);
     let (month, day, evidence) = match (first, second) {
@@ -185,15 +195,18 @@ fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [P
 /// day, such as the evening, `hours` is the range of hours in that part.
 fn clock(parts: &[Part<'_>], hours: Option<&Range<i8>>) -> Option<SignedDuration> {
     let ((_, last), others) = parts.split_last()?;
+
     let between = [":|时|点", ":|分", "."];
     let after_hour = hours.map_or("时|点", |_| "|时|点");
     let is_marked = is_one_of(last, [after_hour, "|分", "|秒", ""].get(others.len())?)
         && (others.iter().zip(between)).all(|((_, mark), marks)| is_one_of(mark, marks));
+
     let digits = |at: usize| parts.get(at).map_or("0", |(digits, _)| digits);
     let number = |at| digits(at).parse::<i8>().ok().filter(|_| is_marked);
     let ms: i32 = format!("{:0<3.3}", digits(3)).parse().ok()?;
     let hour = hours.map_or(number(0), |hours| in_part_of_day(number(0)?, hours))?;
     let rest = Time::new(0, number(1)?, number(2)?, ms * 1_000_000).ok()?;
+
     let clock = SignedDuration::from_hours(hour.into()) + rest.duration_since(Time::MIN);
     (clock <= SignedDuration::from_hours(24)).then_some(clock)
 }

@@ -48,10 +48,12 @@ impl Written {
         if let Some(interval) = Self::iso_interval(&text) {
             return Some(interval);
         }
+
         let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
         marks.find_map(|(at, mark)| {
             let (start, end) = (&text[..at], &text[at + mark.len()..]);
             let until = Self::parse(end).ok()?;
+
             // In 8-10pm, the "pm" applies to the start too.
             let half = ["am", "pm"].into_iter().find(|half| end.ends_with(half));
             let hour = start.trim_end().rsplit(' ').next()?.parse::<u8>();
@@ -59,6 +61,7 @@ impl Written {
                 let from = Self::parse(&format!("{start} {half}")).ok()?;
                 return (from.clock < until.clock).then_some((from, until));
             }
+
             // Reject a period in which only the end has a PM or an offset, such as 8:00-10:00 PM.
             // It is unclear whether the PM or offset applies to the start too.
             let from = Self::parse(start).ok()?;
@@ -72,6 +75,7 @@ impl Written {
         let (start, end) = text.split_once('/')?;
         start.get(..10)?.parse::<Date>().ok()?;
         let from = Self::parse(start).ok()?;
+
         if let Ok(length) = end.parse::<jiff::Span>()
             && end.starts_with('p')
         {
@@ -79,6 +83,7 @@ impl Written {
             let clock = from.clock.unwrap_or_default().checked_add(length.ok()?);
             return Some((from, Written { clock: Some(clock?), ..from }));
         }
+
         let mut until = Self::parse(end).ok()?;
         // The start's offset applies to an end that has none.
         until.offset = until.offset.or(from.offset);
@@ -107,6 +112,7 @@ impl Written {
             let span = Self::time_or_period(text).ok();
             span.filter(|(from, until)| is_clock(from) && until.iter().all(is_clock))
         };
+
         let text = cell.replace(['|', '&', '和'], ",").replace(" and ", ",");
         let mut slots = Vec::new();
         for part in text.split(COMMAS).filter(|part| !part.trim().is_empty()) {
@@ -119,6 +125,7 @@ impl Written {
                 }
             }
         }
+
         (!slots.is_empty()).then_some(slots)
     }
 
@@ -144,6 +151,7 @@ impl Written {
         let start = Self::parse(cell).ok().filter(|own| own.offset.is_some())?;
         let text = normalized(cell);
         let (before, after) = text.rsplit_once('-')?;
+
         let end = Self::parse(after).ok().filter(|end| end.day.is_none())?;
         let is_end = !before.contains(['t', 'u']) && end.clock > start.clock;
         Some(end.clock?.as_hours()).filter(|_| is_end)
@@ -168,6 +176,7 @@ impl Written {
             (self.day, self.weekday) = (other.day, self.weekday.or(other.weekday));
             return Ok(self);
         };
+
         if let Some(other) = other.ok().and_then(|other| other.day) {
             self.day = Some((year.or(other.0), month, day));
             if self.day != Some((other.0.or(year), other.1, other.2)) {
@@ -185,7 +194,9 @@ impl Written {
         let (None, Some(clock), true) = (self.day, self.clock, self.offset == start.offset) else {
             return;
         };
+
         *self = self.on(date);
+
         // A start at 24:00 is already on the next day.
         let from = start.clock.filter(|from| from.as_hours() < 24);
         if let Some(hours) = start.hours.filter(|_| Some(clock) <= from) {
@@ -217,6 +228,7 @@ impl Written {
         if !is_skipped {
             return Ok(earlier);
         }
+
         let change = zone.following(earlier.timestamp()).next();
         in_range(change.map(|change| change.timestamp().to_zoned(zone.clone())))
     }
@@ -225,11 +237,13 @@ impl Written {
         if matches!(self.evidence, Evidence::Open(_) | Evidence::ShortYear) {
             return Err(ambiguous_date());
         }
+
         let date = self.date(today).ok_or_else(not_a_time)?;
         if (self.weekday).is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {
             let reason = format!("is a {:?}, not the weekday that it names", date.weekday());
             return Err(CellError::new("other_day", reason));
         }
+
         let civil = DateTime::from(date).checked_add(self.clock.unwrap_or_default());
         Ok(zone.to_ambiguous_zoned(civil.map_err(|_| out_of_range())?))
     }
@@ -240,6 +254,7 @@ impl Written {
         let Some(today) = today.filter(|_| year.is_none()) else {
             return in_year(year?);
         };
+
         let years = today.year()..=today.year() + LEAP_YEARS_MAX;
         years.filter_map(in_year).find(|date| *date >= today)
     }

@@ -45,15 +45,18 @@ impl Archive {
         if let Some((_, kind)) = OTHER_KINDS.iter().find(|(name, _)| has(name)) {
             return Err(SheetError::OtherKind(kind));
         }
+
         let size = format!("more than {} MiB unpacked", bytes_max >> 20);
         let (mut parts, mut left) = (Vec::new(), bytes_max);
         for index in 0..archive.len() {
             let part = archive.by_index(index).map_err(damaged)?;
             let name = part.name().map_err(damaged)?.to_lowercase();
+
             let (mut part, mut content) = (part.take(left as u64 + 1), Vec::new());
             if part.read_to_end(&mut content).map_err(damaged)? > left {
                 return Err(SheetError::TooLarge(size));
             }
+
             left -= content.len();
             parts.push((name.replace('\\', "/"), content));
         }
@@ -72,9 +75,11 @@ impl Archive {
         let Some((_, xml)) = found.min_by_key(|(name, _)| name.len()) else {
             return Ok(false);
         };
+
         let mut reader = Reader::from_reader(xml.as_slice());
         reader.config_mut().check_end_names = false;
         reader.config_mut().expand_empty_elements = true;
+
         // `open` is the stack of unclosed element names. `record` is the unclosed element of
         // `RECORDS`, if any, with its depth.
         let (mut open, mut record) = (Vec::<String>::new(), None::<(usize, Element<'_>)>);
@@ -82,6 +87,7 @@ impl Archive {
             let is_content = matches!(&open[..], [.., parent, name]
                 if parent != "rPh" && is_one_of(name, "t|v"));
             let content = record.as_mut().filter(|_| is_content);
+
             match (reader.read_event().map_err(damaged)?, content) {
                 (Event::Start(tag), _) if open.len() < DEPTH_MAX => {
                     let element = Element {
@@ -91,6 +97,7 @@ impl Archive {
                         has_formula: false,
                     };
                     open.push(element.tag.local_name().as_ref().to_owned());
+
                     if let Some((_, record)) = &mut record {
                         record.is_struck |=
                             element.is("strike") && element.flag("val") != Some(false);

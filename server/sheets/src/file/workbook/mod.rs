@@ -49,6 +49,7 @@ struct Book {
 
 pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened> {
     let archive = Archive::unpack(bytes, bounds.bytes)?;
+
     let (mut book, mut budget) = (Book::default(), Budget::new(bounds));
     for path in SHARED_PARTS.split(' ') {
         let is_found = archive.walk(path, |section, element| {
@@ -60,6 +61,7 @@ pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened> {
             return Err(SheetError::OtherKind("a zip archive"));
         }
     }
+
     let (mut visible, mut hidden, mut budget) = (Vec::new(), Vec::new(), Budget::new(bounds));
     for [name, state, id] in &book.sheets {
         match state.as_str() {
@@ -75,6 +77,7 @@ pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened> {
             }
         }
     }
+
     Ok(Opened::Tables(visible, hidden))
 }
 
@@ -88,6 +91,7 @@ impl Book {
         let number = |name| element.number(name).unwrap_or(0);
         let is_on = |name| element.flag(name) == Some(true);
         let is_off = |name| element.flag(name) == Some(false);
+
         match section {
             "Relationship" => _ = self.targets.insert(text("Id"), text("Target")),
             "sheets" if element.is("sheet") => self.sheets.push(["name", "state", "id"].map(text)),

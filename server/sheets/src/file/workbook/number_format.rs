@@ -57,6 +57,7 @@ pub(super) fn show(code: &str, number: f64) -> (Shown, bool) {
     if code.len() > CODE_BYTES_MAX {
         return (Shown::Other, false);
     }
+
     let code = simplified(code);
     let mut chars = code.chars();
     // The format is ignored for zero and negative numbers, which have their own checks and
@@ -151,6 +152,7 @@ impl Section {
             (Digits::Whole, ".") => Digits::AfterLiteralPoint,
             _ => Digits::Interrupted,
         };
+
         match self.digits {
             Digits::Decimals => self.decimals = self.decimals.saturating_add(1),
             Digits::AfterLiteralPoint => self.shifted += 1,
@@ -162,6 +164,7 @@ impl Section {
         let Some(condition) = &self.condition else {
             return true;
         };
+
         let bound = condition.trim_start_matches(['<', '>', '=']);
         let operator = &condition[..condition.len() - bound.len()];
         match bound.trim().parse::<f64>() {
@@ -179,12 +182,14 @@ impl Section {
             names.iter().find_map(|name| suffix.strip_prefix(name))
         };
         let suffix = if power == 0 { Some(suffix) } else { unscaled() };
+
         let shown = match (self.digits, suffix) {
             (Digits::None | Digits::Interrupted, _) | (_, None) => Shown::Other,
             _ if self.is_percent => Shown::Text(format!("{}%", number_text(number * 100.0))),
             (_, Some("")) if prefix.is_empty() => Shown::Value,
             (_, Some(suffix)) => Shown::Text(format!("{prefix}{value}{suffix}")),
         };
+
         let decimals = value.split_once('.').map_or(0, |(_, digits)| digits.len());
         (shown, decimals > self.decimals)
     }

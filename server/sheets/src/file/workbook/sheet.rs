@@ -19,6 +19,7 @@ const DAYS_MAX: f64 = 2_958_466.0;
 impl Book {
     pub fn read_sheet(&self, archive: &Archive, path: &str, budget: &mut Budget) -> Result<Grid> {
         let (mut grid, mut merges) = (Grid::default(), Vec::new());
+
         // A row or cell without a position follows the one before it.
         let (mut next, mut oddity) = ((0_u32, 0), None);
         let is_found = archive.walk(path, |section, element| {
@@ -40,6 +41,7 @@ impl Book {
                     return Err(damaged("a cell is outside its sheet"));
                 }
                 next = (row, column + 1);
+
                 let (text, style) = self.cell(&element);
                 if !text.is_empty() {
                     grid.put((row, column), &text, budget)?.oddity = oddity;
@@ -52,6 +54,7 @@ impl Book {
             Ok(())
         })?;
         is_found.then_some(()).ok_or(damaged("a sheet is absent"))?;
+
         for cells in grid.rows.values_mut() {
             cells.filled.sort_by_key(|(column, _)| *column);
         }
@@ -59,6 +62,7 @@ impl Book {
             fill_merged(corners, &mut grid, budget)?;
         }
         grid.rows.retain(|_, cells| !cells.filled.is_empty());
+
         let (file, mut comments) = (path.rsplit('/').next().unwrap_or(path), None);
         archive.walk(&format!("_rels/{file}.rels"), |_, relation| {
             if relation.text("Type").ends_with("/comments") {
@@ -74,6 +78,7 @@ impl Book {
                 Ok(())
             })?;
         }
+
         Ok(grid)
     }
 
@@ -83,12 +88,15 @@ impl Book {
         let [format, font] = own_style.copied().unwrap_or_default();
         let code = self.formats.get(&format);
         let code = code.map_or(number_format::built_in(format), String::as_str);
+
         let (kind, value) = (cell.text("t"), cell.content.trim());
         let (mut style, mut is_partly_struck) = (Style::default(), cell.is_struck);
+
         // Libraries that write workbooks cannot evaluate formulas. In place of the result, they
         // store nothing, an empty string or 0.
         let is_placeholder = self.is_calculated_on_load && ["", "0"].contains(&value);
         let is_missing = self.is_stale || is_placeholder || value.is_empty() && kind != "str";
+
         let text = match (kind.as_str(), value.parse::<f64>()) {
             _ if cell.has_formula && is_missing => "#FORMULA!".to_owned(),
             _ if value.is_empty() => String::new(),
@@ -116,9 +124,11 @@ impl Book {
             }
             _ => cell.content.clone(),
         };
+
         let is_struck = self.struck_fonts.get(font as usize) == Some(&true);
         style.strike =
             (is_partly_struck.then_some(Strike::Part)).or(is_struck.then_some(Strike::Whole));
+
         // XLSX escapes control characters in its own way.
         let text = text.replace("_x000D_", "\r").replace("_x000A_", "\n");
         (text.replace("_x0009_", "\t").replace("_x005F_", "_"), style)
@@ -129,6 +139,7 @@ impl Book {
         let epoch = self.epoch.unwrap_or(date(1899, 12, 30));
         let since = SignedDuration::from_millis((days * 86_400_000.0).round() as i64);
         let time = epoch.at(0, 0, 0, 0).checked_add(since).ok();
+
         match time.filter(|_| (0.0..DAYS_MAX).contains(&days)) {
             None => "########".to_owned(),
             // A time typed as 24:00 is stored as one whole day.
@@ -151,6 +162,7 @@ fn fill_merged(corners: (Position, Position), grid: &mut Grid, budget: &mut Budg
     let ((top, left), (bottom, right)) = corners;
     let (text, mut style) = (grid.at(top, left).to_owned(), grid.style(top, left).clone());
     (style.merged_rows, style.merged_to_column) = (Some(top..=bottom.max(top)), right);
+
     for (row, cells) in grid.rows.range_mut(top..=bottom.max(top)) {
         budget.charge(text.len() + style.bytes())?;
         let from = cells.filled.partition_point(|(at, _)| *at < left);
