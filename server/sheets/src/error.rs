@@ -51,8 +51,10 @@ impl SheetError {
 
 /// Fails if a file has more than `max` of `what`.
 pub(crate) fn check_count(count: usize, max: usize, what: &str) -> Result<()> {
-    let too_large = || SheetError::TooLarge(format!("more than {max} {what}"));
-    (count <= max).then_some(()).ok_or_else(too_large)
+    if count > max {
+        return Err(SheetError::TooLarge(format!("more than {max} {what}")));
+    }
+    Ok(())
 }
 
 impl From<SheetError> for Problem {
@@ -85,6 +87,9 @@ impl From<SheetError> for Problem {
 }
 
 fn missing(layout: &Layout) -> String {
-    let fields = (layout.missing.join(" or ")).replace("quantity", "quantity (数量)");
-    fields.replace("promotion_id", "promotion_id (活动编号)")
+    layout
+        .missing
+        .join(" or ")
+        .replace("quantity", "quantity (数量)")
+        .replace("promotion_id", "promotion_id (活动编号)")
 }

@@ -152,9 +152,14 @@ pub struct Sheet {
 
 /// Reads a file of promotions. The file type is detected from the content.
 pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
-    let assignments = options.mapping.columns.iter().chain(&options.saved.columns);
-    let assignments: Result<Vec<_>, _> = assignments.map(|text| Assignment::parse(text)).collect();
-    let assignments = assignments.map_err(|why| SheetError::InvalidMapping("column", why))?;
+    let assignments = options
+        .mapping
+        .columns
+        .iter()
+        .chain(&options.saved.columns)
+        .map(|text| Assignment::parse(text))
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|why| SheetError::InvalidMapping("column", why))?;
 
     let score = &|grid: &Grid| headings::score(grid, &assignments);
     let (mut visible, hidden) = match file::open(bytes, options.bounds, score)? {
@@ -175,17 +180,23 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     };
 
     let grid = visible.remove(choose_sheet(&visible, score, options.sheet.as_ref())?);
-    let others = visible.into_iter().filter(|grid| !grid.rows.is_empty());
-    let others: Vec<String> = others.filter_map(|grid| grid.name).collect();
+    let other_sheets: Vec<String> = visible
+        .into_iter()
+        .filter(|grid| !grid.rows.is_empty())
+        .filter_map(|grid| grid.name)
+        .collect();
 
     let table = Table::read(&grid, &assignments, options)?;
     let mentions = row::read_mentions(&table)?;
     let row::Rows { mut rows, total_rows, past_slots } = row::read_all(&table, &mentions)?;
     let layout = table.layout(&rows)?;
 
-    let unchosen = others.iter().filter(|_| options.sheet.is_none());
     let mut shared = layout.skipped_notes.clone();
-    shared.extend(unchosen.map(|name| Unread::new(Warning::UnreadSheet, None, None, name)));
+    if options.sheet.is_none() {
+        shared.extend(
+            other_sheets.iter().map(|name| Unread::new(Warning::UnreadSheet, None, None, name)),
+        );
+    }
     for row in &mut rows {
         row.add_unread(&shared, options.strict);
         // The first row reports all unread notes and sheets. Each later row reports only one sample
@@ -199,14 +210,17 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
     let with_assumed_year = rows.iter().filter_map(Row::id_if_year_is_assumed);
     lookups.extend(with_assumed_year.map(str::to_owned));
 
-    let unread = layout.columns.iter().filter(|own| own.field.is_none());
-    let unread = unread.filter(|own| !table.filter_heading_cells.contains(&own.cell));
-    let ignored = unread.map(|column| json!({"cell": column.cell, "heading": column.heading}));
+    let ignored = layout
+        .columns
+        .iter()
+        .filter(|column| column.field.is_none())
+        .filter(|column| !table.filter_heading_cells.contains(&column.cell))
+        .map(|column| json!({"cell": column.cell, "heading": column.heading}));
 
     Ok(Content::Sheet(Box::new(Sheet {
         name: grid.name.clone(),
         ignored: ignored.collect(),
-        ignored_sheets: [others, hidden].concat(),
+        ignored_sheets: [other_sheets, hidden].concat(),
         total_rows,
         past_slots: NonZero::new(past_slots),
         current_stock: table.is_current_stock,
@@ -225,20 +239,27 @@ pub fn read(bytes: &[u8], options: &SheetOptions) -> Result<Content> {
 /// fit best. Fails if several fit equally well.
 fn choose_sheet(grids: &[Grid], score: Scorer<'_>, name: Option<&String>) -> Result<usize> {
     let names: Vec<String> = grids.iter().filter_map(|grid| grid.name.clone()).collect();
-    if let Some(name) = name.filter(|_| !names.is_empty()) {
-        let found = names.iter().position(|own| own == name);
-        return found.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names));
+    if let Some(name) = name
+        && !names.is_empty()
+    {
+        let index = names.iter().position(|sheet_name| sheet_name == name);
+        return index.ok_or_else(|| SheetError::NoSuchSheet(name.clone(), names));
     }
 
     let scores: Vec<_> = grids.iter().map(score).collect();
-    let filled = (0..grids.len()).filter(|at| !grids[*at].rows.is_empty());
-    let best = filled.rev().max_by_key(|at| scores[*at]);
-    let best = best.ok_or(SheetError::Empty)?;
+    let best = (0..grids.len())
+        .filter(|at| !grids[*at].rows.is_empty())
+        .rev()
+        .max_by_key(|at| scores[*at])
+        .ok_or(SheetError::Empty)?;
 
     let fit = |at: usize| scores[at].0;
-    let rivals = (0..names.len()).filter(|at| fit(*at) == fit(best) && fit(best) > Fit::Incomplete);
-    match rivals.map(|at| names[at].clone()).collect::<Vec<_>>() {
-        rivals if rivals.len() > 1 => Err(SheetError::SeveralSheets(rivals)),
-        _ => Ok(best),
+    let rivals: Vec<String> = (0..names.len())
+        .filter(|at| fit(*at) == fit(best) && fit(best) > Fit::Incomplete)
+        .map(|at| names[at].clone())
+        .collect();
+    if rivals.len() > 1 {
+        return Err(SheetError::SeveralSheets(rivals));
     }
+    Ok(best)
 }

@@ -113,14 +113,20 @@ pub struct Unread {
 }
 
 impl Unread {
-    pub(super) fn new(code: Warning, cell: Option<String>, of: Option<&str>, text: &str) -> Self {
-        Unread { code, cell, heading: of.map(str::to_owned), text: shortened(text) }
+    pub(super) fn new(
+        code: Warning,
+        cell: Option<String>,
+        heading: Option<&str>,
+        text: &str,
+    ) -> Self {
+        Unread { code, cell, heading: heading.map(str::to_owned), text: shortened(text) }
     }
 }
 
 impl fmt::Display for Unread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (text, cell) = (&self.text, self.cell.as_deref().unwrap_or_default());
+        let text = &self.text;
+        let cell = self.cell.as_deref().unwrap_or_default();
         match (self.code, &self.heading) {
             (_, Some(heading)) => write!(f, "the column {heading:?} with {text:?} in {cell}"),
             (Warning::UnreadSheet, _) => write!(f, "the sheet {text:?}"),
@@ -138,13 +144,12 @@ impl Row {
 
     /// A field of the promotion, or null.
     pub fn term(&self, name: &str) -> &Value {
-        self.promotion.as_ref().map_or(&Value::Null, |own| &own[name])
+        self.promotion.as_ref().map_or(&Value::Null, |promotion| &promotion[name])
     }
 
     /// The strings in a list field of the promotion.
     pub fn texts<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let list = self.term(name).as_array().into_iter().flatten();
-        list.filter_map(Value::as_str)
+        self.term(name).as_array().into_iter().flatten().filter_map(Value::as_str)
     }
 
     /// A time field of the promotion.
@@ -154,8 +159,11 @@ impl Row {
 
     /// The terms that the promotion has after the import, or null.
     pub fn resulting_terms(&self) -> &Value {
-        let live = self.live.as_ref().map(|live| &live.terms);
-        live.or(self.promotion.as_ref()).unwrap_or(&Value::Null)
+        self.live
+            .as_ref()
+            .map(|live| &live.terms)
+            .or(self.promotion.as_ref())
+            .unwrap_or(&Value::Null)
     }
 
     /// Whether importing the row creates a sale with the price 0, or lowers a price to 0.
@@ -179,10 +187,13 @@ impl Row {
     /// dry run refuses the row if the row states no currency, and the default currency would
     /// replace the promotion's current one.
     pub fn record(&mut self, outcome: Outcome, changes: Vec<Value>, now: Timestamp) {
-        (self.outcome, self.changes) = (outcome, changes);
+        self.outcome = outcome;
+        self.changes = changes;
 
-        let mut fields = self.changes.iter();
-        let converts = fields.any(|own| own["field"] == "price.currency" && !own["old"].is_null());
+        let converts = self
+            .changes
+            .iter()
+            .any(|change| change["field"] == "price.currency" && !change["old"].is_null());
         if converts && self.has_default_currency && outcome == Outcome::Changed {
             let detail = "the promotion is not in CNY, and the row states no currency: state one";
             return self.refuse("unclear_currency", detail);
@@ -193,10 +204,12 @@ impl Row {
             self.warnings.append(&mut self.cell_warnings);
             // Without a column of SKUs, an existing promotion keeps its own.
             if outcome == Outcome::Changed && promotion.get("sku_ids").is_none() {
-                self.warnings.retain(|own| *own != Warning::NoSku);
+                self.warnings.retain(|warning| *warning != Warning::NoSku);
             }
             // The slots have the prices and the limits, so they have the warnings too.
-            self.warnings.retain(|_| !self.is_pool);
+            if self.is_pool {
+                self.warnings.clear();
+            }
         }
     }
 
@@ -230,8 +243,10 @@ impl Row {
     /// Refuses the row because its cell in the column `heading` is invalid. `text` is that cell's
     /// text.
     pub(super) fn refuse_cell(&mut self, heading: &Heading, text: &str, error: &CellError) {
-        let (cell, text) = (cell_name(heading.at, self.number), shortened(text));
-        let (heading, reason) = (heading.text.clone(), &error.reason);
+        let cell = cell_name(heading.at, self.number);
+        let text = shortened(text);
+        let heading = heading.text.clone();
+        let reason = &error.reason;
         let detail = match text.as_str() {
             "" => format!("{cell} ({heading}) is empty: the row {reason}"),
             _ => format!("{cell} ({heading}): {text:?} {reason}"),
@@ -252,7 +267,7 @@ impl Row {
     /// [`SheetOptions::existing`]: super::SheetOptions::existing
     pub(super) fn id_if_year_is_assumed(&self) -> Option<&str> {
         let is_assumed = self.cell_warnings.contains(&Warning::YearAssumed);
-        self.earlier_id.as_deref().filter(|_| is_assumed)
+        if is_assumed { self.earlier_id.as_deref() } else { None }
     }
 
     pub(super) fn warn(&mut self, warning: Warning) {
@@ -265,13 +280,13 @@ impl Row {
     /// Then adds a warning for each kind of unread content. If `strict` is set, any unread content
     /// also causes the row to be refused.
     pub(super) fn add_unread(&mut self, shared: &[Unread], strict: bool) {
-        let all = [&self.unread, shared].concat();
-        for unread in &all {
+        let all_unread = [&self.unread, shared].concat();
+        for unread in &all_unread {
             self.warn(unread.code);
             if strict {
                 self.refuse("unread", &format!("{unread} is not read"));
             }
         }
-        self.unread = all;
+        self.unread = all_unread;
     }
 }

@@ -101,7 +101,7 @@ impl Warning {
             |sale: u64| sale == 0 || Some(sale.saturating_mul(DISCOUNT_FACTOR_MAX)) < original;
 
         let added = promotion["added"].as_i64().unwrap_or(0);
-        let quantity = (promotion["quantity"].as_i64()).map(|units| units.saturating_add(added));
+        let quantity = promotion["quantity"].as_i64().map(|units| units.saturating_add(added));
         let limits =
             ["per_pin", "per_order", "per_ip"].map(|key| promotion["limits"][key].as_i64());
         let is_above = quantity.is_some() && limits.iter().any(|limit| *limit > quantity);
@@ -123,7 +123,10 @@ impl Warning {
             let mut changed = changes.iter().filter_map(|change| change["field"].as_str());
             changes.is_empty() || changed.any(|name| name.starts_with(field))
         };
-        let found = (checks.into_iter()).filter(|(_, field, is)| *is && is_concerned(*field));
-        found.map(|(warning, ..)| warning).collect()
+        checks
+            .into_iter()
+            .filter(|(_, field, applies)| *applies && is_concerned(*field))
+            .map(|(warning, ..)| warning)
+            .collect()
     }
 }

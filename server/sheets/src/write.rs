@@ -80,8 +80,7 @@ const ORDERS: &[ExportColumn] = &[
 
 /// Whether this is the heading of an exported column that an import ignores.
 pub(super) fn is_report(text: &str) -> bool {
-    let mut columns = COUNTERS.iter().chain(SALES);
-    columns.any(|(english, chinese, _)| [*english, *chinese].contains(&text))
+    COUNTERS.iter().chain(SALES).any(|(english, chinese, _)| [*english, *chinese].contains(&text))
 }
 
 /// The language of headings.
@@ -119,16 +118,19 @@ impl CsvTable {
     /// The rows for one page of promotions or orders.
     pub fn rows(&self, listed: &[Value], zone: &TimeZone) -> Vec<u8> {
         let columns = self.columns();
-        let row = |own: &Value, item: &Value| -> Vec<String> {
-            let cells = columns.iter().map(|column| cell(own, item, column, zone));
-            cells.map(Option::unwrap_or_default).collect()
+        let row = |object: &Value, item: &Value| -> Vec<String> {
+            columns
+                .iter()
+                .map(|column| cell(object, item, column, zone))
+                .map(Option::unwrap_or_default)
+                .collect()
         };
 
-        lines(listed.iter().flat_map(|own| match self {
-            CsvTable::Promotions => vec![row(&as_imported(own), &Value::Null)],
+        lines(listed.iter().flat_map(|object| match self {
+            CsvTable::Promotions => vec![row(&as_imported(object), &Value::Null)],
             CsvTable::Orders(only) => {
-                let items = purchases(own, only.as_deref());
-                items.iter().map(|item| row(own, item)).collect()
+                let items = purchases(object, only.as_deref());
+                items.iter().map(|item| row(object, item)).collect()
             }
         }))
     }
@@ -139,7 +141,7 @@ impl CsvTable {
         }
 
         let mut columns = Vec::new();
-        for &field in Field::ALL.iter().filter(|own| !own.spec().path.is_empty()) {
+        for &field in Field::ALL.iter().filter(|field| !field.spec().path.is_empty()) {
             columns.push((field.name(), field.spec().chinese_heading, Term(field)));
             let reports = REPORTS.iter().filter(|(term, _)| *term == field);
             columns.extend(reports.flat_map(|(_, reports)| reports.iter()));
@@ -168,9 +170,13 @@ fn purchases(order: &Value, only: Option<&str>) -> Vec<Value> {
         item["promotion_id"] == id || pools.any(|pool| pool == id)
     };
 
-    let items = order["items"].as_array().into_iter().flatten();
-    let items = items.filter(|item| only.is_none_or(|id| takes_from(item, id)));
-    let mut purchases: Vec<Value> = items.flat_map(by_purchase).collect();
+    let mut purchases: Vec<Value> = order["items"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|item| only.is_none_or(|id| takes_from(item, id)))
+        .flat_map(by_purchase)
+        .collect();
 
     add_refunds(&mut purchases, order, only);
     purchases.resize(purchases.len().max(1), Value::Null);
@@ -198,7 +204,7 @@ fn add_refunds(purchases: &mut Vec<Value>, order: &Value, only: Option<&str>) {
 /// Splits an item into its purchases: the original grab, and each addition by an exchange. They
 /// need separate rows because their prices may differ.
 fn by_purchase(item: &Value) -> Vec<Value> {
-    let quantity = |of: &Value| of["quantity"].as_u64().unwrap_or_default();
+    let quantity = |part: &Value| part["quantity"].as_u64().unwrap_or_default();
     let mut parts = item["added"].as_array().cloned().unwrap_or_default();
     let granted = quantity(item).saturating_sub(parts.iter().map(quantity).sum());
     if granted > 0 {
@@ -229,8 +235,10 @@ fn cell(row: &Value, item: &Value, column: &ExportColumn, zone: &TimeZone) -> Op
         Term(field) if field.spec().form == Form::Money => amount(field.get(row), &row["price"]),
         Term(field) => text(field.get(row)),
         Totals(name) => {
-            let one = |total: &Value| amount(&total[name], total).or_else(|| text(&total[name]));
-            let totals: Vec<String> = row["revenue"].as_array()?.iter().filter_map(one).collect();
+            let total_text =
+                |total: &Value| amount(&total[name], total).or_else(|| text(&total[name]));
+            let totals: Vec<String> =
+                row["revenue"].as_array()?.iter().filter_map(total_text).collect();
             Some(totals.join(" | "))
         }
     }
@@ -255,16 +263,19 @@ fn text(value: &Value) -> Option<String> {
         Value::Array(items) => {
             let items: Vec<&str> = items.iter().filter_map(Value::as_str).collect();
             let is_plain = |id: &&str| protected_sku(id).is_none() && !has_two_numbers(id);
-            let list = items.iter().all(is_plain).then(|| guarded(&items.join(", ")));
-            let list = list.filter(|list| ids(list, items.len()).is_ok_and(|read| read == items));
-            list.or_else(|| Some(guarded(&value.to_string())))
+            if items.iter().all(is_plain) {
+                let list = guarded(&items.join(", "));
+                if ids(&list, items.len()).is_ok_and(|read| read == items) {
+                    return Some(list);
+                }
+            }
+            Some(guarded(&value.to_string()))
         }
     }
 }
 
 fn lines(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<u8> {
-    let mut format = WriterBuilder::new();
-    let mut writer = format.terminator(Terminator::CRLF).from_writer(Vec::new());
+    let mut writer = WriterBuilder::new().terminator(Terminator::CRLF).from_writer(Vec::new());
     for row in rows {
         let written = writer.write_record(row);
         written.expect("writing to memory cannot fail, and all rows have the same length");

@@ -84,8 +84,7 @@ pub(super) fn normalized(cell: &str) -> String {
         c => c,
     };
 
-    let chars = trimmed(cell).chars();
-    chars.map(|c| narrow(c).to_ascii_lowercase()).collect()
+    trimmed(cell).chars().map(|c| narrow(c).to_ascii_lowercase()).collect()
 }
 
 /// Whether `text` equals one of `words`, which are separated by `|`.
@@ -101,8 +100,8 @@ pub(super) fn mentions(text: &str, words: &str) -> bool {
             return text.contains(word);
         }
 
-        let mut own = text.split(|c: char| !c.is_ascii_alphabetic());
-        own.any(|own| own == word || own.strip_suffix('s') == Some(word))
+        text.split(|c: char| !c.is_ascii_alphabetic())
+            .any(|token| token == word || token.strip_suffix('s') == Some(word))
     })
 }
 
@@ -122,9 +121,9 @@ pub(super) fn is_total(cell: &str) -> bool {
 /// do, but the id `total-care` does not.
 pub(super) fn mentions_total(cell: &str) -> bool {
     let text = normalized(cell);
-    let mut chinese = TOTALS.split('|').filter(|word| !word.is_ascii());
-    let mut words = text.split([' ', ':', '(']);
-    is_total(cell) || chinese.any(|word| text.contains(word)) || words.any(is_total)
+    is_total(cell)
+        || TOTALS.split('|').filter(|word| !word.is_ascii()).any(|word| text.contains(word))
+        || text.split([' ', ':', '(']).any(is_total)
 }
 
 /// Whether the cell holds an error that a spreadsheet shows instead of a value.
@@ -141,8 +140,9 @@ fn is_digits(text: &str) -> bool {
 fn is_mangled(text: &str) -> bool {
     text.split_once(['E', 'e']).is_some_and(|(number, power)| {
         let is_marked = power.starts_with('+') || number.contains(['.', ',']);
-        let mut digits = number.splitn(2, ['.', ',']);
-        is_marked && digits.all(is_digits) && is_digits(power.trim_start_matches('+'))
+        is_marked
+            && number.splitn(2, ['.', ',']).all(is_digits)
+            && is_digits(power.trim_start_matches('+'))
     })
 }
 
@@ -176,10 +176,10 @@ fn may_be_formula(text: &str) -> bool {
 /// read it literally.
 fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
-    let mut later_cells = text.split(OTHER_SEPARATORS).skip(1);
-    let is_formula = text.starts_with(FORMULA_STARTS) || later_cells.any(may_be_formula);
+    let is_formula = text.starts_with(FORMULA_STARTS)
+        || text.split(OTHER_SEPARATORS).skip(1).any(may_be_formula);
     let tests = [is_converted, is_error, mentions_total, is_none];
-    is_formula || trimmed(text) != text || tests.iter().any(|is| is(text))
+    is_formula || trimmed(text) != text || tests.iter().any(|test| test(text))
 }
 
 /// Prepares a string for export. If the string might not be read back literally, adds a leading
@@ -190,11 +190,13 @@ pub(super) fn guarded(text: &str) -> String {
         return text.to_owned();
     }
 
-    let parts = text.split_inclusive(OTHER_SEPARATORS).enumerate();
     let guard = |at: usize, part| {
         if at == 0 || may_be_formula(part) { "'" } else { "" }
     };
-    parts.flat_map(|(at, part)| [guard(at, part), part]).collect()
+    text.split_inclusive(OTHER_SEPARATORS)
+        .enumerate()
+        .flat_map(|(at, part)| [guard(at, part), part])
+        .collect()
 }
 
 /// Removes the marker from a cell that is marked as text. An export writes `'007`, and other
@@ -204,10 +206,11 @@ pub(super) fn unguarded(cell: &str) -> Option<Cow<'_, str>> {
         return cell.strip_prefix("=\"")?.strip_suffix('"').map(Cow::from);
     };
 
-    let parts = marked.split_inclusive(OTHER_SEPARATORS).enumerate();
-    let parts = parts.map(|(at, part)| match part.strip_prefix('\'') {
-        Some(rest) if at > 0 && may_be_formula(rest) => rest,
-        _ => part,
+    let parts = marked.split_inclusive(OTHER_SEPARATORS).enumerate().map(|(at, part)| {
+        match part.strip_prefix('\'') {
+            Some(rest) if at > 0 && may_be_formula(rest) => rest,
+            _ => part,
+        }
     });
     Some(parts.collect())
 }
@@ -243,8 +246,7 @@ pub(super) fn id(cell: &str) -> Parsed<String> {
 /// The digits of a SKU such as `'7310`. A shop's export adds the apostrophe so that a spreadsheet
 /// keeps the SKU as text.
 pub(super) fn protected_sku(cell: &str) -> Option<&str> {
-    let digits = trimmed(cell).strip_prefix('\'');
-    digits.filter(|digits| is_digits(digits))
+    trimmed(cell).strip_prefix('\'').filter(|digits| is_digits(digits))
 }
 
 /// Whether a SKU looks like two, as `100012043978 100012043979` does.
@@ -269,15 +271,19 @@ pub fn ids(cell: &str, max: usize) -> Parsed<Vec<String>> {
         Err(_) => items.take(max + 1).map(id).collect(),
     };
 
-    let too_long = CellError::new("too_long", format!("has more than {max} ids"));
-    Some(ids?).filter(|ids| ids.len() <= max).ok_or(too_long)
+    let ids = ids?;
+    if ids.len() > max {
+        return Err(CellError::new("too_long", format!("has more than {max} ids")));
+    }
+    Ok(ids)
 }
 
 /// Parses a list of channels into their API names. If the `declared` channels are unknown (`None`),
 /// any well-formed name is accepted. In that case the word `all` gives `None`, so that the node
 /// applies its default channels.
 pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Option<Vec<String>>> {
-    let (is_known, declared) = (declared.is_some(), declared.unwrap_or_default());
+    let is_known = declared.is_some();
+    let declared = declared.unwrap_or_default();
     let all = || Channel::ALL.iter().chain(declared);
     let unknown = || {
         let names: Vec<&str> = all().map(Channel::as_str).collect();
@@ -287,9 +293,9 @@ pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Optio
 
     let mut channels = BTreeSet::<Channel>::new();
     for word in normalized(cell).split([',', '、', ';', '/', '|', '+', ' ']) {
-        let own = declared.iter().find(|channel| channel.as_str() == word);
+        let declared_channel = declared.iter().find(|channel| channel.as_str() == word);
         match word {
-            _ if own.is_some() => channels.extend(own),
+            _ if declared_channel.is_some() => channels.extend(declared_channel),
             "" => {}
             "all" | "全部" | "全渠道" | "所有" if !is_known => return Ok(None),
             "all" | "全部" | "全渠道" | "所有" => channels.extend(all()),
@@ -302,7 +308,8 @@ pub(super) fn channels(cell: &str, declared: Option<&[Channel]>) -> Parsed<Optio
         }
     }
 
-    channels.first().ok_or_else(unknown)?;
-    let names = channels.iter().map(Channel::as_str);
-    Ok(Some(names.map(str::to_owned).collect()))
+    if channels.is_empty() {
+        return Err(unknown());
+    }
+    Ok(Some(channels.iter().map(Channel::as_str).map(str::to_owned).collect()))
 }

@@ -49,7 +49,7 @@ pub fn amount(cents: u64, currency: &str) -> String {
 /// The codes that a sign or code can stand for, separated by `|`.
 pub(super) fn codes_of(sign: &str) -> Option<&'static str> {
     let known = SIGNS.iter().find(|(signs, _)| is_one_of(sign, signs));
-    let code = || CODES.split('|').find(|own| own.eq_ignore_ascii_case(sign));
+    let code = || CODES.split('|').find(|code| code.eq_ignore_ascii_case(sign));
     known.map(|(_, currencies)| *currencies).or_else(code)
 }
 
@@ -63,15 +63,16 @@ fn default_code(codes: &str) -> Option<String> {
 pub fn currency(cell: &str) -> Parsed<String> {
     let text = normalized(cell);
     let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_lowercase());
-    let code = codes_of(&text).and_then(default_code);
-    let code = code.or_else(|| is_code.then(|| text.to_ascii_uppercase()));
-    code.ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))
+    codes_of(&text)
+        .and_then(default_code)
+        .or_else(|| is_code.then(|| text.to_ascii_uppercase()))
+        .ok_or_else(|| CellError::new("unclear_currency", "is not a currency code such as CNY"))
 }
 
 /// Splits an amount into its prefix, its number and its suffix.
 fn parts(text: &str) -> (&str, &str, &str) {
-    let start = text.find(|c: char| c.is_ascii_digit() || c == '-');
-    let (before, rest) = text.split_at(start.unwrap_or(0));
+    let start = text.find(|c: char| c.is_ascii_digit() || c == '-').unwrap_or(0);
+    let (before, rest) = text.split_at(start);
     let (number, after) = split_unit(rest);
     (before.trim(), number, after)
 }
@@ -81,14 +82,15 @@ fn parts(text: &str) -> (&str, &str, &str) {
 pub(crate) fn codes_in(cell: &str) -> Option<&'static str> {
     let text = normalized(cell);
     let (before, number, after) = parts(&text);
-    let codes = codes_of(split_factor(after).1).or_else(|| codes_of(before));
-    codes.filter(|_| !number.is_empty())
+    if number.is_empty() {
+        return None;
+    }
+    codes_of(split_factor(after).1).or_else(|| codes_of(before))
 }
 
 /// The currency that the column's heading or the amount itself names.
 pub(crate) fn currency_in(cell: &str, column: &Unit) -> Option<String> {
-    let mut named = column.currencies.iter().copied().chain(codes_in(cell));
-    named.find_map(default_code)
+    column.currencies.iter().copied().chain(codes_in(cell)).find_map(default_code)
 }
 
 /// Parses an amount into minor units of `currency`.
@@ -108,9 +110,12 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
     let (before, number, after) = parts(&text);
     let (factor, after) = factor_in_column(after, column);
 
-    let signs = [before, after].into_iter().filter(|sign| !sign.is_empty());
-    let named: Option<Vec<&str>> = signs.map(codes_of).collect();
-    let named = named.ok_or_else(invalid)?;
+    let named = [before, after]
+        .into_iter()
+        .filter(|sign| !sign.is_empty())
+        .map(codes_of)
+        .collect::<Option<Vec<&str>>>()
+        .ok_or_else(invalid)?;
 
     if column.is_minor && !named.is_empty() {
         let reason = "has a currency sign in a column of cents: write the cents as a plain number";
@@ -125,12 +130,14 @@ pub(crate) fn cents_in_column(cell: &str, column: &Unit, currency: &str) -> Pars
         let reason = format!("is in the unknown currency {name}: write a code such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
-    let mut stated = named.iter().chain(&column.currencies);
-    if !stated.all(|codes| is_one_of(currency, codes)) {
+    let mut stated_codes = named.iter().chain(&column.currencies);
+    if !stated_codes.all(|codes| is_one_of(currency, codes)) {
         let reason = format!("is not in {currency}: state its currency, such as USD");
         return Err(CellError::new("unclear_currency", reason));
     }
 
-    let cents = u64::try_from(cents).ok().filter(|own| *own <= CENTS_MAX);
-    cents.ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
+    u64::try_from(cents)
+        .ok()
+        .filter(|cents| *cents <= CENTS_MAX)
+        .ok_or_else(|| CellError::new("out_of_range", "is negative, or too large for a price"))
 }

@@ -62,15 +62,17 @@ pub fn limit(cell: &str, column: &Unit, scopes: &str) -> Parsed<u64> {
     }
 
     let text = text.trim_start_matches(['限', '购']);
-    let units = Some(count(text, column, 0..=QUANTITY_MAX)?).filter(|units| *units > 0);
-    let reason = "would let nobody buy: leave it empty for no limit";
-    units.ok_or_else(|| CellError::new("zero_limit", reason))
+    let units = count(text, column, 0..=QUANTITY_MAX)?;
+    if units == 0 {
+        let reason = "would let nobody buy: leave it empty for no limit";
+        return Err(CellError::new("zero_limit", reason));
+    }
+    Ok(units)
 }
 
 /// The length of a unit of time in milliseconds.
 pub(super) fn duration_unit(word: &str) -> Option<u64> {
-    let found = DURATIONS.iter().find(|(names, _)| is_one_of(word, names));
-    found.map(|(_, ms)| *ms)
+    DURATIONS.iter().find(|(names, _)| is_one_of(word, names)).map(|(_, ms)| *ms)
 }
 
 /// Parses a duration into milliseconds. The cell or its column must state the unit.
@@ -79,11 +81,12 @@ pub fn duration(cell: &str, column: &Unit, max_ms: u64) -> Parsed<u64> {
 
     let text = normalized(cell);
     let (number, suffix) = split_unit(&text);
-    let unit_ms = duration_unit(suffix).or(column.duration_ms.filter(|_| suffix.is_empty()));
+    let unit_ms = if suffix.is_empty() { column.duration_ms } else { duration_unit(suffix) };
 
     check_unambiguous(number, '.')?;
-    let ms = unit_ms.and_then(|unit_ms| multiply(number, unit_ms));
-    let ms = ms.ok_or_else(|| CellError::new("not_a_duration", reason))?;
+    let ms = unit_ms
+        .and_then(|unit_ms| multiply(number, unit_ms))
+        .ok_or_else(|| CellError::new("not_a_duration", reason))?;
     within(ms, 1..=max_ms, " ms")
 }
 
@@ -101,8 +104,10 @@ pub fn is_numeric(cell: &str) -> bool {
 
 fn within(number: i128, range: RangeInclusive<u64>, unit: &str) -> Parsed<u64> {
     let reason = || format!("is not between {} and {}{unit}", range.start(), range.end());
-    let number = u64::try_from(number).ok().filter(|own| range.contains(own));
-    number.ok_or_else(|| CellError::new("out_of_range", reason()))
+    u64::try_from(number)
+        .ok()
+        .filter(|number| range.contains(number))
+        .ok_or_else(|| CellError::new("out_of_range", reason()))
 }
 
 /// Splits a text after its last digit.
@@ -122,11 +127,13 @@ pub(super) fn factor_in_column<'a>(suffix: &'a str, column: &Unit) -> (u64, &'a 
 /// Finds whitespace between two digits. Such a gap may mean that the cell holds two numbers.
 pub fn gap(cell: &str) -> Option<&str> {
     let inner = cell.trim_matches(|c: char| !c.is_numeric());
-    let gaps = inner.split(char::is_numeric);
+
     // If there are several gaps, prefer a line break, because a single space could just be a
     // thousands separator.
-    let gaps = gaps.filter(|gap| !gap.is_empty() && gap.trim().is_empty());
-    gaps.min_by_key(|gap| is_one_of(gap, " |\u{a0}|\u{202f}|\u{2009}"))
+    inner
+        .split(char::is_numeric)
+        .filter(|gap| !gap.is_empty() && gap.trim().is_empty())
+        .min_by_key(|gap| is_one_of(gap, " |\u{a0}|\u{202f}|\u{2009}"))
 }
 
 /// Splits a leading multiplier from a word: `万件` gives 10,000 and `件`. If the word has no
@@ -179,16 +186,18 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
 
     let is_whole =
         is_grouped(number, ',') || number.matches('.').count() > 1 && !number.contains(',');
-    let parts = number.rsplit_once(['.', ',']).filter(|_| !is_whole);
+    let parts = if is_whole { None } else { number.rsplit_once(['.', ',']) };
     let (whole, decimals) = parts.unwrap_or((number, "0"));
 
     let point = number[whole.len()..].chars().next();
     let is_grouped_by = |mark| Some(mark) != point && is_grouped(whole, mark);
     let is_valid = is_digits(whole) || ",. '".chars().any(is_grouped_by);
+    if !is_valid || !is_digits(decimals) {
+        return None;
+    }
 
     let digits = whole.replace(|c: char| !c.is_ascii_digit(), "") + decimals;
-    let digits = digits.parse::<i128>().ok();
-    let digits = digits.filter(|_| is_valid && is_digits(decimals))?;
+    let digits = digits.parse::<i128>().ok()?;
     let scaled = digits.checked_mul(sign * i128::from(factor))?;
 
     let power = i32::from(power.parse::<i8>().ok()?) - i32::try_from(decimals.len()).ok()?;

@@ -56,8 +56,7 @@ impl Unit {
             return true;
         }
 
-        let words = joined.split([' ', '/', '_']);
-        words.filter(|word| !self.add_word(measure, word)).count() == 0
+        joined.split([' ', '/', '_']).filter(|word| !self.add_word(measure, word)).count() == 0
     }
 
     /// Updates the unit from one normalized word. Returns false if the word is not understood.
@@ -179,8 +178,8 @@ impl Unit {
     }
 
     pub fn is_empty(&self) -> bool {
-        let names = self.duration_ms.is_some() || self.zone.is_some();
-        !self.scales() && self.currencies.is_empty() && !names
+        let is_duration_or_zone = self.duration_ms.is_some() || self.zone.is_some();
+        !self.scales() && self.currencies.is_empty() && !is_duration_or_zone
     }
 
     /// Whether this unit scales a bare number, as `万` and cents do.
@@ -222,10 +221,9 @@ fn is_piece(word: &str) -> bool {
 pub(crate) fn without_introduction(phrase: &str) -> &str {
     let endings = ["为单位", "为准", "计价", "结算", "计算", "填写", "计"];
     let phrase = phrase.trim_matches([':', '*', ' ']);
-    let ended = endings.iter().find_map(|end| phrase.strip_suffix(end));
-    let mut rest = ended.unwrap_or(phrase);
+    let mut rest = endings.iter().find_map(|end| phrase.strip_suffix(end)).unwrap_or(phrase);
 
-    while let Some(shorter) = (INTRODUCTIONS.split('|')).find_map(|word| rest.strip_prefix(word)) {
+    while let Some(shorter) = INTRODUCTIONS.split('|').find_map(|word| rest.strip_prefix(word)) {
         rest = shorter.trim_start();
     }
     rest

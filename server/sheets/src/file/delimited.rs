@@ -26,14 +26,17 @@ pub(super) fn read(text: &str, separator: u8, bounds: FileBounds) -> (Grid, Resu
 fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Result<()> {
     let mut fields = Fields::new(text, separator);
     let mut budget = Budget::new(bounds);
-    let (mut row, mut rest, mut spans_lines) = (0, text.as_bytes(), false);
+    let mut row = 0;
+    let mut rest = text.as_bytes();
+    let mut spans_lines = false;
 
     while let (start, Some(mut field)) = (fields.unread, fields.read()) {
         rest = start;
         // The parser skips empty lines.
         row += 1 + rest.iter().take_while(|byte| **byte == b'\n').count() as u32;
 
-        let (mut record, mut stored) = (RecordShape::default(), Ok(()));
+        let mut record = RecordShape::default();
+        let mut stored = Ok(());
         loop {
             if stored.is_ok() && !field.text.trim().is_empty() {
                 let at = (row, record.fields as u32);
@@ -59,7 +62,9 @@ fn fill(grid: &mut Grid, text: &str, separator: u8, bounds: FileBounds) -> Resul
         return Err(SheetError::Damaged(reason));
     }
 
-    if let Some(last) = grid.rows.get_mut(&row).filter(|_| !text.ends_with('\n')) {
+    if !text.ends_with('\n')
+        && let Some(last) = grid.rows.get_mut(&row)
+    {
         last.oddity.get_or_insert(Oddity::Unterminated);
     }
     Ok(())
@@ -105,8 +110,8 @@ impl<'a> Fields<'a> {
             }
         };
 
-        let text = str::from_utf8(&self.buffer[..length]);
-        let text = text.expect("the parser removes only whole characters");
+        let text = str::from_utf8(&self.buffer[..length])
+            .expect("the parser removes only whole characters");
         Some(Field { text, is_last })
     }
 }

@@ -63,8 +63,7 @@ impl Cells {
     pub fn at(&self, column: u32) -> &str {
         #[cfg(test)]
         crate::tests::count_visit();
-        let found = self.filled.binary_search_by_key(&column, |(at, _)| *at);
-        found.map_or("", |at| &self.filled[at].1)
+        self.filled.binary_search_by_key(&column, |(at, _)| *at).map_or("", |at| &self.filled[at].1)
     }
 }
 
@@ -153,10 +152,10 @@ impl Budget {
 /// The letters of a column: `C` for column 2.
 pub(crate) fn column_letters(column: u32) -> String {
     let mut letters = String::new();
-    let mut left = u64::from(column) + 1;
-    while left > 0 {
-        letters.insert(0, char::from(b'A' + ((left - 1) % 26) as u8));
-        left = (left - 1) / 26;
+    let mut remaining = u64::from(column) + 1;
+    while remaining > 0 {
+        letters.insert(0, char::from(b'A' + ((remaining - 1) % 26) as u8));
+        remaining = (remaining - 1) / 26;
     }
     letters
 }
@@ -173,7 +172,9 @@ pub(crate) fn parse_cell_name(name: &str) -> Option<(u32, Option<u32>)> {
         return None;
     }
 
-    let digits = letters.bytes().map(|b| b.to_ascii_uppercase() - b'A' + 1);
-    let column = digits.fold(0, |column, digit| column * 26 + u32::from(digit));
+    let column = letters
+        .bytes()
+        .map(|b| b.to_ascii_uppercase() - b'A' + 1)
+        .fold(0, |column, digit| column * 26 + u32::from(digit));
     Some((column - 1, name[letters.len()..].parse().ok()))
 }

@@ -63,7 +63,7 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
     if bytes.starts_with(b"PK\x03\x04") {
         return workbook::read(bytes, bounds);
     }
-    if let Some((_, kind)) = OTHER_KINDS.iter().find(|own| bytes.starts_with(own.0)) {
+    if let Some((_, kind)) = OTHER_KINDS.iter().find(|(magic, _)| bytes.starts_with(magic)) {
         return Err(SheetError::OtherKind(kind));
     }
 
@@ -87,9 +87,11 @@ pub(super) fn open(bytes: &[u8], bounds: FileBounds, score: Scorer<'_>) -> Resul
 
     let table = read_delimited(&text, bounds, score);
     let has_headings = matches!(table, Ok(((Fit::ProductId | Fit::Complete, ..), _)));
-    match text.trim_start().chars().next().filter(|_| !has_headings) {
-        Some('{' | '[') => Err(SheetError::Damaged(format!("not JSON: {json_error}"))),
-        Some('<') => Err(SheetError::OtherKind("a web page (HTML) or XML")),
+    match text.trim_start().chars().next() {
+        Some('{' | '[') if !has_headings => {
+            Err(SheetError::Damaged(format!("not JSON: {json_error}")))
+        }
+        Some('<') if !has_headings => Err(SheetError::OtherKind("a web page (HTML) or XML")),
         _ => table.map(|(_, grid)| Opened::Tables(vec![Grid { encoding, ..grid }], Vec::new())),
     }
 }
@@ -103,23 +105,27 @@ fn read_delimited(text: &str, bounds: FileBounds, score: Scorer<'_>) -> Result<(
         (fit, known, first_row.map_or(0, |cells| cells.filled.len()))
     };
 
-    let (mut best, mut failed) = (None::<(Score, Grid)>, None::<(Score, SheetError)>);
+    let mut best = None::<(Score, Grid)>;
+    let mut failure = None::<(Score, SheetError)>;
     for separator in delimited::SEPARATORS {
         let (grid, result) = delimited::read(text, separator, bounds);
-        let own = score(&grid);
+        let grid_score = score(&grid);
         match result {
-            Ok(()) if best.as_ref().is_none_or(|(best, _)| own > *best) => best = Some((own, grid)),
-            Err(error) if failed.as_ref().is_none_or(|(best, _)| rank(own, &grid) > *best) => {
-                failed = Some((rank(own, &grid), error));
+            Ok(()) if best.as_ref().is_none_or(|(best, _)| grid_score > *best) => {
+                best = Some((grid_score, grid));
+            }
+            Err(error)
+                if failure.as_ref().is_none_or(|(best, _)| rank(grid_score, &grid) > *best) =>
+            {
+                failure = Some((rank(grid_score, &grid), error));
             }
             _ => {}
         }
     }
 
-    let is_better = |(own, grid): &(Score, Grid)| {
-        own.0 > Fit::Incomplete
-            || (failed.as_ref()).is_none_or(|(other, _)| rank(*own, grid) >= *other)
+    let is_better = |(grid_score, grid): &(Score, Grid)| {
+        grid_score.0 > Fit::Incomplete
+            || failure.as_ref().is_none_or(|(other, _)| rank(*grid_score, grid) >= *other)
     };
-    let best = best.filter(is_better);
-    best.ok_or_else(|| failed.map_or(SheetError::Empty, |(_, error)| error))
+    best.filter(is_better).ok_or_else(|| failure.map_or(SheetError::Empty, |(_, error)| error))
 }

@@ -51,9 +51,9 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
 }
 
 pub(super) fn decode_with_confidence(bytes: &[u8]) -> Result<(Cow<'_, str>, Confidence)> {
-    let (marked, start) = Encoding::for_bom(bytes).unzip();
+    let (marked_encoding, start) = Encoding::for_bom(bytes).unzip();
     let (encoding, confidence) =
-        marked.map_or_else(|| guess(bytes), |own| (own, Confidence::Certain));
+        marked_encoding.map_or_else(|| guess(bytes), |encoding| (encoding, Confidence::Certain));
     match decode_strictly(encoding, &bytes[start.unwrap_or(0)..]) {
         Some(text) if !text.contains('\0') => Ok((text, confidence)),
         _ if bytes.contains(&0) => Err(SheetError::OtherKind("binary data or text with NUL bytes")),
@@ -69,10 +69,7 @@ fn decode_strictly<'a>(encoding: &'static Encoding, bytes: &'a [u8]) -> Option<C
 fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
     // In UTF-16, each ASCII character has one zero byte. The byte order decides whether these zeros
     // are at even or at odd positions.
-    let zeros = |first| {
-        let every_other = bytes.iter().skip(first).step_by(2);
-        every_other.filter(|byte| **byte == 0).count()
-    };
+    let zeros = |first| bytes.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
     let (even, odd) = (zeros(0), zeros(1));
     if even.abs_diff(odd) > bytes.len() / 16 {
         let encoding = if odd > even { UTF_16LE } else { UTF_16BE };
@@ -91,8 +88,8 @@ fn guess(bytes: &[u8]) -> (&'static Encoding, Confidence) {
 
 /// Whether the UTF-8 bytes of each non-ASCII character also encode a common GBK character.
 fn could_be_gbk(text: &str) -> bool {
-    let mut others = text.chars().filter(|c| !c.is_ascii());
-    !text.is_ascii() && others.all(|c| c.len_utf8() == 2 && u32::from(c) & 0x3F > 0x20)
+    let mut non_ascii = text.chars().filter(|c| !c.is_ascii());
+    !text.is_ascii() && non_ascii.all(|c| c.len_utf8() == 2 && u32::from(c) & 0x3F > 0x20)
 }
 
 /// Decides between UTF-8 and GBK for bytes that are valid in both. For example, the GBK bytes of
@@ -139,14 +136,19 @@ fn is_double_byte(bytes: &[u8]) -> bool {
 
     // Digits do not end a run of non-ASCII bytes, because four-byte GB18030 characters contain
     // them.
-    let runs = bytes.split(|byte| byte.is_ascii() && !byte.is_ascii_digit());
-    let runs = runs.filter(|run| !run.is_ascii());
-    let alone = runs.clone().filter(|run| run.len() == 1).count();
-    invalid >= valid && alone * 2 < runs.count()
+    let runs =
+        bytes.split(|byte| byte.is_ascii() && !byte.is_ascii_digit()).filter(|run| !run.is_ascii());
+    let lone_bytes = runs.clone().filter(|run| run.len() == 1).count();
+    invalid >= valid && lone_bytes * 2 < runs.count()
 }
 
 fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
-    let (mut all, mut common, mut big5, mut kana, mut western, mut at) = (0, 0, 0, 0, 0, 0);
+    let mut total = 0;
+    let mut common = 0;
+    let mut big5 = 0;
+    let mut kana = 0;
+    let mut western = 0;
+    let mut at = 0;
     let mut follows_letter = false;
     while let Some(&[lead, trail]) = bytes.get(at..at + 2) {
         at += 1 + usize::from(!lead.is_ascii());
@@ -154,7 +156,7 @@ fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
             // Punctuation, or one of the 3,755 most common characters in GBK.
             let is_common = matches!(lead, 0xA1..=0xA3 | 0xB0..=0xD7) && trail >= 0xA1;
             let is_in_word = follows_letter || bytes.get(at).is_some_and(u8::is_ascii_lowercase);
-            all += 1;
+            total += 1;
             common += usize::from(is_common);
             big5 += usize::from(matches!(lead, 0xA1..=0xC6));
             kana += usize::from(matches!(lead, 0x82 | 0x83));
@@ -163,15 +165,16 @@ fn confidence_in_gb18030(bytes: &[u8]) -> Confidence {
         follows_letter = lead.is_ascii_lowercase();
     }
 
-    let is_big5 = common < all && big5 * 20 >= all * 19 && decode_strictly(BIG5, bytes).is_some();
+    let is_big5 =
+        common < total && big5 * 20 >= total * 19 && decode_strictly(BIG5, bytes).is_some();
     let is_korean = decode_strictly(EUC_KR, bytes).is_some_and(|text| {
         let is_frequent = |c: &char| !c.is_ascii() && COMMON_HANGUL.contains(*c);
-        all >= 2 && text.chars().filter(is_frequent).count() * 4 >= all * 3
+        total >= 2 && text.chars().filter(is_frequent).count() * 4 >= total * 3
     });
 
-    if is_big5 || is_korean || kana * 2 > all || western * 2 > all {
+    if is_big5 || is_korean || kana * 2 > total || western * 2 > total {
         Confidence::Unlikely
-    } else if all < CERTAIN_CHARS_MIN || common * 5 < all * 4 {
+    } else if total < CERTAIN_CHARS_MIN || common * 5 < total * 4 {
         Confidence::Doubtful
     } else {
         Confidence::Certain

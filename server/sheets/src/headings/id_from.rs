@@ -16,8 +16,8 @@ impl Table<'_> {
     /// Sets the parts of the ids. The first column among them becomes the id column. Time slots
     /// need different ids, so their ids always include the start.
     pub(super) fn choose_id_parts(&mut self) -> Result<()> {
-        let names = self.options.id_from().iter();
-        let mut parts: Vec<IdPart> = names.map(|name| self.id_part(name)).collect::<Result<_>>()?;
+        let mut parts: Vec<IdPart> =
+            self.options.id_from().iter().map(|name| self.id_part(name)).collect::<Result<_>>()?;
         if self.slots().is_some() && !parts.contains(&IdPart::Start) {
             if parts.is_empty() {
                 parts.extend(self.column(Field::Id).map(|id| IdPart::Column(id.at)));
@@ -30,7 +30,7 @@ impl Table<'_> {
             IdPart::Start => None,
         });
         if let Some(at) = first {
-            self.columns.retain(|own| own.meaning.field != Field::Id);
+            self.columns.retain(|column| column.meaning.field != Field::Id);
             let meaning = Meaning::suggested(Field::Id, "");
             self.columns.push(Column { at, meaning });
             self.columns.sort_by_key(|column| column.at);
@@ -61,7 +61,7 @@ impl Table<'_> {
     /// Whether the SKU and the start alone identify a promotion. A row is then the existing
     /// promotion with its SKU and start, whatever id that promotion has.
     pub(crate) fn is_identified_by_sku_and_start(&self) -> bool {
-        let sku = self.column(Field::Skus).map(|own| IdPart::Column(own.at));
+        let sku = self.column(Field::Skus).map(|column| IdPart::Column(column.at));
         let parts = &self.id_parts;
         parts.len() == 2
             && parts.contains(&IdPart::Start)

@@ -87,11 +87,14 @@ impl Layout {
     /// start comes first, because it puts the goods on sale at once.
     pub fn missed_terms(&self) -> Vec<String> {
         let is_start = |field| [Field::Start.name(), Field::StartDay.name()].contains(&field);
-        let has_start = (self.columns.iter()).any(|column| column.field.is_some_and(is_start));
+        let has_start = self.columns.iter().any(|column| column.field.is_some_and(is_start));
 
-        let unread = self.columns.iter().filter(|column| column.field.is_none());
-        let mut missed: Vec<_> =
-            unread.filter_map(|own| Some((own, own.suggestion?.field))).collect();
+        let mut missed: Vec<_> = self
+            .columns
+            .iter()
+            .filter(|column| column.field.is_none())
+            .filter_map(|column| Some((column, column.suggestion?.field)))
+            .collect();
         missed.sort_by_key(|(_, field)| !is_start(*field));
 
         let sentence = |(column, field): (&ColumnReport, &'static str)| {
@@ -109,7 +112,8 @@ impl Layout {
     /// One sentence for each column and note that stops the import.
     pub fn problems(&self) -> Vec<String> {
         let columns = self.columns.iter().filter_map(|column| {
-            let (letters, heading) = (&column.letters, &column.heading);
+            let letters = &column.letters;
+            let heading = &column.heading;
             Some(format!("column {letters} ({heading}) {}", column.problem?))
         });
         let note = |note: &Unread| format!("{note} {}", ColumnProblem::Unread);
@@ -120,24 +124,30 @@ impl Layout {
 impl Table<'_> {
     /// Fails if the id or the quantity has no column, or if there are `ties` between columns.
     pub(super) fn check_required(&self, ties: &[[u32; 2]]) -> Result<()> {
-        let is_tied = |own: &Heading| ties.concat().contains(&own.at);
-        let columns = self.report(|own| is_tied(own).then_some(ColumnProblem::Duplicate));
-        let mut layout = Box::new(columns);
+        let is_tied = |heading: &Heading| ties.concat().contains(&heading.at);
+        let mut layout =
+            Box::new(self.report(|heading| is_tied(heading).then_some(ColumnProblem::Duplicate)));
 
-        let required = [Field::Id, Field::Quantity].into_iter();
-        let missing = required.filter(|field| self.column(*field).is_none());
-        layout.missing = missing.map(Field::name).collect();
+        layout.missing = [Field::Id, Field::Quantity]
+            .into_iter()
+            .filter(|field| self.column(*field).is_none())
+            .map(Field::name)
+            .collect();
         if !layout.missing.is_empty() {
-            let cells = self.grid.rows[&self.first_row].filled.iter();
-            let texts: Vec<&str> = cells.map(|(_, text)| text.as_str()).collect();
+            let texts: Vec<&str> = self.grid.rows[&self.first_row]
+                .filled
+                .iter()
+                .map(|(_, text)| text.as_str())
+                .collect();
             let found = shortened(&texts.join(", "));
             return Err(SheetError::HeadingsMissing(layout, self.first_row, found));
         }
 
-        ties.first().map_or(Ok(()), |tie| {
+        if let Some(tie) = ties.first() {
             let [first, second] = tie.map(|at| cell_name(at, self.heading_row));
-            Err(SheetError::HeadingTwice(layout, first, second))
-        })
+            return Err(SheetError::HeadingTwice(layout, first, second));
+        }
+        Ok(())
     }
 
     /// Builds the report on the columns and notes. Fails if a column or note contradicts the way
@@ -151,14 +161,13 @@ impl Table<'_> {
                 Some(column) => example.and_then(|_| self.problem_of(column)),
                 None if self.ignores_note(&cell, &heading.text) => None,
                 None if !self.is_unread(heading.at) => None,
-                None => (applied.lacks_column(heading, example)).then_some(ColumnProblem::Unread),
+                None => applied.lacks_column(heading, example).then_some(ColumnProblem::Unread),
             }
         });
 
         for (code, cell, text) in self.notes() {
-            let (stopping, skipped) = (&mut layout.notes, &mut layout.skipped_notes);
-            let stopping = Some(stopping).filter(|_| applied.lacks(text));
-            let list = stopping.unwrap_or(skipped);
+            let list =
+                if applied.lacks(text) { &mut layout.notes } else { &mut layout.skipped_notes };
             if list.len() < NOTES_MAX && !self.ignores_note(&cell, text) {
                 list.push(Unread::new(code, Some(cell), None, text));
             }
@@ -172,22 +181,28 @@ impl Table<'_> {
 
     fn report(&self, problem_of: impl Fn(&Heading) -> Option<ColumnProblem>) -> Layout {
         let report = |heading: &Heading| {
-            let read = self.columns.iter().find(|column| column.at == heading.at);
+            let column = self.columns.iter().find(|column| column.at == heading.at);
             let problem = problem_of(heading);
-            let unknown = read.filter(|_| problem == Some(ColumnProblem::UnknownWords));
+            let unknown_words = match (column, problem) {
+                (Some(column), Some(ColumnProblem::UnknownWords)) => {
+                    Some(column.meaning.unknown.join(", "))
+                }
+                _ => None,
+            };
 
             ColumnReport {
                 cell: cell_name(heading.at, self.heading_row),
                 letters: column_letters(heading.at),
                 heading: heading.text.clone(),
                 example: self.values(heading.at).next().map(shortened),
-                field: (read.map(|column| column.meaning.field.name()))
+                field: column
+                    .map(|column| column.meaning.field.name())
                     .or(self.is_id_part(heading.at).then_some(Field::Id.name())),
                 problem,
-                unknown_words: unknown.map(|column| column.meaning.unknown.join(", ")),
-                suggestion: self.suggestion(heading.at).map(|own| SuggestionReport {
-                    field: own.field.name(),
-                    needs_review: own.needs_review,
+                unknown_words,
+                suggestion: self.suggestion(heading.at).map(|suggestion| SuggestionReport {
+                    field: suggestion.field.name(),
+                    needs_review: suggestion.needs_review,
                 }),
             }
         };
@@ -195,15 +210,20 @@ impl Table<'_> {
     }
 
     fn problem_of(&self, column: &Column) -> Option<ColumnProblem> {
-        let (meaning, field) = (&column.meaning, column.meaning.field);
-        let measure = field.measure().filter(|_| meaning.assigned.is_none())?;
-        let strike = self.grid.style(self.heading_row, column.at).strike;
-        let mut unknown = meaning.unknown.iter();
-        let is_close = |phrase: &str| field == Field::PerPin && is_one_of(phrase, HOUSEHOLDS);
+        let meaning = &column.meaning;
+        let field = column.meaning.field;
+        if meaning.assigned.is_some() {
+            return None;
+        }
+        let measure = field.measure()?;
 
-        if unknown.any(|phrase| states_other_unit(measure, phrase) && !is_close(phrase)) {
+        let strike = self.grid.style(self.heading_row, column.at).strike;
+        let is_close = |phrase: &str| field == Field::PerPin && is_one_of(phrase, HOUSEHOLDS);
+        let is_other_unit = |phrase: &str| states_other_unit(measure, phrase) && !is_close(phrase);
+
+        if meaning.unknown.iter().any(|phrase| is_other_unit(phrase)) {
             Some(ColumnProblem::UnknownWords)
-        } else if (self.grid.hidden_columns.iter()).any(|range| range.contains(&column.at)) {
+        } else if self.grid.hidden_columns.iter().any(|range| range.contains(&column.at)) {
             Some(ColumnProblem::Hidden)
         } else {
             // Shops strike out the original price as a matter of style.
@@ -216,24 +236,32 @@ impl Table<'_> {
     /// understood.
     pub(super) fn notes(&self) -> impl Iterator<Item = (Warning, String, &str)> {
         let is_outside = |row: u32| {
-            let mut lists = [&self.rows, &self.filtered_rows].into_iter();
-            lists.all(|rows| rows.binary_search(&row).is_err())
+            [&self.rows, &self.filtered_rows]
+                .into_iter()
+                .all(|rows| rows.binary_search(&row).is_err())
         };
 
-        let rows = self.grid.rows.iter();
-        let rows = rows.filter(move |(row, _)| is_outside(**row));
-        let cells = rows.flat_map(|(row, cells)| cells.filled.iter().map(|cell| (*row, cell)));
-        let cells = cells.filter(|(row, (at, text))| self.is_note(*row, *at, text));
-        let notes = cells.map(|(row, (at, text))| (Warning::UnreadNote, (row, *at), text));
+        let notes = self
+            .grid
+            .rows
+            .iter()
+            .filter(move |(row, _)| is_outside(**row))
+            .flat_map(|(row, cells)| cells.filled.iter().map(|cell| (*row, cell)))
+            .filter(|(row, (at, text))| self.is_note(*row, *at, text))
+            .map(|(row, (at, text))| (Warning::UnreadNote, (row, *at), text));
 
-        let comments = (self.grid.comments.iter()).filter(move |((row, _), _)| is_outside(*row));
-        let comments = comments.map(|(cell, text)| (Warning::UnreadComment, *cell, text));
-        (notes.chain(comments)).map(|(code, (row, at), text)| (code, cell_name(at, row), &**text))
+        let comments = self
+            .grid
+            .comments
+            .iter()
+            .filter(move |((row, _), _)| is_outside(*row))
+            .map(|(cell, text)| (Warning::UnreadComment, *cell, text));
+        notes.chain(comments).map(|(code, (row, at), text)| (code, cell_name(at, row), &**text))
     }
 
     fn is_note(&self, row: u32, at: u32, text: &str) -> bool {
         let heading = self.headings.iter().find(|heading| heading.at == at);
-        let is_heading = heading.is_some_and(|own| own.text.starts_with(&shortened(text)));
+        let is_heading = heading.is_some_and(|heading| heading.text.starts_with(&shortened(text)));
 
         if row < self.first_row {
             !trimmed(text).is_empty() && !is_heading

@@ -76,9 +76,11 @@ impl Candidate {
     fn of(row: u32, cells: &Cells, mapped: &[Assignment]) -> Self {
         let mut known = Vec::new();
         for (at, text) in cells.filled.iter().take(COLUMNS_MAX) {
-            let assigned = mapped.iter().find(|own| is_same(&own.column, text));
-            let field = assigned.map(|own| own.meaning.field);
-            let field = field.or_else(|| Some(Meaning::parse(&shortened(text))?.field));
+            let field = mapped
+                .iter()
+                .find(|assignment| is_same(&assignment.column, text))
+                .map(|assignment| assignment.meaning.field)
+                .or_else(|| Some(Meaning::parse(&shortened(text))?.field));
             known.extend(field.map(|field| (*at, field)));
         }
 
@@ -90,7 +92,8 @@ impl Candidate {
             _ => Fit::Incomplete,
         };
 
-        let (score, id) = ((fit, known.len(), cells.filled.len()), id.or(product));
+        let score = (fit, known.len(), cells.filled.len());
+        let id = id.or(product);
         Candidate { row, score, id }
     }
 
@@ -104,7 +107,7 @@ impl Candidate {
             Meaning::parse(phrase).is_some() || is_unit(Measure::Money) || is_unit(Measure::Count)
         };
 
-        (self.id).is_some_and(|id| ["", grid.at(self.row, id)].contains(&cells.at(id)))
+        self.id.is_some_and(|id| ["", grid.at(self.row, id)].contains(&cells.at(id)))
             && !has_values(cells)
             && cells.filled.iter().take(COLUMNS_MAX).any(is_heading)
     }
@@ -112,11 +115,11 @@ impl Candidate {
     /// Returns the number of the last heading row, and one `Heading` per column. Entirely empty
     /// columns are left out.
     pub fn headings(&self, grid: &Grid, mapped: &[Assignment]) -> Result<(u32, Vec<Heading>)> {
-        let below = grid.rows.range(self.row + 1..).take(ROWS_SEARCHED);
-        let continued = below.take_while(|(row, cells)| {
-            let (fit, ..) = Candidate::of(**row, cells, mapped).score;
-            fit >= self.score.0.max(Fit::ProductId) || self.is_continued_by(cells, grid)
-        });
+        let continued =
+            grid.rows.range(self.row + 1..).take(ROWS_SEARCHED).take_while(|(row, cells)| {
+                let (fit, ..) = Candidate::of(**row, cells, mapped).score;
+                fit >= self.score.0.max(Fit::ProductId) || self.is_continued_by(cells, grid)
+            });
 
         // The row directly above may hold group headings, which span several columns. A title does
         // not count as such a row.
@@ -136,8 +139,9 @@ impl Candidate {
         let mut columns = BTreeSet::new();
         for (row, cells) in grid.rows.range(self.row..) {
             let fits = |at: u32| cells.filled.len() > 1 && (width == 0 || (at as usize) < width);
-            let filled = cells.filled.iter().map(|(at, _)| *at);
-            columns.extend(filled.filter(|at| *row <= last || fits(*at)));
+            columns.extend(
+                cells.filled.iter().map(|(at, _)| *at).filter(|at| *row <= last || fits(*at)),
+            );
         }
         check_count(columns.len(), COLUMNS_MAX, "columns")?;
 
@@ -155,8 +159,8 @@ pub(super) fn is_requirement(text: &str) -> bool {
 pub(super) fn instruction_rows(grid: &Grid, heading_row: u32) -> usize {
     let mut rows = grid.rows.range(heading_row + 1..).map(|(_, cells)| cells);
     let has_requirements = |cells: &Cells| {
-        let marks = cells.filled.iter().filter(|(_, text)| is_requirement(text));
-        2 * marks.count() > cells.filled.len() && !has_values(cells)
+        let requirements = cells.filled.iter().filter(|(_, text)| is_requirement(text));
+        2 * requirements.count() > cells.filled.len() && !has_values(cells)
     };
     if !rows.next().is_some_and(has_requirements) {
         return 0;
@@ -201,17 +205,18 @@ impl Heading {
         }
 
         let own_text = texts.first().cloned().unwrap_or_default();
-        let (mut text, mut meaning) = (own_text.clone(), Meaning::parse(&own_text));
+        let mut text = own_text.clone();
+        let mut meaning = Meaning::parse(&own_text);
         for upper in texts.iter().skip(1) {
-            let named = Meaning::parse(upper);
-            let is_group = named.as_ref().is_some_and(|m| m.field.measure().is_some());
+            let upper_meaning = Meaning::parse(upper);
+            let is_group = upper_meaning.as_ref().is_some_and(|m| m.field.measure().is_some());
             let join = |(meaning, note): (Option<Meaning>, &String)| {
                 let mut meaning = meaning?;
                 meaning.add(note);
                 (meaning.field.measure().is_some() && meaning.is_understood()).then_some(meaning)
             };
 
-            let joined = join((meaning.clone(), upper)).or_else(|| join((named, &text)));
+            let joined = join((meaning.clone(), upper)).or_else(|| join((upper_meaning, &text)));
             if is_group && (joined.is_some() || meaning.is_none()) {
                 text = format!("{upper} {text}");
             }
@@ -232,7 +237,7 @@ fn spanning(grid: &Grid, row: u32, at: u32) -> &str {
     let spans = if style.merged_rows.is_some() {
         style.merged_to_column >= at
     } else {
-        let measure = Meaning::parse(&shortened(text)).and_then(|own| own.field.measure());
+        let measure = Meaning::parse(&shortened(text)).and_then(|meaning| meaning.field.measure());
         measure.is_some() && !grid.at(row + 1, *left).is_empty()
     };
     if spans { text } else { "" }

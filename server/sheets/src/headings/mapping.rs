@@ -99,8 +99,9 @@ impl Assignment {
 
     /// Parses `FIELD=COLUMN`. The field can be any heading that the importer fully understands.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let parts = text.split_once(['=', '＝']);
-        let Some((field, column)) = parts.filter(|(_, column)| !column.trim().is_empty()) else {
+        let Some((field, column)) =
+            text.split_once(['=', '＝']).filter(|(_, column)| !column.trim().is_empty())
+        else {
             return Err("write FIELD=COLUMN, such as quantity=C or quantity=促销库存".to_owned());
         };
 

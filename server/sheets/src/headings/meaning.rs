@@ -60,8 +60,7 @@ impl Meaning {
     /// Parses a heading. Returns `None` if it does not start with a known name.
     pub(super) fn parse(heading: &str) -> Option<Self> {
         let text = normalized(heading);
-        let parts = text.split_once(['(', '[', '【', '/']);
-        let (start, note) = parts.unwrap_or((&text, ""));
+        let (start, note) = text.split_once(['(', '[', '【', '/']).unwrap_or((&text, ""));
         let (name, rest) = if let Some(name) = Name::find(&text) {
             (name, symbols(&text))
         } else if let Some(name) = Name::find(start) {
@@ -110,7 +109,10 @@ impl Meaning {
     pub(super) fn add(&mut self, note: &str) {
         for phrase in normalized(note).split(PUNCTUATION).map(str::trim) {
             let is_name = phrase.contains(char::is_alphanumeric) && self.add_name(phrase);
-            let Some(measure) = self.field.measure().filter(|_| !is_name) else {
+            if is_name {
+                continue;
+            }
+            let Some(measure) = self.field.measure() else {
                 continue;
             };
 
@@ -127,10 +129,14 @@ impl Meaning {
     /// `时间（结束）`. Returns false for any other phrase.
     fn add_name(&mut self, phrase: &str) -> bool {
         let joined = [[phrase, self.name.text], [self.name.text, phrase]];
-        let completed = joined.iter().find_map(|parts| Name::find(&parts.concat()));
-        let completed = completed.filter(|_| !NAMED_UNITS.contains(&phrase));
+        let completed = if NAMED_UNITS.contains(&phrase) {
+            None
+        } else {
+            joined.iter().find_map(|parts| Name::find(&parts.concat()))
+        };
         if let Some(name) = completed {
-            (self.field, self.name) = (name.field, name);
+            self.field = name.field;
+            self.name = name;
         }
 
         let repeats = |other: Name| {
@@ -150,11 +156,13 @@ impl Meaning {
     /// If `word` is one of the [`QUALIFIERS`], sets the field that it selects and returns true. It
     /// also returns true if the qualifier selects the field that is already set.
     fn qualify(&mut self, word: &str) -> bool {
-        let found = QUALIFIERS.iter().find(|(names, words, field)| {
+        let qualifier = QUALIFIERS.iter().find(|(names, words, field)| {
             is_one_of(word, words) && (self.is_among(names) || *field == self.field)
         });
-        self.field = found.map_or(self.field, |(.., field)| *field);
-        found.is_some()
+        if let Some((.., field)) = qualifier {
+            self.field = *field;
+        }
+        qualifier.is_some()
     }
 
     pub(super) fn is_understood(&self) -> bool {

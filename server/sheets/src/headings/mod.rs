@@ -88,19 +88,21 @@ impl<'a> Table<'a> {
     pub fn read(grid: &'a Grid, mapped: &[Assignment], options: &'a SheetOptions) -> Result<Self> {
         let top = *grid.rows.keys().next().ok_or(SheetError::Empty)?;
         let candidate = Candidate::find(grid, mapped);
-        let first_row = candidate.as_ref().map_or(top, |found| found.row);
-        let headings = candidate.map(|found| found.headings(grid, mapped));
-        let (heading_row, headings) = headings.unwrap_or(Ok((top, Vec::new())))?;
+        let first_row = candidate.as_ref().map_or(top, |candidate| candidate.row);
+        let (heading_row, headings) = match candidate {
+            Some(candidate) => candidate.headings(grid, mapped)?,
+            None => (top, Vec::new()),
+        };
 
         // Known Chinese headings prove that the encoding was guessed correctly.
-        let is_proof = |own: &Heading| own.meaning.is_some() && !own.text.is_ascii();
+        let is_proof = |heading: &Heading| heading.meaning.is_some() && !heading.text.is_ascii();
         let encoding = match grid.encoding {
             _ if headings.iter().any(is_proof) => Confidence::Certain,
             Confidence::Unlikely => return Err(OTHER_ENCODING),
-            guessed => guessed,
+            confidence => confidence,
         };
 
-        let has = |names| headings.iter().any(|own| is_one_of(&own.text, names));
+        let has = |names| headings.iter().any(|heading| is_one_of(&heading.text, names));
         // An export of orders also has a promotion id and a quantity in each row.
         if has("order_id|订单号") {
             return Err(SheetError::OtherKind("a list of orders"));
@@ -108,11 +110,12 @@ impl<'a> Table<'a> {
 
         // An export of promotions has counter columns such as `remaining`. An import ignores them.
         let is_export = has("added|追加数") && has("remaining|剩余数");
-        let is_report = |own: &&Heading| own.meaning.is_none() && write::is_report(&own.text);
-        let reports = headings.iter().filter(|own| is_export && is_report(own));
+        let is_report =
+            |heading: &&Heading| heading.meaning.is_none() && write::is_report(&heading.text);
+        let reports = headings.iter().filter(|heading| is_export && is_report(heading));
 
-        let below = grid.rows.range(heading_row + 1..);
-        let below = below.skip(locate::instruction_rows(grid, heading_row));
+        let below =
+            grid.rows.range(heading_row + 1..).skip(locate::instruction_rows(grid, heading_row));
         let mut table = Table {
             grid,
             options,
@@ -137,9 +140,8 @@ impl<'a> Table<'a> {
         table.select_columns(mapped)?;
         table.select_rows()?;
 
-        let is_time = |own: &&Column| own.meaning.field.measure() == Some(Measure::Time);
-        let times = table.columns.iter().filter(is_time);
-        let cells = times.flat_map(|column| table.values(column.at));
+        let is_time = |column: &&Column| column.meaning.field.measure() == Some(Measure::Time);
+        let cells = table.columns.iter().filter(is_time).flat_map(|column| table.values(column.at));
         table.date_orders = DateOrders::of(options.date_order(), cells);
         Ok(table)
     }
@@ -150,20 +152,20 @@ impl<'a> Table<'a> {
             self.assign(mapped)?;
         }
 
-        let assigned = self.columns.clone();
+        let assigned_columns = self.columns.clone();
         let mut ties = self.detect();
         self.suggestions = suggest::suggestions(self);
         if self.options.accept_suggestions {
             self.accept_suggestions();
-            self.columns = assigned;
+            self.columns = assigned_columns;
             ties = self.detect();
         }
 
         // If the ids cannot be built because a column is missing, the report on the columns helps
         // more than that error.
-        let chosen = self.choose_id_parts();
+        let id_result = self.choose_id_parts();
         self.check_required(&ties)?;
-        chosen
+        id_result
     }
 
     /// The existing promotion with this id, if the caller has already looked it up.
@@ -177,28 +179,30 @@ impl<'a> Table<'a> {
     }
 
     pub(super) fn suggestion(&self, at: u32) -> Option<&Suggestion> {
-        self.suggestions.iter().find(|own| own.at == at)
+        self.suggestions.iter().find(|suggestion| suggestion.at == at)
     }
 
     /// Keeps the rows that hold a promotion and pass the filters.
     fn select_rows(&mut self) -> Result<()> {
-        let (flags, saved) = (&self.options.mapping, &self.options.saved);
+        let flags = &self.options.mapping;
+        let saved = &self.options.saved;
         for name in &saved.fill_down {
-            (self.fill_down).extend(self.find(name, |name, own| is_same(name, &own.text)));
+            self.fill_down.extend(self.find(name, |name, heading| is_same(name, &heading.text)));
         }
 
         let mut filters = Vec::new();
         for filter in flags.filters.iter().chain(&saved.filters) {
             let invalid = |reason| SheetError::InvalidMapping("where", reason);
-            let parts = filter.split_once(['=', '＝']);
-            let (name, values) = parts.ok_or_else(|| invalid(format!("{filter:?} has no =")))?;
+            let (name, values) = filter
+                .split_once(['=', '＝'])
+                .ok_or_else(|| invalid(format!("{filter:?} has no =")))?;
             let is_negated = name.ends_with(['!', '！']);
             let [at] = self.named(name.trim_end_matches(['!', '！']), "where")?[..] else {
                 return Err(invalid(format!("several columns match {filter:?}")));
             };
 
             self.ignored.push(at);
-            (self.filter_heading_cells).push(cell_name(at, self.heading_row));
+            self.filter_heading_cells.push(cell_name(at, self.heading_row));
             filters.push((at, values, is_negated));
         }
 
@@ -216,19 +220,18 @@ impl<'a> Table<'a> {
         let id = self.column(Field::Id).map_or(0, |column| column.at);
         let has_id = |row: &u32| !trimmed(self.grid.at(*row, id)).is_empty();
 
-        let rows = self.rows.iter().copied();
-        let rows = rows.filter(|row| holds(row) || !has_any && has_id(row));
+        let rows = self.rows.iter().copied().filter(|row| holds(row) || !has_any && has_id(row));
         (self.rows, self.filtered_rows) = rows.partition(passes);
         Ok(())
     }
 
     /// Whether a row is a promotion, and not a category row, a footnote or a repeated heading row.
     fn holds_promotion(&self, row: u32, cells: &Cells) -> bool {
-        let mut read = cells.filled.iter().filter(|(at, text)| {
+        let mut read_cells = cells.filled.iter().filter(|(at, text)| {
             let is_ignored = self.ignores_note(&cell_name(*at, row), text);
             self.reads(*at) && !trimmed(text).is_empty() && !is_ignored
         });
-        let Some((at, first)) = read.next() else {
+        let Some((at, first)) = read_cells.next() else {
             return false;
         };
 
@@ -238,21 +241,22 @@ impl<'a> Table<'a> {
         let is_code = text.is_ascii() && !text.contains(' ') && text.contains(char::is_numeric);
         let is_prose = text.contains(char::is_alphabetic) && !is_code && unguarded(first).is_none();
 
-        let quantity = self.column(Field::Quantity).map(|own| cells.at(own.at));
+        let quantity = self.column(Field::Quantity).map(|column| cells.at(column.at));
         let is_label = text.contains(':')
-            && !quantity.is_some_and(|own| own != first && own.contains(char::is_numeric));
+            && !quantity
+                .is_some_and(|quantity| quantity != first && quantity.contains(char::is_numeric));
 
         // A category row may also have a row number.
         let names = [Field::Id, Field::Title].map(|field| Some(self.column(field)?.at));
         let is_at_start = *at == 0 || names.contains(&Some(*at));
-        let is_alone = is_at_start && cells.filled.len() <= 2 && read.next().is_none();
+        let is_alone = is_at_start && cells.filled.len() <= 2 && read_cells.next().is_none();
 
         let is_note = is_prose && !number::is_numeric(first) && (is_label || is_alone);
         !is_note && cells.filled != self.grid.rows[&self.heading_row].filled
     }
 
     pub(super) fn column(&self, field: Field) -> Option<&Column> {
-        self.columns.iter().find(|own| own.meaning.field == field)
+        self.columns.iter().find(|column| column.meaning.field == field)
     }
 
     pub(super) fn heading(&self, at: u32) -> &Heading {
@@ -273,44 +277,54 @@ impl<'a> Table<'a> {
     }
 
     pub(super) fn ignores_note(&self, cell: &str, text: &str) -> bool {
-        let (flags, saved) = (&self.options.mapping, &self.options.saved);
-        let mut names = flags.ignore_notes.iter().chain(&saved.ignore_notes);
-        names.any(|name| name.trim().eq_ignore_ascii_case(cell) || matches(name, text))
+        let flags = &self.options.mapping;
+        let saved = &self.options.saved;
+        flags
+            .ignore_notes
+            .iter()
+            .chain(&saved.ignore_notes)
+            .any(|name| name.trim().eq_ignore_ascii_case(cell) || matches(name, text))
     }
 
     /// The text of a cell, or the text that `fill_down` takes from a cell above it.
     pub(super) fn text(&self, row: u32, at: u32) -> &'a str {
         let reach = usize::from(self.fill_down.contains(&at)) * FILL_ROWS_MAX;
-        let rows = self.grid.rows.range(self.heading_row + 1..=row).rev();
-        let mut texts = rows.take(1 + reach).map(|(_, cells)| cells.at(at));
-        texts.find(|text| !text.is_empty()).unwrap_or_default()
+        self.grid
+            .rows
+            .range(self.heading_row + 1..=row)
+            .rev()
+            .take(1 + reach)
+            .map(|(_, cells)| cells.at(at))
+            .find(|text| !text.is_empty())
+            .unwrap_or_default()
     }
 
     /// The cells of a column, except those that are empty or say "none".
     fn values(&self, at: u32) -> impl Iterator<Item = &'a str> {
-        let cells = self.rows.iter().map(move |row| self.grid.at(*row, at));
-        cells.filter(|text| !trimmed(text).is_empty() && !is_none(text))
+        self.rows
+            .iter()
+            .map(move |row| self.grid.at(*row, at))
+            .filter(|text| !trimmed(text).is_empty() && !is_none(text))
     }
 
     /// Builds a mapping for saving, so that later files with these headings are read in the same
     /// way. The mapping ignores all columns and notes that are unread now. It identifies each note
     /// by its text and not by its cell, because in another file the same cell may state a unit.
     pub(super) fn mapping(&self) -> Mapping {
-        let (flags, saved) = (&self.options.mapping, &self.options.saved);
+        let flags = &self.options.mapping;
+        let saved = &self.options.saved;
 
         let name = |at: u32| {
             let text = &self.heading(at).text;
-            let same = self.find(text, |name, own| is_same(name, &own.text));
-            let unique = (same == [at]).then(|| text.clone());
-            unique.unwrap_or_else(|| column_letters(at))
+            let same_columns = self.find(text, |name, heading| is_same(name, &heading.text));
+            if same_columns == [at] { text.clone() } else { column_letters(at) }
         };
         let assignment = |column: &Column| {
-            let field = column.meaning.assigned.as_deref();
-            let field = field.unwrap_or(column.meaning.field.name());
+            let field = column.meaning.assigned.as_deref().unwrap_or(column.meaning.field.name());
             format!("{field}={}", name(column.at))
         };
 
-        let unread = self.headings.iter().filter(|own| !self.reads(own.at));
+        let unread = self.headings.iter().filter(|heading| !self.reads(heading.at));
         let notes = self.notes().map(|(_, _, text)| shortened(text));
 
         let mut mapping = saved.clone();
@@ -321,7 +335,7 @@ impl<'a> Table<'a> {
         mapping.date_order = self.options.date_order();
         mapping.plan = self.options.plan().cloned();
 
-        add_new(&mut mapping.ignore_columns, unread.map(|own| name(own.at)));
+        add_new(&mut mapping.ignore_columns, unread.map(|heading| name(heading.at)));
         add_new(&mut mapping.ignore_notes, notes.take(layout::NOTES_MAX));
         add_new(&mut mapping.filters, flags.filters.iter().cloned());
         mapping
@@ -330,7 +344,7 @@ impl<'a> Table<'a> {
 
 fn add_new(list: &mut Vec<String>, items: impl Iterator<Item = String>) {
     for item in items {
-        if !list.iter().any(|own| matches(own, &item)) {
+        if !list.iter().any(|pattern| matches(pattern, &item)) {
             list.push(item);
         }
     }

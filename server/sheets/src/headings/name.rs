@@ -20,14 +20,16 @@ impl Name {
     /// Looks up a normalized heading, ignoring spaces and punctuation.
     pub(super) fn find(heading: &str) -> Option<Self> {
         static BY_TEXT: LazyLock<HashMap<String, (usize, Field)>> = LazyLock::new(|| {
-            let ranked = Field::ALL.iter().flat_map(|&field| {
-                let spec = field.spec();
-                let others = spec.other_headings.split_whitespace();
-                let names = [spec.name, spec.chinese_heading].into_iter().chain(others);
-                let keys = names.map(|name| name.replace('_', "").to_lowercase());
-                keys.zip((0..).map(move |rank| (rank, field)))
-            });
-            ranked.collect()
+            Field::ALL
+                .iter()
+                .flat_map(|&field| {
+                    let spec = field.spec();
+                    let others = spec.other_headings.split_whitespace();
+                    let names = [spec.name, spec.chinese_heading].into_iter().chain(others);
+                    let keys = names.map(|name| name.replace('_', "").to_lowercase());
+                    keys.zip((0..).map(move |rank| (rank, field)))
+                })
+                .collect()
         });
 
         let name: String = heading.chars().filter(|c| c.is_alphanumeric()).collect();
@@ -35,15 +37,22 @@ impl Name {
         // Match variants such as "limits.per_pin", "limit per person", "max per order" and "per
         // person limit".
         let without = |word| name.strip_prefix(word).or(name.strip_suffix(word));
-        let limits = ["limits", "limit", "max"].into_iter().filter_map(without);
-        let limits = limits.filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
+        let limits = ["limits", "limit", "max"]
+            .into_iter()
+            .filter_map(without)
+            .filter(|rest| rest.contains("per") || rest.starts_with("ipv6"));
 
         // Match variants with a suffix that means "count", such as 每人限购数量.
-        let counted = ["数量", "件数", "数"].into_iter().filter_map(without);
-        let counted = counted.filter(|rest| rest.ends_with("限购") && name.starts_with(rest));
+        let counted = ["数量", "件数", "数"]
+            .into_iter()
+            .filter_map(without)
+            .filter(|rest| rest.ends_with("限购") && name.starts_with(rest));
 
-        let mut names = [name.as_str()].into_iter().chain(limits).chain(counted);
-        let (text, &(rank, field)) = names.find_map(|name| BY_TEXT.get_key_value(name))?;
+        let (text, &(rank, field)) = [name.as_str()]
+            .into_iter()
+            .chain(limits)
+            .chain(counted)
+            .find_map(|name| BY_TEXT.get_key_value(name))?;
         Some(Name { text, field, rank })
     }
 }

@@ -49,16 +49,19 @@ pub(super) struct Applied<'a> {
 
 impl<'a> Applied<'a> {
     pub(super) fn new(table: &'a Table<'a>, rows: &'a [Row]) -> Self {
-        let prices = (rows.iter()).filter_map(|row| row.promotion.as_ref()?.get("price"));
+        let prices = rows.iter().filter_map(|row| row.promotion.as_ref()?.get("price"));
         let amounts = prices.clone().filter_map(|price| {
             let sale = price["promotion_cents"].as_u64()?;
             Some((sale, price["original_cents"].as_u64().unwrap_or(sale)))
         });
         Applied {
             table,
-            currencies: prices.filter_map(|own| own["currency"].as_str()).collect(),
-            percentages: (amounts.clone().map(|(sale, all)| sale * 100 / all.max(1))).collect(),
-            savings: amounts.map(|(sale, all)| all.abs_diff(sale)).collect(),
+            currencies: prices.filter_map(|price| price["currency"].as_str()).collect(),
+            percentages: amounts
+                .clone()
+                .map(|(sale, original)| sale * 100 / original.max(1))
+                .collect(),
+            savings: amounts.map(|(sale, original)| original.abs_diff(sale)).collect(),
         }
     }
 
@@ -67,17 +70,20 @@ impl<'a> Applied<'a> {
         let text = normalized(note).replace(" +", "+").replace(" -", "-");
 
         // A colon separates phrases, except in an offset such as +05:30.
-        let markers = MARKERS.split('|');
-        let split = markers.fold(text.replace(':', ","), |all, word| all.replace(word, ","));
-        let split = split.replace(",30", ":30").replace(",45", ":45");
-        let phrases = split.split(PUNCTUATION);
+        let separated = MARKERS
+            .split('|')
+            .fold(text.replace(':', ","), |text, word| text.replace(word, ","))
+            .replace(",30", ":30")
+            .replace(",45", ":45");
 
         // In Chinese, a space separates phrases too.
-        let phrases = phrases.flat_map(|phrase| {
-            let is_chinese = !phrase.is_ascii();
-            phrase.split(move |c| is_chinese && c == ' ')
-        });
-        let mut phrases = phrases.map(|phrase| without_introduction(phrase.trim_end_matches('.')));
+        let mut phrases = separated
+            .split(PUNCTUATION)
+            .flat_map(|phrase| {
+                let is_chinese = !phrase.is_ascii();
+                phrase.split(move |c| is_chinese && c == ' ')
+            })
+            .map(|phrase| without_introduction(phrase.trim_end_matches('.')));
 
         // "Spring in Europe/Paris" names a place, and "Times in Europe/Paris" a time zone.
         let has_place = text.contains(" in ") && !mentions(&text, TIME_WORDS);
@@ -115,13 +121,14 @@ impl<'a> Applied<'a> {
         let is_count = count.add_word(Measure::Count, phrase);
 
         let unit_of = |field| Some(&self.table.column(field)?.meaning.unit);
-        let price = unit_of(Field::Price).filter(|_| is_money);
-        let quantity = unit_of(Field::Quantity).filter(|_| is_count);
+        let price = if is_money { unit_of(Field::Price) } else { None };
+        let quantity = if is_count { unit_of(Field::Quantity) } else { None };
         let factor = if is_count { count.factor } else { money.factor };
-        let units = price.into_iter().chain(quantity);
-        let factors: Vec<Option<u64>> = units.map(|unit| unit.factor).collect();
+        let factors: Vec<Option<u64>> =
+            price.into_iter().chain(quantity).map(|unit| unit.factor).collect();
 
-        let is_absent = |codes: &&str| !self.currencies.iter().any(|own| is_one_of(own, codes));
+        let is_absent =
+            |codes: &&str| !self.currencies.iter().any(|currency| is_one_of(currency, codes));
         is_one_of(phrase, OTHER_UNITS)
             || factor.is_some() && !factors.is_empty() && !factors.contains(&factor)
             || price.is_some_and(|unit| money.is_minor && !unit.is_minor)
@@ -131,9 +138,10 @@ impl<'a> Applied<'a> {
     /// Whether some times are read in the default zone, although a note states a different zone.
     /// `stated` is `None` if the note names an unsupported zone.
     fn lacks_zone(&self, stated: Option<&TimeZone>) -> bool {
-        let mut columns = self.table.columns.iter().map(|column| &column.meaning);
         let needs_default = self.table.column(Field::Zone).is_none()
-            && columns.any(|own| own.field.measure() == Some(Measure::Time) && own.unit.is_empty());
+            && self.table.columns.iter().map(|column| &column.meaning).any(|meaning| {
+                meaning.field.measure() == Some(Measure::Time) && meaning.unit.is_empty()
+            });
 
         // One instant in January and one in July, so that daylight saving time is compared too.
         let instants = [1_800_000_000, 1_815_000_000].map(|at| Timestamp::constant(at, 0));
@@ -151,8 +159,9 @@ impl<'a> Applied<'a> {
 
         // Stated discounts are rounded, and so are prices.
         let is_near = |percent: f64| {
-            let mut near = [percent - 1.0, percent].into_iter();
-            near.any(|near| near >= 0.0 && self.percentages.contains(&(near.round() as u64)))
+            [percent - 1.0, percent]
+                .into_iter()
+                .any(|near| near >= 0.0 && self.percentages.contains(&(near.round() as u64)))
         };
 
         let is_saving = self.savings.contains(&(paid[0].round() as u64));
@@ -165,12 +174,18 @@ impl<'a> Applied<'a> {
 /// The figure of a discount in a normalized text: `8折`, `八五折`, `20% off`, `立减20`, `半价`.
 fn discount(text: &str) -> Option<f64> {
     let digit = |c: char| {
-        let value = "零一二三四五六七八九".chars().position(|own| own == c);
+        let value = "零一二三四五六七八九".chars().position(|numeral| numeral == c);
         value.map_or(c, |value| char::from(b'0' + value as u8))
     };
-    let plain: String = text.chars().map(digit).collect();
-    let plain = plain.replace("半价", "5折").replace("half price", "5折");
-    let plain = plain.replace("折扣", " discount").replace("折叠", " ") + " ";
+    let plain = text
+        .chars()
+        .map(digit)
+        .collect::<String>()
+        .replace("半价", "5折")
+        .replace("half price", "5折")
+        .replace("折扣", " discount")
+        .replace("折叠", " ")
+        + " ";
 
     let is_other = |c: char| !c.is_ascii_digit() && c != '.';
     let before = |word| {

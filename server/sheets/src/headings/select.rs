@@ -16,16 +16,18 @@ impl Table<'_> {
     /// Applies the column assignments and the lists of ignored columns. Assignments from flags come
     /// first.
     pub(super) fn assign(&mut self, assignments: &[Assignment]) -> Result<()> {
-        let (flags, saved) = (&self.options.mapping, &self.options.saved);
+        let flags = &self.options.mapping;
+        let saved = &self.options.saved;
         let invalid = |reason| Err(SheetError::InvalidMapping("column", reason));
 
         for name in &flags.ignore_columns {
             self.ignored.extend(self.named(name, "ignore_column")?);
         }
 
-        let (own, others) = assignments.split_at(flags.columns.len());
-        for assignment in own {
-            let (name, field) = (&assignment.column, assignment.meaning.field);
+        let (from_flags, from_saved) = assignments.split_at(flags.columns.len());
+        for assignment in from_flags {
+            let name = &assignment.column;
+            let field = assignment.meaning.field;
             let [at] = self.named(name, "column")?[..] else {
                 return invalid(format!("several columns are named {name:?}: use a letter"));
             };
@@ -39,20 +41,22 @@ impl Table<'_> {
 
         // The saved mapping describes its own quantity column, not another that a flag has chosen.
         let is_saved = |column: &Column| {
-            others.iter().any(|other| {
-                let found = self.find(&other.column, |name, own| is_same(name, &own.text));
-                other.meaning.field == Field::Quantity && found == [column.at]
+            from_saved.iter().any(|assignment| {
+                let columns =
+                    self.find(&assignment.column, |name, heading| is_same(name, &heading.text));
+                assignment.meaning.field == Field::Quantity && columns == [column.at]
             })
         };
         let is_saved_quantity = self.column(Field::Quantity).is_none_or(is_saved);
         self.is_current_stock |= saved.current_stock && is_saved_quantity;
 
         let taken: Vec<u32> = self.columns.iter().map(|column| column.at).collect();
-        for assignment in others {
+        for assignment in from_saved {
             // Match the full heading, including its upper cells. A cell that was added above the
             // heading since the mapping was saved may state another unit.
-            let found = self.find(&assignment.column, |name, own| is_same(name, &own.text));
-            if let [at] = found[..]
+            let columns =
+                self.find(&assignment.column, |name, heading| is_same(name, &heading.text));
+            if let [at] = columns[..]
                 && !taken.contains(&at)
                 && !self.ignored.contains(&at)
                 && self.column(assignment.meaning.field).is_none()
@@ -62,7 +66,7 @@ impl Table<'_> {
         }
 
         for name in &saved.ignore_columns {
-            (self.ignored).extend(self.find(name, |name, own| matches(name, &own.text)));
+            self.ignored.extend(self.find(name, |name, heading| matches(name, &heading.text)));
         }
         Ok(())
     }
@@ -70,12 +74,17 @@ impl Table<'_> {
     /// Assigns the remaining columns to fields by their headings. Returns the ties: pairs of
     /// columns that fit the same field equally well.
     pub(super) fn detect(&mut self) -> Vec<[u32; 2]> {
-        let free = self.headings.iter().filter(|own| self.is_unread(own.at));
-        let known = free.filter_map(|own| Some((own.at, own.meaning.clone()?)));
-        let mut known: Vec<Column> = known.map(|(at, meaning)| Column { at, meaning }).collect();
+        let mut known: Vec<Column> = self
+            .headings
+            .iter()
+            .filter(|heading| self.is_unread(heading.at))
+            .filter_map(|heading| Some((heading.at, heading.meaning.clone()?)))
+            .map(|(at, meaning)| Column { at, meaning })
+            .collect();
 
-        let is_fact = |own: &Meaning| own.is_among(PRODUCT_FACTS);
-        let rank = |own: &Meaning| (is_fact(own), own.name.rank, !own.is_understood());
+        let is_fact = |meaning: &Meaning| meaning.is_among(PRODUCT_FACTS);
+        let rank =
+            |meaning: &Meaning| (is_fact(meaning), meaning.name.rank, !meaning.is_understood());
         known.sort_by_key(|column| rank(&column.meaning));
 
         let mut others = Vec::new();
@@ -98,25 +107,27 @@ impl Table<'_> {
 
         let mut ties = Vec::new();
         for mut column in others {
-            let read = self.column(column.meaning.field);
-            let Some(read) = read.filter(|_| self.is_unread(column.at)) else {
+            if !self.is_unread(column.at) {
+                continue;
+            }
+            let Some(rival) = self.column(column.meaning.field) else {
                 continue;
             };
 
-            let is_chosen = read.meaning.assigned.is_some();
-            if !is_chosen && read.meaning.name.rank == column.meaning.name.rank {
-                ties.push([read.at, column.at]);
+            let is_chosen = rival.meaning.assigned.is_some();
+            if !is_chosen && rival.meaning.name.rank == column.meaning.name.rank {
+                ties.push([rival.at, column.at]);
             } else if column.meaning.field == Field::Price
                 && column.meaning.is_among(GENERIC)
-                && (is_chosen || !read.meaning.is_among(GENERIC))
+                && (is_chosen || !rival.meaning.is_among(GENERIC))
             {
                 // If a column such as 秒杀价 ("flash sale price") gives the sale price, then a
                 // generic 售价 ("price") column is the original price. 售价 is preferred to a
                 // recommended price.
                 let original = self.column(Field::OriginalPrice);
-                if original.is_none_or(|own| is_fact(&own.meaning)) {
+                if original.is_none_or(|column| is_fact(&column.meaning)) {
                     column.meaning.field = Field::OriginalPrice;
-                    (self.columns).retain(|own| own.meaning.field != Field::OriginalPrice);
+                    self.columns.retain(|column| column.meaning.field != Field::OriginalPrice);
                     self.columns.push(column);
                 }
             }
@@ -125,7 +136,8 @@ impl Table<'_> {
         // Without a column of ids, the SKU serves as the id.
         if let (None, Some(product)) = (self.column(Field::Id), self.column(Field::Skus)) {
             let mut id = product.clone();
-            (id.meaning.field, id.meaning.assigned) = (Field::Id, None);
+            id.meaning.field = Field::Id;
+            id.meaning.assigned = None;
             self.columns.push(id);
         }
 
@@ -160,8 +172,8 @@ impl Table<'_> {
                 None if heading.text.is_empty() && heading.at == first.at + 1 => &first.meaning,
                 _ => return None,
             };
-            let mut orders = [(first.at, heading.at), (heading.at, first.at)].into_iter();
-            let (date, _) = orders
+            let (date, _) = [(first.at, heading.at), (heading.at, first.at)]
+                .into_iter()
                 .find(|(date, clock)| has_only(*date, is_day) && has_only(*clock, is_clock))?;
             Some((heading.at, meaning.clone(), date))
         };
@@ -170,7 +182,8 @@ impl Table<'_> {
             meaning.assigned = None;
             self.columns.push(Column { at, meaning });
             for column in self.columns.iter_mut().filter(|column| column.at == date) {
-                (column.meaning.field, column.meaning.assigned) = (time.day(), None);
+                column.meaning.field = time.day();
+                column.meaning.assigned = None;
             }
         }
     }
@@ -178,28 +191,37 @@ impl Table<'_> {
     /// Finds the columns whose headings match `name` according to `test`. If there are none, `name`
     /// is read as a column letter or a cell name, such as `C` or `C1`.
     pub(super) fn find(&self, name: &str, test: fn(&str, &Heading) -> bool) -> Vec<u32> {
-        let all = self.headings.iter();
-        let found = (all.clone()).filter(|own| !own.text.is_empty() && test(name, own));
-        let mut found: Vec<u32> = found.map(|heading| heading.at).collect();
-        if let (true, Some((at, _))) = (found.is_empty(), parse_cell_name(name.trim())) {
-            found.extend(all.map(|heading| heading.at).find(|own| *own == at));
+        let mut columns: Vec<u32> = self
+            .headings
+            .iter()
+            .filter(|heading| !heading.text.is_empty() && test(name, heading))
+            .map(|heading| heading.at)
+            .collect();
+        if columns.is_empty()
+            && let Some((at, _)) = parse_cell_name(name.trim())
+        {
+            columns.extend(
+                self.headings.iter().map(|heading| heading.at).find(|column| *column == at),
+            );
         }
-        found
+        columns
     }
 
     /// The columns that a flag names. Fails if there are none.
     pub(super) fn named(&self, name: &str, flag: &'static str) -> Result<Vec<u32>> {
-        let test =
-            |name: &str, own: &Heading| matches(name, &own.text) || is_same(name, &own.own_text);
-        let found = self.find(name, test);
-        if found.is_empty() {
-            let label = |own: &Heading| format!("{} ({})", column_letters(own.at), own.text);
+        let test = |name: &str, heading: &Heading| {
+            matches(name, &heading.text) || is_same(name, &heading.own_text)
+        };
+        let columns = self.find(name, test);
+        if columns.is_empty() {
+            let label =
+                |heading: &Heading| format!("{} ({})", column_letters(heading.at), heading.text);
             let labels: Vec<String> = self.headings.iter().map(label).collect();
             let list = labels.join(", ");
             let reason = format!("the table has no column {name:?}; its columns are {list}");
             return Err(SheetError::InvalidMapping(flag, reason));
         }
-        Ok(found)
+        Ok(columns)
     }
 }
 
@@ -207,9 +229,13 @@ impl Table<'_> {
 /// from the recognised words of the heading.
 fn assigned(heading: &Heading, assignment: &Assignment) -> Column {
     let mut meaning = assignment.meaning.clone();
-    if let (Some(measure), true) = (meaning.field.measure(), meaning.unit.is_empty()) {
+    if let Some(measure) = meaning.field.measure()
+        && meaning.unit.is_empty()
+    {
         match &heading.meaning {
-            Some(own) if own.field == meaning.field => meaning = own.clone(),
+            Some(heading_meaning) if heading_meaning.field == meaning.field => {
+                meaning = heading_meaning.clone();
+            }
             _ => meaning.unit = unit_in(&heading.text, measure),
         }
     }

@@ -47,30 +47,38 @@ impl Table<'_> {
     /// Makes the suggestions that need no review the meanings of their headings.
     pub(super) fn accept_suggestions(&mut self) {
         for heading in &mut self.headings {
-            let mut accepted = self.suggestions.iter().filter(|own| !own.needs_review);
-            if let Some(Suggestion { field, .. }) = accepted.find(|own| own.at == heading.at) {
+            let accepted = self
+                .suggestions
+                .iter()
+                .filter(|suggestion| !suggestion.needs_review)
+                .find(|suggestion| suggestion.at == heading.at);
+            if let Some(Suggestion { field, .. }) = accepted {
                 heading.meaning = Some(Meaning::suggested(*field, &heading.text));
-                let mut stock = CURRENT_STOCK.split('|');
-                self.is_current_stock |= stock.any(|name| key(name) == key(&heading.text));
+                self.is_current_stock |=
+                    CURRENT_STOCK.split('|').any(|name| key(name) == key(&heading.text));
             }
         }
     }
 
     /// Whether a field's column has the heading of a shop system, however it was chosen.
     pub(crate) fn has_shop_heading(&self, field: Field) -> bool {
-        let own = self.column(field).map(|own| key(&self.heading(own.at).text));
-        let lists = SHOP_HEADINGS.iter().filter(|list| list.field == field);
-        let lists = lists.flat_map(|list| [list.specific, list.general]);
-        let mut names = lists.flat_map(|names| names.split_terminator('|'));
-        names.any(|name| Some(key(name)) == own)
+        let heading_key = self.column(field).map(|column| key(&self.heading(column.at).text));
+        SHOP_HEADINGS
+            .iter()
+            .filter(|list| list.field == field)
+            .flat_map(|list| [list.specific, list.general])
+            .flat_map(|names| names.split_terminator('|'))
+            .any(|name| Some(key(name)) == heading_key)
     }
 }
 
 /// The suggestions for a table whose known headings have been assigned.
 pub(super) fn suggestions(table: &Table<'_>) -> Vec<Suggestion> {
-    let unread = table.headings.iter().filter(|own| table.is_unread(own.at));
-    let filled =
-        unread.filter(|own| own.meaning.is_none() && table.values(own.at).next().is_some());
+    let filled = table
+        .headings
+        .iter()
+        .filter(|heading| table.is_unread(heading.at) && heading.meaning.is_none())
+        .filter(|heading| table.values(heading.at).next().is_some());
     let mut search = Search {
         table,
         free: filled.map(|heading| (heading, key(&heading.text))).collect(),
@@ -103,7 +111,9 @@ impl<'a> Search<'a> {
     fn by_heading(&mut self, headings: &ShopHeadings) {
         for (names, is_specific) in [(headings.specific, true), (headings.general, false)] {
             for name in names.split_terminator('|').map(key) {
-                let Some((heading, _)) = self.free.iter().find(|(_, own)| *own == name) else {
+                let Some((heading, _)) =
+                    self.free.iter().find(|(_, heading_key)| *heading_key == name)
+                else {
                     continue;
                 };
                 let at = heading.at;
@@ -127,9 +137,10 @@ impl<'a> Search<'a> {
             Field::Start | Field::End => {
                 // A general column such as 上架时间 gives way only to a column of its own kind.
                 let is_day = self.mostly(at, |cell| Written::days(cell).is_some());
-                let own = if is_day { field.day() } else { field };
-                let other = self.date_column(field).filter(|at| Some(*at) != self.column(own));
-                return other.is_none().then_some(own);
+                let column_field = if is_day { field.day() } else { field };
+                let other =
+                    self.date_column(field).filter(|at| Some(*at) != self.column(column_field));
+                return other.is_none().then_some(column_field);
             }
             Field::Id => {
                 let mut seen = HashSet::new();
@@ -146,10 +157,13 @@ impl<'a> Search<'a> {
 
     /// Future dates suggest the start, and later ones the end.
     fn by_dates(&mut self) {
-        let headings = self.free.iter().map(|(heading, _)| *heading);
-        let headings = headings.filter(|own| !mentions(&normalized(&own.text), OTHER_DATES));
-        let mut dates: Vec<(Timestamp, &Heading)> =
-            headings.filter_map(|heading| Some((self.latest_time(heading.at)?, heading))).collect();
+        let mut dates: Vec<(Timestamp, &Heading)> = self
+            .free
+            .iter()
+            .map(|(heading, _)| *heading)
+            .filter(|heading| !mentions(&normalized(&heading.text), OTHER_DATES))
+            .filter_map(|heading| Some((self.latest_time(heading.at)?, heading)))
+            .collect();
         dates.sort_by_key(|(time, _)| *time);
 
         let now = self.table.options.now;
@@ -158,10 +172,12 @@ impl<'a> Search<'a> {
         }
 
         // A third column of dates leaves open which two belong to the sale.
-        let roles = [Field::Start, Field::End].into_iter();
-        let open = roles.filter(|role| self.date_column(*role).is_none()).count();
+        let open_roles = [Field::Start, Field::End]
+            .into_iter()
+            .filter(|role| self.date_column(*role).is_none())
+            .count();
         dates.retain(|(time, _)| *time > now);
-        let needs_review = dates.len() > open;
+        let needs_review = dates.len() > open_roles;
 
         for (time, heading) in dates {
             let [start, end] = [Field::Start, Field::End].map(|role| self.date_column(role));
@@ -183,12 +199,16 @@ impl<'a> Search<'a> {
 
     /// The lower of two prices is the sale price, and the higher one is the original price.
     fn by_prices(&mut self) {
-        let prices = self.free.iter().filter(|(heading, _)| self.is_price(heading));
-        let prices: Vec<u32> = prices.map(|(heading, _)| heading.at).collect();
+        let prices: Vec<u32> = self
+            .free
+            .iter()
+            .filter(|(heading, _)| self.is_price(heading))
+            .map(|(heading, _)| heading.at)
+            .collect();
         for &at in &prices {
             let original = self.column(Field::OriginalPrice);
             let is_sale_price = match self.column(Field::Price) {
-                None => !(prices.iter().chain(&original)).any(|other| self.is_lower(*other, at)),
+                None => !prices.iter().chain(&original).any(|other| self.is_lower(*other, at)),
                 Some(price) => self.is_general(Field::Price) && self.is_lower(at, price),
             };
             if is_sale_price {
@@ -200,7 +220,9 @@ impl<'a> Search<'a> {
         let price = self.column(Field::Price);
         let is_higher = |at: &u32| price.is_some_and(|price| self.is_lower(price, *at));
         let higher = prices.into_iter().find(is_higher);
-        if let Some(at) = higher.filter(|_| self.column(Field::OriginalPrice).is_none()) {
+        if let Some(at) = higher
+            && self.column(Field::OriginalPrice).is_none()
+        {
             self.suggest(at, Field::OriginalPrice, true);
         }
     }
@@ -209,7 +231,7 @@ impl<'a> Search<'a> {
         let name = normalized(&heading.text);
         let has_form = |cell: &str| {
             let decimals = cell.trim().rsplit_once(['.', ',']);
-            money::codes_in(cell).is_some() || decimals.is_some_and(|(_, own)| own.len() == 2)
+            money::codes_in(cell).is_some() || decimals.is_some_and(|(_, digits)| digits.len() == 2)
         };
 
         !mentions(&name, OTHER_AMOUNTS)
@@ -220,10 +242,15 @@ impl<'a> Search<'a> {
     /// Whether column `at` has a lower amount than `other` in some row, and a higher one in none.
     fn is_lower(&self, at: u32, other: u32) -> bool {
         let amount_in = |row: &u32, at| amount(self.table.grid.at(*row, at));
-        let rows = self.table.rows.iter().take(SAMPLE_ROWS);
-        let pairs = rows.filter_map(|row| amount_in(row, at).zip(amount_in(row, other)));
-        let mut different = pairs.filter(|(own, other)| own != other).peekable();
-        different.peek().is_some() && different.all(|(own, other)| own < other)
+        let mut different = self
+            .table
+            .rows
+            .iter()
+            .take(SAMPLE_ROWS)
+            .filter_map(|row| amount_in(row, at).zip(amount_in(row, other)))
+            .filter(|(amount, other)| amount != other)
+            .peekable();
+        different.peek().is_some() && different.all(|(amount, other)| amount < other)
     }
 
     /// The latest time in a column of dates. The zone does not matter for a comparison of columns.
@@ -245,10 +272,13 @@ impl<'a> Search<'a> {
 
         let zone = options.time_zone.clone().unwrap_or(TimeZone::UTC);
         let today = zone.to_datetime(options.now).date();
-        let readings = |time| orders.iter().filter_map(move |own| own.resolve(time).ok());
-        let times = self.sample(at).filter_map(parse).flat_map(readings);
-        let times = times.filter_map(|time| time.instant(&zone, Some(today)).ok());
-        times.map(|time| time.timestamp()).max()
+        let readings = |time| orders.iter().filter_map(move |order| order.resolve(time).ok());
+        self.sample(at)
+            .filter_map(parse)
+            .flat_map(readings)
+            .filter_map(|time| time.instant(&zone, Some(today)).ok())
+            .map(|time| time.timestamp())
+            .max()
     }
 
     fn suggest(&mut self, at: u32, field: Field, needs_review: bool) {
@@ -258,9 +288,12 @@ impl<'a> Search<'a> {
 
     /// The column that is suggested for a field, or else the one that is read.
     fn column(&self, field: Field) -> Option<u32> {
-        let suggested = self.found.iter().find(|own| own.field == field);
         let read = || Some(self.table.column(field)?.at);
-        suggested.map(|own| own.at).or_else(read)
+        self.found
+            .iter()
+            .find(|suggestion| suggestion.field == field)
+            .map(|suggestion| suggestion.at)
+            .or_else(read)
     }
 
     /// The column that has the date of the start or the end.
@@ -272,11 +305,14 @@ impl<'a> Search<'a> {
     /// Whether a field is read only because of a heading that may also mean something else.
     fn is_general(&self, field: Field) -> bool {
         let read = self.table.column(field).map(|column| &column.meaning);
-        let is_general = |own: &Meaning| {
-            let mut lists = [GENERIC, PRODUCT_FACTS, PRODUCT_IDS].into_iter();
-            own.assigned.is_none() && lists.any(|names| own.is_among(names))
+        let is_general = |meaning: &Meaning| {
+            meaning.assigned.is_none()
+                && [GENERIC, PRODUCT_FACTS, PRODUCT_IDS]
+                    .into_iter()
+                    .any(|names| meaning.is_among(names))
         };
-        self.found.iter().all(|own| own.field != field) && read.is_some_and(is_general)
+        self.found.iter().all(|suggestion| suggestion.field != field)
+            && read.is_some_and(is_general)
     }
 
     fn sample(&self, at: u32) -> impl Iterator<Item = &'a str> {
@@ -299,7 +335,7 @@ fn is_period(cell: &str) -> bool {
 
 /// An amount in minor units of whichever currency it names.
 fn amount(cell: &str) -> Option<u64> {
-    let mut codes = money::codes_in(cell).unwrap_or_default().split('|');
-    let currency = codes.find(|code| !code.is_empty());
+    let currency =
+        money::codes_in(cell).unwrap_or_default().split('|').find(|code| !code.is_empty());
     money::cents(cell, currency.unwrap_or(money::CURRENCY_DEFAULT)).ok()
 }

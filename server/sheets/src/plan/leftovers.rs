@@ -52,34 +52,35 @@ struct Described<'a> {
 
 impl<'a> Described<'a> {
     fn by(rows: &'a [Row], mentions: &'a BTreeMap<u32, Mention>) -> Self {
-        let mut all = Described::default();
-        let (mut read, mut refused) = (HashSet::new(), HashSet::new());
+        let mut described = Described::default();
+        let mut read_rows = HashSet::new();
+        let mut refused_rows = HashSet::new();
         for row in rows.iter().filter(|row| !mentions[&row.number].frees_id) {
             if row.promotion.is_some() {
-                all.ids.extend(row.texts("pools").chain([row.id()]));
-                read.insert(row.number);
+                described.ids.extend(row.texts("pools").chain([row.id()]));
+                read_rows.insert(row.number);
             }
             if row.outcome == Outcome::Refused {
-                refused.insert(row.number);
+                refused_rows.insert(row.number);
             }
         }
 
-        for (number, mention) in mentions.iter().filter(|(_, own)| !own.frees_id) {
-            let (name, is_refused) = (mention.name.as_deref(), refused.contains(number));
-            if !read.contains(number) {
-                all.ids.extend(mention.ids.iter().map(String::as_str));
-                let starts = mention.starts.iter();
-                all.starts.extend(starts.filter_map(|at| Some((name?, *at))));
+        for (number, mention) in mentions.iter().filter(|(_, mention)| !mention.frees_id) {
+            let name = mention.name.as_deref();
+            let is_refused = refused_rows.contains(number);
+            if !read_rows.contains(number) {
+                described.ids.extend(mention.ids.iter().map(String::as_str));
+                described.starts.extend(mention.starts.iter().filter_map(|at| Some((name?, *at))));
             }
             if is_refused || mention.ids.is_empty() {
-                all.unclear.extend(name);
+                described.unclear.extend(name);
             }
-            all.is_all_unclear |= is_refused && name.is_none();
+            described.is_all_unclear |= is_refused && name.is_none();
         }
 
         let marks = mentions.values().flat_map(|mention| &mention.year_marks);
-        all.ids.extend(marks.map(String::as_str));
-        all
+        described.ids.extend(marks.map(String::as_str));
+        described
     }
 
     fn has(&self, sale: &PlannedJson) -> bool {
@@ -98,14 +99,15 @@ impl<'a> Described<'a> {
             (Obstacle::HasOrders, sale.has_orders),
             (Obstacle::Started, has_started),
         ];
-        obstacles.into_iter().find_map(|(own, is)| is.then_some(own))
+        obstacles.into_iter().find_map(|(obstacle, applies)| applies.then_some(obstacle))
     }
 
     fn may_have(&self, sale: &PlannedJson) -> bool {
         let stem = without_start(&sale.promotion_id).unwrap_or_default();
-        let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
         let skus = sale.planned_sku_ids.iter().map(String::as_str);
+        let first_parts = stem.match_indices('-').map(|(at, _)| &stem[..at]);
         let mut names = skus.chain(first_parts).chain([stem.as_str()]);
+
         // A year mark does not show which goods it is for.
         let may_need_mark = sale.is_year_mark() && !self.unclear.is_empty();
         self.is_all_unclear || may_need_mark || names.any(|name| self.unclear.contains(name))
@@ -139,12 +141,17 @@ impl Sheet {
             };
 
             // The first order fixes a promotion's start.
-            let is_fixed = options.planned.get(row.id()).is_some_and(|own| own.has_orders);
-            let start = slots.iter().filter_map(|slot| slot.starts_at).min();
-            let start =
-                start.filter(|at| !is_fixed && Some(at.timestamp()) < row.time("starts_at"));
-            let end = slots.iter().filter_map(|slot| slot.ends_at).max();
-            let end = end.filter(|at| Some(at.timestamp()) > row.time("ends_at"));
+            let is_fixed = options.planned.get(row.id()).is_some_and(|pool| pool.has_orders);
+            let start = slots
+                .iter()
+                .filter_map(|slot| slot.starts_at)
+                .min()
+                .filter(|at| !is_fixed && Some(at.timestamp()) < row.time("starts_at"));
+            let end = slots
+                .iter()
+                .filter_map(|slot| slot.ends_at)
+                .max()
+                .filter(|at| Some(at.timestamp()) > row.time("ends_at"));
 
             for (name, at) in [("starts_at", start), ("ends_at", end)] {
                 if let (Some(pool), Some(at)) = (&mut row.promotion, at) {
@@ -162,8 +169,8 @@ impl Sheet {
 
         let is_wanted = |sale: &&PlannedJson| described.has(sale) || sale.kept && sale.is_open();
         let (wanted, mut rest): (Vec<_>, Vec<_>) = options.planned.values().partition(is_wanted);
-        let wanted = wanted.iter().filter(|sale| sale.is_open());
-        let wanted_pools: HashSet<&String> = wanted.flat_map(|sale| &sale.pools).collect();
+        let wanted_pools: HashSet<&String> =
+            wanted.iter().filter(|sale| sale.is_open()).flat_map(|sale| &sale.pools).collect();
         rest.retain(|sale| !wanted_pools.contains(&sale.promotion_id));
 
         // A pool has no pools itself, so it follows its members.
@@ -175,7 +182,9 @@ impl Sheet {
             let in_use = used_pools.contains(id).then_some(Obstacle::PoolInUse);
             let obstacle = described.obstacle(sale, options.now).or(in_use);
             if sale.is_open() {
-                used_pools.extend(sale.pools.iter().filter(|_| obstacle.is_some()));
+                if obstacle.is_some() {
+                    used_pools.extend(&sale.pools);
+                }
                 plan.leftovers.push(Leftover {
                     promotion_id: id.clone(),
                     starts_at: sale.starts_at,
@@ -188,8 +197,10 @@ impl Sheet {
 
         // Once the plan has sales, a moved slot is a leftover, and other sales are not its concern.
         let has_no_sales = options.planned.values().all(PlannedJson::is_year_mark);
-        let unplanned = self.rows.iter().flat_map(|row| &row.plan.unplanned);
-        let doubtful: HashSet<String> = unplanned
+        let doubtful: HashSet<String> = self
+            .rows
+            .iter()
+            .flat_map(|row| &row.plan.unplanned)
             .filter(|id| has_no_sales && !described.ids.contains(id.as_str()))
             .cloned()
             .collect();

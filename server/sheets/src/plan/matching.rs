@@ -32,8 +32,8 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
     let is_same = |row: &Row| planned.get(row.id()).map(start_of) == Some(row.time("starts_at"));
 
     let mut used: HashSet<String> = rows.iter().map(|row| row.id().to_owned()).collect();
-    let matched = rows.iter().filter(|row| !by_sku || is_same(row));
-    let matched: HashSet<&str> = matched.map(Row::id).collect();
+    let matched: HashSet<&str> =
+        rows.iter().filter(|row| !by_sku || is_same(row)).map(Row::id).collect();
     let mut free = HashMap::new();
     for (id, sale) in planned.iter().filter(|(id, _)| !matched.contains(id.as_str())) {
         let skus = sale.planned_sku_ids.iter().cloned().collect();
@@ -46,8 +46,9 @@ pub(super) fn match_sales(rows: &mut [Row], planned: &Planned, by_sku: bool) {
             row.rename(id);
         } else if by_sku && planned.contains_key(row.id()) {
             // The sale with this id has moved, so the row is a new sale in the vacated slot.
-            let mut ids = (2..u32::MAX).map(|number| format!("{}-{number}", row.id()));
-            let id = ids.find(|id| !planned.contains_key(id) && used.insert(id.clone()));
+            let id = (2..u32::MAX)
+                .map(|number| format!("{}-{number}", row.id()))
+                .find(|id| !planned.contains_key(id) && used.insert(id.clone()));
             row.rename(&id.expect("a plan has fewer ids than numbers"));
         }
     }
@@ -64,8 +65,8 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned, named: &HashSet<&
         }
     }
 
-    for own in rows.chunk_by_mut(|one, other| one.number == other.number) {
-        let Some((row, slots)) = own.split_first_mut().filter(|(row, _)| row.is_pool) else {
+    for group in rows.chunk_by_mut(|one, other| one.number == other.number) {
+        let Some((row, slots)) = group.split_first_mut().filter(|(row, _)| row.is_pool) else {
             continue;
         };
 
@@ -80,7 +81,9 @@ pub(super) fn match_pools(rows: &mut [Row], planned: &Planned, named: &HashSet<&
         row.rename(&pool.promotion_id);
 
         // The first order fixes a promotion's start.
-        if let Some(promotion) = row.promotion.as_mut().filter(|_| pool.has_orders) {
+        if let Some(promotion) = &mut row.promotion
+            && pool.has_orders
+        {
             promotion["starts_at"] = json!(pool.planned_starts_at);
         }
 

@@ -55,7 +55,7 @@ impl SheetPlan {
         matching::match_pools(rows, planned, &named.collect());
 
         let is_open = |id: &str| planned.get(id).is_some_and(PlannedJson::is_open);
-        let is_old = |number: &u32| mentions.get(number).is_some_and(|own| own.is_old);
+        let is_old = |number: &u32| mentions.get(number).is_some_and(|mention| mention.is_old);
         let mut old_rows: BTreeSet<u32> = table.rows.iter().copied().filter(is_old).collect();
         for row in rows {
             let mention = &mentions[&row.number];
@@ -76,8 +76,12 @@ impl SheetPlan {
             }
         }
 
-        let marks = mentions.values().flat_map(|mention| &mention.year_marks);
-        let new_years = marks.filter(|id| !planned.contains_key(*id)).cloned().collect();
+        let new_years = mentions
+            .values()
+            .flat_map(|mention| &mention.year_marks)
+            .filter(|id| !planned.contains_key(*id))
+            .cloned()
+            .collect();
         Some(SheetPlan {
             name: name.clone(),
             leftovers: Vec::new(),

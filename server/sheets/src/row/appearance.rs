@@ -16,7 +16,8 @@ const STRAY_QUOTE: &str = "quotation marks have joined rows into one cell: remov
 
 impl RowReader<'_> {
     pub(super) fn check_appearance(&mut self) {
-        let (table, cells) = (self.table, self.cells);
+        let table = self.table;
+        let cells = self.cells;
 
         self.check_line();
         for column in &table.columns {
@@ -25,14 +26,15 @@ impl RowReader<'_> {
             }
         }
 
-        let mut read = table.columns.iter().map(|column| cells.at(column.at));
-        if table.encoding == Confidence::Doubtful && !read.all(str::is_ascii) {
+        let mut texts = table.columns.iter().map(|column| cells.at(column.at));
+        if table.encoding == Confidence::Doubtful && !texts.all(str::is_ascii) {
             self.row.warn(Warning::DoubtfulEncoding);
         }
     }
 
     fn check_line(&mut self) {
-        let (filled, fields) = (&self.cells.filled, self.cells.fields);
+        let filled = &self.cells.filled;
+        let fields = self.cells.fields;
         let width = self.table.grid.rows[&self.table.heading_row].fields;
 
         // `1,200` without quotation marks is two fields, and shifts all later fields.
@@ -59,7 +61,8 @@ impl RowReader<'_> {
     }
 
     fn check_cell(&mut self, column: &Column) {
-        let (field, unit) = (column.meaning.field, &column.meaning.unit);
+        let field = column.meaning.field;
+        let unit = &column.meaning.unit;
         let style = self.table.grid.style(self.row.number, column.at);
 
         // Shops strike out the original price as a matter of style.
@@ -113,9 +116,11 @@ impl RowReader<'_> {
         }
 
         let covered = column.at + 1..=style.merged_to_column;
-        let mut others = (self.table.columns.iter()).filter(|other| covered.contains(&other.at));
+        let mut others = self.table.columns.iter().filter(|other| covered.contains(&other.at));
         let is_period = Written::period(self.cells.at(column.at)).is_some();
-        (!is_period && others.any(|other| other.meaning.field.measure().is_some()))
-            .then_some("is merged over several columns: give each column its own value")
+        if !is_period && others.any(|other| other.meaning.field.measure().is_some()) {
+            return Some("is merged over several columns: give each column its own value");
+        }
+        None
     }
 }

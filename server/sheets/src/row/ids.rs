@@ -52,24 +52,25 @@ impl RowReader<'_> {
                 }
                 (IdPart::Column(at), _) => {
                     let text = table.text(self.row.number, at);
-                    let given = Some(text).filter(|text| !trimmed(text).is_empty());
-                    let parsed = given.ok_or_else(missing).and_then(cell::id);
+                    let parsed =
+                        if trimmed(text).is_empty() { Err(missing()) } else { cell::id(text) };
                     let refuse = |error| self.row.refuse_cell(table.heading(at), text, &error);
                     parsed.map_err(refuse).ok()?
                 }
             });
         }
 
-        let id = cell::checked_id(&(parts.join("-") + suffix));
-        let id = id.map_err(|error| self.refuse(Field::Id, &error)).ok()?;
+        let id = cell::checked_id(&(parts.join("-") + suffix))
+            .map_err(|error| self.refuse(Field::Id, &error))
+            .ok()?;
         Some(self.unprotected(id))
     }
 
     /// Removes the protective apostrophe of the row's SKU from an id, unless a promotion has the id
     /// as it is written.
     pub(super) fn unprotected(&self, id: String) -> String {
-        let sku = self.given(Field::Skus);
-        let Some(digits) = sku.and_then(|(cell, _)| cell::protected_sku(cell)) else {
+        let Some(digits) = self.given(Field::Skus).and_then(|(cell, _)| cell::protected_sku(cell))
+        else {
             return id;
         };
 
@@ -91,16 +92,16 @@ impl RowReader<'_> {
         if !self.table.id_parts.is_empty() {
             let (id, schedule) = self.recent_sale().unzip();
             self.row.earlier_id = id;
-            if let Some(Schedule::Slots(own)) = schedule {
-                slots = own;
+            if let Some(Schedule::Slots(recent_slots)) = schedule {
+                slots = recent_slots;
             }
         }
 
-        let known = (self.row.earlier_id.as_ref()).and_then(|id| options.existing.get(id));
-        let time = |name| time_of(&known?[name]);
-        let start = time("starts_at").filter(|_| options.updates());
+        let existing = self.row.earlier_id.as_ref().and_then(|id| options.existing.get(id));
+        let time = |name| time_of(&existing?[name]);
+        let start = if options.updates() { time("starts_at") } else { None };
         let from = match slots.first().zip(slots.last()) {
-            Some((first, last)) if known.is_some() || last.end.timestamp() > options.now => {
+            Some((first, last)) if existing.is_some() || last.end.timestamp() > options.now => {
                 Some(first.start.timestamp())
             }
             _ => start.or(time("created_at")),
@@ -155,8 +156,10 @@ impl UsedIds {
     pub(super) fn claim(&mut self, row: &mut Row, table: &Table<'_>) {
         // A refused row has only the first part of an id that is built.
         let is_whole = table.id_parts.is_empty() || row.problems.is_empty();
-        let id = row.promotion_id.as_ref().filter(|_| is_whole);
-        let (Some(id), Some(column)) = (id, table.column(Field::Id)) else {
+        if !is_whole {
+            return;
+        }
+        let (Some(id), Some(column)) = (&row.promotion_id, table.column(Field::Id)) else {
             return;
         };
 

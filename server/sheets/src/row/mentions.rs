@@ -38,12 +38,12 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
         return Ok(mentions);
     }
 
-    let mut open = HashSet::new();
+    let mut open_sales = HashSet::new();
     for sale in table.options.planned.values().filter(|sale| sale.is_open()) {
         let id = &sale.promotion_id;
         if let Some(start) = sale.planned_starts_at {
             let names = without_start(id).into_iter().chain([id.clone()]);
-            open.extend(names.map(|name| (name, start.timestamp())));
+            open_sales.extend(names.map(|name| (name, start.timestamp())));
         }
     }
 
@@ -51,8 +51,8 @@ pub(crate) fn read_mentions(table: &Table<'_>) -> Result<BTreeMap<u32, Mention>>
     for (&number, _) in table.grid.rows.range(table.heading_row + 1..) {
         let mut mention = RowReader::new(table, number).mention();
         if mention.is_over && table.id_parts.is_empty() {
-            let own = mention.name.clone().zip(mention.starts.first().copied());
-            mention.frees_id = own.is_some_and(|own| !open.contains(&own));
+            let sale = mention.name.clone().zip(mention.starts.first().copied());
+            mention.frees_id = sale.is_some_and(|sale| !open_sales.contains(&sale));
         }
 
         sales += mention.starts.len();
@@ -69,7 +69,7 @@ impl RowReader<'_> {
         self.row.promotion_id.clone_from(&name);
         self.recall_year();
 
-        let whole_id = name.clone().filter(|_| self.table.id_parts.is_empty());
+        let whole_id = if self.table.id_parts.is_empty() { name.clone() } else { None };
         let mut ids = Vec::from_iter(whole_id);
         let (starts, end) = match self.times() {
             Ok(Schedule::Once(start)) => (vec![start], time_of(&self.promotion["ends_at"])),

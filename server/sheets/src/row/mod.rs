@@ -60,7 +60,7 @@ pub(super) struct Rows {
 /// Reads the rows below the headings.
 pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> Result<Rows> {
     let bounds = table.options.bounds;
-    let mut all = Rows::default();
+    let mut result = Rows::default();
     let mut totals = Totals::default();
     let mut used_ids = UsedIds::default();
     let mut samples = Samples::new(bounds);
@@ -68,9 +68,13 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
     let mut sales = 0;
     let mut skus = 0;
 
-    let open = table.options.planned.values().filter(|sale| sale.is_open());
-    let open_starts = open.filter_map(|sale| Some(sale.planned_starts_at?.timestamp()));
-    let open_starts: HashSet<Timestamp> = open_starts.collect();
+    let open_starts: HashSet<Timestamp> = table
+        .options
+        .planned
+        .values()
+        .filter(|sale| sale.is_open())
+        .filter_map(|sale| Some(sale.planned_starts_at?.timestamp()))
+        .collect();
     let is_past = |slot: &Slot| {
         slot.end.timestamp() <= table.options.now && !open_starts.contains(&slot.start.timestamp())
     };
@@ -81,7 +85,7 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
         let quantity = reader.quantity();
 
         if totals.skip(&reader, quantity) {
-            all.total_rows.push(number);
+            result.total_rows.push(number);
             continue;
         }
         if id.is_some() && totals.add(&reader, quantity) {
@@ -96,8 +100,8 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
             && !slots.is_empty()
             && slots.iter().all(is_past)
         {
-            all.past_slots += slots.len();
-            bounds.check_rows(all.past_slots / PAST_SLOTS_PER_ROW)?;
+            result.past_slots += slots.len();
+            bounds.check_rows(result.past_slots / PAST_SLOTS_PER_ROW)?;
             continue;
         }
 
@@ -111,26 +115,26 @@ pub(super) fn read_all(table: &Table<'_>, mentions: &BTreeMap<u32, Mention>) -> 
                 reader.build_id(start.as_ref());
                 vec![reader.finish()]
             }
-            Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut all.past_slots),
+            Schedule::Slots(slots) => reader.into_slot_rows(slots, &mut result.past_slots),
         };
         for mut row in rows {
             keep_literal_terms(&mut row, table);
-            if !mentions.get(&number).is_some_and(|own| own.frees_id) {
+            if !mentions.get(&number).is_some_and(|mention| mention.frees_id) {
                 used_ids.claim(&mut row, table);
             }
             samples.shorten(&mut row);
-            all.rows.push(row);
+            result.rows.push(row);
         }
-        bounds.check_rows(all.rows.len())?;
+        bounds.check_rows(result.rows.len())?;
     }
 
     // A plan without rows may still have leftovers.
-    if all.rows.is_empty() && table.filtered_rows.is_empty() && table.options.plan().is_none() {
+    if result.rows.is_empty() && table.filtered_rows.is_empty() && table.options.plan().is_none() {
         return Err(SheetError::Empty);
     }
 
-    omissions::check(&mut all.rows, table);
-    Ok(all)
+    omissions::check(&mut result.rows, table);
+    Ok(result)
 }
 
 /// Gives a row the [literal terms](Row::literal_terms) that its promotion has, if the import may
@@ -144,20 +148,20 @@ fn keep_literal_terms(row: &mut Row, table: &Table<'_>) {
         return;
     }
 
-    let is_fixed = |known: &&Value| !table.options.update || known["state"] == "ended";
-    let Some(known) = table.existing(id).filter(is_fixed) else {
+    let is_fixed = |existing: &&Value| !table.options.update || existing["state"] == "ended";
+    let Some(existing) = table.existing(id).filter(is_fixed) else {
         return;
     };
 
     for (pointer, literal) in &row.literal_terms {
-        if known.pointer(pointer) == Some(literal) {
+        if existing.pointer(pointer) == Some(literal) {
             let names = pointer.split('/').skip(1);
             *names.fold(&mut *promotion, |value, name| &mut value[name]) = literal.clone();
-        } else if known["state"] == "ended"
-            && known["starts_at"] == promotion["starts_at"]
+        } else if existing["state"] == "ended"
+            && existing["starts_at"] == promotion["starts_at"]
             && promotion
                 .pointer(pointer)
-                .is_some_and(|own| !own.is_null() && known.pointer(pointer) != Some(own))
+                .is_some_and(|term| !term.is_null() && existing.pointer(pointer) != Some(term))
         {
             // The term was edited, so it does not show how the first import read the cell.
             row.outcome = Outcome::Ended;
@@ -231,12 +235,19 @@ impl<'a> RowReader<'a> {
 
     /// Lists the values in the columns that are not read, and the comments on the row's cells.
     fn list_unread(&mut self) {
-        let (table, row) = (self.table, self.row.number);
-        let columns = table.headings.iter().filter(|own| table.is_unread(own.at));
-        let values = columns.map(|own| (own.at, Some(&*own.text), self.cells.at(own.at)));
+        let table = self.table;
+        let row = self.row.number;
+        let values = table
+            .headings
+            .iter()
+            .filter(|heading| table.is_unread(heading.at))
+            .map(|heading| (heading.at, Some(&*heading.text), self.cells.at(heading.at)));
 
-        let comments = table.grid.comments.range((row, 0)..(row + 1, 0));
-        let comments = comments.map(|((_, at), text)| (*at, None, text.as_str()));
+        let comments = table
+            .grid
+            .comments
+            .range((row, 0)..(row + 1, 0))
+            .map(|((_, at), text)| (*at, None, text.as_str()));
 
         let unread = comments.chain(values).filter_map(|(at, heading, text)| {
             let (cell, code) = match heading {
@@ -249,8 +260,8 @@ impl<'a> RowReader<'a> {
         });
         self.row.unread = unread.take(UNREAD_MAX).collect();
 
-        let mut filled = self.cells.filled.iter();
-        if filled.any(|(at, _)| table.suggestion(*at).is_some() && table.is_unread(*at)) {
+        let is_unread_term = |at: u32| table.suggestion(at).is_some() && table.is_unread(at);
+        if self.cells.filled.iter().any(|(at, _)| is_unread_term(*at)) {
             self.row.warn(Warning::UnreadTerm);
         }
     }
@@ -275,7 +286,8 @@ impl<'a> RowReader<'a> {
     fn read<T>(&mut self, field: Field, parse: impl Fn(&str, &Unit) -> Parsed<T>) -> Option<T> {
         let (cell, unit) = self.given(field)?;
 
-        let parsed = match number::gap(cell).filter(|_| is_number(field)) {
+        let gap = if is_number(field) { number::gap(cell) } else { None };
+        let parsed = match gap {
             _ if cell::is_error(cell) => {
                 let reason = "is a formula without a value: open the file in a spreadsheet, \
                               correct or recalculate it, and save it";
@@ -297,9 +309,10 @@ impl<'a> RowReader<'a> {
 
     fn refuse(&mut self, field: Field, error: &CellError) {
         let Some(column) = self.table.column(field) else {
-            return (self.row).refuse(error.code, &format!("the row {}", error.reason));
+            return self.row.refuse(error.code, &format!("the row {}", error.reason));
         };
-        let (heading, text) = (self.table.heading(column.at), self.text(column));
+        let heading = self.table.heading(column.at);
+        let text = self.text(column);
         self.row.refuse_cell(heading, text, error);
     }
 
@@ -324,5 +337,5 @@ impl<'a> RowReader<'a> {
 }
 
 fn is_number(field: Field) -> bool {
-    field.measure().is_some_and(|own| own != Measure::Time)
+    field.measure().is_some_and(|measure| measure != Measure::Time)
 }

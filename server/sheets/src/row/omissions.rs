@@ -14,25 +14,28 @@ const STRICT_IN_PLAN: [Warning; 3] =
     [Warning::NoSku, Warning::SpaceInSku, Warning::NightAfterEndDate];
 
 pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
-    let pools = rows.iter().flat_map(|row| row.texts("pools"));
-    let pools: HashSet<String> = pools.map(str::to_owned).collect();
+    let pools: HashSet<String> =
+        rows.iter().flat_map(|row| row.texts("pools")).map(str::to_owned).collect();
     let has_prices = rows.iter().any(|row| !row.term("price").is_null());
     let is_plan = table.options.plan().is_some();
     let is_sale = |row: &&mut Row| row.promotion.is_some() && !pools.contains(row.id());
 
-    let mut refused = HashSet::new();
+    let mut refused_rows = HashSet::new();
     for row in rows.iter_mut().filter(is_sale) {
         if row.texts("sku_ids").next().is_none() {
             row.warn(Warning::NoSku);
         }
 
-        match table.column(Field::Price).filter(|_| has_prices && row.lacks_price) {
-            Some(column) if is_plan => {
+        if has_prices
+            && row.lacks_price
+            && let Some(column) = table.column(Field::Price)
+        {
+            if is_plan {
                 let error = CellError::new("no_price", Warning::NoPrice.to_string());
                 row.refuse_cell(table.heading(column.at), "", &error);
+            } else {
+                row.warn(Warning::NoPrice);
             }
-            Some(_) => row.warn(Warning::NoPrice),
-            None => {}
         }
 
         for warning in STRICT_IN_PLAN {
@@ -42,12 +45,12 @@ pub(super) fn check(rows: &mut [Row], table: &Table<'_>) {
         }
 
         if !row.problems.is_empty() {
-            refused.insert(row.number);
+            refused_rows.insert(row.number);
         }
     }
 
     for pool in rows.iter_mut().filter(|row| row.is_pool) {
-        if refused.contains(&pool.number) {
+        if refused_rows.contains(&pool.number) {
             pool.refuse("doubtful", "the slots of this pool are refused");
         }
     }

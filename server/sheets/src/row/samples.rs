@@ -27,7 +27,7 @@ impl Samples {
 
     /// Counts the samples and problems of a row, and drops most of them if there are too many.
     pub(super) fn shorten(&mut self, row: &mut Row) {
-        self.left = (self.left).saturating_sub(row.unread.len() + row.problems.len());
+        self.left = self.left.saturating_sub(row.unread.len() + row.problems.len());
 
         let mut kinds = Vec::new();
         row.unread.retain(|unread| {
@@ -44,8 +44,10 @@ impl Samples {
     }
 
     fn is_first_of_column(&mut self, unread: &Unread) -> bool {
-        let cell = unread.cell.as_ref().filter(|_| unread.heading.is_some());
-        let letters = cell.map(|cell| cell.trim_end_matches(char::is_numeric));
-        letters.is_some_and(|letters| self.columns.insert(letters.to_owned()))
+        let (Some(cell), Some(_)) = (&unread.cell, &unread.heading) else {
+            return false;
+        };
+        let letters = cell.trim_end_matches(char::is_numeric);
+        self.columns.insert(letters.to_owned())
     }
 }

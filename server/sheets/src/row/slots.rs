@@ -119,8 +119,9 @@ impl RowReader<'_> {
                     ends.len() == daily.len() && ends.iter().chain(&daily).all(is_single)
                 };
                 let reason = "does not have one time of day for the end of each slot";
-                let ends = Written::slots(cell).filter(fits);
-                ends.ok_or_else(|| CellError::new("not_a_time", reason))
+                Written::slots(cell)
+                    .filter(fits)
+                    .ok_or_else(|| CellError::new("not_a_time", reason))
             })?;
             for (slot, (end, _)) in daily.iter_mut().zip(ends) {
                 slot.1 = Some(end);
@@ -160,9 +161,12 @@ impl RowReader<'_> {
         let first = self.instant(Field::StartDay, &at_noon(first), zone, None)?;
         let last = self.instant(field, &at_noon(last), zone, Some(&first))?;
 
-        let series = first.date().series(Days::new().days(1));
-        let dates = series.take_while(|date| *date <= last.date());
-        let dates: Vec<Date> = dates.take(DAYS_MAX + 1).collect();
+        let dates: Vec<Date> = first
+            .date()
+            .series(Days::new().days(1))
+            .take_while(|date| *date <= last.date())
+            .take(DAYS_MAX + 1)
+            .collect();
 
         let error = match dates.len() {
             0 => CellError::new("ends_before_start", "is before the first day"),
@@ -179,12 +183,12 @@ impl RowReader<'_> {
     /// because staff may have extended one.
     pub(super) fn into_slot_rows(mut self, slots: Vec<Slot>, past: &mut usize) -> Vec<Row> {
         let is_shared = self.table.slots() == Some(SlotQuantity::Shared);
-        let first = slots.first().filter(|_| is_shared);
+        let first = if is_shared { slots.first() } else { None };
         let pool_id = first.and_then(|slot| self.id_at(Some(&slot.start), POOL_SUFFIX));
         let pool = pool_id.as_ref().map(|id| self.pool_row(id, &slots));
 
-        let ids = slots.iter().map(|slot| self.id_at(Some(&slot.start), ""));
-        let ids: Vec<String> = ids.flatten().collect();
+        let ids: Vec<String> =
+            slots.iter().filter_map(|slot| self.id_at(Some(&slot.start), "")).collect();
 
         let now = self.table.options.now;
         let is_plan = self.table.options.plan().is_some();
@@ -194,8 +198,8 @@ impl RowReader<'_> {
         };
 
         if let Some(id) = pool_id {
-            let own = promotion["pools"].as_array().cloned().unwrap_or_default();
-            promotion["pools"] = own.into_iter().chain([id.into()]).collect();
+            let pools = promotion["pools"].as_array().cloned().unwrap_or_default();
+            promotion["pools"] = pools.into_iter().chain([id.into()]).collect();
         }
 
         let is_over = |slot: &Slot| slot.end.timestamp() <= now;

@@ -14,22 +14,22 @@ impl RowReader<'_> {
     /// Sets `price`. If the row has only a sale price, that also serves as the original price.
     pub(super) fn price(&mut self) {
         let both = [Field::OriginalPrice, Field::Price];
-        let given = both.map(|field| self.given(field));
+        let cells = both.map(|field| self.given(field));
 
         // A shop's export has 0 for a product without an original price.
         let is_zero = |(cell, _): (&str, &Unit)| {
             let mut digits = cell.chars().filter(|c| c.is_numeric()).peekable();
             digits.peek().is_some() && digits.all(|digit| digit == '0')
         };
-        if given[1].is_none() && given[0].is_none_or(is_zero) {
-            let cell = self.table.column(Field::Price).map(|own| self.text(own));
+        if cells[1].is_none() && cells[0].is_none_or(is_zero) {
+            let cell = self.table.column(Field::Price).map(|column| self.text(column));
             let is_meant = |cell| cell::is_one_of(&cell::normalized(cell), "none|无");
             self.row.lacks_price = cell.is_some_and(|cell| !is_meant(cell));
             return self.set(Field::Price, Value::Null);
         }
 
         self.require(Field::Price, "the sale price (活动价)");
-        let mut amounts = given.into_iter().flatten();
+        let mut amounts = cells.into_iter().flatten();
         let currency = self
             .read(Field::Currency, |cell, _| money::currency(cell))
             .or_else(|| self.table.options.currency.clone())
@@ -52,7 +52,7 @@ impl RowReader<'_> {
     /// Sets the fields that each come from a single cell, except the quantity.
     pub(super) fn other_terms(&mut self) {
         let declared = self.table.options.channels.as_deref();
-        for &field in Field::ALL.iter().filter(|own| **own != Field::Quantity) {
+        for &field in Field::ALL.iter().filter(|field| **field != Field::Quantity) {
             match field.spec().form {
                 Form::Title => self.term(field, |cell, _| cell::title(cell)),
                 Form::Channels => self.term(field, |cell, _| cell::channels(cell, declared)),
@@ -77,15 +77,18 @@ impl RowReader<'_> {
         }
 
         if !self.promotion["rate"].is_null() {
-            let for_callers = [Field::RatePerPin, Field::RatePerIp].map(|own| self.given(own));
+            let for_callers = [Field::RatePerPin, Field::RatePerIp].map(|field| self.given(field));
             if for_callers.iter().all(Option::is_none) {
                 self.require(Field::RateAttempts, "the attempts of its rate limit");
             }
             self.require(Field::RateWindow, "the window of its rate limit");
         }
 
-        let mut given = Field::ALL.iter().filter(|own| self.given(**own).is_some());
-        if given.any(|own| *own == Field::DrawAt || own.spec().path.starts_with("waiting_list.")) {
+        let needs_waiting_list = Field::ALL
+            .iter()
+            .filter(|field| self.given(**field).is_some())
+            .any(|field| *field == Field::DrawAt || field.spec().path.starts_with("waiting_list."));
+        if needs_waiting_list {
             self.require(Field::WaitingList, "the size of its waiting list");
         }
     }
@@ -140,8 +143,7 @@ fn key_limits(cell: &str, unit: &Unit) -> Parsed<Value> {
     let list = cell::unguarded(cell).unwrap_or(cell.into());
     let mut limits = Map::new();
     for pair in list.split(COMMAS).filter(|pair| !trimmed(pair).is_empty()) {
-        let parts = pair.split_once(['=', '＝', ':', '：']);
-        let (name, units) = parts.ok_or_else(invalid)?;
+        let (name, units) = pair.split_once(['=', '＝', ':', '：']).ok_or_else(invalid)?;
         let units = json!(count(units, unit, 1..=QUANTITY_MAX)?);
         if limits.insert(trimmed(name).to_owned(), units).is_some() {
             return Err(invalid());

@@ -99,7 +99,10 @@ impl RowReader<'_> {
             _ => self.moment(end, starts_at.as_ref())?,
         };
 
-        if let Some((field, _)) = end.filter(|_| ends_at.is_some() && ends_at <= starts_at) {
+        if let Some((field, _)) = end
+            && ends_at.is_some()
+            && ends_at <= starts_at
+        {
             let error = CellError::new("ends_before_start", "does not end later than the start");
             self.refuse(field, &error);
         }
@@ -117,8 +120,9 @@ impl RowReader<'_> {
         mut day: Written,
         start: Option<&Zoned>,
     ) -> Result<Option<Zoned>> {
-        let (table, options) = (self.table, self.table.options);
-        let style = (table.column(field)).map(|own| table.grid.style(self.row.number, own.at));
+        let table = self.table;
+        let options = self.table.options;
+        let style = table.column(field).map(|column| table.grid.style(self.row.number, column.at));
         let is_included = options.plan().is_some() || options.saved.includes_end_date;
         if !is_included || style.is_some_and(|style| style.shows_midnight) {
             self.row.warn(Warning::EndsAsDayBegins);
@@ -152,11 +156,12 @@ impl RowReader<'_> {
     /// cell may hold a period. Returns the time, and the end of the period if there is one.
     fn written(&mut self, clock: Field, may_end: bool) -> (FieldAndTime, FieldAndTime) {
         let field = self.given(clock).map_or(clock.day(), |_| clock);
-        let day = self.given(clock.day()).filter(|_| field != clock.day());
-        let is_wide = (self.table.column(field)).is_some_and(|own| own.meaning.is_among(PERIODS));
+        let day = if field == clock.day() { None } else { self.given(clock.day()) };
+        let is_wide =
+            self.table.column(field).is_some_and(|column| column.meaning.is_among(PERIODS));
 
         let orders = &self.table.date_orders;
-        let read = self.read(field, |cell, _| {
+        let times = self.read(field, |cell, _| {
             let (from, until) = if may_end {
                 Written::time_or_period(cell)?
             } else {
@@ -178,7 +183,7 @@ impl RowReader<'_> {
             Ok((day.map_or(Ok(from), |day| from.on_day(day))?, until))
         });
 
-        let (from, until) = read.unzip();
+        let (from, until) = times.unzip();
         (Some(field).zip(from), Some(field).zip(until.flatten()))
     }
 
@@ -202,9 +207,11 @@ impl RowReader<'_> {
         }
 
         let default = self.table.options.time_zone.clone();
-        let units = [field, field.day()].map(|field| self.given(field).map(|(_, unit)| unit));
-        let mut units = units.into_iter().flatten();
-        let Some(named) = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some())
+        let mut units = [field, field.day()]
+            .map(|field| self.given(field).map(|(_, unit)| unit))
+            .into_iter()
+            .flatten();
+        let Some(unit) = units.find(|unit| unit.zone.is_some() || unit.unknown_name.is_some())
         else {
             return default.map(Some).ok_or_else(|| {
                 let at = self.table.column(field).map_or(0, |column| column.at);
@@ -214,8 +221,8 @@ impl RowReader<'_> {
             });
         };
 
-        let name = named.unknown_name.as_deref().unwrap_or_default();
-        let zone = (named.zone.clone()).or(default.filter(|zone| has_abbreviation(zone, name)));
+        let name = unit.unknown_name.as_deref().unwrap_or_default();
+        let zone = unit.zone.clone().or(default.filter(|zone| has_abbreviation(zone, name)));
         if zone.is_none() {
             let reason = "is in an unknown time zone: write a heading such as Start (UTC+8)";
             self.refuse(field, &CellError::new("unknown_zone", reason));
@@ -238,14 +245,12 @@ impl RowReader<'_> {
         }
 
         let options = self.table.options;
-        let key = self.year_key(written).filter(|_| start.is_none());
-        let stored = key.as_ref().and_then(|key| key.stored_year(&options.planned));
+        let key = if start.is_none() { self.year_key(written) } else { None };
+        let stored_year = key.as_ref().and_then(|key| key.stored_year(&options.planned));
         let today = zone.to_datetime(start.map_or(self.today, Zoned::timestamp)).date();
-        let from = stored.and_then(|year| Date::new(year, 1, 1).ok());
-        let from = from.or(Some(today));
+        let from = stored_year.and_then(|year| Date::new(year, 1, 1).ok()).or(Some(today));
 
-        let at = written.instant(zone, from);
-        let at = at.map_err(|error| self.refuse(field, &error)).ok()?;
+        let at = written.instant(zone, from).map_err(|error| self.refuse(field, &error)).ok()?;
 
         if let Some((key, date)) = key.zip(written.date(from)) {
             // Only 29 February can be so far ahead.

@@ -21,10 +21,9 @@ pub(crate) use shape::{Span, Written};
 
 /// Parses a time zone name such as `Asia/Shanghai`, or an offset such as `+08:00` or `UTC+8`.
 pub fn zone(text: &str) -> Result<TimeZone, String> {
-    let fixed = offset(&normalized(text)).map(TimeZone::fixed);
-    let known = fixed.or_else(|| TimeZone::get(text).ok());
+    let zone = offset(&normalized(text)).map(TimeZone::fixed).or_else(|| TimeZone::get(text).ok());
     let advice = "write a name such as Asia/Shanghai, or an offset such as +08:00";
-    known.ok_or_else(|| format!("{text:?} is not a time zone that this machine knows: {advice}"))
+    zone.ok_or_else(|| format!("{text:?} is not a time zone that this machine knows: {advice}"))
 }
 
 fn offset(text: &str) -> Option<Offset> {

@@ -54,14 +54,16 @@ pub(crate) struct DateOrders {
 
 impl DateOrders {
     pub(crate) fn of<'a>(stated: Option<DateOrder>, cells: impl Iterator<Item = &'a str>) -> Self {
-        let times = cells.filter_map(|cell| Written::time_or_period(cell).ok());
-        let times = times.flat_map(|(from, until)| [Some(from), until]).flatten();
-        let proved = times.filter_map(|time| match time.evidence {
-            Evidence::Proves(separator, order) => Some((separator, order)),
-            _ => None,
-        });
-
-        let proved = proved.collect();
+        let times = cells
+            .filter_map(|cell| Written::time_or_period(cell).ok())
+            .flat_map(|(from, until)| [Some(from), until])
+            .flatten();
+        let proved = times
+            .filter_map(|time| match time.evidence {
+                Evidence::Proves(separator, order) => Some((separator, order)),
+                _ => None,
+            })
+            .collect();
         DateOrders { stated, proved }
     }
 
@@ -71,8 +73,11 @@ impl DateOrders {
     }
 
     fn proved_for(&self, is_separator: impl Fn(char) -> bool) -> Option<DateOrder> {
-        let proofs = self.proved.iter().filter(|(own, _)| is_separator(*own));
-        let mut orders = proofs.map(|(_, order)| *order);
+        let mut orders = self
+            .proved
+            .iter()
+            .filter(|(separator, _)| is_separator(*separator))
+            .map(|(_, order)| *order);
         let first = orders.next()?;
         orders.all(|order| order == first).then_some(first)
     }
@@ -85,7 +90,8 @@ impl DateOrders {
                 return Err(CellError::new("unclear_time", reason));
             }
             Evidence::Open(_) | Evidence::ShortYear => {
-                let proved = || self.proved_for(|own| time.evidence == Evidence::Open(own));
+                let proved =
+                    || self.proved_for(|separator| time.evidence == Evidence::Open(separator));
                 let order = self.stated.or_else(proved).ok_or_else(ambiguous_date)?;
                 if order == DateOrder::DayFirst {
                     time.day = time.day.map(|(year, first, second)| (year, second, first));

@@ -70,12 +70,13 @@ impl Written {
         let (day, evidence, rest) = split_day(&parts)?;
 
         let has_clock = !rest.is_empty() || hours.is_some() || day.is_none();
-        let clock = has_clock.then(|| clock(rest, hours).ok_or_else(not_a_time));
+        let clock = if has_clock { Some(clock(rest, hours).ok_or_else(not_a_time)?) } else { None };
+
         Ok(Written {
             day,
             evidence,
             weekday: weekday.map(|number| number as i8),
-            clock: clock.transpose()?,
+            clock,
             hours,
             offset,
         })
@@ -84,8 +85,10 @@ impl Written {
 
 /// The number of the month whose English name starts with `word`. `word` needs at least 3 letters.
 pub(in crate::cell) fn month_named(word: &str) -> Option<usize> {
-    let found = MONTHS.split('|').position(|month| month.starts_with(word));
-    found.filter(|_| word.len() >= 3).map(|index| index + 1)
+    if word.len() < 3 {
+        return None;
+    }
+    MONTHS.split('|').position(|month| month.starts_with(word)).map(|index| index + 1)
 }
 
 fn split_offset(text: &str) -> (&str, Option<Offset>) {
@@ -95,9 +98,12 @@ fn split_offset(text: &str) -> (&str, Option<Offset>) {
         let is_iso = |pair: &[u8]| pair[0].is_ascii_digit() && pair[1] == b't';
         let may_be_until = after.starts_with('-') && !before.as_bytes().windows(2).any(is_iso);
         let colons = if may_be_until { 2 } else { 1 };
-        let offset = offset(after).filter(|_| before.matches(':').count() >= colons)?;
-        Some((before, Some(offset)))
+        if before.matches(':').count() < colons {
+            return None;
+        }
+        Some((before, Some(offset(after)?)))
     };
+
     text.char_indices().find_map(split).unwrap_or((text, None))
 }
 
@@ -129,8 +135,7 @@ fn with_numeric_date(text: &str) -> Option<String> {
         return Some(format!("{}-{}-{}{rest}", &day[..4], &day[4..6], &day[6..]));
     }
 
-    let mut words = text.split(|c: char| !c.is_ascii_alphabetic());
-    let name = words.find(|word| word.len() >= 3)?;
+    let name = text.split(|c: char| !c.is_ascii_alphabetic()).find(|word| word.len() >= 3)?;
     let month = month_named(name)?;
     let text = text.replacen(name, " ", 1) + " ";
 
@@ -146,8 +151,8 @@ fn with_numeric_date(text: &str) -> Option<String> {
 /// Takes the date from the start of the parts, if there is one.
 fn split_day<'a>(parts: &'a [Part<'a>]) -> Parsed<(Option<Day>, Evidence, &'a [Part<'a>])> {
     let starts_with = |marks: &[&str]| {
-        let mut pairs = parts.iter().zip(marks);
-        parts.len() >= marks.len() && pairs.all(|((_, mark), marks)| is_one_of(mark, marks))
+        parts.len() >= marks.len()
+            && parts.iter().zip(marks).all(|((_, mark), marks)| is_one_of(mark, marks))
     };
 
     // 10-14 and 11.30 count as dates only if a time of day follows. Alone, they could be a range of
@@ -199,10 +204,13 @@ fn clock(parts: &[Part<'_>], hours: Option<&Range<i8>>) -> Option<SignedDuration
     let between = [":|时|点", ":|分", "."];
     let after_hour = hours.map_or("时|点", |_| "|时|点");
     let is_marked = is_one_of(last, [after_hour, "|分", "|秒", ""].get(others.len())?)
-        && (others.iter().zip(between)).all(|((_, mark), marks)| is_one_of(mark, marks));
+        && others.iter().zip(between).all(|((_, mark), marks)| is_one_of(mark, marks));
+    if !is_marked {
+        return None;
+    }
 
     let digits = |at: usize| parts.get(at).map_or("0", |(digits, _)| digits);
-    let number = |at| digits(at).parse::<i8>().ok().filter(|_| is_marked);
+    let number = |at| digits(at).parse::<i8>().ok();
     let ms: i32 = format!("{:0<3.3}", digits(3)).parse().ok()?;
     let hour = hours.map_or(number(0), |hours| in_part_of_day(number(0)?, hours))?;
     let rest = Time::new(0, number(1)?, number(2)?, ms * 1_000_000).ok()?;

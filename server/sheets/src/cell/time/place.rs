@@ -42,18 +42,19 @@ pub(crate) enum Place {
 
 /// The names of all places.
 fn names() -> impl Iterator<Item = &'static str> {
-    let lists = PLACES.into_iter().map(|(names, _)| names).chain([UNCLEAR]);
-    lists.flat_map(|names| names.split('|'))
+    PLACES.into_iter().map(|(names, _)| names).chain([UNCLEAR]).flat_map(|names| names.split('|'))
 }
 
 impl Place {
     /// Whether a normalized text speaks of the time of a place, as `UK time` and `日本时间` do. In
     /// `UK launch` and `日本馆`, the place may be a section of the shop.
     pub(crate) fn is_time_in(text: &str) -> bool {
-        let mut starts = (["时间", "时区", " time"].into_iter())
+        let mut prefixes = ["时间", "时区", " time"]
+            .into_iter()
             .flat_map(|word| text.match_indices(word))
             .map(|(at, _)| &text[..at]);
-        mentions(text, "美东|美西") || starts.any(|start| names().any(|name| start.ends_with(name)))
+        mentions(text, "美东|美西")
+            || prefixes.any(|prefix| names().any(|name| prefix.ends_with(name)))
     }
 
     /// Whether a normalized word of a remark may state a time zone by a place. Chinese has no
@@ -64,10 +65,10 @@ impl Place {
 
     /// The place that a normalized text names, if any.
     pub(crate) fn named_in(text: &str) -> Option<Self> {
-        let mut named = PLACES.iter().filter(|(names, _)| mentions(text, names));
+        let mut places = PLACES.iter().filter(|(names, _)| mentions(text, names));
         // "Eastern Australia" is not in America, but "US Eastern" is.
         let is_elsewhere = mentions(text, "australia|australian|europe|european|asia");
-        match (named.next(), named.next()) {
+        match (places.next(), places.next()) {
             (Some((_, zone)), None) if !is_elsewhere => {
                 Some(TimeZone::get(zone).map_or(Place::Unclear, Place::In))
             }

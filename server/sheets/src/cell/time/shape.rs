@@ -49,8 +49,7 @@ impl Written {
             return Some(interval);
         }
 
-        let mut marks = UNTIL.iter().flat_map(|mark| text.match_indices(mark));
-        marks.find_map(|(at, mark)| {
+        UNTIL.iter().flat_map(|mark| text.match_indices(mark)).find_map(|(at, mark)| {
             let (start, end) = (&text[..at], &text[at + mark.len()..]);
             let until = Self::parse(end).ok()?;
 
@@ -79,9 +78,9 @@ impl Written {
         if let Ok(length) = end.parse::<jiff::Span>()
             && end.starts_with('p')
         {
-            let length = length.to_duration(SpanRelativeTo::days_are_24_hours());
-            let clock = from.clock.unwrap_or_default().checked_add(length.ok()?);
-            return Some((from, Written { clock: Some(clock?), ..from }));
+            let length = length.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+            let clock = from.clock.unwrap_or_default().checked_add(length)?;
+            return Some((from, Written { clock: Some(clock), ..from }));
         }
 
         let mut until = Self::parse(end).ok()?;
@@ -100,24 +99,26 @@ impl Written {
 
     /// Parses a date or a range of dates, without times of day.
     pub(crate) fn days(cell: &str) -> Option<Span> {
-        let is_day = |own: &Self| own.clock.is_none();
-        let span = Self::time_or_period(cell).ok();
-        span.filter(|(from, until)| is_day(from) && until.iter().all(is_day))
+        let is_day = |time: &Self| time.clock.is_none();
+        Self::time_or_period(cell)
+            .ok()
+            .filter(|(from, until)| is_day(from) && until.iter().all(is_day))
     }
 
     /// Parses one or more time slots without a date, such as `10:00-12:00, 20:00-22:00`.
     pub(crate) fn slots(cell: &str) -> Option<Vec<Span>> {
-        let is_clock = |own: &Self| own.day.is_none() && own.weekday.is_none();
+        let is_clock = |time: &Self| time.day.is_none() && time.weekday.is_none();
         let slot = |text: &str| {
-            let span = Self::time_or_period(text).ok();
-            span.filter(|(from, until)| is_clock(from) && until.iter().all(is_clock))
+            Self::time_or_period(text)
+                .ok()
+                .filter(|(from, until)| is_clock(from) && until.iter().all(is_clock))
         };
 
         let text = cell.replace(['|', '&', '和'], ",").replace(" and ", ",");
         let mut slots = Vec::new();
         for part in text.split(COMMAS).filter(|part| !part.trim().is_empty()) {
             match slot(part) {
-                Some(one) => slots.push(one),
+                Some(span) => slots.push(span),
                 None => {
                     for word in part.split([' ', '/']).filter(|word| !word.is_empty()) {
                         slots.push(slot(word)?);
@@ -148,13 +149,13 @@ impl Written {
     /// Detects an ambiguous cell such as `2027-11-11 10:00:00-12:00`. Its `-12:00` could be the end
     /// of a period or a UTC offset. Returns the hour after the hyphen.
     pub(crate) fn end_or_offset(cell: &str) -> Option<i64> {
-        let start = Self::parse(cell).ok().filter(|own| own.offset.is_some())?;
+        let start = Self::parse(cell).ok().filter(|time| time.offset.is_some())?;
         let text = normalized(cell);
         let (before, after) = text.rsplit_once('-')?;
 
         let end = Self::parse(after).ok().filter(|end| end.day.is_none())?;
         let is_end = !before.contains(['t', 'u']) && end.clock > start.clock;
-        Some(end.clock?.as_hours()).filter(|_| is_end)
+        if is_end { Some(end.clock?.as_hours()) } else { None }
     }
 
     /// Whether the cell is a date without a time of day.
@@ -171,9 +172,12 @@ impl Written {
     /// Adds the date from a separate cell, which was parsed into `other`.
     pub(crate) fn on_day(mut self, other: Parsed<Self>) -> Parsed<Self> {
         let Some((year, month, day)) = self.day else {
-            let other = Some(other?).filter(|own| own.clock.is_none());
-            let other = other.ok_or_else(not_a_time)?;
-            (self.day, self.weekday) = (other.day, self.weekday.or(other.weekday));
+            let other = other?;
+            if other.clock.is_some() {
+                return Err(not_a_time());
+            }
+            self.day = other.day;
+            self.weekday = self.weekday.or(other.weekday);
             return Ok(self);
         };
 
@@ -199,12 +203,15 @@ impl Written {
 
         // A start at 24:00 is already on the next day.
         let from = start.clock.filter(|from| from.as_hours() < 24);
-        if let Some(hours) = start.hours.filter(|_| Some(clock) <= from) {
+        if let Some(hours) = start.hours
+            && Some(clock) <= from
+        {
             let hour = clock.as_hours() as i8;
-            let in_same_part = in_part_of_day(hour, hours).filter(|_| self.hours.is_none());
+            let in_same_part =
+                if self.hours.is_none() { in_part_of_day(hour, hours) } else { None };
             let is_overnight = hours.end > 24 && hour < 7;
-            let meant = in_same_part.unwrap_or(hour + 24 * i8::from(is_overnight));
-            self.clock = Some(clock + SignedDuration::from_hours((meant - hour).into()));
+            let meant_hour = in_same_part.unwrap_or(hour + 24 * i8::from(is_overnight));
+            self.clock = Some(clock + SignedDuration::from_hours((meant_hour - hour).into()));
         }
     }
 
@@ -239,7 +246,7 @@ impl Written {
         }
 
         let date = self.date(today).ok_or_else(not_a_time)?;
-        if (self.weekday).is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {
+        if self.weekday.is_some_and(|named| named != date.weekday().to_monday_zero_offset()) {
             let reason = format!("is a {:?}, not the weekday that it names", date.weekday());
             return Err(CellError::new("other_day", reason));
         }
@@ -251,7 +258,7 @@ impl Written {
     pub(crate) fn date(&self, today: Option<Date>) -> Option<Date> {
         let (year, month, day) = self.day?;
         let in_year = |year| Date::new(year, month.try_into().ok()?, day.try_into().ok()?).ok();
-        let Some(today) = today.filter(|_| year.is_none()) else {
+        let (None, Some(today)) = (year, today) else {
             return in_year(year?);
         };
 
@@ -262,8 +269,7 @@ impl Written {
 
 fn in_range(at: Option<Zoned>) -> Parsed<Zoned> {
     let range = 0..=TIME_MS_MAX.cast_signed();
-    let at = at.filter(|at| range.contains(&at.timestamp().as_millisecond()));
-    at.ok_or_else(out_of_range)
+    at.filter(|at| range.contains(&at.timestamp().as_millisecond())).ok_or_else(out_of_range)
 }
 
 fn out_of_range() -> CellError {

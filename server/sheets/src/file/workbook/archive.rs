@@ -47,17 +47,19 @@ impl Archive {
         }
 
         let size = format!("more than {} MiB unpacked", bytes_max >> 20);
-        let (mut parts, mut left) = (Vec::new(), bytes_max);
+        let mut parts = Vec::new();
+        let mut bytes_left = bytes_max;
         for index in 0..archive.len() {
             let part = archive.by_index(index).map_err(damaged)?;
             let name = part.name().map_err(damaged)?.to_lowercase();
 
-            let (mut part, mut content) = (part.take(left as u64 + 1), Vec::new());
-            if part.read_to_end(&mut content).map_err(damaged)? > left {
+            let mut part = part.take(bytes_left as u64 + 1);
+            let mut content = Vec::new();
+            if part.read_to_end(&mut content).map_err(damaged)? > bytes_left {
                 return Err(SheetError::TooLarge(size));
             }
 
-            left -= content.len();
+            bytes_left -= content.len();
             parts.push((name.replace('\\', "/"), content));
         }
         Ok(Archive(parts))
@@ -71,8 +73,8 @@ impl Archive {
         mut visit: impl FnMut(&str, Element<'_>) -> Result<()>,
     ) -> Result<bool> {
         let path = path.trim_start_matches(['.', '/']).to_lowercase();
-        let found = self.0.iter().filter(|(name, _)| name.ends_with(&path));
-        let Some((_, xml)) = found.min_by_key(|(name, _)| name.len()) else {
+        let candidates = self.0.iter().filter(|(name, _)| name.ends_with(&path));
+        let Some((_, xml)) = candidates.min_by_key(|(name, _)| name.len()) else {
             return Ok(false);
         };
 
@@ -82,11 +84,12 @@ impl Archive {
 
         // `open` is the stack of unclosed element names. `record` is the unclosed element of
         // `RECORDS`, if any, with its depth.
-        let (mut open, mut record) = (Vec::<String>::new(), None::<(usize, Element<'_>)>);
+        let mut open = Vec::<String>::new();
+        let mut record = None::<(usize, Element<'_>)>;
         loop {
             let is_content = matches!(&open[..], [.., parent, name]
                 if parent != "rPh" && is_one_of(name, "t|v"));
-            let content = record.as_mut().filter(|_| is_content);
+            let content = if is_content { record.as_mut() } else { None };
 
             match (reader.read_event().map_err(damaged)?, content) {
                 (Event::Start(tag), _) if open.len() < DEPTH_MAX => {
@@ -134,11 +137,13 @@ impl Element<'_> {
 
     /// The value of an attribute, in any namespace, or an empty string.
     pub(super) fn text(&self, name: &str) -> String {
-        let mut attributes = self.tag.attributes();
-        let mut attributes = attributes.with_checks(false).map_while(Result::ok);
-        let found = attributes.find(|attribute| attribute.key.local_name().as_ref() == name);
-        let value = found.and_then(|found| Some(unescape(&found.value).ok()?.into_owned()));
-        value.unwrap_or_default()
+        self.tag
+            .attributes()
+            .with_checks(false)
+            .map_while(Result::ok)
+            .find(|attribute| attribute.key.local_name().as_ref() == name)
+            .and_then(|attribute| Some(unescape(&attribute.value).ok()?.into_owned()))
+            .unwrap_or_default()
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u32> {

@@ -50,7 +50,8 @@ struct Book {
 pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened> {
     let archive = Archive::unpack(bytes, bounds.bytes)?;
 
-    let (mut book, mut budget) = (Book::default(), Budget::new(bounds));
+    let mut book = Book::default();
+    let mut budget = Budget::new(bounds);
     for path in SHARED_PARTS.split(' ') {
         let is_found = archive.walk(path, |section, element| {
             budget.charge(element.content.len())?;
@@ -62,7 +63,9 @@ pub(super) fn read(bytes: &[u8], bounds: FileBounds) -> Result<Opened> {
         }
     }
 
-    let (mut visible, mut hidden, mut budget) = (Vec::new(), Vec::new(), Budget::new(bounds));
+    let mut visible = Vec::new();
+    let mut hidden = Vec::new();
+    let mut budget = Budget::new(bounds);
     for [name, state, id] in &book.sheets {
         match state.as_str() {
             "hidden" => hidden.push(name.clone()),

@@ -16,12 +16,17 @@ const COLUMNS_MAX: u32 = 1 << 14;
 /// Days from 1900 to the year 10000, which is the end of the calendar in spreadsheets.
 const DAYS_MAX: f64 = 2_958_466.0;
 
+/// What a spreadsheet shows for a date outside its calendar.
+const OUT_OF_CALENDAR: &str = "########";
+
 impl Book {
     pub fn read_sheet(&self, archive: &Archive, path: &str, budget: &mut Budget) -> Result<Grid> {
-        let (mut grid, mut merges) = (Grid::default(), Vec::new());
+        let mut grid = Grid::default();
+        let mut merges = Vec::new();
 
         // A row or cell without a position follows the one before it.
-        let (mut next, mut oddity) = ((0_u32, 0), None);
+        let mut next = (0_u32, 0);
+        let mut oddity = None;
         let is_found = archive.walk(path, |section, element| {
             let is_hidden =
                 |size| element.flag("hidden") == Some(true) || element.number(size) == Some(0);
@@ -53,7 +58,9 @@ impl Book {
             }
             Ok(())
         })?;
-        is_found.then_some(()).ok_or(damaged("a sheet is absent"))?;
+        if !is_found {
+            return Err(damaged("a sheet is absent"));
+        }
 
         for cells in grid.rows.values_mut() {
             cells.filled.sort_by_key(|(column, _)| *column);
@@ -63,34 +70,21 @@ impl Book {
         }
         grid.rows.retain(|_, cells| !cells.filled.is_empty());
 
-        let (file, mut comments) = (path.rsplit('/').next().unwrap_or(path), None);
-        archive.walk(&format!("_rels/{file}.rels"), |_, relation| {
-            if relation.text("Type").ends_with("/comments") {
-                comments = Some(relation.text("Target"));
-            }
-            Ok(())
-        })?;
-        if let Some(path) = comments {
-            archive.walk(&path, |_, comment| {
-                budget.charge(comment.content.len())?;
-                let cell = position(&comment.text("ref"));
-                (grid.comments).extend(cell.map(|cell| (cell, comment.content)));
-                Ok(())
-            })?;
-        }
-
+        read_comments(archive, path, &mut grid, budget)?;
         Ok(grid)
     }
 
     /// The text of a cell, and how it is displayed.
     fn cell(&self, cell: &Element<'_>) -> (String, Style) {
-        let own_style = self.styles.get(cell.number("s").unwrap_or(0) as usize);
-        let [format, font] = own_style.copied().unwrap_or_default();
-        let code = self.formats.get(&format);
-        let code = code.map_or(number_format::built_in(format), String::as_str);
+        let cell_style = self.styles.get(cell.number("s").unwrap_or(0) as usize);
+        let [format, font] = cell_style.copied().unwrap_or_default();
+        let code =
+            self.formats.get(&format).map_or(number_format::built_in(format), String::as_str);
 
-        let (kind, value) = (cell.text("t"), cell.content.trim());
-        let (mut style, mut is_partly_struck) = (Style::default(), cell.is_struck);
+        let kind = cell.text("t");
+        let value = cell.content.trim();
+        let mut style = Style::default();
+        let mut is_partly_struck = cell.is_struck;
 
         // Libraries that write workbooks cannot evaluate formulas. In place of the result, they
         // store nothing, an empty string or 0.
@@ -110,8 +104,10 @@ impl Book {
                 style.is_marked_utc = value.ends_with('Z');
                 let text = value.trim_end_matches('Z');
                 let is_date = number_format::is_time(code) && !number_format::has_hours(code);
-                let date = text.trim_end_matches(['0', ':', '.']).strip_suffix('T');
-                date.filter(|_| is_date).unwrap_or(text).to_owned()
+                match text.trim_end_matches(['0', ':', '.']).strip_suffix('T') {
+                    Some(date) if is_date => date.to_owned(),
+                    _ => text.to_owned(),
+                }
             }
             ("" | "n", Ok(days)) if number_format::is_time(code) => {
                 let text = self.time_text(days);
@@ -127,21 +123,27 @@ impl Book {
 
         let is_struck = self.struck_fonts.get(font as usize) == Some(&true);
         style.strike =
-            (is_partly_struck.then_some(Strike::Part)).or(is_struck.then_some(Strike::Whole));
+            is_partly_struck.then_some(Strike::Part).or(is_struck.then_some(Strike::Whole));
 
         // XLSX escapes control characters in its own way.
-        let text = text.replace("_x000D_", "\r").replace("_x000A_", "\n");
-        (text.replace("_x0009_", "\t").replace("_x005F_", "_"), style)
+        let text = text
+            .replace("_x000D_", "\r")
+            .replace("_x000A_", "\n")
+            .replace("_x0009_", "\t")
+            .replace("_x005F_", "_");
+        (text, style)
     }
 
     /// Formats a number of days as a date, a time of day, or both.
     fn time_text(&self, days: f64) -> String {
+        if !(0.0..DAYS_MAX).contains(&days) {
+            return OUT_OF_CALENDAR.to_owned();
+        }
+
         let epoch = self.epoch.unwrap_or(date(1899, 12, 30));
         let since = SignedDuration::from_millis((days * 86_400_000.0).round() as i64);
-        let time = epoch.at(0, 0, 0, 0).checked_add(since).ok();
-
-        match time.filter(|_| (0.0..DAYS_MAX).contains(&days)) {
-            None => "########".to_owned(),
+        match epoch.at(0, 0, 0, 0).checked_add(since).ok() {
+            None => OUT_OF_CALENDAR.to_owned(),
             // A time typed as 24:00 is stored as one whole day.
             Some(_) if since == SignedDuration::from_hours(24) => "24:00:00".to_owned(),
             Some(time) if days < 1.0 => time.time().to_string(),
@@ -149,6 +151,33 @@ impl Book {
             Some(time) => format!("{} {}", time.date(), time.time()),
         }
     }
+}
+
+/// Adds the comments of the sheet at `path` to its grid.
+fn read_comments(
+    archive: &Archive,
+    path: &str,
+    grid: &mut Grid,
+    budget: &mut Budget,
+) -> Result<()> {
+    let file = path.rsplit('/').next().unwrap_or(path);
+    let mut comments_path = None;
+    archive.walk(&format!("_rels/{file}.rels"), |_, relation| {
+        if relation.text("Type").ends_with("/comments") {
+            comments_path = Some(relation.text("Target"));
+        }
+        Ok(())
+    })?;
+
+    if let Some(path) = comments_path {
+        archive.walk(&path, |_, comment| {
+            budget.charge(comment.content.len())?;
+            let cell = position(&comment.text("ref"));
+            grid.comments.extend(cell.map(|cell| (cell, comment.content)));
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// The row and the column of a cell name.
@@ -160,8 +189,10 @@ fn position(name: &str) -> Option<Position> {
 /// the merged range.
 fn fill_merged(corners: (Position, Position), grid: &mut Grid, budget: &mut Budget) -> Result<()> {
     let ((top, left), (bottom, right)) = corners;
-    let (text, mut style) = (grid.at(top, left).to_owned(), grid.style(top, left).clone());
-    (style.merged_rows, style.merged_to_column) = (Some(top..=bottom.max(top)), right);
+    let text = grid.at(top, left).to_owned();
+    let mut style = grid.style(top, left).clone();
+    style.merged_rows = Some(top..=bottom.max(top));
+    style.merged_to_column = right;
 
     for (row, cells) in grid.rows.range_mut(top..=bottom.max(top)) {
         budget.charge(text.len() + style.bytes())?;
