@@ -89,6 +89,7 @@ pub(crate) async fn run(
     if let Some(ArchiveCommand::Verify { dir }) = &args.command {
         return verify(dir, out);
     }
+
     let options = ArchiveOptions {
         dir: args.dir.expect("clap requires it without a subcommand"),
         interval: args.interval,
@@ -105,6 +106,7 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
     let reports = archive::verify(dir, |done, total| progress.show_on_terminal(done, total));
     progress.end();
     let reports = reports?;
+
     out.outlive_reader();
     if out.is_json() {
         let series: Vec<Value> = reports.iter().map(series_json).collect();
@@ -113,6 +115,7 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
         let columns = [">SERIES", "HISTORY", "FROM", "UNTIL", ">BASES", ">SEGMENTS", ">BYTES"];
         out.table(&columns, &reports.iter().map(row).collect::<Vec<_>>())?;
     }
+
     for (earlier, later) in reports.iter().zip(reports.iter().skip(1)) {
         let cause = if earlier.history == later.history {
             "the log could not be continued"
@@ -124,6 +127,7 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
             "points in time between series {earlier} and {later} cannot be restored, because {cause}"
         ));
     }
+
     let problems: Vec<&String> = reports.iter().flat_map(|series| &series.problems).collect();
     problems.iter().for_each(print_stderr);
     match problems.len() {

@@ -44,6 +44,7 @@ pub(crate) struct AuditArgs {
 
 pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
     let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(u64::MAX));
     let (mut rows, mut is_stale) = (Vec::new(), false);
     while left > 0 {
@@ -55,6 +56,7 @@ pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Fa
                 rows.extend(rows_of(&client.read_line(entry.get())?));
             }
         }
+
         is_stale |= page.stale;
         left = left.saturating_sub(page.entries.len() as u64);
         after = page.next;
@@ -62,11 +64,13 @@ pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Fa
             break;
         }
     }
+
     if is_stale {
         print_stderr(format_args!(
             "the node could not catch up with the leader, so the newest records may be missing"
         ));
     }
+
     if out.is_json() {
         return Ok(());
     }
@@ -98,6 +102,7 @@ fn rows_of(entry: &AuditEntryJson) -> Vec<Vec<String>> {
         shown(&entry.action),
         subject_of(&entry.subject),
     ];
+
     let change = |FieldChange { field, old, new }: &FieldChange| {
         let [old, new] = [old, new].map(|value| field_cell(field, value));
         format!("{}: {old} → {new}", shown(field))
@@ -110,6 +115,7 @@ fn rows_of(entry: &AuditEntryJson) -> Vec<Vec<String>> {
     if details.is_empty() {
         details.push(String::new());
     }
+
     let row = |detail| {
         let mut row = std::mem::replace(&mut head, vec![String::new(); 4]);
         row.push(detail);
@@ -140,6 +146,7 @@ fn details_of(entry: &Value) -> Vec<String> {
     details.extend(erased.map(|order_id| format!("order {}", cell(order_id))));
     let stopped = entry["stopped_generations"].as_array().into_iter().flatten();
     details.extend(stopped.map(|id| format!("stopped generation {}", cell(id))));
+
     for (field, value) in
         [("done", true), ("handed_over", true), ("restocked", false), ("force", true)]
     {

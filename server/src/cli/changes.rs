@@ -62,12 +62,14 @@ fn parse_type(name: &str) -> Result<String, String> {
 
 pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
     let (history, end) = feed_end(client).await?;
     let after = match args.after {
         None => 0,
         Some(After::Cursor(cursor)) => cursor,
         Some(After::Now) => end,
     };
+
     let filter = ChangeFilter {
         types: args.types,
         promotion_id: args.promotion.as_ref().map(ToString::to_string),
@@ -77,15 +79,18 @@ pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), 
     let mut left = args.limit.unwrap_or(u64::MAX);
     let reader = ChangeReader::new(client, after, Some(history), filter);
     let mut reader = reader.with_limit(left.min(PAGE_CHANGES_MAX));
+
     if !out.is_json() {
         out.text(&feed_rows::head(false))?;
     }
+
     while left > 0 {
         let page = if args.follow {
             reader.follow(FOLLOW_WAIT).await?
         } else {
             reader.next(Duration::ZERO).await?
         };
+
         for (change, _) in page.changes().zip(0..left) {
             if out.is_json() {
                 out.json_line(change)?;
@@ -93,6 +98,7 @@ pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), 
                 out.text(&feed_rows::row(&client.read_line(change)?, None))?;
             }
         }
+
         left = left.saturating_sub(page.changes().len() as u64);
         // New changes may keep arriving, so stop where the feed ended when the command started.
         if !args.follow && (page.next >= end || page.is_last()) {

@@ -28,12 +28,14 @@ pub(crate) struct ClusterCheckArgs {
 
 pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
     let mut parameters = vec![("dc", args.dc)];
     parameters.extend(args.sinks.into_iter().map(|name| ("sink", Some(name))));
     parameters.extend(args.archives.into_iter().map(|dir| ("archive", Some(dir))));
     let path = with_query("/v1/cluster/checks", &parameters);
     let response = client.get(&path).await?;
     let ChecksView { checks } = response.read()?;
+
     out.outlive_reader();
     if out.is_json() {
         out.json(response.text()?)?;
@@ -50,6 +52,7 @@ pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result
             out.text(&printable(&with_server(&line, client.server())))?;
         }
     }
+
     let failed = checks.iter().filter(|it| it.status == CheckStatus::Failed);
     match failed.count() {
         0 => Ok(()),

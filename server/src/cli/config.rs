@@ -94,6 +94,7 @@ impl std::str::FromStr for SettingArg {
                 "the field name is missing: write FIELD=VALUE, such as degraded=true".to_owned()
             );
         }
+
         let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
         let value = match value {
             Value::String(names) if path == ["channels"] => {
@@ -140,12 +141,14 @@ async fn set(args: SetArgs, client: &Client) -> Result<ClientResponse, Failure> 
         }
         None => client.get("/v1/config").await?.json()?,
     };
+
     for SettingArg { path, value } in args.settings {
         put(&mut document, &path, value)?;
     }
     if let Some(version) = args.version {
         put(&mut document, &["version".to_owned()], json!(version))?;
     }
+
     client.put("/v1/config", &document).await
 }
 
@@ -169,6 +172,7 @@ fn put(document: &mut Value, path: &[String], value: Value) -> Result<(), Failur
         if target.is_null() {
             *target = Value::Object(Map::new());
         }
+
         let Some(fields) = target.as_object_mut() else {
             return Err(Failure::Usage(format!(
                 "{}: cannot set {name} because its parent is not an object",
@@ -177,6 +181,7 @@ fn put(document: &mut Value, path: &[String], value: Value) -> Result<(), Failur
         };
         target = fields.entry(name.clone()).or_insert(Value::Null);
     }
+
     *target = value;
     Ok(())
 }
@@ -192,8 +197,10 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         return out.json(response.text()?);
     }
+
     let page = response.json()?;
     let versions = page["versions"].as_array().or(page.as_array());
+
     let row = |version: &Value| {
         let mut rest = version.clone();
         for shown in ["version", "at"] {
@@ -201,6 +208,7 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
         }
         vec![cell(&version["version"]), field_cell("at", &version["at"]), pairs(&rest)]
     };
+
     let rows: Vec<_> = versions.into_iter().flatten().map(row).collect();
     out.table(&[">VERSION", "AT", "CONFIGURATION"], &rows)
 }
@@ -214,6 +222,7 @@ fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     for warning in warnings.map_err(|error| Failure::Usage(error.to_string()))? {
         print_stderr(format_args!("warning: {warning}"));
     }
+
     if out.is_json() {
         let report = json!({"file": args.file.display().to_string(), "ok": true, "config": effective.config});
         return out.json(&report.to_string());

@@ -26,6 +26,7 @@ pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Fa
     prompt.confirm(&format!(
         "Erase the account {pin}, its IP addresses and its keys from all orders and changes? This cannot be undone."
     ))?;
+
     let path = format!("/v1/pins/{}/erase", url_encode(pin.as_str()));
     let (mut orders, mut stalls) = (0, Stalls::default());
     loop {
@@ -45,12 +46,14 @@ pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Fa
             Err(Failure::Server(cause)) => cause,
             Err(failure) => return Err(failure),
         };
+
         if !stalls.wait_for_retry().await {
             return Err(Failure::Server(format!(
                 "the erasure is unfinished, so repeat the command: {cause}"
             )));
         }
     }
+
     if out.is_json() {
         return out.json(&json!({"erased_orders": orders, "done": true}).to_string());
     }

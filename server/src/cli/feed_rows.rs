@@ -50,6 +50,7 @@ fn summary(Received { view, json }: &Received<FeedLineJson>, is_flow: bool) -> S
     let mut parts: Vec<String> = view.promotion_id.iter().map(shown).collect();
     // A flow may list thousands of purged orders.
     parts.extend(view.order_ids.iter().filter(|_| !is_flow).map(shown));
+
     for item in &view.items {
         let units = format!("{}:{}", shown(&item.promotion_id), shown(item.quantity));
         parts.push(match (item.released, item.taken) {
@@ -60,6 +61,7 @@ fn summary(Received { view, json }: &Received<FeedLineJson>, is_flow: bool) -> S
             _ => units,
         });
     }
+
     let fields: &[&str] = if is_flow { &FLOW_FIELDS } else { &CHANGE_FIELDS };
     for field in fields {
         let value = &json[field];
@@ -67,6 +69,7 @@ fn summary(Received { view, json }: &Received<FeedLineJson>, is_flow: bool) -> S
             parts.push(format!("{field}={}", field_cell(field, value)));
         }
     }
+
     shown(parts.join(" "))
 }
 

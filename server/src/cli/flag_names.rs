@@ -45,12 +45,14 @@ pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsStrin
     else {
         return text;
     };
+
     let (mut command, mut matches) = (&root, &matches);
     while let Some((name, inner)) = matches.subcommand() {
         command = command.find_subcommand(name).expect("clap has matched it");
         matches = inner;
     }
     let call = Call { command, matches, arguments };
+
     // The user wrote the field names in a JSON file, so they are not replaced.
     if call.argument(&["file"]).is_some_and(|file| call.is_given(file)) {
         return text;
@@ -73,6 +75,7 @@ impl Call<'_> {
         {
             (out, rest) = (format!("{name}: "), what.to_owned());
         }
+
         if self.is_plain_cancel() {
             rest = rest.replace(SEND_REFUND, "use `qiang order refund`");
         }
@@ -81,6 +84,7 @@ impl Call<'_> {
                 rest = rest.replace(advice, &format!("{before}--{flag}"));
             }
         }
+
         for piece in rest.split_inclusive(' ') {
             let word = piece.trim_end_matches([' ', ',', ':', ';']);
             let is_typed = |argument: &OsString| argument.to_string_lossy().contains(word);
@@ -104,6 +108,7 @@ impl Call<'_> {
         let path = path.split('[').next()?;
         let path = path.trim_start_matches("limits.").trim_start_matches("price.");
         let flag = path.replace(['_', '.'], "-");
+
         let renamed = RENAMED.iter().filter(|(field, _)| *field == path);
         let mut names: Vec<&str> = renamed.flat_map(|(_, names)| *names).copied().collect();
         names.push(&flag);
@@ -112,10 +117,12 @@ impl Call<'_> {
             let is_within = own == path || own.split('.').next() == Some(path);
             names.extend(spec.flag.filter(|_| is_within).map(|flag| flag.long));
         }
+
         if let Some(argument) = self.argument(&names) {
             let positional = || Some(argument.get_value_names()?.first()?.to_string());
             return argument.get_long().map(|long| format!("--{long}")).or_else(positional);
         }
+
         match path.split_once('.')? {
             (keys @ ("keys" | "per_key"), key) => Some(format!("{} {key}", self.name_of(keys)?)),
             (parent, _) => self.name_of(parent),

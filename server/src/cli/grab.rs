@@ -72,10 +72,12 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
     if let Some(keys) = KeyArg::to_json(&args.keys)? {
         body["keys"] = keys;
     }
+
     let response = client.post("/v1/grabs", Some(&body)).await?;
     if out.is_json() {
         return out.json(response.text()?);
     }
+
     // The response to a granted order has these fields too, so parse them first.
     let head: WaitingJson<'_> = response.read()?;
     let mut columns = vec!["ORDER", "OUTCOME", "REPLAYED"];
@@ -85,6 +87,7 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
         start.push(shown(head.position));
         return out.table(&columns, &[start]);
     }
+
     let GrantedJson { pay_by, items, changed, .. } = response.read()?;
     if changed {
         print_stderr("warning: the order has changed since this grant: see `qiang order get`");
@@ -92,9 +95,11 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
     if items.is_empty() {
         return out.table(&columns, &[start]);
     }
+
     let has_prices = items.iter().any(|item| item.price_cents.is_some());
     columns.extend(["PROMOTION", ">QUANTITY", ">REMAINING", "PAY BY"]);
     columns.extend(has_prices.then_some(">PRICE"));
+
     let mut rows = Vec::new();
     for item in items {
         let mut row = start.clone();

@@ -25,6 +25,7 @@ pub(super) fn add_to(error: &mut Error) {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else {
         return;
     };
+
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(hint) = hint_for(typed)
     {
@@ -38,6 +39,7 @@ fn hint_for(typed: &str) -> Option<String> {
     if let Some((_, hint)) = HINTS.into_iter().find(|(word, _)| *word == typed) {
         return Some(hint.to_owned());
     }
+
     // A reader who wants to add or drain a node does not expect that under `raft`.
     let raft = RaftCommand::augment_subcommands(Command::new("raft"));
     let command = raft.find_subcommand(typed)?;

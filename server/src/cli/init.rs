@@ -81,6 +81,7 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
         Some(_) => "Put the database password into sink.env. ",
         None => "",
     };
+
     if let Some(last) = args.node.last() {
         // A witness cannot restore an archive.
         let default = args.node.iter().rfind(|node| node.dc != WITNESS_DC);
@@ -90,18 +91,21 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
         let next = format!("{complete_sink}Run `{with_package}` to start the cluster.");
         return Ok((written, next));
     }
+
     if let Some(node) = &args.add_node {
         let (written, id) = init::add_node(dir, node, args.copy_settings)?;
         let wait = id.map(|id| format!(", and then `qiang raft wait --node {id}`"));
         let next = format!("Run `{with_package} {}`{}.", node.host, wait.unwrap_or_default());
         return Ok((written, next));
     }
+
     if let Some(host) = &args.remove_node {
         let next = format!(
             "If `qiang status` still lists the node, run `qiang raft remove-node --host {host}`. Then run `{install}`."
         );
         return Ok((init::remove_node(dir, host)?, next));
     }
+
     let mut written = Vec::new();
     if let Some(host) = &args.archiver {
         written.extend(init::move_readers(dir, host)?);
@@ -124,9 +128,11 @@ pub(crate) fn run(args: &InitArgs, out: &mut Output) -> Result<(), Failure> {
         let dir = args.dir.display();
         next = format!("First run `qiang init {dir} --refresh`, which writes the script. {next}");
     }
+
     for warning in init::warnings(&args.dir) {
         print_stderr(format_args!("warning: {warning}"));
     }
+
     let paths: Vec<_> = written.iter().map(|path| path.to_string_lossy()).collect();
     if out.is_json() {
         return out.json(&json!({"files": paths}).to_string());

@@ -51,6 +51,7 @@ pub(super) fn client(
         (None, Some(files)) => Trust::SystemAnd(&files.authority),
         (None, None) => Trust::System,
     };
+
     let own = [address_of(local)];
     Client::new(if servers.is_empty() { &own } else { servers }, token, trust)
 }
@@ -79,6 +80,7 @@ pub(super) fn identity() -> NodeConfig {
             return NodeConfig::default();
         }
     };
+
     let is_numbered = loaded.is_set("node.id");
     let mut config = loaded.config;
     // An added machine may have no id, while another machine's settings claim the default one.

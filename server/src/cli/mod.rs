@@ -198,20 +198,24 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, commit: Option<&str>) 
         Ok(cli) => cli,
         Err(mut error) => {
             hints::add_to(&mut error);
+
             // clap prints help and version to stdout with code 0, and usage errors to stderr with
             // code 2.
             let code = u8::try_from(error.exit_code()).unwrap_or(failure::USAGE);
             let printed = error.print();
+
             // Scripts parse the version line, so it stays alone on stdout.
             if error.kind() == clap::error::ErrorKind::DisplayVersion {
                 print_stderr(format_args!("commit {}", commit.unwrap_or("unknown")));
             }
+
             return match printed.map_err(Failure::from) {
                 Ok(()) | Err(Failure::ReaderGone) => ExitCode::from(code),
                 Err(_) => ExitCode::from(failure::SERVER),
             };
         }
     };
+
     let code = match dispatch(cli) {
         Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -242,9 +246,11 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         let only = "-o csv is for `qiang promo list` and `qiang order list`";
         return Err(Failure::Usage(only.to_owned()));
     }
+
     if !cli.command.stops_gracefully() {
         exit_on_signal_as_init()?;
     }
+
     let prompt = Prompt { yes };
     let mut out = Output::stdout(output);
     let is_copy = matches!(&cli.command, TopLevelCommand::Restore(args) if args.is_copy());
@@ -256,6 +262,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         let (client, out) = (client()?, Output::stdout(output));
         Ok::<_, Failure>(Session { client, prompt, out })
     };
+
     match cli.command {
         TopLevelCommand::Serve(args) => serve::run(&args, &mut out),
         TopLevelCommand::Demo(args) => block_on(demo::run(args, &mut out)),

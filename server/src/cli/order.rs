@@ -197,6 +197,7 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             } else {
                 ReasonArg::User
             };
+
             let mut body = json!({"reason": args.reason.unwrap_or(default_reason)});
             if args.refund {
                 body["refund"] = json!(true);
@@ -212,15 +213,18 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             if !ids.is_empty() {
                 body["promotion_ids"] = json!(ids);
             }
+
             client.post(&args.order.path("/cancel"), Some(&body)).await?
         }
         OrderCommand::Refund(args) => {
             // Before the cluster writes bookings, a returned order does not show that it was paid.
             let before = client.get(&args.order.path("")).await?;
             let before: Received<OrderJson<'_>> = before.read()?;
+
             let body = json!({"reason": args.reason, "refund": true});
             let response = client.post(&args.order.path("/cancel"), Some(&body)).await?;
             let order: Received<OrderJson<'_>> = response.read()?;
+
             match &*before.view.state {
                 "returned" if before.view.reusable == Some(true) => {
                     print_stderr("the order was not paid, and now cannot be held again");
@@ -244,6 +248,7 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     let time = args.pay_before.map(TimeArg::to_json);
     let time = time.as_ref().and_then(Value::as_str).map(str::to_owned);
     let only = args.promotion.as_ref().map(ToString::to_string);
+
     let mut orders = Vec::new();
     let mut next: Option<String> = None;
     let mut seen = HashSet::new();
@@ -258,8 +263,10 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
             ("after", next),
             ("limit", Some(page_size.to_string())),
         ];
+
         let page = with_query("/v1/orders", &parameters);
         let page: OrdersPage<Received<OrderJson<'_>>> = client.get(&page).await?.read()?;
+
         let more = page.orders.into_iter();
         orders.extend(more.filter(|order| is_new(&order.view, &mut seen)));
         may_be_incomplete |= page.may_repeat;
@@ -268,12 +275,14 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
             break;
         }
     }
+
     if may_be_incomplete {
         print_stderr(
             "warning: orders that changed during the listing may be missing, because a node did not \
              know the earlier pages; run the command again against a single node",
         );
     }
+
     let (views, orders): (Vec<_>, Vec<_>) =
         orders.into_iter().map(|order| (order.view, order.json)).unzip();
     if out.is_json() {
@@ -282,10 +291,12 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     if out.is_csv() {
         return out.csv(&CsvTable::Orders(only), &orders);
     }
+
     if args.state.as_deref() == Some("waiting") {
         let columns = [">POSITION", "ORDER", "PIN", "ITEMS", "JOINED AT"];
         return out.table(&columns, &views.iter().map(entry_row).collect::<Vec<_>>());
     }
+
     let row = |order: &OrderJson<'_>| {
         vec![
             shown(&order.order_id),
@@ -320,6 +331,7 @@ fn is_new(order: &OrderJson<'_>, seen: &mut HashSet<(String, String)>) -> bool {
     if promotions.is_empty() {
         promotions.push(String::new());
     }
+
     let (before, count) = (seen.len(), promotions.len());
     let order_id = order.order_id.to_string();
     seen.extend(promotions.into_iter().map(|id| (order_id.clone(), id)));
@@ -334,6 +346,7 @@ impl UpdateOrderArgs {
                 body.insert(name.to_owned(), value);
             }
         };
+
         for (name, given) in [("items", &self.keep), ("take", &self.take)] {
             let items = given.iter().map(KeptArg::to_json);
             set(name, (!given.is_empty()).then(|| items.collect()));
@@ -376,6 +389,7 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         return out.json(response.text()?);
     }
+
     let Received::<OrderJson<'_>> { view, mut json } = response.read()?;
     json["items"] = items(&view).into();
     if view.items.iter().any(|item| item.price_cents.is_some()) {
@@ -385,6 +399,7 @@ fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
     if !view.refunds.is_empty() {
         json["refunds"] = refunds(&view).into();
     }
+
     let first = [
         "order_id",
         "state",

@@ -58,6 +58,7 @@ impl Output {
     pub(crate) fn csv(&mut self, table: &write::CsvTable, listed: &[Value]) -> Result<(), Failure> {
         let mut csv = table.head(write::Language::English);
         csv.extend(table.rows(listed, &jiff::tz::TimeZone::system()));
+
         if !self.out.is_terminal() {
             return self.bytes(&csv);
         }
@@ -108,11 +109,13 @@ impl Output {
                 flatten(name, value, &mut rows);
             }
         }
+
         for (name, value) in object.as_object().into_iter().flatten() {
             if !first.contains(&name.as_str()) {
                 flatten(name, value, &mut rows);
             }
         }
+
         self.text(&grid(None, &[false, false], &rows))
     }
 }
@@ -140,16 +143,19 @@ fn grid(header: Option<Vec<String>>, right: &[bool], rows: &[Vec<String>]) -> St
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_content_arrangement(ContentArrangement::Disabled);
+
     if let Some(header) = header {
         table.set_header(header);
     }
     table.add_rows(rows.iter().cloned());
+
     for (column, right) in table.column_iter_mut().zip(right) {
         column.set_padding((0, GAP));
         if *right {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
+
     let text = table.to_string();
     let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
     lines.join("\n")
@@ -166,6 +172,7 @@ fn indented(json: &str) -> String {
         out.push('\n');
         out.extend(std::iter::repeat_n("  ", depth));
     };
+
     while let Some(c) = chars.next() {
         if in_string {
             out.push(c);
@@ -173,6 +180,7 @@ fn indented(json: &str) -> String {
             escaped = !escaped && c == '\\';
             continue;
         }
+
         match c {
             '"' => {
                 in_string = true;

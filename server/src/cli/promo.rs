@@ -155,7 +155,9 @@ async fn create(
         None => Value::Null,
     };
     let body = args.body(&model)?;
+
     shown::ask_about(&body, None, prompt)?;
+
     let created = client.post("/v1/promotions", Some(&body)).await?;
     shown::print_warnings(&created.json()?, true);
     Ok(created)
@@ -169,19 +171,23 @@ async fn update(
     if args.ends_in_the_past() {
         prompt.confirm(&format!("End promotion {} now?", args.promotion))?;
     }
+
     let path = path(&args.promotion, "");
     let before = if prompt.has_person() || args.terms.needs_current_price() {
         client.get(&path).await?.json()?
     } else {
         Value::Null
     };
+
     let mut change = args.body(&before)?;
     shown::ask_about(&merged(before.clone(), &change), Some(&before), prompt)?;
+
     // An omitted price depends on the current ones, which may have changed during the question.
     if prompt.has_person() && args.terms.needs_current_price() {
         let current: Value = client.get(&path).await?.json()?;
         change["price"] = args.terms.price(&current["price"])?.into();
     }
+
     let changed = client.merge(&path, &change).await?;
     shown::print_warnings(&changed.json()?, change.get("ends_at").is_some());
     Ok(changed)

@@ -74,6 +74,7 @@ async fn run_database(args: DatabaseArgs, session: &mut Session) -> Result<(), F
     if args.print_schema {
         return out.text(address.schema().trim_end());
     }
+
     let options = DatabaseOptions {
         address,
         create_tables: args.create_tables,

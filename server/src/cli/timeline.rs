@@ -46,11 +46,14 @@ pub(crate) async fn run(args: TimelineArgs, session: &mut Session) -> Result<(),
         ("to", args.to.map(|time| cell(&time.to_json()))),
         ("steps", Some(args.steps.to_string())),
     ];
+
     let response = client.get(&with_query("/v1/timeline", &parameters)).await?;
     let Received::<TimelineJson> { view: timeline, json } = response.read()?;
+
     for node in &timeline.missing_nodes {
         print_stderr(format_args!("node {node} did not respond: its refusals are not counted"));
     }
+
     if out.is_json() {
         return out.json(response.text()?);
     }
@@ -72,8 +75,10 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
     let Some(from) = timeline.from else {
         return Ok(());
     };
+
     let step = SignedDuration::from_millis(timeline.step_ms.cast_signed());
     let times = std::iter::successors(Some(from.timestamp()), |at| at.checked_add(step).ok());
+
     let (remaining, counts) = (&timeline.steps.remaining, &timeline.steps.counts);
     let mut columns = vec![("remaining", remaining)];
     columns.extend(COUNTS.into_iter().zip([
@@ -87,12 +92,14 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
     columns.extend(counts.exchanged.iter().map(|counts| ("exchanged", counts)));
     columns.extend(counts.waiting.iter().map(|counts| ("waiting", counts)));
     columns.extend(counts.refused.iter().map(|(reason, counts)| (reason.as_str(), counts)));
+
     let row = |(position, at): (usize, Timestamp)| {
         let mut row = vec![local(at, "%FT%T%:z")];
         row.extend(columns.iter().map(|(_, counts)| shown(counts.get(position))));
         row
     };
     let rows: Vec<_> = times.take(remaining.len()).enumerate().map(row).collect();
+
     let mut heads = vec!["FROM".to_owned()];
     heads.extend(columns.iter().map(|(name, _)| format!(">{}", name.to_uppercase())));
     out.text("")?;

@@ -53,15 +53,18 @@ pub(crate) fn new(args: &NewTokenArgs, out: &mut Output) -> Result<(), Failure> 
     let roles: Roles = args.role.iter().copied().collect();
     let (token, line) = generate_token(&args.name, roles)
         .map_err(|_| Failure::Server("the system provides no random numbers".to_owned()))?;
+
     if let Some(path) = &args.append_to {
         append(path, &line).map_err(|error| {
             Failure::Usage(format!("cannot append to {}: {error}", path.display()))
         })?;
     }
+
     if out.is_json() {
         let new = json!({"name": args.name, "roles": roles.names(), "token": token, "line": line});
         return out.json(&new.to_string());
     }
+
     out.text(&token)?;
     if let Some(path) = &args.append_to {
         print_stderr(how_to_install(path));
@@ -89,9 +92,11 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.read(true).append(true).create(true).mode(0o640);
     let mut file = options.open(path)?;
+
     // Read the file as UTF-8. This fails for a UTF-16 file, which appending would damage.
     let mut present = String::new();
     file.read_to_string(&mut present)?;
+
     let is_at_line_start = present.is_empty() || present.ends_with('\n');
     let line_break = if is_at_line_start { "" } else { "\n" };
     file.write_all(format!("{line_break}{line}\n").as_bytes())?;

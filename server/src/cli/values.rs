@@ -44,6 +44,7 @@ impl FromStr for ItemArg {
             }
             None => (text, 1),
         };
+
         let promotion_id =
             PromotionId::new(id).map_err(|error| format!("the promotion id {error}"))?;
         if quantity == 0 {
@@ -165,6 +166,7 @@ impl TimeArg {
             Some(later) => with_units(later).and_then(|later| now.checked_add(later)),
             None => text.parse(),
         };
+
         // jiff accepts offsets of up to 26 hours, so check the range here.
         let pieces = Pieces::parse(text).ok();
         let offset = pieces.and_then(|pieces| pieces.to_numeric_offset());
@@ -217,15 +219,18 @@ impl Prompt {
         if self.yes {
             return Ok(());
         }
+
         if !std::io::stdin().is_terminal() {
             return Err(Failure::Usage(format!(
                 "{question} Cannot prompt without a terminal: add --yes to confirm"
             )));
         }
+
         let mut stderr = std::io::stderr();
         // Ignore write errors on stderr; the answer is still read from stdin and defaults to no.
         let _ = write!(stderr, "{question} [y/N] ");
         let _ = stderr.flush();
+
         let mut response = String::new();
         std::io::stdin().lock().read_line(&mut response)?;
         match response.trim() {
@@ -244,6 +249,7 @@ pub(crate) fn read_json(path: &std::path::Path) -> Result<Value, Failure> {
     } else {
         (path.display().to_string(), std::fs::read(path))
     };
+
     let bytes = bytes.map_err(|error| Failure::Usage(format!("cannot read {name}: {error}")))?;
     let text = decode(&bytes)
         .map_err(|_| Failure::Usage(format!("{name} is not JSON: it is not a text file")))?;

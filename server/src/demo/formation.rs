@@ -40,9 +40,11 @@ pub(super) async fn begin(
         check_free(spec.http)?;
         check_free(spec.peer)?;
     }
+
     let first = spec(1);
     let join = DemoStartMode::Join(first.peer);
     nodes.push(NodeProcess::start(first, DemoStartMode::Bootstrap)?);
+
     let mut waited = false;
     for number in 2..=options.nodes {
         let spec = spec(number);
@@ -52,6 +54,7 @@ pub(super) async fn begin(
         }
         nodes.push(NodeProcess::start(spec, join)?);
     }
+
     for node in nodes {
         node.wait_alive().await?;
     }
@@ -65,10 +68,12 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
     let mut quiet_until = Instant::now() + QUIET_FOR;
     let mut added = AddedNodes::default();
     let ids: Vec<u64> = nodes.iter().map(|node| node.spec.id).collect();
+
     loop {
         for node in nodes.iter_mut() {
             node.check_alive()?;
         }
+
         let seen = fetch_cluster_view(nodes).await;
         let state = match &seen {
             Some((serving, view)) => {
@@ -81,6 +86,7 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
             }
             None => "no node knows a leader of the cluster yet".to_owned(),
         };
+
         let now = Instant::now();
         if now >= deadline {
             return Err(Failure::Server(format!(
@@ -133,6 +139,7 @@ impl AddedNodes {
             if is_known || self.confirmed.contains(&id) {
                 continue;
             }
+
             let body = json!({"node_id": id, "address": spec.peer.to_string(), "dc": spec.dc});
             let response = client.post("/v1/cluster/nodes", Some(&body)).await;
             self.on_response(id, response.map(drop))?;

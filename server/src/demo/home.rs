@@ -33,8 +33,10 @@ impl DemoDir {
             let temporary = tempfile::TempDir::with_prefix("qiang-demo-").map_err(cannot)?;
             return Ok(Self { path: temporary.path().to_owned(), temporary: Some(temporary) });
         };
+
         std::fs::create_dir_all(path).map_err(cannot)?;
         let home = Self { path: std::path::absolute(path).map_err(cannot)?, temporary: None };
+
         match home.stored_layout()? {
             Some(DemoLayout { nodes: layout, .. }) if layout != nodes => {
                 Err(Failure::Usage(format!(
@@ -80,6 +82,7 @@ impl DemoDir {
         if !self.data_dir(1).exists() {
             return Ok(None);
         }
+
         let file = self.path.join(LAYOUT_FILE);
         let text = match std::fs::read_to_string(&file) {
             Ok(text) => text,
@@ -87,6 +90,7 @@ impl DemoDir {
             Err(_) if !self.data_dir(2).exists() => "1".to_owned(),
             Err(_) => return Ok(None),
         };
+
         let mut numbers = text.split_whitespace().map(str::parse);
         let Some(Ok(nodes)) = numbers.next() else {
             return Err(Failure::Server(format!(

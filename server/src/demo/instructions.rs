@@ -65,6 +65,7 @@ pub(super) fn render(
     } else {
         format!("Web console: http://{}", first.http)
     }];
+
     for node in nodes {
         let spec = &node.spec;
         lines.push(format!(
@@ -76,11 +77,13 @@ pub(super) fn render(
             spec.log.display()
         ));
     }
+
     lines.push(if home.is_temporary() {
         format!("data in {}, removed at the end (--data-dir keeps it)", home.path().display())
     } else {
         format!("data in {}", home.path().display())
     });
+
     lines.push("Try a grab in another terminal, or follow docs/getting-started.md:".to_owned());
     let grabs = shell.first_grabs(first);
     lines.extend(grabs.iter().map(|command| format!("  {command}")));
@@ -113,6 +116,7 @@ fn program() -> String {
     let Ok(own) = std::env::current_exe() else {
         return "qiang".to_owned();
     };
+
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
         std::env::split_paths(&path).map(|folder| folder.join("qiang")).find(|file| file.is_file());
@@ -120,6 +124,7 @@ fn program() -> String {
     if found.is_some_and(|file| same(&file)) {
         return "qiang".to_owned();
     }
+
     let here = std::env::current_dir().ok();
     let relative: Option<PathBuf> =
         here.and_then(|here| own.strip_prefix(here).ok().map(Path::to_owned));

@@ -77,15 +77,18 @@ pub(crate) async fn run(
     on_ready: impl FnOnce(Ready) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     check(options)?;
+
     // Install the signal handlers before starting any child, so that a signal always stops the
     // nodes gracefully.
     let mut stop = StopSignals::listen()?;
     let home = DemoDir::open(options.data_dir.as_deref(), options.nodes, options.base_port)?;
+
     let mut nodes = Vec::new();
     let outcome = tokio::select! {
         outcome = show_and_watch(options, &mut nodes, &home, on_ready) => outcome,
         () = stop.received() => Ok(()),
     };
+
     if outcome.is_ok() {
         print_stderr("stopping");
     }
@@ -100,6 +103,7 @@ fn check(options: &DemoOptions) -> Result<(), Failure> {
             options.nodes
         )));
     }
+
     // Port 0 means any free port, so peer ports could not be derived from it.
     if options.base_port == 0
         || options.base_port.checked_add(PEER_PORT_OFFSET + options.nodes).is_none()
@@ -120,11 +124,13 @@ async fn show_and_watch(
 ) -> Result<(), Failure> {
     begin(options, nodes, home).await?;
     let serving = form(nodes).await?;
+
     let client = &nodes[serving].client;
     retry(async || create_samples(client).await).await?;
     if options.traffic {
         retry(async || traffic::create_promotion(client).await).await?;
     }
+
     on_ready(Ready {
         nodes: nodes.iter().map(NodeProcess::to_json).collect(),
         instructions: instructions::render(
@@ -134,6 +140,7 @@ async fn show_and_watch(
             &instructions::Shell::here(),
         ),
     })?;
+
     if !options.traffic {
         return watch(nodes).await;
     }
@@ -153,6 +160,7 @@ async fn watch(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
             tokio::time::sleep(WATCH_INTERVAL).await;
         }
     }
+
     let mut gone = vec![false; nodes.len()];
     loop {
         for (node, gone) in nodes.iter_mut().zip(&mut gone) {
@@ -164,6 +172,7 @@ async fn watch(nodes: &mut [NodeProcess]) -> Result<(), Failure> {
                 print_stderr(instructions::exit_notice(node, status, &instructions::Shell::here()));
             }
         }
+
         if gone.iter().all(|gone| *gone) {
             return Err(Failure::Server("no node that the demo started is left".to_owned()));
         }

@@ -130,16 +130,19 @@ impl NodeProcess {
     pub(super) fn start(mut spec: NodeSpec, mode: DemoStartMode) -> Result<Self, Failure> {
         let redis_port = ReservedPort::any()?;
         spec.redis = Some(redis_port.address);
+
         let id = spec.id;
         let cannot =
             |error: std::io::Error| Failure::Server(format!("cannot start node {id}: {error}"));
         let out = File::create(&spec.log).map_err(cannot)?;
+
         let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
         command.args(spec.arguments());
         match mode {
             DemoStartMode::Bootstrap => command.arg("--bootstrap"),
             DemoStartMode::Join(peer) => command.args(["--join", &peer.to_string()]),
         };
+
         // Share the cores between the nodes, so that their threads do not compete.
         if std::env::var_os(THREADS_VARIABLE).is_none() {
             command.env(THREADS_VARIABLE, spec.threads.to_string());
@@ -148,6 +151,7 @@ impl NodeProcess {
         for variable in AUTH_VARIABLES {
             command.env_remove(variable);
         }
+
         command
             .args(["--parent", &std::process::id().to_string()])
             .stdin(Stdio::null())
@@ -156,6 +160,7 @@ impl NodeProcess {
             // Use a separate process group, so that Ctrl-C reaches only the demo, which then stops
             // its nodes.
             .process_group(0);
+
         let child = command.spawn().map_err(cannot)?;
         let client = Client::to(spec.http);
         Ok(Self { spec, client, child, _redis_port: redis_port })
@@ -185,6 +190,7 @@ impl NodeProcess {
             let Err(failure) = self.client.get("/livez").await else {
                 return Ok(());
             };
+
             if Instant::now() >= deadline {
                 return Err(Failure::Server(format!(
                     "node {} does not respond after {START_TIMEOUT:?}: {failure}{}",
@@ -233,6 +239,7 @@ impl NodeProcess {
         for node in nodes.iter_mut() {
             node.request_stop();
         }
+
         let deadline = Instant::now() + STOP_TIMEOUT;
         for node in nodes {
             while matches!(node.child.try_wait(), Ok(None)) {

@@ -59,8 +59,10 @@ pub(super) async fn run(client: Client) -> Infallible {
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / TICKS_PER_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut is_failing = false;
+
     loop {
         ticks.tick().await;
+
         if buyers.tick.is_multiple_of(TICKS_PER_RUSH)
             && let Err(failure) = restock(&client).await
         {
@@ -68,6 +70,7 @@ pub(super) async fn run(client: Client) -> Infallible {
                 "cannot restock the promotion {PROMOTION} for the simulated buyers: {failure}"
             ));
         }
+
         let outcome = send_batch(&client, &mut buyers).await;
         if let Err(failure) = &outcome
             && !is_failing
@@ -118,15 +121,18 @@ impl SimulatedBuyers {
     /// The batch of this tick. Advances to the next tick.
     fn next_requests(&mut self) -> Vec<Value> {
         let mut requests = self.planned.remove(&self.tick).unwrap_or_default();
+
         let seconds = f64::from(self.tick % TICKS_PER_RUSH) / f64::from(TICKS_PER_SECOND);
         let mut arrivals = buyers_per_second(seconds) / f64::from(TICKS_PER_SECOND);
         arrivals *= self.random.random_range(0.5..1.5);
         // Round at random: for example, 2.3 arrivals become 3 with a probability of 0.3.
         arrivals += self.random.random_range(0.0..1.0);
+
         while arrivals >= 1.0 {
             requests.push(self.next_grab());
             arrivals -= 1.0;
         }
+
         self.tick = self.tick.wrapping_add(1);
         requests
     }
@@ -137,6 +143,7 @@ impl SimulatedBuyers {
         let (run_id, order) = (self.run_id, self.orders);
         let buyer = order - u64::from(is_repeat);
         let channel = ["app", "app", "wechat", "web"][self.random.random_range(0..4)];
+
         json!({"grab": {
             "order_id": format!("live-{run_id:08x}-{order}"),
             "pin": format!("buyer-{run_id:08x}-{buyer}"),
@@ -151,6 +158,7 @@ impl SimulatedBuyers {
         if result["outcome"] != "granted" {
             return;
         }
+
         let order_id = &result["order_id"];
         let request = match self.random.random_range(0..100) {
             roll if roll < PAID_PERCENT => json!({"confirm": {"order_id": order_id}}),
@@ -159,6 +167,7 @@ impl SimulatedBuyers {
             }
             _ => return,
         };
+
         let delay = self.random.random_range(TICKS_PER_SECOND..DECISION_TICKS_MAX);
         let due = self.planned.entry(self.tick.wrapping_add(delay));
         due.or_default().push(request);

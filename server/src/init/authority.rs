@@ -37,12 +37,14 @@ impl Authority {
     pub(super) fn issue(&self, host: &Host, key: &KeyPair) -> Result<String, Failure> {
         let params = CertificateParams::new([host.to_string(), SHARED_NAME.to_owned()]);
         let mut params = params.map_err(|error| failed(&error))?;
+
         describe(&mut params, host.to_string(), NODE_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         let signed = params.signed_by(key, &Issuer::new(self.params(), &self.0));
         Ok(signed.map_err(|error| failed(&error))?.pem())
     }
@@ -50,6 +52,7 @@ impl Authority {
     fn params(&self) -> CertificateParams {
         let fingerprint = digest(&SHA256, self.0.public_key_raw());
         let name = format!("qiang CA {}", to_hex(&fingerprint.as_ref()[..4]));
+
         let mut params = CertificateParams::default();
         describe(&mut params, name, AUTHORITY_DAYS);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -70,6 +73,7 @@ fn describe(params: &mut CertificateParams, name: String, days: i64) {
         let date = at.to_zoned(TimeZone::UTC).date();
         date_time_ymd(date.year().into(), date.month().unsigned_abs(), date.day().unsigned_abs())
     };
+
     params.distinguished_name.push(DnType::CommonName, name);
     // The default depends only on the key, and browsers reject a renewal with the same number.
     params.serial_number = Some(rand::random::<u64>().into());

@@ -55,6 +55,7 @@ impl NewFiles {
             let path = path.display();
             return Err(Failure::Usage(format!("{path} exists, so nothing was written")));
         }
+
         for (path, file) in paths.iter().zip(self.0.values()) {
             create(path, file).map_err(|error| unwritable(path, &error))?;
         }
@@ -65,6 +66,7 @@ impl NewFiles {
     /// Returns the paths of the files that differed.
     pub(super) fn update(mut self, dir: &Path, gone: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         self.0.retain(|path, file| !file.is_at(&dir.join(path)));
+
         let (mut kept, kept_in) = (NewFiles::default(), replaced_now());
         for name in self.0.keys().chain(gone) {
             let path = dir.join(name);
@@ -74,6 +76,7 @@ impl NewFiles {
             }
         }
         kept.write(dir)?;
+
         for (name, file) in &self.0 {
             let path = dir.join(name);
             match file {
@@ -81,11 +84,13 @@ impl NewFiles {
                 _ => create(&path, file).map_err(|error| unwritable(&path, &error))?,
             }
         }
+
         for path in gone.iter().map(|name| dir.join(name)) {
             if path.symlink_metadata().is_ok() {
                 fs::remove_file(&path).map_err(|error| unwritable(&path, &error))?;
             }
         }
+
         Ok(self.0.keys().map(|name| dir.join(name)).collect())
     }
 }
@@ -103,10 +108,12 @@ fn mode_for(content: &str) -> u32 {
 fn create(path: &Path, new: &NewFile) -> io::Result<()> {
     let folder = path.parent().expect("the path was joined to a directory");
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+
     let content = match new {
         NewFile::Text(content) => content,
         NewFile::Link(target) => return symlink(target, path),
     };
+
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(mode_for(content)).open(path)?;
     file.write_all(content.as_bytes())?;

@@ -31,6 +31,7 @@ pub(super) fn subfolders(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     for entry in fs::read_dir(dir).map_err(unreadable)? {
         folders.push(entry.map_err(unreadable)?.path());
     }
+
     folders.retain(|path| path.is_dir());
     folders.sort();
     Ok(folders)
@@ -54,6 +55,7 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
             nodes.push(NodeFolder { machine, id, peers, settings: given });
         }
     }
+
     nodes.sort_by_key(|node| node.id.unwrap_or(u64::MAX));
     Ok(nodes)
 }
@@ -69,6 +71,7 @@ pub(super) fn common_settings(nodes: &[NodeFolder]) -> BTreeMap<String, String> 
     let Some(first) = nodes.first() else {
         return BTreeMap::new();
     };
+
     let own_address = format!("{}:", first.machine.host);
     let mut common = first.settings.clone();
     common.retain(|name, value| {
@@ -97,6 +100,7 @@ pub(super) fn id_for(
             )));
         }
     }
+
     let is_free = |id: u64| current.iter().all(|node| node.id != Some(id));
     let all = || current.iter().chain(removed);
     let addresses: BTreeSet<&String> = all().flat_map(|node| &node.peers).collect();
@@ -108,6 +112,7 @@ pub(super) fn id_for(
         None if addresses.contains(&added.host.with_port(PEER_PORT)) => return Ok(None),
         _ => {}
     }
+
     // The cluster assigns the lowest free id, which is at most the number of machines so far.
     let machines = addresses.len().max(current.len()) as u64;
     let highest = all().filter_map(|node| node.id).fold(machines, u64::max);

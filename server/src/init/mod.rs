@@ -67,11 +67,13 @@ pub(crate) fn create(
     }
     check_layout(nodes)?;
     check_folder_name(readers)?;
+
     let mut files = NewFiles::default();
     let key = generate_key()?;
     files.add(AUTHORITY_KEY, key.serialize_pem());
     let authority = Authority::new(key);
     let credentials = Credentials { authority_certificate: authority.certificate()?, authority };
+
     let tokens = add_tokens(&mut files, readers, database.is_some())?;
     files.add(TOKENS, tokens);
     for path in [
@@ -81,17 +83,21 @@ pub(crate) fn create(
     ] {
         files.add(path, &credentials.authority_certificate);
     }
+
     for (id, node) in (1..).zip(nodes) {
         let text = settings::node(node, nodes, Start::Found { id });
         add_node_files(&mut files, &credentials, &node.host, text)?;
     }
+
     files.add(format!("{readers}/{ARCHIVER_SETTINGS}"), settings::archiver(readers, nodes));
     if let Some(database) = database {
         files.add(format!("{readers}/{SINK_SETTINGS}"), settings::sink(readers, nodes, database));
     }
+
     prometheus::add_configuration(&mut files);
     prometheus::add_readers(&mut files, readers, database.is_some());
     add_files_of_this_version(&mut files);
+
     let absolute = std::path::absolute(dir).map_err(|error| unwritable(dir, &error))?;
     files.add(ADMIN_SETTINGS, settings::admin(&absolute, nodes, readers));
     files.write(dir)
@@ -106,8 +112,10 @@ fn add_files_of_this_version(files: &mut NewFiles) {
 pub(crate) fn refresh(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     read(&dir.join(AUTHORITY_CERTIFICATE))?;
     let nodes = read_machines(dir)?;
+
     let mut files = changed_lists(dir, &nodes, &[], |text| settings::with_nodes(text, &nodes))?;
     add_files_of_this_version(&mut files);
+
     if let [home] = &readers::homes(dir)?[..] {
         prometheus::convert(&mut files, dir, home)?;
         prometheus::add_readers(&mut files, home, readers::has_sink(dir, home));
@@ -130,6 +138,7 @@ fn changed_lists(
         }
         files.add(ADMIN_SETTINGS, text);
     }
+
     for folder in subfolders(dir)? {
         for file in ["node.toml", ARCHIVER_SETTINGS, SINK_SETTINGS] {
             let name = Path::new(folder.file_name().unwrap_or_default()).join(file);
@@ -154,17 +163,20 @@ pub(crate) fn add_node(
     let credentials = read_credentials(dir)?;
     // The new folder links to this file.
     read(&dir.join(TOKENS))?;
+
     let (current, mut removed) = (read_nodes(dir)?, Vec::new());
     if dir.join(REPLACED).exists() {
         for folder in subfolders(&dir.join(REPLACED))? {
             removed.extend(read_nodes(&folder)?);
         }
     }
+
     let id = id_for(node, &current, &removed)?;
     let common = common_settings(&current);
     let mut nodes: Vec<Machine> = current.into_iter().map(|it| it.machine).collect();
     nodes.push(node.clone());
     check_layout(&nodes)?;
+
     let mut files = NewFiles::default();
     let mut text = settings::node(node, &nodes, Start::Join { id });
     let complete = settings::with_settings(&text, &common);
@@ -173,8 +185,10 @@ pub(crate) fn add_node(
     }
     let is_lacking = |line: &&str| text.lines().all(|own| own != *line);
     let lacking: Vec<&str> = complete.lines().filter(is_lacking).collect();
+
     add_node_files(&mut files, &credentials, &node.host, text)?;
     let mut written = files.write(dir)?;
+
     if !lacking.is_empty() {
         print_stderr(format_args!(
             "warning: without --copy-settings, {}/node.toml lacks these settings of all other nodes. Add them:\n{}",
@@ -182,6 +196,7 @@ pub(crate) fn add_node(
             lacking.join("\n")
         ));
     }
+
     let lists = changed_lists(dir, &nodes, &[], |text| settings::with_nodes(text, &nodes))?;
     written.extend(lists.update(dir, &[])?);
     Ok((written, id))
@@ -196,6 +211,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
         return Err(Failure::Usage(format!("{} has no node on {host}", dir.display())));
     }
     check_layout(&nodes)?;
+
     let mut gone = vec![prometheus::node_file(host)];
     let folder = PathBuf::from(host.to_string());
     if readers::homes(dir)?.contains(host) {
@@ -207,6 +223,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
         gone.push(folder.join(AUTHORITY_CERTIFICATE));
     }
     gone.extend([TOKENS, "node.key", "node.pem", "node.toml"].map(|name| folder.join(name)));
+
     let without = |text: &str| {
         let text = settings::without_node(text, host, &nodes);
         for line in text.lines().filter(|line| settings::names_node(line, host)) {
@@ -215,6 +232,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
         text
     };
     let written = changed_lists(dir, &nodes, &gone, without)?.update(dir, &gone)?;
+
     // The folder stays if it has other files.
     let _ = fs::remove_dir(dir.join(folder));
     Ok(written)
@@ -223,6 +241,7 @@ pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failu
 /// Issues a new certificate for every node in `dir`. The keys stay, so one file changes per node.
 pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let authority = read_credentials(dir)?.authority;
+
     let kept_in = replaced_now();
     let mut kept = NewFiles::default();
     let mut renewed = NewFiles::default();
@@ -237,6 +256,7 @@ pub(crate) fn renew(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
             paths.push(dir.join(path));
         }
     }
+
     kept.write(dir)?;
     for path in paths {
         fs::remove_file(&path).map_err(|error| unwritable(&path, &error))?;
@@ -253,6 +273,7 @@ fn add_tokens(files: &mut NewFiles, readers: &Host, has_sink: bool) -> Result<St
         ("archiver", Role::Feed, format!("{readers}/archive.token")),
     ];
     let sink = has_sink.then(|| ("sink", Role::Feed, format!("{readers}/sink.token")));
+
     let mut lines = String::new();
     for (name, role, path) in always.into_iter().chain(sink) {
         lines += &add_token(files, name, role, path)?;
@@ -288,6 +309,7 @@ fn add_node_files(
     ] {
         files.add(format!("{host}/{name}"), content);
     }
+
     files.link(format!("{host}/{TOKENS}"), format!("../{TOKENS}"));
     prometheus::add_node(files, host);
     Ok(())
@@ -301,12 +323,14 @@ fn check_layout(nodes: &[Machine]) -> Result<(), Failure> {
             return Err(Failure::Usage(format!("{host} already has a node")));
         }
     }
+
     let mut centres: Vec<&Machine> = Vec::new();
     for node in nodes.iter().filter(|node| node.dc != WITNESS_DC) {
         if centres.iter().all(|first| first.dc != node.dc) {
             centres.push(node);
         }
     }
+
     match centres[..] {
         [] => Err(Failure::Usage(format!(
             "a cluster has one or two data centres, beside any {WITNESS_DC}"
@@ -343,6 +367,7 @@ fn uneven_sites(nodes: &[Machine]) -> Option<String> {
         let count = voters.entry(&node.dc).or_default();
         *count = (*count + 1).min(2);
     }
+
     voters.remove(WITNESS_DC)?;
     let all = voters.values().sum::<usize>() + 1;
     let (dc, _) = voters.iter().find(|(_, count)| 2 * (all - **count) <= all)?;

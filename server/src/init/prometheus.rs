@@ -82,6 +82,7 @@ pub(super) fn convert(files: &mut NewFiles, dir: &Path, host: &Host) -> Result<(
         add_configuration(files);
         return Ok(());
     }
+
     let archiver = static_job("archiver", &host.with_port(ARCHIVER_METRICS_PORT));
     let sink = static_job("sink", &host.with_port(SINK_METRICS_PORT));
     let text = read(&path)?.replace(&sink, &job("sink"));
@@ -90,6 +91,7 @@ pub(super) fn convert(files: &mut NewFiles, dir: &Path, host: &Host) -> Result<(
         jobs += &job("sink");
     }
     let text = text.replace(&archiver, &jobs);
+
     for name in ["archiver", "sink"] {
         if !text.contains(&format!("qiang-{name}.yml")) {
             print_stderr(format_args!(
@@ -99,6 +101,7 @@ pub(super) fn convert(files: &mut NewFiles, dir: &Path, host: &Host) -> Result<(
             ));
         }
     }
+
     files.add(CONFIGURATION, text);
     Ok(())
 }

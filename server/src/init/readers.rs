@@ -57,12 +57,14 @@ fn files_named_in(text: &str) -> impl Iterator<Item = &str> {
 pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     check_folder_name(to)?;
     let certificate = read(&dir.join(AUTHORITY_CERTIFICATE))?;
+
     let mut homes = homes(dir)?;
     if homes == std::slice::from_ref(to) {
         return Ok(Vec::new());
     }
     homes.retain(|home| home != to);
     let from = only(dir, &homes)?;
+
     let old = |name: &str| Path::new(&from.to_string()).join(name);
     let (mut files, mut used, mut own) = (NewFiles::default(), BTreeSet::new(), Vec::new());
     for (name, port) in
@@ -77,10 +79,12 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
             own.push(old(name));
         }
     }
+
     used.retain(|name| name != AUTHORITY_CERTIFICATE && dir.join(old(name)).is_file());
     for name in &used {
         files.add(format!("{to}/{name}"), read(&dir.join(old(name)))?);
     }
+
     let certificate_path = format!("{to}/{AUTHORITY_CERTIFICATE}");
     if !dir.join(&certificate_path).exists() {
         files.add(certificate_path, certificate);
@@ -93,12 +97,15 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     if let Ok(text) = read(&dir.join(ADMIN_SETTINGS)) {
         targets.add(ADMIN_SETTINGS, settings::with_archiver(&text, to));
     }
+
     used.insert(AUTHORITY_CERTIFICATE.to_owned());
     if let Ok(node) = read(&dir.join(old("node.toml"))) {
         used.retain(|name| !files_named_in(&node).any(|needed| needed == name));
     }
+
     let gone: Vec<PathBuf> = used.iter().map(|name| old(name)).chain(own).collect();
     written.extend(targets.update(dir, &gone)?);
+
     // The folder stays if it has other files.
     let _ = fs::remove_dir(dir.join(from.to_string()));
     Ok(written)
@@ -114,6 +121,7 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
             dir.display()
         )));
     }
+
     let names: Vec<&str> = tokens.lines().filter_map(|it| it.split_whitespace().next()).collect();
     let numbered = (2..=names.len() + 1).map(|number| format!("sink-{number}"));
     let mut candidates = std::iter::once("sink".to_owned()).chain(numbered);
@@ -126,8 +134,10 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
     }
     tokens += &add_token(&mut files, &name, Role::Feed, format!("{host}/sink.token"))?;
     files.add(TOKENS, tokens);
+
     prometheus::convert(&mut files, dir, &host)?;
     prometheus::add_readers(&mut files, &host, true);
+
     let text = settings::sink(&host, &read_machines(dir)?, destination);
     let mut written = files.update(dir, &[])?;
     let mut last = NewFiles::default();

@@ -32,6 +32,7 @@ pub(super) fn node(own: &Machine, all: &[Machine], start: Start) -> String {
         Start::Join { id: Some(id) } => (format!("id = {id}\n"), String::new()),
         Start::Join { id: None } => (String::new(), String::new()),
     };
+
     format!(
         r#"# The settings of the node on {host}. /usr/share/doc/qiang/node.toml describes all settings.
 
@@ -70,6 +71,7 @@ pub(super) fn with_settings(text: &str, settings: &BTreeMap<String, String>) -> 
         if !lines.contains(&heading) {
             lines.extend([String::new(), heading.clone()]);
         }
+
         let start = lines.iter().take_while(|line| **line != heading).count();
         let end = start + lines[start..].iter().take_while(|it| !it.is_empty()).count();
         let assignment = format!("{key} = ");
@@ -117,12 +119,14 @@ pub(super) fn without_node(text: &str, removed: &Host, nodes: &[Machine]) -> Str
 pub(super) fn with_nodes(text: &str, nodes: &[Machine]) -> String {
     // The founders must cover most of their list, so it stays until the cluster exists.
     let may_found = text.lines().any(is_expect);
+
     let update = |line: &str| {
         let (named, missing): (Vec<_>, Vec<_>) =
             (nodes.iter().cloned()).partition(|node| names_node(line, &node.host));
         if named.is_empty() || missing.is_empty() {
             return line.to_owned();
         }
+
         let whole = line.trim_end();
         let key = whole.split('=').next().unwrap_or_default();
         match (key, whole.strip_suffix("\"]")) {

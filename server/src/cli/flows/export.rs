@@ -35,11 +35,13 @@ pub(crate) async fn run(args: &ExportArgs, session: &mut Session) -> Result<(), 
         lines: 0,
         begins_at: None,
     };
+
     let mut gaps = Gaps::default();
     match &args.data_dir {
         Some(dir) => from_directory(args, dir, &mut writer, &mut gaps)?,
         None => from_node(args, client, &mut writer, &mut gaps).await?,
     }
+
     let (lines, atomic_file) = writer.finish()?;
     if let (Some(file), Some(atomic_file)) = (target, atomic_file) {
         atomic_file.finish(file)?;
@@ -79,12 +81,14 @@ impl Gaps {
                 "earlier flows are no longer available, for example after `flow_retention_ms` or a restore: {from}"
             ));
         }
+
         report_missing(self.missing.iter());
         for (shard, cursor) in &self.ends {
             print_stderr(format_args!(
                 "shard {shard}: the last remaining flow has cursor {cursor}"
             ));
         }
+
         if self.is_damaged || !self.missing.is_empty() {
             return Err(Failure::Server(
                 "the data is damaged: only the intact flows were written".to_owned(),
@@ -104,6 +108,7 @@ async fn from_node(
     for shard in shards(args.shard) {
         let end = ends.get(usize::from(shard)).copied().unwrap_or(u64::MAX);
         let is_whole = args.after.is_some() || has_all_flows(client, shard).await?;
+
         let mut reader = HttpFlowReader::new(client, shard, args.after);
         writer.begins_at = None;
         loop {
@@ -115,6 +120,7 @@ async fn from_node(
                 break;
             }
         }
+
         if !is_whole {
             gaps.note_truncated_start(writer.begins_at.take());
         }
@@ -136,8 +142,10 @@ fn from_directory(
     } else {
         offline::open(dir)?
     };
+
     let erased_pins = offline.erased_pins();
     let erased_pins = erased_pins.map_err(|error| offline::unreadable(dir, &error))?;
+
     for shard in shards(args.shard) {
         let (mut failure, mut last) = (None, None);
         writer.begins_at = None;
@@ -149,11 +157,13 @@ fn from_directory(
                 std::io::Error::other("the output cannot be written")
             })
         });
+
         // Report the write error itself, not the aborted read that it caused.
         if let Some(failure) = failure {
             return Err(failure);
         }
         let read = read.map_err(|error| offline::unreadable(dir, &error))?;
+
         if read.begins_late {
             gaps.note_truncated_start(writer.begins_at.take());
         }
@@ -196,6 +206,7 @@ impl ExportWriter<'_> {
             let line: Result<FeedLineJson, _> = serde_json::from_slice(&self.buffer[begins..]);
             self.begins_at = line.ok().map(|line| line.at);
         }
+
         if self.buffer.len() >= BUFFER_BYTES { self.write() } else { Ok(()) }
     }
 

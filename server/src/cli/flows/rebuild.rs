@@ -42,10 +42,12 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let dir = &args.data_dir;
     let fail = |error: OfflineError| unreadable(dir, &error);
     let file = args.out.as_deref().map(AtomicFile::begin).transpose()?;
+
     let (offline, is_damaged) = open_damaged(dir)?;
     let parts = offline.parts().map_err(fail)?.into_iter();
     let parts = parts.map(|part| rebuild_part(&offline, part, args.ignore_snapshots));
     let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
+
     let rows = parts.iter().flat_map(|part| {
         part.shards.iter().map(move |shard| RebuiltShard {
             shard,
@@ -55,6 +57,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     });
     let mut rows: Vec<RebuiltShard<'_>> = rows.collect();
     rows.sort_unstable_by_key(|row| row.shard.id);
+
     out.outlive_reader();
     if out.is_json() {
         out.json(&rebuilt_json(&rows).to_string())?;
@@ -62,12 +65,14 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
         print_rebuilt(&rows, &parts, out)?;
     }
     report_snapshots(&parts);
+
     if let (Some(file), Some(target)) = (file, &args.out) {
         let lines = states::write(file.file(), rows.iter().map(|row| &row.shard.state))?;
         file.finish(target)?;
         let target = target.display();
         print_stderr(format_args!("{lines} promotions and orders written to {target}"));
     }
+
     let drift: Vec<&Drift> = rows.iter().flat_map(|row| &row.drift).collect();
     verdict(&drift)?;
     if let Some(row) = rows.iter().find(|row| row.differs()) {
@@ -76,6 +81,7 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
             row.shard.id
         )));
     }
+
     report_missing(parts.iter().flat_map(|part| &part.missing));
     for part in parts.iter().filter(|part| !part.missing.is_empty()) {
         report_reached(part);
@@ -156,6 +162,7 @@ fn print_rebuilt(
                 (true, true) => "none".to_owned(),
                 _ => drifts.join(","),
             };
+
             let mut cells = vec![promotion.id.to_string(), row.shard.id.to_string()];
             cells.extend(counters_of(promotion).map(|(_, units)| units.to_string()));
             cells.push(compared);
@@ -163,6 +170,7 @@ fn print_rebuilt(
         }
     }
     rows.sort();
+
     let columns = [
         "PROMOTION",
         ">SHARD",
@@ -176,11 +184,13 @@ fn print_rebuilt(
         "DRIFT",
     ];
     out.table(&columns, &rows)?;
+
     let drift: Vec<&Drift> = shards.iter().flat_map(|row| &row.drift).collect();
     if !drift.is_empty() {
         out.text("")?;
         report::print_drift(&drift, out)?;
     }
+
     let entries: u64 = parts.iter().map(|part| part.entries).sum();
     let is_compared = |row: &&RebuiltShard<'_>| row.part.is_compared();
     print_stderr(format_args!(
@@ -201,6 +211,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
         report["revenue_incomplete"] = json!(promotion.is_revenue_incomplete());
         report
     };
+
     let missing = |missing: &Missing| {
         let (first_cursor, last_cursor) = missing.cursors();
         json!({
@@ -210,6 +221,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
             "last_cursor": last_cursor.map(|cursor| cursor.to_string()),
         })
     };
+
     let shard = |row: &RebuiltShard<'_>| {
         json!({
             "shard": row.shard.id,
@@ -224,6 +236,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
             "ok": row.is_ok(),
         })
     };
+
     let promotions = rows.iter().flat_map(|row| {
         let promotions = row.shard.state.promotions();
         promotions.map(move |one| promotion(row, one))

@@ -18,6 +18,7 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
     let (flows, compared) = (sum(|shard| shard.flows), sum(|shard| shard.compared));
     let too_old = shards.iter().flat_map(|shard| &shard.too_old);
     let too_old: Vec<&str> = too_old.map(String::as_str).collect();
+
     out.outlive_reader();
     if out.is_json() {
         let report = json!({
@@ -43,6 +44,7 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
             print_drift(&drift, out)?;
         }
     }
+
     if !too_old.is_empty() {
         print_stderr(format_args!(
             "not compared, because their first flows are no longer available, for example after `flow_retention_ms` or a restore: {}",

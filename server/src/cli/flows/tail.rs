@@ -26,6 +26,7 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
             "--after needs --shard or --promotion: a cursor belongs to its shard".to_owned(),
         ));
     }
+
     let filter = FlowFilter {
         promotion_id: args.promotion.as_ref().map(ToString::to_string),
         order_id: args.order.as_ref().map(ToString::to_string),
@@ -33,10 +34,12 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
     };
     let reader = |shard| HttpFlowReader::new(client, shard, args.after).filtered(filter.clone());
     let mut readers: Vec<HttpFlowReader> = shards(shard).map(reader).collect();
+
     let mut printer = Printer { left: args.limit.unwrap_or(u64::MAX), client, out };
     if !printer.out.is_json() {
         printer.out.text(&feed_rows::head(true))?;
     }
+
     let ends = client.committed_indexes().await?;
     for reader in &mut readers {
         let end = ends.get(usize::from(reader.shard()));
@@ -48,6 +51,7 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
             }
         }
     }
+
     if args.follow { follow(readers, &mut printer).await } else { Ok(()) }
 }
 
@@ -83,6 +87,7 @@ impl Printer<'_> {
                 break;
             }
             self.left -= 1;
+
             if self.out.is_json() {
                 self.out.json_line(text)?;
                 continue;

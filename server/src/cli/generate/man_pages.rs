@@ -41,6 +41,7 @@ pub(crate) fn run(args: &ManPagesArgs, cli: Command, out: &mut Output) -> Result
 fn write_pages(cli: Command, directory: &Path) -> Result<(), Failure> {
     let mut cli = cli.disable_help_subcommand(true);
     cli.build();
+
     std::fs::create_dir_all(directory).and_then(|()| write_page_tree(&cli, directory)).map_err(
         |error| {
             let directory = directory.display();
@@ -69,6 +70,7 @@ fn rows(parent: &Command, parent_name: &str) -> String {
         if command.is_subcommand_required_set() {
             return inner;
         }
+
         let about = command.get_about().unwrap_or_default();
         format!("| `{name}` | {about} |\n{inner}")
     };

@@ -18,6 +18,7 @@ pub(crate) struct HealthArgs {
 pub(crate) async fn run(args: &HealthArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     client.require_one_node("qiang health")?;
+
     let (path, good) = if args.live { ("/livez", "live") } else { ("/readyz", "ready") };
     match client.get(path).await {
         Ok(_) if out.is_json() => out.json(&serde_json::json!({ "state": good }).to_string()),

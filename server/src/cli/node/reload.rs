@@ -28,12 +28,14 @@ pub(crate) fn run(args: &ReloadArgs, out: &mut Output) -> Result<(), Failure> {
             args.socket.display()
         ))
     })?;
+
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let failures: Vec<String> = serde_json::from_reader(stream)
         .map_err(|error| Failure::Server(format!("the node has sent no result: {error}")))?;
     if !failures.is_empty() {
         return Err(Failure::Usage(failures.join("; ")));
     }
+
     if out.is_json() {
         return out.json(r#"{"reloaded":true}"#);
     }

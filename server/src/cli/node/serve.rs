@@ -77,31 +77,37 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }
+
     let effective = EffectiveConfig::load(args.config.as_deref(), variables(), &args.flags()?)
         .map_err(|error| unusable(&error))?;
     if args.print_config {
         return print(&effective, out);
     }
+
     let is_numbered = effective.is_set("node.id");
     let overrides = effective.override_warnings();
     let mut config = effective.config;
     let start_mode = args.start_mode(&config)?;
+
     stderr::start()
         .map_err(|error| Failure::Server(format!("cannot start the threads: {error}")))?;
     init_logging(&config);
     for warning in overrides {
         tracing::warn!("{warning}");
     }
+
     raise_file_limit(&mut config);
     disable_huge_pages();
     qiang_allocator::start_returning_memory()
         .map_err(|error| Failure::Server(format!("cannot start the threads: {error}")))?;
+
     let log = runtime("log", 1)?;
     let connections: Vec<Runtime> =
         (0..config.connection_threads()).map(|_| runtime("http", 1)).collect::<Result<_, _>>()?;
     let alone = connections.is_empty().then_some(&log);
     let runtimes = connections.iter().chain(alone);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
+
     log.block_on(serve::run(config, start_mode, is_numbered, workers)).map_err(|error| {
         if error.is_usage() {
             Failure::Usage(error.to_string())
@@ -128,12 +134,14 @@ impl ServeArgs {
                 "--bootstrap cannot be used with discovery.peers (--peers), because it ignores an existing cluster: use --expect instead".to_owned(),
             ));
         }
+
         if self.bootstrap {
             return Ok(StartMode::Bootstrap);
         }
         if self.join.is_empty() {
             return Ok(StartMode::Existing);
         }
+
         let addresses: Vec<String> = self.join.iter().flat_map(|list| list.0.clone()).collect();
         if addresses.is_empty() {
             return Err(Failure::Usage("--join needs a peer address".to_owned()));
@@ -149,6 +157,7 @@ impl ServeArgs {
             })?),
             None => None,
         };
+
         let given = [
             ("--node-id", "node.id", self.node_id.map(|id| id.to_string())),
             ("--dc", "node.dc", self.dc.clone()),
@@ -197,6 +206,7 @@ fn raise_file_limit(config: &mut NodeConfig) {
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         tracing::debug!(%error, "cannot raise the open-file limit");
     }
+
     let Some(files) = getrlimit(Resource::Nofile).current else {
         return;
     };
@@ -231,6 +241,7 @@ fn exit_with_parent(parent: u32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::TERM))
         .map_err(|error| Failure::Server(format!("cannot watch the parent process: {error}")))?;
+
     // The parent may have exited before the signal was registered.
     let present = getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if present == Some(parent) {

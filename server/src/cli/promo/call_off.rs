@@ -41,6 +41,7 @@ pub(super) async fn run(
     if !prompt.yes {
         prompt.confirm(&question(args, &before, client).await?)?;
     }
+
     let title = format!("calling off {}", args.promotion.promotion);
     let mut progress = Progress::new(title, "units");
     let total = units_left(&before, args.refund);
@@ -57,14 +58,17 @@ async fn release(
 ) -> Result<ClientResponse, Failure> {
     let path = args.promotion.path("/call-off");
     let body = json!({"refund": args.refund});
+
     let (mut left, mut stalls) = (total, Stalls::default());
     loop {
         progress.show(&Stage::of(total - left, total));
+
         let cause = match client.post(&path, Some(&body)).await {
             Ok(response) => {
                 let CallOffProgressJson { promotion, done } = response.read()?;
                 let before = std::mem::replace(&mut left, units_left(&promotion, args.refund));
                 total = total.max(left);
+
                 if done.unwrap_or(left == 0) {
                     progress.show(&Stage::of(total, total));
                     return Ok(response);
@@ -78,6 +82,7 @@ async fn release(
             Err(Failure::Server(cause)) => cause,
             Err(failure) => return Err(failure),
         };
+
         if !stalls.wait_for_retry().await {
             return Err(Failure::Server(format!(
                 "the call-off is unfinished, with up to {left} units left: {cause}"
@@ -114,6 +119,7 @@ async fn describe(
 ) -> Result<String, Failure> {
     let id = url_encode(args.promotion.promotion.as_str());
     let list = format!("/v1/orders?promotion_id={id}&state={state}&limit=1000");
+
     let (started, mut orders) = (Instant::now(), 0);
     let mut path = (units > 0).then(|| list.clone());
     while let Some(next) = path.as_ref().filter(|_| started.elapsed() < COUNT_WITHIN) {
@@ -122,6 +128,7 @@ async fn describe(
         let after = page.next.as_deref().map(url_encode);
         path = after.map(|after| format!("{list}&after={after}"));
     }
+
     let at_least = if path.is_some() { "at least " } else { "" };
     let [orders_s, units_s] = [orders, units].map(|count| if count == 1 { "" } else { "s" });
     Ok(format!("{at_least}{orders} {adjective} order{orders_s} ({units} unit{units_s})"))

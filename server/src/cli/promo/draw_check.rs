@@ -53,6 +53,7 @@ impl DrawCheck {
                 "the SHA-256 of the seed is {hash}, but the commitment is {commitment}"
             ));
         }
+
         Ok(DrawCheck {
             promotion_id: promotion_id.to_owned(),
             seed: bytes,
@@ -71,6 +72,7 @@ impl DrawCheck {
         let order_id = change.order_id.as_deref().unwrap_or_default();
         let item = change.items.iter().find(|item| item.promotion_id == self.promotion_id);
         let seed = change.draw.as_ref().and_then(|draw| draw.seed);
+
         match (change.kind.as_str(), item.and_then(|item| item.quantity)) {
             ("promotion.changed", _) => self.is_drawn |= seed.is_some(),
             ("order.waiting", Some(quantity)) => {
@@ -146,6 +148,7 @@ impl DrawCheck {
         let Some((rank, quantity)) = self.leave(order_id) else {
             return;
         };
+
         // Check only against entries that want at most as many units. A larger entry may rank
         // higher and still be skipped, because too few units were free.
         let fitting = self.by_quantity.range(..=quantity);
@@ -155,6 +158,7 @@ impl DrawCheck {
                 "order {order_id} was served before order {skipped}, which ranks ahead of it and is not larger"
             ));
         }
+
         if matches!(rank, Rank::Drawn(_)) {
             self.served.push((rank, order_id.to_owned()));
         }

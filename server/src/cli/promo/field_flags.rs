@@ -55,6 +55,7 @@ impl<const IS_NEW: bool> FromArgMatches for FieldFlags<IS_NEW> {
             };
             field.set(&mut body, value);
         }
+
         collapse_removals(&mut body);
         Ok(FieldFlags(body))
     }
@@ -72,6 +73,7 @@ fn arg(field: Field, flag: Flag) -> Arg {
         .value_name(flag.value_name)
         .help(flag.help)
         .value_parser(move |text: &str| parse(field.spec(), text));
+
     match (field, field.spec().form) {
         (Field::Quantity, _) => arg.required_unless_present_any(["file", "like"]),
         (Field::RateAttempts, _) => arg.requires(Field::RateWindow.name()),

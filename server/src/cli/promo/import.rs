@@ -85,6 +85,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
     let Session { client, prompt, out } = session;
     let unreadable = |error| Failure::Usage(format!("cannot read {}: {error}", args.name()));
     let (start, rest) = args.open().map_err(unreadable)?;
+
     let mut options = args.options()?;
     match options.plan() {
         Some(name) => options.planned = plan::read(name, client).await?,
@@ -93,6 +94,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
         }
         None => {}
     }
+
     let mode = Mode {
         dry_run: args.dry_run,
         update: options.updates(),
@@ -100,6 +102,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
         current_stock: options.mapping.current_stock,
         match_sku_and_start: false,
     };
+
     out.outlive_reader();
     let tally = if start.len() > FILE_BYTES_MAX {
         let has_filter = options.mapping.filters.len() + options.saved.filters.len() > 0;
@@ -108,6 +111,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
             let size = format!("more than {} MiB", FILE_BYTES_MAX >> 20);
             return Err(args.refusal(&SheetError::TooLarge(size)));
         }
+
         let whole = BufReader::new(start.as_slice().chain(rest));
         lines::import(whole, mode, client, out).await?
     } else {
@@ -129,6 +133,7 @@ pub(super) async fn run(args: &ImportArgs, session: &mut Session) -> Result<(), 
             Err(error) => return Err(args.refusal(&error)),
         }
     };
+
     tally.end(mode, args.skip_bad)
 }
 
@@ -143,11 +148,13 @@ async fn read_file(
     let Ok(Content::Sheet(sheet)) = &content else {
         return Ok(content);
     };
+
     let mut informed = options.clone();
     informed.existing = existing(&sheet.lookups, client).await?;
     if sheet.rows.iter().any(names_channels) {
         informed.channels = declared_channels(client).await;
     }
+
     if informed.existing.is_empty() && informed.channels == options.channels {
         return Ok(content);
     }
@@ -212,6 +219,7 @@ impl ImportArgs {
         let zone = self.time_zone.as_ref().or(saved.time_zone.as_ref());
         let currency = self.currency.as_ref().or(saved.currency.as_ref());
         let currency = currency.map(|text| money::currency(text)).transpose();
+
         Ok(SheetOptions {
             time_zone: zone.map(|text| time::zone(text)).transpose().map_err(invalid)?,
             currency: currency.map_err(|error| invalid(format!("currency: {error}")))?,
@@ -256,10 +264,12 @@ async fn import_sheet(
         current_stock: sheet.current_stock,
         match_sku_and_start: sheet.is_identified_by_sku_and_start,
     };
+
     sheet.extend_pools(options, args.leftovers.prune);
     let mut tally = send(&mut sheet.rows, preview, client).await?;
     sheet.find_leftovers(options);
     args.leftovers.drop_pruned_overlaps(&mut sheet);
+
     let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
     print_missed_terms(&sheet.layout);
     // Print the table only if the cluster checked every row. Rows that failed with a server error
@@ -276,11 +286,13 @@ async fn import_sheet(
     }
     print_plan_notes(&sheet.rows, zone, out.is_json());
     questions::warn(&sheet.rows);
+
     let plan = sheet.plan.as_ref().filter(|_| tally.failed == 0);
     let choice = plan.map_or(Ok(()), |plan| args.leftovers.review(plan, zone));
     let has_problems = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     let is_held_back = has_problems || choice.is_err();
     let sends = !args.dry_run && !is_held_back;
+
     if sends {
         let pruned = args.leftovers.ids(plan, PlanAction::Prune).len();
         questions::confirm(&sheet.rows, &tally, pruned, has_unread, prompt)?;
@@ -288,11 +300,13 @@ async fn import_sheet(
             check_preview(&sheet.rows, preview, client).await?;
         }
     }
+
     // A saved mapping suppresses the warnings about content that this run did not read. So do not
     // save it if the import is refused.
     if !is_held_back {
         args.save_mapping(sheet.mapping)?;
     }
+
     if sends {
         // Pruning comes first, so that an interrupted import does not leave a slot on sale twice.
         if let Some(plan) = plan {
@@ -312,6 +326,7 @@ async fn import_sheet(
         }
         (tally.created, tally.updated) = (0, 0);
     }
+
     if out.is_json() {
         sheet.rows.iter().try_for_each(|row| out.json_line(&json!(row).to_string()))?;
     }
@@ -327,6 +342,7 @@ async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Resu
     let mut again = rows.to_vec();
     let mode = Mode { match_sku_and_start: false, ..preview };
     send(&mut again, mode, client).await?;
+
     let is_outdated = |(shown, now): &(&Row, &Row)| {
         now.outcome == Outcome::Changed && now.changes != shown.changes
     };

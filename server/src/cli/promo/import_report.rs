@@ -70,6 +70,7 @@ pub(super) fn print_advice(sheet: &Sheet) {
          add --id-from sku,start"
     );
     let correct = format!("to change the promotions that exist, add {flag}");
+
     let has =
         |row: &Row, codes: &[&str]| row.problems.iter().any(|own| codes.contains(&&*own.code));
     let any = |code| rows.iter().any(|row| has(row, &[code]));
@@ -80,6 +81,7 @@ pub(super) fn print_advice(sheet: &Sheet) {
     let moves =
         |row: &Row| !row.is_pool && row.changes.iter().any(|own| own["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
+
     let advice = [
         (any("duplicate_id"), "to sell one SKU at several times, add --id-from sku,start"),
         (exists, &correct_or_add),
@@ -103,6 +105,7 @@ pub(super) fn print_advice(sheet: &Sheet) {
             "if the order of day and month is unclear, add --date-order mdy or --date-order dmy",
         ),
     ];
+
     for (_, line) in advice.iter().filter(|(applies, _)| *applies) {
         print_stderr(line);
     }
@@ -143,6 +146,7 @@ pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
             let lines = overridden_edits(row).into_iter();
             lines.chain(kept_edits(row, zone)).chain(idle_note(row)).for_each(print_stderr);
         }
+
         let what = match row.outcome {
             Outcome::Removed => "was discarded or deleted, and stays so",
             Outcome::Ended => "has ended, and stays so",
@@ -150,6 +154,7 @@ pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
         };
         print_stderr(printable(&format!("row {}: {} {what}", row.number, row.id())));
     }
+
     let unplanned: BTreeSet<&String> = rows.iter().flat_map(|row| &row.plan.unplanned).collect();
     for id in unplanned {
         print_stderr(printable(&format!(
@@ -157,6 +162,7 @@ pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
              replaces it, run qiang promo discard {id}"
         )));
     }
+
     let past = rows.iter().filter(|row| row.outcome == Outcome::Past);
     let adopted = rows.iter().filter(|row| row.plan.adopts);
     for (label, count) in [
@@ -177,6 +183,7 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
         let differs = differences.iter().any(|own| fields.contains(&&*own.field));
         if differs { format!("*{text}") } else { text }
     };
+
     let [start, end] = start_and_end(terms, zone);
     let price = &terms["price"];
     let money =
@@ -184,6 +191,7 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
     // A promotion with one price has it in both fields.
     let (sale, original) = (&price["promotion_cents"], &price["original_cents"]);
     let original = if original == sale { &Value::Null } else { original };
+
     vec![
         row.number.to_string(),
         cell(&json!(row.outcome)),
@@ -225,13 +233,16 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
         "ENDS",
         "TITLE",
     ];
+
     let mut current: Vec<_> = rows.iter().filter(|row| row.outcome != Outcome::Past).collect();
     current.sort_by_key(|row| row.outcome != Outcome::Changed);
     let current = current.into_iter().map(|row| cells(row, zone));
     out.table(&columns, &current.collect::<Vec<_>>())?;
+
     let offset = || zone.to_offset(Timestamp::now()).to_string();
     let name = zone.iana_name().map_or_else(|| format!("UTC{}", offset()), str::to_owned);
     out.text(&format!("times are in {name}"))?;
+
     // The time slots of one row have the same warnings.
     let mut previous = String::new();
     for row in rows {
@@ -245,9 +256,11 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
                 out.text(&line)?;
             }
         }
+
         for line in kept_edits(row, zone).into_iter().chain(idle_note(row)) {
             out.text(&line)?;
         }
+
         // Unread content is listed once for the whole sheet.
         let is_unread = |warning| {
             warning == Warning::UnreadTerm || row.unread.iter().any(|own| own.code == warning)
@@ -265,6 +278,7 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
             previous = line;
         }
     }
+
     for row in rows {
         for problem in &row.problems {
             out.text(&format!("row {}, refused: {}", row.number, printable(&problem.detail)))?;
@@ -329,6 +343,7 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
     let letters = |cell: &str| cell.trim_end_matches(char::is_numeric).to_owned();
     let suggested = sheet.layout.columns.iter().filter(|own| own.suggestion.is_some());
     let mut named: HashSet<String> = suggested.map(|own| own.letters.clone()).collect();
+
     let mut warnings = Vec::new();
     for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
         let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());
@@ -337,6 +352,7 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
             warnings.push(format!("warning: {unread} is not read"));
         }
     }
+
     let is_named = |own: &Value| has_seen_columns || named.contains(&letters(&cell(&own["cell"])));
     let columns = sheet.ignored.iter().filter(|own| !is_named(own));
     let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));
@@ -351,15 +367,18 @@ pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
             print_stderr(printable(&format!("{label}: {}", listed(items))));
         }
     }
+
     if sheet.rows.is_empty() && !sheet.filtered_rows.is_empty() {
         print_stderr("warning: no row matches the filter, so nothing is imported");
     }
     if let Some(count) = sheet.past_slots {
         print_stderr(format_args!("time slots that are over and left out: {count}"));
     }
+
     for warning in &warnings {
         print_stderr(printable(warning));
     }
+
     let has_unread = sheet.rows.iter().any(|row| !row.unread.is_empty());
     if has_unread {
         print_stderr(
@@ -383,6 +402,7 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
         SheetError::SeveralSheets(_) => format!("{error}; choose one with --sheet"),
         _ => error.to_string(),
     };
+
     let mut lines = vec![format!("cannot import {file}: {summary}")];
     if let Some(layout) = error.layout() {
         lines.extend(layout.problems().iter().map(|line| format!("  {line}")));
@@ -390,6 +410,7 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
         lines.extend(suggestion_advice(layout));
         lines.extend(advice(layout));
     }
+
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
     lines.join("\n")
 }
@@ -407,6 +428,7 @@ fn advice(layout: &Layout) -> Vec<String> {
             format!("Add the column, or name it with --column {field}=HEADING (or its letter).")
         }));
     }
+
     if let Some(column) = layout.columns.iter().find(|own| own.problem.is_some()) {
         let (field, letters) = (column.field.unwrap_or("FIELD"), &column.letters);
         advice.push(format!(
@@ -414,6 +436,7 @@ fn advice(layout: &Layout) -> Vec<String> {
              {letters}. See --help for fields and units."
         ));
     }
+
     if let Some(note) = layout.notes.first() {
         advice.push(format!(
             "If a note applies, state it in the table, or with --currency, --time-zone or --column \

@@ -46,6 +46,7 @@ pub(super) async fn import(
     if !out.is_json() {
         out.text(&columns(["LINE", "OUTCOME", "PROMOTION", "DETAIL"]))?;
     }
+
     let print = |result: &LineResult, text: &str| {
         for warning in &result.pool_warnings {
             print_warning(result.promotion_id.as_deref().unwrap_or_default(), warning);
@@ -70,6 +71,7 @@ pub(super) async fn send(
             mode.current_stock && mode.update && may_lower_stock(&part, mode, client).await?;
         let part_mode = Mode { current_stock, ..mode };
         let path = import_path(part.first_line, part_mode);
+
         let answer = client.post_lines(&path, part.text).await?;
         for text in answer.text()?.lines() {
             let result: LineResult = client.read_line(text)?;
@@ -102,6 +104,7 @@ async fn may_lower_stock(
     let probe = Mode { dry_run: true, current_stock: false, ..mode };
     let path = import_path(part.first_line, probe);
     let answer = client.post_lines(&path, part.text.clone()).await?;
+
     for text in answer.text()?.lines() {
         let result: LineResult = client.read_line(text)?;
         if result.may_lower_stock() {
@@ -136,11 +139,13 @@ impl<R: BufRead> Parts<R> {
         let mut text = std::mem::take(&mut self.kept);
         let mut lines = u64::from(!text.is_empty());
         let first_line = self.line - lines;
+
         while lines < IMPORT_LINES_MAX as u64 {
             let line = self.read_line()?;
             if line.is_empty() {
                 break;
             }
+
             self.line += 1;
             if text.len() + line.len() > BODY_BYTES_MAX {
                 self.kept = line;
@@ -158,6 +163,7 @@ impl<R: BufRead> Parts<R> {
         let most = BODY_BYTES_MAX as u64 + 1;
         let read = self.reader.by_ref().take(most).read_until(b'\n', &mut line);
         read.map_err(|error| Failure::Usage(format!("cannot read line {}: {error}", self.line)))?;
+
         if line.len() > BODY_BYTES_MAX {
             let number = self.line;
             return Err(Failure::Usage(format!(
@@ -211,6 +217,7 @@ impl LineResult {
         let outcome = json!(self.outcome);
         let outcome = text(outcome.as_str().or(self.code.as_deref()));
         let promotion = text(self.promotion_id.as_deref());
+
         let zone = TimeZone::system();
         let changes = describe_changes(&self.changes, &Value::Null, &zone);
         let live = self.live.as_ref();
@@ -224,6 +231,7 @@ impl LineResult {
             .collect::<Vec<_>>()
             .join("; ");
         let changes = Some(changes.as_str()).filter(|changes| !changes.is_empty());
+
         let detail = text(self.detail.as_deref().or(changes));
         columns([&self.line.to_string(), &outcome, &promotion, &detail])
     }
@@ -280,6 +288,7 @@ impl Tally {
     /// Prints the totals. With `skip_bad`, refused lines do not make the command fail.
     pub(super) fn end(&self, mode: Mode<'_>, skip_bad: bool) -> Result<(), Failure> {
         let Tally { created, updated, there_already, ignored, refused, failed } = self;
+
         let would = if mode.dry_run { "would be " } else { "" };
         let mut told = format!("{created} {would}created");
         if mode.update {
@@ -292,6 +301,7 @@ impl Tally {
         if *failed > 0 {
             told = format!("{told}, {failed} without a result: import the same file again");
         }
+
         match (*refused > 0 && !skip_bad, failed) {
             (false, 0) => {
                 print_stderr(&told);

@@ -59,16 +59,19 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
     let Session { client, out, .. } = session;
     let zone = TimeZone::system();
     let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
+
     let by_start = args.sort.map_or(args.day.is_some(), |sort| sort == Sort::Start);
     let needs_all = by_start || args.day.is_some();
     let (mut promotions, next) =
         fetch(args, if needs_all { usize::MAX } else { limit }, client).await?;
+
     if let Some(day) = args.day {
         promotions.retain(|promotion| runs_on(&promotion.view, day, &zone));
     }
     if by_start {
         promotions.sort_by_key(|promotion| start_of(&promotion.view));
     }
+
     let listed = promotions.into_iter().take(limit);
     let (views, promotions): (Vec<_>, Vec<_>) = listed.map(|one| (one.view, one.json)).unzip();
     if out.is_json() {
@@ -77,6 +80,7 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
     if out.is_csv() {
         return out.csv(&CsvTable::Promotions, &promotions);
     }
+
     let columns = [
         "PROMOTION",
         "STATE",
@@ -111,10 +115,12 @@ async fn fetch(
             ("after", next),
             ("limit", Some(page_size.to_string())),
         ];
+
         let page = with_query("/v1/promotions", &parameters);
         let mut page: PromotionsPage<_> = client.get(&page).await?.read()?;
         promotions.append(&mut page.promotions);
         next = page.next;
+
         if next.is_none() || promotions.len() >= limit {
             return Ok((promotions, next));
         }

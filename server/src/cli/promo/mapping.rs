@@ -95,11 +95,13 @@ impl MappingArgs {
         let Some(path) = &self.mapping else {
             return Ok(Mapping::default());
         };
+
         let invalid = |reason| Failure::Usage(format!("--mapping {}: {reason}", path.display()));
         if let Some(mapping) = path.to_str().and_then(Mapping::built_in) {
             let reason = "the export does not state its currency: add --currency, such as USD";
             return has_currency.then_some(mapping).ok_or_else(|| invalid(reason.to_owned()));
         }
+
         let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
         let text = decode(&bytes).map_err(|_| invalid("it is not a text file".to_owned()))?;
         serde_json::from_str(&text).map_err(|error| invalid(format!("it is not valid: {error}")))
@@ -111,6 +113,7 @@ impl MappingArgs {
         let Some(path) = &self.save_mapping else {
             return Ok(());
         };
+
         let name = path.display();
         let failed = |reason| Failure::Usage(format!("--save-mapping {name}: {reason}"));
         let earlier = path.is_file().then(|| std::fs::read(path).unwrap_or_default());
@@ -119,6 +122,7 @@ impl MappingArgs {
         if earlier.is_some_and(|bytes| !decode(&bytes).is_ok_and(|text| is_mapping(&text))) {
             return Err(failed("the file exists and is not a mapping".to_owned()));
         }
+
         let text = serde_json::to_string_pretty(mapping).expect("a mapping has only strings");
         std::fs::write(path, text + "\n").map_err(|error| failed(error.to_string()))?;
         print_stderr(format_args!("saved the mapping: use it with --mapping {name}"));

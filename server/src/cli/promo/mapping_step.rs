@@ -25,10 +25,12 @@ pub(super) fn run(
     let must_ask = !options.accept_suggestions;
     let mut trial = options.clone();
     trial.accept_suggestions = true;
+
     // The import itself reports a file that cannot be read.
     let Ok(mut layout) = layout_of(file, &trial) else {
         return Ok(());
     };
+
     let has_suggestions = layout.columns.iter().any(|own| own.suggestion.is_some());
     if !(must_ask && has_suggestions) {
         if has_suggestions || layout.columns.iter().any(|own| own.field.is_none()) {
@@ -36,6 +38,7 @@ pub(super) fn run(
         }
         return Ok(());
     }
+
     loop {
         print_columns(&layout, out)?;
         let answer = ask()?;
@@ -43,6 +46,7 @@ pub(super) fn run(
             *options = trial;
             return Ok(());
         }
+
         let Some((field, column)) = answer.split_once('=') else {
             return Err(Failure::Usage("not done: the answer was not yes".to_owned()));
         };
@@ -64,6 +68,7 @@ fn correct(mapping: &mut Mapping, field: &str, column: &str) {
         field_of(earlier) != field_of(&choice) && !own.eq_ignore_ascii_case(column)
     });
     (mapping.ignore_columns).retain(|own| !own.eq_ignore_ascii_case(column));
+
     match field {
         "ignore" => mapping.ignore_columns.push(column.to_owned()),
         _ => mapping.columns.push(choice),
@@ -95,8 +100,10 @@ fn print_columns(layout: &Layout, out: &mut Output) -> Result<(), Failure> {
         let texts = [&column.letters, &column.heading, example, &reading];
         texts.map(printable).to_vec()
     });
+
     let headings = ["COLUMN", "HEADING", "SAMPLE", "FIELD"];
     out.table(&headings, &rows.collect::<Vec<_>>())?;
+
     for field in &layout.missing {
         out.text(&format!("no column has the {field}"))?;
     }

@@ -28,12 +28,16 @@ pub(super) struct Part {
 pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
     let mut pending: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_pending()).collect();
     let related = if dry_run { related_rows(rows, &pending) } else { HashMap::new() };
+
+    // Pools go first. The rows are then sorted by their first SKU.
     let pools: HashSet<&str> = rows.iter().flat_map(|row| row.texts("pools")).collect();
     pending.sort_by_cached_key(|at| {
         (!pools.contains(rows[*at].id()), rows[*at].texts("sku_ids").next())
     });
+
     let line = |at: &usize| Some((*at, format!("{}\n", rows[*at].promotion.as_ref()?)));
     let lines: HashMap<usize, String> = pending.iter().filter_map(line).collect();
+
     let mut pending = pending.into_iter().peekable();
     let mut parts = Vec::new();
     while pending.peek().is_some() {
@@ -48,6 +52,7 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
             all.extend(added);
             own.extend(pending.next());
         }
+
         for at in &own {
             all.remove(at);
         }
@@ -63,6 +68,7 @@ fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
     let mut by_start: Vec<_> =
         pending.iter().map(|at| (rows[*at].time("starts_at"), *at)).collect();
     by_start.sort_unstable();
+
     // For each SKU, the row that ends last among those that have started.
     let mut running: HashMap<&str, (Timestamp, usize)> = HashMap::new();
     for (start, at) in by_start {
@@ -78,6 +84,7 @@ fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
             *last = own.max(*last);
         }
     }
+
     let by_id: HashMap<&str, usize> = pending.iter().map(|at| (rows[*at].id(), *at)).collect();
     for &at in pending {
         // A node does not compare with a row that it refuses for a missing pool.

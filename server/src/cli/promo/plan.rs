@@ -95,6 +95,7 @@ impl LeftoverArgs {
                 plan.old_rows.join(", ")
             ));
         }
+
         for leftover in &plan.leftovers {
             let start = leftover.starts_at.map(|at| written(at.timestamp(), zone));
             let start = start.map(|at| format!(" ({at})")).unwrap_or_default();
@@ -107,6 +108,7 @@ impl LeftoverArgs {
             let id = printable(&leftover.promotion_id);
             print_stderr(format_args!("no longer in the sheet: {id}{start}{fate}"));
         }
+
         if plan.leftovers.is_empty() || self.is_chosen() {
             return Ok(());
         }
@@ -132,6 +134,7 @@ impl LeftoverArgs {
                 print_stderr(format_args!("{} {done}", ids.len().saturating_sub(skipped.len())));
             }
         }
+
         let years: Vec<&str> = plan.new_years.iter().map(String::as_str).collect();
         act(&plan.name, PlanAction::Remember, &years, client).await?;
         let obsolete: Vec<&str> = plan.obsolete.iter().map(String::as_str).collect();

@@ -59,6 +59,7 @@ fn warn_of_pools(rows: &[Row]) {
             members.entry(warning).or_default().push(row.id().to_owned());
         }
     }
+
     for (warning, ids) in members {
         if let [id] = ids.as_slice() {
             print_warning(id, warning);
@@ -114,6 +115,7 @@ pub(super) fn confirm(
             prompt.confirm(&format!("Sell these goods in addition to the plan {plan}?"))?;
         }
     }
+
     let adopted = ids_of(rows, |row| row.plan.adopts && row.outcome == Outcome::Changed).len();
     let overridden = ids_of(rows, |row| !row.plan.overrides.is_empty()).len();
     let has_changes = tally.created + tally.updated > 0 || pruned > 0;
@@ -122,6 +124,7 @@ pub(super) fn confirm(
     if !must_ask {
         return Ok(());
     }
+
     let action = match (tally.created, tally.updated) {
         (created, 0) => format!("Create {created}"),
         (0, updated) => format!("Update {updated}"),
@@ -147,20 +150,25 @@ pub(super) fn review_lines(text: &[u8], mode: Mode<'_>, prompt: Prompt) -> Resul
     for promotion in lines.filter_map(|line| serde_json::from_slice::<Value>(line).ok()) {
         let id = || cell(&promotion["promotion_id"]);
         free.extend((promotion["price"]["promotion_cents"] == 0).then(id));
+
         // In an update, an absent end stays as it is.
         let has_no_end = promotion.get("ends_at").map_or(!mode.update, Value::is_null);
         endless.extend(has_no_end.then(id));
+
         for warning in Warning::all_of(&promotion, Timestamp::now()) {
             *counts.entry(warning).or_default() += 1;
         }
     }
+
     let free_count = free.len();
     warn_of_terms(free, endless);
+
     let asks = !mode.dry_run && prompt.has_person();
     counts.retain(|warning, _| asks || FOR_SCRIPTS.contains(warning));
     for (warning, count) in &counts {
         print_stderr(format_args!("warning, {count} ×: a promotion {warning}"));
     }
+
     if !asks || counts.is_empty() {
         return Ok(());
     }

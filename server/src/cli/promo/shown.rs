@@ -72,6 +72,7 @@ pub(super) fn print(
     if let Some(draw) = &terms.draw {
         json["draw"]["at"] = when(Some(draw.at.timestamp())).into();
     }
+
     json["revenue"] = revenue(&view.revenue, paid_and_refunded).into();
     json["current_price"] = Value::Null;
     if let Some(price) = &terms.price {
@@ -79,12 +80,14 @@ pub(super) fn print(
         json["current_price"] = view.current_price_cents.map(money).into();
         json["price"] = json!({"original": money(price.original_cents), "promotion": money(price.promotion_cents)});
     }
+
     if let Some(fields) = json.as_object_mut() {
         fields.remove("revenue_incomplete");
         fields.remove("current_price_cents");
         fields.remove("warnings");
         fields.remove("pool_warnings");
     }
+
     out.members(&json, &MEMBERS)
 }
 
@@ -97,12 +100,14 @@ pub(super) fn print_warnings(written: &Value, sets_end: bool) {
         // A newer node may know more codes.
         Err(_) => format!("has the warning {}", cell(code)),
     };
+
     let has_no_end = sets_end && written["ends_at"].is_null();
     let no_end = has_no_end.then(|| "has no end: set one with --ends-at".to_owned());
     let id = cell(&written["promotion_id"]);
     for text in codes.map(text).chain(no_end) {
         print_warning(&id, text);
     }
+
     for warning in Vec::<PoolWarning>::deserialize(&written["pool_warnings"]).unwrap_or_default() {
         print_warning(&id, warning);
     }
@@ -153,6 +158,7 @@ pub(super) fn start_and_end(promotion: &Value, zone: &TimeZone) -> [String; 2] {
         let clock = zone.to_datetime(at).time().to_string();
         clock.strip_suffix(":00").unwrap_or(&clock).to_owned()
     };
+
     let end = end.map(|end| match start {
         Some(start) if day(start) == day(end) => clock(end),
         _ => format!("{} {}", day(end), clock(end)),
@@ -193,15 +199,18 @@ pub(super) fn ask_about(
         if cents(promotion) == Some(0) && cents(before) != Some(0) {
             known.retain(|warning| *warning != Warning::PriceNearZero);
         }
+
         // A change that ends a sale has its own prompt.
         warnings.retain(|warning| !known.contains(warning) && *warning != Warning::AlreadyOver);
         is_dearer = cents(before).is_some() && cents(promotion) > cents(before);
     }
+
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     doubts.extend(is_dearer.then(|| "costs more than before".to_owned()));
     if doubts.is_empty() || !prompt.has_person() {
         return Ok(());
     }
+
     let (start, price) = (&promotion["starts_at"], &promotion["price"]);
     if !start.is_null() {
         print_stderr(format_args!("start: {}", when(time_of(start))));
@@ -209,6 +218,7 @@ pub(super) fn ask_about(
     if !price.is_null() {
         print_stderr(format_args!("price: {}", prices(price)));
     }
+
     let id = cell(&promotion["promotion_id"]);
     prompt.confirm(&format!("Promotion {id} {}. Go ahead?", doubts.join(", and ")))
 }

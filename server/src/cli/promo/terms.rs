@@ -142,6 +142,7 @@ impl TermsArgs {
             ];
             price["currency"] = json!(currency);
         }
+
         let is_same_currency = before["currency"] == price["currency"];
         let had_one_price = before["original_cents"] == before["promotion_cents"];
         let missing = match amounts {
@@ -156,6 +157,7 @@ impl TermsArgs {
             let reason = format!("the promotion has no {kind} price in this currency: add {flag}");
             return Err(Failure::Usage(reason));
         }
+
         let [sale, original] = amounts;
         if let Some(cents) = sale {
             price["promotion_cents"] = json!(cents);
@@ -171,6 +173,7 @@ impl TermsArgs {
     fn body(&self, fields: &Value, before: &Value) -> Result<Value, Failure> {
         warn_of_slips(fields);
         let mut body = fields.clone();
+
         let skus = ids(self.skus.as_deref().unwrap_or_default(), SKUS_MAX);
         let skus = skus.map_err(|fault| Failure::Usage(format!("--skus: {fault}")))?;
         if self.no_skus || !skus.is_empty() {
@@ -179,6 +182,7 @@ impl TermsArgs {
         if self.no_pools {
             body["pools"] = json!([]);
         }
+
         if let Some(price) = self.price(&before["price"])? {
             body["price"] = price;
         }
@@ -192,6 +196,7 @@ fn warn_of_slips(fields: &Value) {
     for sku in skus.filter_map(Value::as_str).filter(|sku| sku.contains(COMMAS)) {
         print_stderr(format_args!("warning: --sku {sku:?} is one SKU; --skus takes several"));
     }
+
     for field in [Field::PaymentTimeout, Field::ListPaymentTimeout, Field::LimitPeriod] {
         let ms = field.get(fields).as_u64().filter(|ms| *ms < PLAUSIBLE_MS_MIN);
         if let (Some(ms), Some(flag)) = (ms, field.spec().flag) {
@@ -221,15 +226,18 @@ fn duplicate(model: &Value, start: &Value) -> Value {
     let names = paths.filter_map(|path| path.split('.').next());
     let terms = names.filter_map(|name| Some((name, model.get(name)?.clone())));
     let mut copy: Value = terms.collect();
+
     let began = time_of(&model["starts_at"]).or_else(|| time_of(&model["created_at"]));
     let moved = |time: &Value| {
         let after_start = time_of(time)?.duration_since(began?);
         let moved = time_of(start)?.checked_add(after_start).ok()?;
         Some(json!(format!("{moved:.3}")))
     };
+
     if let Some(end) = moved(&model["ends_at"]) {
         copy["ends_at"] = end;
     }
+
     // Copy only the draw's time, so that the new promotion gets its own seed.
     if let Some(at) = model["draw"].get("at") {
         copy["draw"] = json!({"at": moved(at).unwrap_or_else(|| at.clone())});
@@ -262,10 +270,12 @@ impl UpdateArgs {
         if self.no_end {
             body["ends_at"] = Value::Null;
         }
+
         if body == json!({}) {
             let help = "nothing to change: name at least one of the flags that `qiang promo update --help` lists";
             return Err(Failure::Usage(help.to_owned()));
         }
+
         if let Some(version) = self.expected_version {
             body["expected_version"] = json!(version);
         }

@@ -60,15 +60,19 @@ pub(super) async fn run(args: &VerifyDrawArgs, session: &mut Session) -> Result<
             "promotion {id} has not been drawn; its draw is set for {at}"
         )));
     };
+
+    // Check the seed against the known commitments before reading the change feed.
     let start = |commitment: &str| {
         DrawCheck::new(id.as_str(), &seed, commitment).map_err(|fault| invalid(id, &fault))
     };
     start(&draw.commitment.to_string())?;
     args.commitment.as_deref().map(start).transpose()?;
+
     let check = replay(client, id, promotion.created_at, start).await?;
     if let Some(fault) = &check.fault {
         return Err(invalid(id, fault));
     }
+
     let (entries, moved) = (check.entries(), check.moved.clone());
     let winners = check.into_winners();
     if out.is_json() {
@@ -80,6 +84,7 @@ pub(super) async fn run(args: &VerifyDrawArgs, session: &mut Session) -> Result<
         });
         return out.json(&report.to_string());
     }
+
     let row = |(rank, order_id): &(usize, String)| vec![rank.to_string(), shown(order_id)];
     out.table(&[">RANK", "ORDER"], &winners.iter().map(row).collect::<Vec<_>>())?;
     out.text(&format!(
@@ -110,10 +115,12 @@ async fn replay(
         promotion_id: Some(id.to_string()),
         ..ChangeFilter::default()
     };
+
     let reader_after =
         |after| ChangeReader::new(client, after, Some(history.clone()), filter.clone());
     let mut after = cursor_before(client, &history, end, created_at).await?;
     let mut reader = reader_after(after);
+
     let (mut check, mut wait) = (None::<DrawCheck>, Duration::ZERO);
     loop {
         let page = reader.next(wait).await?;
@@ -126,12 +133,14 @@ async fn replay(
                 check.apply(&change);
             }
         }
+
         if page.next < end && !page.is_last() {
             continue;
         }
         if let Some(check) = check.take_if(|check| check.is_drawn) {
             return Ok(check);
         }
+
         if check.is_none() && after > 0 {
             // The search by time missed the creation, as a clock was set back. Read from the start.
             after = 0;
@@ -165,6 +174,7 @@ async fn cursor_before(
             Err(Failure::Refused(_)) => break,
             page => page?,
         };
+
         let change = page.changes().next().map(|line| client.read_line(line));
         match change.transpose()? {
             Some(FeedLineJson { cursor, at, .. }) if at < time => low = cursor.0,

@@ -24,6 +24,7 @@ const OLD_SIDE_CAN_WIN: &str = "warning: the cluster that this one replaces can 
 pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
     let Session { client, prompt, out } = session;
     client.require_one_node("qiang raft take-over")?;
+
     let view = client.cluster(true).await?;
     if awaits_generation(&view) {
         return Err(Failure::Refused(format!(
@@ -31,6 +32,7 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
             view.told_by
         )));
     }
+
     let Some(question) = confirmation_text(&view) else {
         return Err(Failure::Refused(format!(
             "no other generation keeps node {} from selling, and its cluster replaces none, so nothing is reversed",
@@ -38,10 +40,12 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
         )));
     };
     prompt.confirm(&question)?;
+
     let response = client.post("/v1/cluster/take-over", None).await?;
     if out.is_json() {
         return out.json(response.text()?);
     }
+
     let own: GenerationView = response.read()?;
     out.text(&format!(
         "generation {} sells. The nodes of the other side stop as soon as they reach one of its nodes",
@@ -63,12 +67,14 @@ fn confirmation_text(view: &ClusterView) -> Option<String> {
     if !is_stopped && view.replacement.is_none() {
         return None;
     }
+
     let stopped = others.iter();
     let stopped = stopped.filter(|it| is_stopped && it.standing != StandingView::Lost);
     let mut lines: Vec<String> = stopped.map(loss_of).collect();
     if view.replacement.is_some() {
         lines.push(REPLACED_LOSE.to_owned());
     }
+
     let question = if is_stopped { "Sell here instead?" } else { "Keep selling here?" };
     Some(format!("{}\nThis generation stores {} orders. {question}", lines.join("\n"), own.orders))
 }
@@ -79,11 +85,13 @@ fn loss_of(other: &OtherGenerationView) -> String {
         let name = name_of(other);
         return format!("This cannot stop {name}, which runs a version before 0.3.0.");
     }
+
     let changes = match generation.began_at {
         _ if !generation.has_changes => "It had accepted no change of its own".to_owned(),
         Some(at) => format!("It has accepted changes since {}", local_time(at)),
         None => "It is the original cluster".to_owned(),
     };
+
     format!(
         "This stops {}. {changes}, and stored {} orders at the last contact. Every change that it \
          has accepted since the two parted is discarded, and those units are sold again. Save the \
@@ -124,6 +132,7 @@ pub(super) fn check_split_brain(view: &ClusterView, server: &str) -> Result<(), 
     let Some(other) = &view.second_life else {
         return Ok(());
     };
+
     let node = other.node_id;
     let address = printable(&other.peer_address);
     let own = view.node(view.told_by);
@@ -136,6 +145,7 @@ pub(super) fn check_split_brain(view: &ClusterView, server: &str) -> Result<(), 
         // An older binary reports the other side, but decides nothing.
         (None, _) => format!("node {node} at {address} has the same units. Stop one side"),
     };
+
     let message = format!("split brain: {advice}");
     Err(Failure::Check(with_server(&message, server)))
 }

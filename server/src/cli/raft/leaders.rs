@@ -62,10 +62,12 @@ pub(crate) struct RebalanceArgs {
 
 pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
     let (shard, node) = args.shard_and_node()?;
     let path = format!("/v1/cluster/shards/{shard}/leader");
     let response = client.post(&path, Some(&json!({"node_id": node}))).await?;
     let revision = revision(&response)?;
+
     let title = format!("moving leadership to node {node}");
     if args.waiting.no_wait {
         // The change is already committed, so a failure of this request is ignored.
@@ -75,9 +77,11 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
         }
         return done(out, revision, &title);
     }
+
     let progress = Progress::new(title, "steps");
     let judge = |view: &ClusterView| transferred(view, shard, node);
     let view = wait(client, revision, progress, judge).await?;
+
     let led = match planned_for(&view, node).count() {
         all if all == view.shards.len() => "all".to_owned(),
         some => format!("{some} of the"),
@@ -101,6 +105,7 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
             "another client changed the leader of the shards in the meantime".to_owned(),
         ));
     }
+
     let leads = planned_for(view, node).all(GroupView::is_led_as_planned);
     Ok(Stage { blocked_by: view.absence_of_leader(node), ..Stage::of(usize::from(leads), 1) })
 }
@@ -108,6 +113,7 @@ pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<S
 pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     let dc = &args.dc;
+
     let before = client.cluster(false).await?;
     // An earlier run may already have changed the desired state. In that case, only wait for the
     // move to finish.
@@ -117,9 +123,11 @@ pub(super) async fn move_all(args: &MoveArgs, session: &mut Session) -> Result<(
         let response = client.post("/v1/cluster/preferred-dc", Some(&json!({"dc": dc}))).await?;
         revision(&response)?
     };
+
     if args.waiting.no_wait {
         return done(out, revision, &format!("moving leaders to data centre {dc}"));
     }
+
     let progress = Progress::new(format!("moving leaders to data centre {dc}"), "steps");
     wait(client, revision, progress, |view| Ok(moved(view))).await?;
     done(out, revision, &format!("data centre {dc} leads all shards"))
@@ -145,6 +153,7 @@ fn absent_leader(view: &ClusterView) -> Option<String> {
 
 pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
+
     let planned = client.get("/v1/cluster/moves").await?;
     let MovesJson { moves, .. } = planned.read()?;
     if args.dry_run || moves.is_empty() {
@@ -154,11 +163,13 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
         let view = client.cluster(false).await?;
         return out.text(&describe_plan(&moves, &view));
     }
+
     let response = client.post("/v1/cluster/rebalance", None).await?;
     let revision = revision(&response)?;
     if args.waiting.no_wait {
         return done(out, revision, "replicas and leaders are being moved");
     }
+
     let progress = Progress::new("moving replicas and leaders".to_owned(), "groups");
     wait(client, revision, progress, |view| {
         Ok(Stage {
@@ -175,6 +186,7 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
 pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
     let away = view.nodes.iter().filter(|node| node.is_absent());
     let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
+
     let groups = view.groups().filter_map(|group| {
         let what = if group.has_quorum == Some(false) {
             "has no leader with a quorum"
@@ -187,10 +199,12 @@ pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
         };
         Some(format!("group {} {what}", view.name_of(group)))
     });
+
     let amiss: Vec<String> = match outsider_warning(view) {
         Some(outside) => vec![outside],
         None => away.chain(groups).collect(),
     };
+
     let planned = match (moves, &amiss[..]) {
         ([], []) => return "everything is where it should be".to_owned(),
         (_, []) => return plan(moves),
@@ -207,6 +221,7 @@ fn plan(moves: &[MoveJson]) -> String {
         vec![shown(&planned.group), shown(&planned.add), shown(&planned.remove), shown(lead)]
     };
     let mut rows: Vec<_> = moves.iter().map(row).collect();
+
     // The node reports the same move for every shard of the shared log, so merge those rows. Keep
     // them if they differ, which happens in an older cluster with several logs.
     let shards = usize::from(SHARDS);

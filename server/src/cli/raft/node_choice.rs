@@ -28,6 +28,7 @@ impl NodeChoice {
             Self::Host(host) => host.is_in(&node.peer_address),
         };
         let chosen: Vec<&NodeView> = view.nodes.iter().filter(is_chosen).collect();
+
         if chosen.len() > 1 {
             let ids: Vec<u64> = chosen.iter().map(|node| node.id).collect();
             return Err(format!("{} share this host: name one by its id", listed(&ids)));

@@ -66,17 +66,21 @@ pub(crate) struct DrainArgs {
 pub(super) async fn add(args: &AddArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     let node = args.node;
+
     let mut body = json!({"node_id": node, "address": args.address, "dc": args.dc});
     if args.learner {
         body["learner"] = json!(true);
     }
+
     let response = client.post("/v1/cluster/nodes", Some(&body)).await?;
     let revision = revision(&response)?;
     if args.waiting.no_wait {
         return done(out, revision, &format!("node {node} is being added"));
     }
+
     let progress = Progress::new(format!("node {node} joins"), "groups");
     let view = wait(client, revision, progress, |view| joined(view, node, args.learner)).await?;
+
     let votes = view.node(node).is_some_and(|node| node.voter);
     let message = if args.learner {
         format!("node {node} is a learner; add it again without --learner to promote it")
@@ -97,18 +101,22 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
             "node {node} was removed by another client in the meantime"
         )));
     }
+
     let votes_there = |group: &&GroupView| group.planned_voters.contains(&node);
     let own: Vec<&GroupView> =
         view.groups().filter(|group| !learner && votes_there(group)).collect();
+
     let replica = |group: &GroupView| {
         let mut replicas = group.replicas.iter();
         replicas.find(|replica| replica.node == node).cloned()
     };
     let is_in = |group: &GroupView| replica(group).is_some() && group.voters.contains(&node);
     let in_own = own.iter().filter(|group| is_in(group)).count();
+
     // A node that is not a voter of the meta group must be a learner of it.
     let hears_too = !own.iter().any(|group| group.is_meta());
     let hears = view.meta.learners.contains(&node) && replica(&view.meta).is_some();
+
     let applied = view.groups().filter_map(replica);
     let done = in_own + usize::from(hears_too && hears);
     Ok(Stage {
@@ -122,8 +130,10 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
     let choice = NodeChoice::of(args.node, args.host.as_ref());
     let node = id_of(&choice.expect("clap requires an id or a host"), client).await?;
     let client = &observer_of_removal(node, client).await?;
+
     let before = client.cluster(false).await?;
     prompt.confirm(&removal_question(&before, node))?;
+
     let path = with_query(
         &format!("/v1/cluster/nodes/{}", url_encode(&node.to_string())),
         &[("force", args.force.then(|| "true".to_owned()))],
@@ -132,8 +142,10 @@ pub(super) async fn remove(args: &RemoveArgs, session: &mut Session) -> Result<(
     if args.waiting.no_wait {
         return done(out, revision, &format!("node {node} is being removed"));
     }
+
     let progress = Progress::new(format!("node {node} leaves"), "groups");
     wait(client, revision, progress, |view| Ok(left(view, node))).await?;
+
     let advice = if is_diverged(&before, node) {
         "keep its data, which has acknowledged writes that the cluster lacks"
     } else {
@@ -149,6 +161,7 @@ async fn id_of(choice: &NodeChoice, client: &Client) -> Result<u64, Failure> {
         NodeChoice::Id(id) => return Ok(*id),
         NodeChoice::Host(host) => host,
     };
+
     let view = client.cluster(false).await?;
     let node = choice.find(&view).map_err(Failure::Usage)?;
     node.map(|node| node.id).ok_or_else(|| {
@@ -167,12 +180,14 @@ pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
     let question = format!(
         "Remove node {node}{facts} from the cluster? It can rejoin only with an empty data directory."
     );
+
     let diverged = is_diverged(view, node).then(|| {
         "It has acknowledged writes that the cluster lacks: keep a copy of its data.".to_owned()
     });
     let majority = majority_in_one_dc(view, Some(node)).map(|dc| {
         format!("Data centre {dc} will have a majority of the voters, so its loss can lose acknowledged grabs.")
     });
+
     let sentences = [Some(question), diverged, majority].into_iter().flatten();
     sentences.collect::<Vec<_>>().join(" ")
 }
@@ -201,8 +216,10 @@ pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
     let holds = |group: &&GroupView| group.voters.contains(&node) || group.learners.contains(&node);
     let total = view.groups_count();
     let free = total - view.groups().filter(holds).count();
+
     // A node may have left all groups and still be a member of the cluster.
     let is_known = view.node(node).is_some();
+
     // The node stays in a group until the remaining replicas have copied its flows.
     let replicas = view.groups().flat_map(|group| &group.replicas);
     let lacking: u64 = replicas.map(|replica| replica.lacking_entries).sum();
@@ -212,15 +229,18 @@ pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
 pub(super) async fn drain(args: &DrainArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
     let node = args.node;
+
     let path = format!("/v1/cluster/nodes/{node}/drain");
     let body = json!({"drain": !args.undo});
     let revision = revision(&client.post(&path, Some(&body)).await?)?;
+
     if args.undo {
         return done(out, revision, &format!("node {node} may lead again"));
     }
     if args.waiting.no_wait {
         return done(out, revision, &format!("node {node} is being drained"));
     }
+
     let progress = Progress::new(format!("draining node {node}"), "groups led by others");
     wait(client, revision, progress, |view| drained(view, node)).await?;
     done(
@@ -240,6 +260,7 @@ pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
             stays.join(", ")
         )));
     }
+
     let led = view.groups().filter(|group| group.leader == Some(node));
     let total = view.groups_count();
     Ok(Stage::of(total - led.count(), total))

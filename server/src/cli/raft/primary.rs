@@ -39,6 +39,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
     if args.continue_alone {
         return continue_alone(args.waiting, session).await;
     }
+
     let Session { client, prompt, out } = session;
     let (title, result) = match &args.dc {
         Some(dc) => (
@@ -50,6 +51,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
             "the cluster has no primary data centre".to_owned(),
         ),
     };
+
     if let Some(dc) = &args.dc
         && client.cluster(true).await?.primary.is_none()
     {
@@ -58,6 +60,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
              Until the other one has caught up again, losing {dc} loses the grabs that it sold alone."
         ))?;
     }
+
     let mut body = json!({"dc": args.dc});
     if let Some(timeout_ms) = args.timeout_ms {
         body["timeout_ms"] = timeout_ms.into();
@@ -66,6 +69,7 @@ pub(super) async fn run(args: &PrimaryArgs, session: &mut Session) -> Result<(),
     if args.waiting.no_wait {
         return done(out, revision, &title);
     }
+
     let progress = Progress::new(title, "steps");
     wait(client, revision, progress, |view| changed(view, args.dc.as_deref())).await?;
     done(out, revision, &result)
@@ -79,10 +83,12 @@ fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
             "another client changed the primary in the meantime".to_owned(),
         ));
     }
+
     let is_in_effect = match primary {
         Some(primary) => dc.is_some() && primary.state != PrimaryState::Pending,
         None => true,
     };
+
     let absent = view.nodes.iter().find(|node| node.is_absent());
     let steps_done = view.groups_as_planned() + usize::from(is_in_effect);
     Ok(Stage {
@@ -93,6 +99,7 @@ fn changed(view: &ClusterView, dc: Option<&str>) -> Result<Stage, Failure> {
 
 async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, prompt, out } = session;
+
     let view = client.cluster(true).await?;
     if let Some(why) = view.node(view.told_by).and_then(|own| own.fenced.as_ref()) {
         return Err(Failure::Refused(format!(
@@ -100,13 +107,16 @@ async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), 
             printable(why)
         )));
     }
+
     let revision = view.revision;
     prompt.confirm(
         "Continue without the other data centre? Confirm only if nobody has run `qiang raft recover` there. \
          Otherwise both data centres sell the same stock.",
     )?;
+
     let path = "/v1/cluster/primary/continue-alone";
     client.post(path, None).await?;
+
     if !waiting.no_wait {
         let progress = Progress::new("continuing alone".to_owned(), "steps");
         let resumed = |view: &ClusterView| {
@@ -115,6 +125,7 @@ async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), 
         };
         wait(client, revision, progress, resumed).await?;
     }
+
     done(out, revision, "the primary data centre continues alone")
 }
 
@@ -129,6 +140,7 @@ pub(super) fn status_line(view: &ClusterView) -> Option<String> {
             local_time(alone.since)
         ));
     }
+
     let Some(dc) = &primary.dc else {
         return Some("the cluster is returning to the layout without a primary".to_owned());
     };
@@ -168,10 +180,12 @@ pub(super) fn recovery_note(view: &ClusterView, dc: &str) -> Option<String> {
     let lone = primary.alone.as_ref().map(|alone| alone.dc.as_str());
     let mut candidates = lone.into_iter().chain(primary.dc.as_deref());
     let other = printable(candidates.find(|other| *other != dc)?);
+
     let contact = match primary.other_dc_seen_at {
         Some(at) => format!("This node last reached it at {}.", local_time(at)),
         None => "This node has not reached it since it started.".to_owned(),
     };
+
     let risk = match &primary.alone {
         Some(alone) => format!(
             "It has sold alone since {}, and this node had not caught up: grabs since then may be lost.",
@@ -183,6 +197,7 @@ pub(super) fn recovery_note(view: &ClusterView, dc: &str) -> Option<String> {
             timeout(primary)
         ),
     };
+
     Some(format!(
         "Data centre {other} is the primary, so this recovery needs --force. {contact} {risk} \
          Stop its nodes if you can, and send no buyers to them. "

@@ -49,6 +49,7 @@ pub(super) async fn run(args: &ReadinessArgs, session: &mut Session) -> Result<(
         let nodes = poll(client, args.timeout, failed, count).await?;
         (json!({"ready": nodes}), format!("{nodes} of {nodes} ready"))
     };
+
     if out.is_json() {
         return out.json(&json.to_string());
     }
@@ -63,6 +64,7 @@ async fn poll<T>(
     check: impl Fn(&ClusterView, &ClusterView) -> Result<T, String>,
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + Duration::from_secs(seconds.into());
+
     let (mut missing, mut earlier) = ("no node has responded".to_owned(), None);
     while let Ok(response) = timeout_at(deadline, client.cluster(false)).await {
         (missing, earlier) = match response {
@@ -75,10 +77,12 @@ async fn poll<T>(
             }
             Err(failure) => return Err(failure),
         };
+
         if timeout_at(deadline, sleep(POLL_INTERVAL)).await.is_err() {
             break;
         }
     }
+
     let why = printable(&missing);
     Err(Failure::Check(format!("after {seconds} s, {failed}: {why}")))
 }

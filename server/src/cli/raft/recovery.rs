@@ -39,9 +39,11 @@ pub(crate) struct RecoverArgs {
 
 pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, prompt, out } = session;
+
     let client = &find_survivor(client, args).await?;
     let before = client.cluster(true).await?;
     prompt.confirm(&confirmation_text(&before, args))?;
+
     let response = client
         .post_waiting(
             "/v1/cluster/recover",
@@ -50,8 +52,10 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
         )
         .await?;
     let recovered = response.read()?;
+
     let progress = Progress::new("groups elect their leaders".to_owned(), "groups");
     wait(client, before.revision, progress, |view| Ok(recovered_groups(view))).await?;
+
     if out.is_json() {
         return out.json(response.text()?);
     }
@@ -64,6 +68,7 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
     let is_lost = |node: &&NodeView| node.dc != *dc || lost_nodes.contains(&node.id);
     let lost = view.nodes.iter().filter(is_lost);
     let lost: Vec<u64> = lost.map(|node| node.id).collect();
+
     // Only a forced recovery can abandon nodes that have a quorum of their own.
     let risk = if !*force {
         "If one of them returns, it is fenced."
@@ -75,6 +80,7 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
         "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, they \
          can win when they return, even if they were idle. This side's new orders are then lost."
     };
+
     let outside = outsider_warning(view);
     let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
     let primary = recovery_note(view, dc).unwrap_or_default();
@@ -92,8 +98,10 @@ async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failu
     if nodes.len() == 1 {
         return Ok(all.clone());
     }
+
     let ask = |node: Client| async { (node.cluster(true).await, node) };
     let mut responses: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
+
     let survives = |own: &NodeView| own.dc == args.dc && !args.lost_nodes.contains(&own.id);
     let mut reasons = Vec::new();
     while let Some((view, node)) = responses.next().await {
@@ -108,6 +116,7 @@ async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failu
             Err(failure) => failure.to_string(),
         });
     }
+
     Err(Failure::Usage(format!(
         "a recovery needs one node of data centre {}, and none was found. Name it with --server:\n  {}",
         args.dc,

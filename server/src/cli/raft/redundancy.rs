@@ -14,6 +14,7 @@ use crate::cli::cells::local_time;
 pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     // To a node outside the cluster, all others look unreachable.
     let is_member = outsider_warning(view).is_none();
+
     let voters = view.nodes.iter().filter(|node| node.voter && is_member);
     let missing = voters.filter(|node| node.is_absent()).map(|node| {
         format!(
@@ -22,6 +23,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             printable(&node.state)
         )
     });
+
     let majority = majority_in_one_dc(view, None).map(|dc| {
         format!(
             "data centre {dc} has a majority of the voters, so its loss can lose acknowledged grabs: add nodes in a second data centre"
@@ -35,7 +37,9 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
         )
     });
     let layout: Vec<String> = sites.chain(majority.clone()).collect();
+
     let certificates = view.nodes.iter().filter_map(|node| expiry(node, now));
+
     let sinks = view.sinks.iter().map(|sink| ("sink", sink));
     let archivers = view.archivers.iter().map(|it| ("archiver of", it));
     let stalled = sinks.chain(archivers).filter(|(_, it)| it.is_stalled(now));
@@ -46,6 +50,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             local_time(reader.progress_at)
         )
     });
+
     let advancing = view.sinks.iter().filter(|sink| !sink.is_stalled(now));
     let behind = advancing.filter_map(|sink| {
         let seconds = sink.seconds_behind()?;
@@ -54,6 +59,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             "the sink {name} is {seconds} s behind: if the lag grows, speed up its destination"
         ))
     });
+
     let readers = stalled.chain(behind);
     let all = missing.chain(layout).chain(certificates).chain(readers);
     all.map(|warning| format!("warning: {warning}")).collect()
@@ -80,6 +86,7 @@ pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Op
     if view.primary.is_some() {
         return None;
     }
+
     let mut voters: BTreeMap<&str, usize> = BTreeMap::new();
     for node in &view.nodes {
         let is_spare = |other: &NodeView| {
@@ -88,6 +95,7 @@ pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Op
         let keeps_seat = removed != Some(node.id) || view.nodes.iter().any(is_spare);
         *voters.entry(&node.dc).or_default() += usize::from(node.voter && keeps_seat);
     }
+
     let total: usize = voters.values().sum();
     voters.remove(WITNESS_DC);
     let spans_two = voters.len() > 1 || view.incarnation > 1;

@@ -11,9 +11,11 @@ pub(super) fn lines(view: &ClusterView) -> Vec<String> {
         let fault = disk_fault(node).or_else(|| stopped_shards(view, node))?;
         Some(format!("node {}: {fault}", node.id))
     });
+
     let links = view.broken_links().map(|(from, to)| {
         format!("node {from}: node {to} does not respond to it: repair the network between them")
     });
+
     // The other causes are in the error, or have their own lines.
     let stop = stop_for(view, &[Cause::NoLeader]);
     nodes.chain(links).chain(stop).collect()

@@ -80,6 +80,7 @@ pub(super) async fn run(command: SnapshotCommand, session: &mut Session) -> Resu
 
 async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
     let Session { client, prompt, out } = session;
+
     let shown = file.display();
     if file.is_dir() || file.file_name().is_none() {
         return Err(Failure::Usage(format!("{shown} is not the name of a file")));
@@ -87,11 +88,13 @@ async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
     if file.exists() {
         prompt.confirm(&format!("{shown} exists. Replace it?"))?;
     }
+
     let atomic_file = AtomicFile::create(file)?;
     let target = atomic_file.file().try_clone()?;
     let SavedBackup { header, bytes, .. } = receive(target, atomic_file.path(), client).await?;
     keep_other_cluster(file, &header)?;
     atomic_file.replace(file)?;
+
     if out.is_json() {
         let mut summary = header_json(&header);
         summary["file"] = json!(file.to_string_lossy());
@@ -112,9 +115,11 @@ fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
     if *id == new.cluster_id {
         return Ok(());
     }
+
     let mut kept = file.as_os_str().to_owned();
     kept.push(".");
     kept.push(id.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+
     let (shown, kept_as) = (file.display(), kept.display());
     fs::rename(file, &kept)
         .map_err(|error| Failure::Server(format!("cannot rename {shown} to {kept_as}: {error}")))?;
@@ -129,6 +134,7 @@ async fn save_to_stdout(client: &Client) -> Result<(), Failure> {
         let message = "a backup is binary data: redirect stdout, or name a file";
         return Err(Failure::Usage(message.to_owned()));
     }
+
     let target = File::from(stdout.as_fd().try_clone_to_owned()?);
     let SavedBackup { header, bytes, .. } = receive(target, Path::new("stdout"), client).await?;
     let backup = describe_backup(&header);
@@ -153,7 +159,9 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
         return out.json(&contents_json(&contents).to_string());
     }
+
     out.text(&describe_backup(&contents.header))?;
+
     let logs = logs(&contents).map(|(name, log)| {
         let numbers = [log.cut.index, log.cut.term, log.log_bytes].map(|number| number.to_string());
         [name].into_iter().chain(numbers).collect()
@@ -161,6 +169,7 @@ fn status(file: &Path, out: &mut Output) -> Result<(), Failure> {
     let columns = ["GROUP", ">INDEX", ">TERM", ">BYTES"];
     out.table(&columns, &logs.collect::<Vec<_>>())?;
     out.text("")?;
+
     let shards = contents.groups.iter().take(SHARDS.into()).map(|shard| {
         let numbers = [shard.orders, shard.promotions].map(|number| number.to_string());
         [shard.group.clone()].into_iter().chain(numbers).collect()
@@ -232,6 +241,7 @@ fn contents_json(contents: &Contents) -> Value {
             "bytes": group.bytes,
         })
     };
+
     let mut summary = header_json(&contents.header);
     summary["revision"] = json!(contents.meta.cluster.revision);
     summary["groups"] = contents.groups.iter().map(group).collect();

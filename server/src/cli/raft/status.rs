@@ -33,8 +33,10 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
     } else {
         "/v1/cluster"
     };
+
     let response = client.get(path).await?;
     let view: ClusterView = response.read()?;
+
     out.outlive_reader();
     if out.is_json() {
         out.json(response.text()?)?;
@@ -50,6 +52,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         for line in lines.chain(upgrade::rollback_notice(&view)) {
             print_stderr(with_server(&line, client.server()));
         }
+
         if args.stale {
             print_stderr(format_args!("this is the local view of node {}", view.told_by));
             if let Some(outside) = outsider_warning(&view) {
@@ -57,6 +60,7 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
             }
         }
     }
+
     // Check for split brain first. Nodes that fenced themselves after a split brain have no quorum
     // either, and the quorum error would hide the real cause.
     check_split_brain(&view, client.server())?;
@@ -91,6 +95,7 @@ pub(super) fn rows(view: &ClusterView) -> String {
             node.disk_free_bytes.map_or_else(|| "-".to_owned(), size),
         ]
     };
+
     let rows: Vec<_> = view.nodes.iter().map(row).collect();
     table(&COLUMNS, &rows)
 }
@@ -135,9 +140,11 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
         if let Some(why) = node.fenced.as_ref().or(node.fault.as_ref()) {
             add(&printable(why));
         }
+
         if is_in_recovery(node) {
             add(IN_RECOVERY);
         }
+
         if node.memory_full == Some(true) {
             // A node with a stalled disk applies no purge of orders.
             let remedy = match node.disk_stalled {
@@ -146,6 +153,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
             };
             add(&format!("its memory is full, so new grabs are refused: {remedy}"));
         }
+
         match (node.disk_full, view.disk_full) {
             (Some(true), true) => add(
                 "its disk is full, and new grabs are refused: enlarge it, or lower flow_retention_ms",
@@ -153,6 +161,7 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
             (Some(true), false) => add("its disk is full: enlarge it, or lower flow_retention_ms"),
             _ => {}
         }
+
         let offset_ms = node.clock_offset_ms.unwrap_or(0);
         if offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS {
             let (seconds, own) = (offset_ms.unsigned_abs() as f64 / 1e3, view.told_by);
@@ -191,9 +200,11 @@ pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
     if lost.is_empty() {
         return Ok(());
     }
+
     if let Some(outside) = outsider_warning(view) {
         return Err(Failure::Check(outside));
     }
+
     let responds = |node: &NodeView| node.version.is_some() && !node.is_absent();
     let remedy = if view.nodes.iter().any(is_in_recovery) {
         "A recovery has not finished: if none is running now, run `qiang raft recover` again"

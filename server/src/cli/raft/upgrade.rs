@@ -17,6 +17,7 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
             view.told_by
         )));
     };
+
     let newest = upgrade.newest_protocol;
     if active < newest {
         prompt.confirm(&format!(
@@ -24,12 +25,14 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
              open its data, so a rollback would lose everything since the last backup."
         ))?;
     }
+
     let response = client.post("/v1/cluster/finalize-upgrade", None).await?;
     if active < newest {
         let progress = Progress::new(format!("switching to protocol {newest}"), "steps");
         let has_switched = |view: &ClusterView| usize::from(view.protocol >= Some(newest));
         wait(client, 0, progress, |view| Ok(Stage::of(has_switched(view), 1))).await?;
     }
+
     if out.is_json() {
         return out.json(response.text()?);
     }
@@ -48,6 +51,7 @@ pub(super) fn rollback_notice(view: &ClusterView) -> Option<String> {
             "protocol {active}: a rollback to a binary with an older protocol is not possible"
         ));
     }
+
     let until = if upgrade.held {
         "`qiang raft finalize-upgrade`".to_owned()
     } else {

@@ -28,6 +28,7 @@ pub(super) async fn wait(
 ) -> Result<ClusterView, Failure> {
     let mut detector = StallDetector::new(Instant::now());
     let mut trouble = None;
+
     loop {
         match client.cluster(false).await {
             Ok(view) if view.revision >= revision => {
@@ -40,6 +41,7 @@ pub(super) async fn wait(
                         stage.blocked_by.get_or_insert_with(loading);
                     }
                 }
+
                 progress.show(&stage);
                 if stage.is_over() {
                     progress.end();
@@ -57,6 +59,7 @@ pub(super) async fn wait(
             }
             Err(failure) => return Err(failure),
         }
+
         if detector.is_over(Instant::now()) {
             progress.end();
             let reached = detector.last.as_ref().map(|stage| progress.text(stage));

@@ -76,6 +76,7 @@ async fn confirm_undo(
 ) -> Result<ArchivedCallOff, Failure> {
     let (mut call_off, end) = archive::find_call_off(dir, series, promotion_id)?;
     print_stderr(format_args!("the call-off began at {}", call_off.describe()));
+
     let compared = call_off.count_unarchived(promotion_id, &end, client).await;
     if !call_off.discards_nothing_else() {
         let later = &call_off.later;
@@ -88,12 +89,14 @@ async fn confirm_undo(
             cursor_text(call_off.cursor)
         ));
     }
+
     if let Err(failure) = &compared {
         print_stderr(format_args!(
             "cannot compare the archive with the running cluster: {failure}. The restored node will \
              also lack all changes after the archive's end. To count them, name a node with --server"
         ));
     }
+
     if compared.is_err() || !call_off.discards_nothing_else() {
         prompt.confirm("Restore without these changes?")?;
     }
@@ -109,17 +112,20 @@ pub(super) async fn run(
     out: &mut Output,
 ) -> Result<(), Failure> {
     let options = node.options()?;
+
     let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
     if let Some(promotion_id) = &args.before_call_off {
         let call_off = confirm_undo(dir, series, promotion_id, &client()?, prompt).await?;
         (target, series) = (Some(RestoreTarget::Before(call_off.cursor)), Some(call_off.series));
     }
     let target = target.or(args.until).unwrap_or(RestoreTarget::End);
+
     let progress = Progress::new("replaying the log".to_owned(), "segments");
     let on_segment = |done, total| progress.show_on_terminal(done, total);
     let restored = archive::restore(dir, target, series, &options, on_segment);
     progress.end();
     let restored = restored?;
+
     node.purpose.warn_if_unstated();
     let point = &restored.point;
     if let Some(all) = &restored.all_series {
@@ -142,6 +148,7 @@ pub(super) async fn run(
             point.config_version
         ));
     }
+
     if out.is_json() {
         let summary = json!({
             "cluster_id": point.cluster_id,
@@ -159,6 +166,7 @@ pub(super) async fn run(
         });
         return out.json(&summary.to_string());
     }
+
     let next_step = if node.is_copy() { "Start it" } else { "Stop the old cluster, then start it" };
     out.text(&format!(
         "{} is node {} of the new cluster {}, with the state of {} (cursor {} of history {})\n\

@@ -17,6 +17,7 @@ pub(crate) fn from_file(file: &Path, node: &NewNodeArgs, out: &mut Output) -> Re
         RestoreError::Backup(error) => unusable(file, error),
         _ => failure_of(&error),
     })?;
+
     node.purpose.warn_if_unstated();
     if out.is_json() {
         return out.json(&restored_json(&restored, &options).to_string());
@@ -40,6 +41,7 @@ pub(crate) fn from_tables(
     // Reading the tables may take minutes, so a wrong directory is reported first.
     let checked = node.options()?.check();
     checked.map_err(|error| failure_of(&error))?;
+
     let login = DatabaseLogin::new(password_file, timeout_s)?;
     // The database drivers start their own runtimes, so they need a separate thread.
     let file = std::thread::spawn(move || sink::backup_of(&database, &login)).join();

@@ -70,6 +70,7 @@ impl Source {
         if source.is_file() {
             return Ok(Source::File);
         }
+
         match source.to_str().filter(|text| text.contains("://")) {
             // The message omits the URL, which may have a password.
             Some(url) => url
@@ -97,6 +98,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (path, node) = (&args.source, &args.node);
     let source = Source::of(path)?;
+
     if let Some(flag) = args.archive.first_flag()
         && !matches!(source, Source::Archive)
     {
@@ -104,6 +106,7 @@ pub(crate) async fn run(
             "{flag} needs an archive. A backup file and SQL tables have only one point in time"
         )));
     }
+
     let has_login = args.password_file.is_some() || args.database_timeout.is_some();
     match source {
         Source::Tables(database) => {

@@ -81,6 +81,7 @@ impl NewNodeArgs {
             let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
+
         // A copy must not take the place of this machine's node.
         let mut own = if self.is_copy() { NodeConfig::default() } else { machine::identity() };
         own.node.id = self.node_id.unwrap_or(own.node.id);
@@ -90,6 +91,7 @@ impl NewNodeArgs {
                 "--peer {peer:?} is not an address: give host:port"
             )));
         }
+
         let defaults = NodeConfig::default();
         Ok(RestoreOptions {
             data_dir: self.data_dir.clone(),
@@ -131,6 +133,7 @@ impl NewNodeArgs {
         if !self.is_copy() {
             return format!("qiang serve --config /etc/qiang/node.toml {own}");
         }
+
         let mut words = vec!["qiang serve", own.as_str()];
         for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
             if let Some(value) = value {
