@@ -129,7 +129,9 @@ fn verify(dir: &Path, out: &mut Output) -> Result<(), Failure> {
     }
 
     let problems: Vec<&String> = reports.iter().flat_map(|series| &series.problems).collect();
-    problems.iter().for_each(print_stderr);
+    for problem in &problems {
+        print_stderr(problem);
+    }
     match problems.len() {
         0 => Ok(()),
         1 => Err(Failure::Check("the archive has 1 problem".to_owned())),

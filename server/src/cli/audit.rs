@@ -45,10 +45,12 @@ pub(crate) struct AuditArgs {
 pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
 
-    let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(u64::MAX));
-    let (mut rows, mut is_stale) = (Vec::new(), false);
-    while left > 0 {
-        let page: AuditPage = client.get(&args.path(after, left)).await?.read()?;
+    let mut after = args.after.clone();
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
+    let mut rows = Vec::new();
+    let mut is_stale = false;
+    while remaining > 0 {
+        let page: AuditPage = client.get(&args.path(after, remaining)).await?.read()?;
         for entry in &page.entries {
             if out.is_json() {
                 out.json_line(entry.get())?;
@@ -58,7 +60,7 @@ pub(crate) async fn run(args: AuditArgs, session: &mut Session) -> Result<(), Fa
         }
 
         is_stale |= page.stale;
-        left = left.saturating_sub(page.entries.len() as u64);
+        remaining = remaining.saturating_sub(page.entries.len() as u64);
         after = page.next;
         if after.is_none() {
             break;
@@ -87,8 +89,7 @@ impl AuditArgs {
             ("after", after),
             ("limit", Some(limit.min(PAGE_ENTRIES_MAX).to_string())),
         ];
-        let actions = self.action.iter().cloned();
-        parameters.extend(actions.map(|action| ("action", Some(action))));
+        parameters.extend(self.action.iter().cloned().map(|action| ("action", Some(action))));
         with_query("/v1/audit", &parameters)
     }
 }
@@ -108,9 +109,9 @@ fn rows_of(entry: &AuditEntryJson) -> Vec<Vec<String>> {
         format!("{}: {old} → {new}", shown(field))
     };
     // A new promotion has empty lists, which are not worth a row.
-    let is_empty = |own: &FieldChange| own.old.is_null() && own.new == json!([]);
-    let changes = entry.changes.iter().filter(|own| !is_empty(own));
-    let mut details: Vec<String> = changes.map(change).collect();
+    let is_empty = |change: &FieldChange| change.old.is_null() && change.new == json!([]);
+    let mut details: Vec<String> =
+        entry.changes.iter().filter(|change| !is_empty(change)).map(change).collect();
     details.extend(details_of(&entry.subject));
     if details.is_empty() {
         details.push(String::new());
@@ -133,9 +134,10 @@ fn subject_of(entry: &Value) -> String {
         ("version", "version "),
         ("generation", "generation "),
     ];
-    let mut subjects = subjects.into_iter();
-    let found = subjects.find(|(field, _)| !entry[field].is_null());
-    found.map_or_else(String::new, |(field, label)| format!("{label}{}", cell(&entry[field])))
+    subjects
+        .into_iter()
+        .find(|(field, _)| !entry[field].is_null())
+        .map_or_else(String::new, |(field, label)| format!("{label}{}", cell(&entry[field])))
 }
 
 fn details_of(entry: &Value) -> Vec<String> {

@@ -34,8 +34,10 @@ pub(crate) fn time_cell(at: Option<Time>) -> String {
 pub(crate) fn field_cell(name: &str, value: &Value) -> String {
     let is_time =
         name == "pay_by" || matches!(name.rsplit(['_', '.']).next(), Some("at" | "until"));
-    let at = Time::deserialize(value).ok().filter(|_| is_time);
-    at.map_or_else(|| cell(value), local_time)
+    if is_time && let Ok(at) = Time::deserialize(value) {
+        return local_time(at);
+    }
+    cell(value)
 }
 
 /// Formats minor units, such as `4999.00 CNY`.

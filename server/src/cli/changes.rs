@@ -52,7 +52,7 @@ enum After {
 fn parse_after(text: &str) -> Result<After, &'static str> {
     match text {
         "now" => Ok(After::Now),
-        cursor => (cursor.parse().map(After::Cursor)).map_err(|_| "give a cursor, or `now`"),
+        cursor => cursor.parse().map(After::Cursor).map_err(|_| "give a cursor, or `now`"),
     }
 }
 
@@ -76,22 +76,22 @@ pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), 
         order_id: args.order.as_ref().map(ToString::to_string),
         with_flows: false,
     };
-    let mut left = args.limit.unwrap_or(u64::MAX);
-    let reader = ChangeReader::new(client, after, Some(history), filter);
-    let mut reader = reader.with_limit(left.min(PAGE_CHANGES_MAX));
+    let mut remaining = args.limit.unwrap_or(u64::MAX);
+    let mut reader = ChangeReader::new(client, after, Some(history), filter)
+        .with_limit(remaining.min(PAGE_CHANGES_MAX));
 
     if !out.is_json() {
         out.text(&feed_rows::head(false))?;
     }
 
-    while left > 0 {
+    while remaining > 0 {
         let page = if args.follow {
             reader.follow(FOLLOW_WAIT).await?
         } else {
             reader.next(Duration::ZERO).await?
         };
 
-        for (change, _) in page.changes().zip(0..left) {
+        for (change, _) in page.changes().zip(0..remaining) {
             if out.is_json() {
                 out.json_line(change)?;
             } else {
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: ChangesArgs, session: &mut Session) -> Result<(), 
             }
         }
 
-        left = left.saturating_sub(page.changes().len() as u64);
+        remaining = remaining.saturating_sub(page.changes().len() as u64);
         // New changes may keep arriving, so stop where the feed ended when the command started.
         if !args.follow && (page.next >= end || page.is_last()) {
             break;

@@ -53,8 +53,7 @@ pub(crate) async fn run(args: ClusterCheckArgs, session: &mut Session) -> Result
         }
     }
 
-    let failed = checks.iter().filter(|it| it.status == CheckStatus::Failed);
-    match failed.count() {
+    match checks.iter().filter(|check| check.status == CheckStatus::Failed).count() {
         0 => Ok(()),
         count => Err(Failure::Check(format!("{count} of {} checks failed", checks.len()))),
     }

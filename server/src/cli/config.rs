@@ -203,8 +203,10 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
 
     let row = |version: &Value| {
         let mut rest = version.clone();
-        for shown in ["version", "at"] {
-            rest.as_object_mut().and_then(|fields| fields.remove(shown));
+        for name in ["version", "at"] {
+            if let Some(fields) = rest.as_object_mut() {
+                fields.remove(name);
+            }
         }
         vec![cell(&version["version"]), field_cell("at", &version["at"]), pairs(&rest)]
     };
@@ -218,8 +220,9 @@ fn history(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
 fn check(args: &CheckArgs, out: &mut Output) -> Result<(), Failure> {
     let effective =
         EffectiveConfig::load(Some(&args.file), [], &[]).map_err(|error| unusable(&error))?;
-    let warnings = serve::check_files(&effective.config);
-    for warning in warnings.map_err(|error| Failure::Usage(error.to_string()))? {
+    let warnings =
+        serve::check_files(&effective.config).map_err(|error| Failure::Usage(error.to_string()))?;
+    for warning in warnings {
         print_stderr(format_args!("warning: {warning}"));
     }
 

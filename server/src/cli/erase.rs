@@ -28,7 +28,8 @@ pub(crate) async fn run(args: EraseArgs, session: &mut Session) -> Result<(), Fa
     ))?;
 
     let path = format!("/v1/pins/{}/erase", url_encode(pin.as_str()));
-    let (mut orders, mut stalls) = (0, Stalls::default());
+    let mut orders = 0;
+    let mut stalls = Stalls::default();
     loop {
         let cause = match client.post(&path, None).await {
             Ok(response) => {

@@ -49,7 +49,9 @@ fn columns(shard: Option<&str>, [cursor, at, kind, order, summary]: [String; 5])
 fn summary(Received { view, json }: &Received<FeedLineJson>, is_flow: bool) -> String {
     let mut parts: Vec<String> = view.promotion_id.iter().map(shown).collect();
     // A flow may list thousands of purged orders.
-    parts.extend(view.order_ids.iter().filter(|_| !is_flow).map(shown));
+    if !is_flow {
+        parts.extend(view.order_ids.iter().map(shown));
+    }
 
     for item in &view.items {
         let units = format!("{}:{}", shown(&item.promotion_id), shown(item.quantity));

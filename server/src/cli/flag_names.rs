@@ -39,14 +39,17 @@ const ADVICE: [(&str, &str, &str); 3] = [
 pub(super) fn message(failure: &Failure, mut root: Command, arguments: &[OsString]) -> String {
     let text = failure.to_string();
     let is_code = |code: &str| code.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'));
-    let from_node = text.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
-    let from_node = from_node.filter(|(_, code)| is_code(code));
+    let from_node = text
+        .strip_suffix(')')
+        .and_then(|text| text.rsplit_once(" ("))
+        .filter(|(_, code)| is_code(code));
     let (Some((detail, code)), Ok(matches)) = (from_node, root.try_get_matches_from_mut(arguments))
     else {
         return text;
     };
 
-    let (mut command, mut matches) = (&root, &matches);
+    let mut command = &root;
+    let mut matches = &matches;
     while let Some((name, inner)) = matches.subcommand() {
         command = command.find_subcommand(name).expect("clap has matched it");
         matches = inner;
@@ -69,11 +72,14 @@ struct Call<'a> {
 
 impl Call<'_> {
     fn rewrite(&self, detail: &str, starts_with_field: bool) -> String {
-        let (mut out, mut rest) = (String::new(), detail.to_owned());
-        if let Some((field, what)) = detail.split_once(": ").filter(|_| starts_with_field)
+        let mut out = String::new();
+        let mut rest = detail.to_owned();
+        if starts_with_field
+            && let Some((field, what)) = detail.split_once(": ")
             && let Some(name) = self.name_of(field)
         {
-            (out, rest) = (format!("{name}: "), what.to_owned());
+            out = format!("{name}: ");
+            what.clone_into(&mut rest);
         }
 
         if self.is_plain_cancel() {
@@ -90,7 +96,7 @@ impl Call<'_> {
             let is_typed = |argument: &OsString| argument.to_string_lossy().contains(word);
             // Replace only names with an underscore. A name such as `title` may be a normal word.
             let is_field = word.contains('_') && !self.arguments.iter().any(is_typed);
-            let name = self.name_of(word).filter(|_| is_field);
+            let name = if is_field { self.name_of(word) } else { None };
             out.push_str(name.as_deref().unwrap_or(word));
             out.push_str(&piece[word.len()..]);
         }
@@ -109,13 +115,19 @@ impl Call<'_> {
         let path = path.trim_start_matches("limits.").trim_start_matches("price.");
         let flag = path.replace(['_', '.'], "-");
 
-        let renamed = RENAMED.iter().filter(|(field, _)| *field == path);
-        let mut names: Vec<&str> = renamed.flat_map(|(_, names)| *names).copied().collect();
+        let mut names: Vec<&str> = RENAMED
+            .iter()
+            .filter(|(field, _)| *field == path)
+            .flat_map(|(_, names)| *names)
+            .copied()
+            .collect();
         names.push(&flag);
         for spec in Field::ALL.iter().map(|field| field.spec()) {
-            let own = spec.path.trim_start_matches("limits.");
-            let is_within = own == path || own.split('.').next() == Some(path);
-            names.extend(spec.flag.filter(|_| is_within).map(|flag| flag.long));
+            let spec_path = spec.path.trim_start_matches("limits.");
+            let is_within = spec_path == path || spec_path.split('.').next() == Some(path);
+            if is_within {
+                names.extend(spec.flag.map(|flag| flag.long));
+            }
         }
 
         if let Some(argument) = self.argument(&names) {
@@ -132,11 +144,11 @@ impl Call<'_> {
     /// Finds an argument by any of `names`. Prefers one that the user gave, then the first.
     fn argument(&self, names: &[&str]) -> Option<&Arg> {
         let named = |name: &&str| {
-            let mut all = self.command.get_arguments();
-            all.find(|argument| argument.get_long().unwrap_or(argument.get_id().as_str()) == *name)
+            self.command
+                .get_arguments()
+                .find(|argument| argument.get_long().unwrap_or(argument.get_id().as_str()) == *name)
         };
-        let found = names.iter().filter_map(named);
-        found.min_by_key(|argument| !self.is_given(argument))
+        names.iter().filter_map(named).min_by_key(|argument| !self.is_given(argument))
     }
 
     fn is_given(&self, argument: &Arg) -> bool {

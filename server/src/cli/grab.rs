@@ -98,7 +98,9 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
 
     let has_prices = items.iter().any(|item| item.price_cents.is_some());
     columns.extend(["PROMOTION", ">QUANTITY", ">REMAINING", "PAY BY"]);
-    columns.extend(has_prices.then_some(">PRICE"));
+    if has_prices {
+        columns.push(">PRICE");
+    }
 
     let mut rows = Vec::new();
     for item in items {
@@ -109,8 +111,9 @@ pub(crate) async fn run(args: GrabArgs, session: &mut Session) -> Result<(), Fai
             shown(item.remaining),
             local_time(pay_by),
         ]);
-        let price = unit_price(item.price_cents, item.currency.as_deref());
-        row.extend(has_prices.then(|| shown(price)));
+        if has_prices {
+            row.push(shown(unit_price(item.price_cents, item.currency.as_deref())));
+        }
         rows.push(row);
     }
     out.table(&columns, &rows)

@@ -84,9 +84,8 @@ fn change(args: &InitArgs) -> Result<(Vec<PathBuf>, String), Failure> {
 
     if let Some(last) = args.node.last() {
         // A witness cannot restore an archive.
-        let default = args.node.iter().rfind(|node| node.dc != WITNESS_DC);
-        let default = &default.unwrap_or(last).host;
-        let readers = args.archiver.as_ref().unwrap_or(default);
+        let last_data_node = args.node.iter().rfind(|node| node.dc != WITNESS_DC).unwrap_or(last);
+        let readers = args.archiver.as_ref().unwrap_or(&last_data_node.host);
         let written = init::create(dir, &args.node, readers, args.sink.as_deref())?;
         let next = format!("{complete_sink}Run `{with_package}` to start the cluster.");
         return Ok((written, next));

@@ -52,8 +52,8 @@ pub(super) fn client(
         (None, None) => Trust::System,
     };
 
-    let own = [address_of(local)];
-    Client::new(if servers.is_empty() { &own } else { servers }, token, trust)
+    let local_server = [address_of(local)];
+    Client::new(if servers.is_empty() { &local_server } else { servers }, token, trust)
 }
 
 fn address_of(node: &NodeConfig) -> ServerAddress {

@@ -243,8 +243,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
             | TopLevelCommand::Order(order::OrderCommand::List(_))
     );
     if output == Format::Csv && !is_list {
-        let only = "-o csv is for `qiang promo list` and `qiang order list`";
-        return Err(Failure::Usage(only.to_owned()));
+        let message = "-o csv is for `qiang promo list` and `qiang order list`";
+        return Err(Failure::Usage(message.to_owned()));
     }
 
     if !cli.command.stops_gracefully() {
@@ -259,7 +259,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         machine::client(&local, &server, token.as_ref(), ca.as_deref())
     };
     let session = || {
-        let (client, out) = (client()?, Output::stdout(output));
+        let client = client()?;
+        let out = Output::stdout(output);
         Ok::<_, Failure>(Session { client, prompt, out })
     };
 

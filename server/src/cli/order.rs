@@ -191,53 +191,33 @@ pub(crate) async fn run(command: OrderCommand, session: &mut Session) -> Result<
             client.post(&args.order.path("/confirm"), body).await?
         }
         OrderCommand::Cancel(args) => {
-            // The reason `user` may count against the buyer, who is not at fault for missing stock.
-            let default_reason = if args.no_restock || !args.missing.is_empty() {
-                ReasonArg::Stock
-            } else {
-                ReasonArg::User
-            };
-
-            let mut body = json!({"reason": args.reason.unwrap_or(default_reason)});
-            if args.refund {
-                body["refund"] = json!(true);
-            }
-            if args.no_restock {
-                body["restock"] = json!(false);
-            }
-            if !args.missing.is_empty() {
-                body["missing"] = json!(args.missing);
-            }
-            let ids = args.promotions.iter().chain(&args.of);
-            let ids: Vec<&str> = ids.map(PromotionId::as_str).collect();
-            if !ids.is_empty() {
-                body["promotion_ids"] = json!(ids);
-            }
-
-            client.post(&args.order.path("/cancel"), Some(&body)).await?
+            client.post(&args.order.path("/cancel"), Some(&args.body())).await?
         }
-        OrderCommand::Refund(args) => {
-            // Before the cluster writes bookings, a returned order does not show that it was paid.
-            let before = client.get(&args.order.path("")).await?;
-            let before: Received<OrderJson<'_>> = before.read()?;
-
-            let body = json!({"reason": args.reason, "refund": true});
-            let response = client.post(&args.order.path("/cancel"), Some(&body)).await?;
-            let order: Received<OrderJson<'_>> = response.read()?;
-
-            match &*before.view.state {
-                "returned" if before.view.reusable == Some(true) => {
-                    print_stderr("the order was not paid, and now cannot be held again");
-                }
-                "returned" => print_stderr("the order was already returned, so nothing changed"),
-                "confirmed" => {}
-                _ if order.view.confirmed_at.is_some() => {}
-                _ => print_stderr("the order was not paid, so it is cancelled without a refund"),
-            }
-            response
-        }
+        OrderCommand::Refund(args) => refund(&args, client).await?,
     };
     print(&response, out)
+}
+
+/// Cancels an order even if it was paid. If nothing is refunded, prints why.
+async fn refund(args: &RefundArgs, client: &Client) -> Result<ClientResponse, Failure> {
+    // Before the cluster writes bookings, a returned order does not show that it was paid.
+    let before = client.get(&args.order.path("")).await?;
+    let before: Received<OrderJson<'_>> = before.read()?;
+
+    let body = json!({"reason": args.reason, "refund": true});
+    let response = client.post(&args.order.path("/cancel"), Some(&body)).await?;
+    let order: Received<OrderJson<'_>> = response.read()?;
+
+    match &*before.view.state {
+        "returned" if before.view.reusable == Some(true) => {
+            print_stderr("the order was not paid, and now cannot be held again");
+        }
+        "returned" => print_stderr("the order was already returned, so nothing changed"),
+        "confirmed" => {}
+        _ if order.view.confirmed_at.is_some() => {}
+        _ => print_stderr("the order was not paid, so it is cancelled without a refund"),
+    }
+    Ok(response)
 }
 
 const PAGE_MAX: usize = 1000;
@@ -245,9 +225,9 @@ const PAGE_MAX: usize = 1000;
 /// Fetches all pages and prints them as one list.
 async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Result<(), Failure> {
     let limit = args.limit.map_or(usize::MAX, |limit| limit as usize);
-    let time = args.pay_before.map(TimeArg::to_json);
-    let time = time.as_ref().and_then(Value::as_str).map(str::to_owned);
-    let only = args.promotion.as_ref().map(ToString::to_string);
+    let pay_before =
+        args.pay_before.map(TimeArg::to_json).as_ref().and_then(Value::as_str).map(str::to_owned);
+    let promotion_id = args.promotion.as_ref().map(ToString::to_string);
 
     let mut orders = Vec::new();
     let mut next: Option<String> = None;
@@ -256,19 +236,18 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
     loop {
         let page_size = PAGE_MAX.min(limit - orders.len());
         let parameters = [
-            ("promotion_id", only.clone()),
+            ("promotion_id", promotion_id.clone()),
             ("pin", args.pin.as_ref().map(ToString::to_string)),
             ("state", args.state.clone()),
-            ("pay_before", time.clone()),
+            ("pay_before", pay_before.clone()),
             ("after", next),
             ("limit", Some(page_size.to_string())),
         ];
 
-        let page = with_query("/v1/orders", &parameters);
-        let page: OrdersPage<Received<OrderJson<'_>>> = client.get(&page).await?.read()?;
+        let path = with_query("/v1/orders", &parameters);
+        let page: OrdersPage<Received<OrderJson<'_>>> = client.get(&path).await?.read()?;
 
-        let more = page.orders.into_iter();
-        orders.extend(more.filter(|order| is_new(&order.view, &mut seen)));
+        orders.extend(page.orders.into_iter().filter(|order| is_new(&order.view, &mut seen)));
         may_be_incomplete |= page.may_repeat;
         next = page.next;
         if next.is_none() || orders.len() >= limit {
@@ -289,7 +268,7 @@ async fn list(args: &ListOrdersArgs, client: &Client, out: &mut Output) -> Resul
         return out.json(&json!({"orders": orders, "next": next}).to_string());
     }
     if out.is_csv() {
-        return out.csv(&CsvTable::Orders(only), &orders);
+        return out.csv(&CsvTable::Orders(promotion_id), &orders);
     }
 
     if args.state.as_deref() == Some("waiting") {
@@ -326,13 +305,14 @@ fn entry_row(order: &OrderJson<'_>) -> Vec<String> {
 /// Adds an order to `seen`, and returns whether it is new. Data from older versions may have two
 /// orders with the same id. Such orders share no promotion, so their promotions distinguish them.
 fn is_new(order: &OrderJson<'_>, seen: &mut HashSet<(String, String)>) -> bool {
-    let items = order.items.iter();
-    let mut promotions: Vec<String> = items.map(|item| item.promotion_id.to_string()).collect();
+    let mut promotions: Vec<String> =
+        order.items.iter().map(|item| item.promotion_id.to_string()).collect();
     if promotions.is_empty() {
         promotions.push(String::new());
     }
 
-    let (before, count) = (seen.len(), promotions.len());
+    let before = seen.len();
+    let count = promotions.len();
     let order_id = order.order_id.to_string();
     seen.extend(promotions.into_iter().map(|id| (order_id.clone(), id)));
     seen.len() == before + count
@@ -347,9 +327,9 @@ impl UpdateOrderArgs {
             }
         };
 
-        for (name, given) in [("items", &self.keep), ("take", &self.take)] {
-            let items = given.iter().map(KeptArg::to_json);
-            set(name, (!given.is_empty()).then(|| items.collect()));
+        for (name, arguments) in [("items", &self.keep), ("take", &self.take)] {
+            let items = arguments.iter().map(KeptArg::to_json);
+            set(name, (!arguments.is_empty()).then(|| items.collect()));
         }
         set("keys", KeyArg::to_json(&self.keys)?);
         set("keep_price", self.keep_price.then_some(json!(true)));
@@ -359,6 +339,35 @@ impl UpdateOrderArgs {
         set("pay_by", self.pay_by.map(TimeArg::to_json));
         set("pin", self.pin.as_ref().map(|pin| json!(pin.as_str())));
         Ok(Value::Object(body))
+    }
+}
+
+impl CancelArgs {
+    fn body(&self) -> Value {
+        // The reason `user` may count against the buyer, who is not at fault for missing stock.
+        let default_reason = if self.no_restock || !self.missing.is_empty() {
+            ReasonArg::Stock
+        } else {
+            ReasonArg::User
+        };
+
+        let mut body = json!({"reason": self.reason.unwrap_or(default_reason)});
+        if self.refund {
+            body["refund"] = json!(true);
+        }
+        if self.no_restock {
+            body["restock"] = json!(false);
+        }
+        if !self.missing.is_empty() {
+            body["missing"] = json!(self.missing);
+        }
+
+        let ids: Vec<&str> =
+            self.promotions.iter().chain(&self.of).map(PromotionId::as_str).collect();
+        if !ids.is_empty() {
+            body["promotion_ids"] = json!(ids);
+        }
+        body
     }
 }
 

@@ -32,8 +32,7 @@ impl Stage {
 
     /// Why the change is blocked, as the end of a line.
     fn reason(&self) -> String {
-        let why = self.blocked_by.as_ref();
-        why.map_or_else(String::new, |why| format!(" ({why})"))
+        self.blocked_by.as_ref().map_or_else(String::new, |why| format!(" ({why})"))
     }
 }
 
@@ -98,7 +97,9 @@ impl Progress {
 
     /// Formats the stage as text. A single step is not counted.
     pub(super) fn text(&self, stage: &Stage) -> String {
-        let (title, steps, reason) = (&self.title, self.steps, stage.reason());
+        let title = &self.title;
+        let steps = self.steps;
+        let reason = stage.reason();
         match (stage.done, stage.total) {
             (0, 1) => format!("{title}{reason}"),
             (_, 1) => format!("{title}: done"),

@@ -108,7 +108,7 @@ const UPDATE_ADVICE: &str = "but check `added` with `promo get` before a second 
     `promo update --add-quantity`, which counts twice";
 
 pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<(), Failure> {
-    let answer = match command {
+    let response = match command {
         PromoCommand::Create(args) => create(&args, session.prompt, &session.client).await?,
         PromoCommand::Get(arg) => session.client.get(&arg.path("")).await?,
         PromoCommand::List(args) => return list::run(&args, session).await,
@@ -132,7 +132,7 @@ pub(crate) async fn run(command: PromoCommand, session: &mut Session) -> Result<
             session.client.post(&arg.path("/discard"), None).await?
         }
     };
-    print(&answer, &mut session.out)
+    print(&response, &mut session.out)
 }
 
 impl PromotionArg {
@@ -193,12 +193,12 @@ async fn update(
     Ok(changed)
 }
 
-fn print(answer: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
-    if answer.body.is_empty() {
+fn print(response: &ClientResponse, out: &mut Output) -> Result<(), Failure> {
+    if response.body.is_empty() {
         return Ok(());
     }
     if out.is_json() {
-        return out.json(answer.text()?);
+        return out.json(response.text()?);
     }
-    shown::print(answer.read()?, out)
+    shown::print(response.read()?, out)
 }

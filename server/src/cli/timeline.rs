@@ -79,7 +79,8 @@ fn print_steps(timeline: &TimelineJson, out: &mut Output) -> Result<(), Failure>
     let step = SignedDuration::from_millis(timeline.step_ms.cast_signed());
     let times = std::iter::successors(Some(from.timestamp()), |at| at.checked_add(step).ok());
 
-    let (remaining, counts) = (&timeline.steps.remaining, &timeline.steps.counts);
+    let remaining = &timeline.steps.remaining;
+    let counts = &timeline.steps.counts;
     let mut columns = vec![("remaining", remaining)];
     columns.extend(COUNTS.into_iter().zip([
         &counts.orders,

@@ -89,15 +89,14 @@ fn how_to_install(tokens: &Path) -> String {
 }
 
 fn append(path: &Path, line: &str) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.read(true).append(true).create(true).mode(0o640);
-    let mut file = options.open(path)?;
+    let mut file =
+        OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)?;
 
     // Read the file as UTF-8. This fails for a UTF-16 file, which appending would damage.
-    let mut present = String::new();
-    file.read_to_string(&mut present)?;
+    let mut content = String::new();
+    file.read_to_string(&mut content)?;
 
-    let is_at_line_start = present.is_empty() || present.ends_with('\n');
+    let is_at_line_start = content.is_empty() || content.ends_with('\n');
     let line_break = if is_at_line_start { "" } else { "\n" };
     file.write_all(format!("{line_break}{line}\n").as_bytes())?;
     file.sync_all()

@@ -104,9 +104,10 @@ impl FromStr for KeptArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text.rsplit_once(':');
-        let parts = parts.and_then(|(id, units)| Some((id, units.parse().ok()?)));
-        let (id, units) = parts.ok_or("write PROMOTION:UNITS, such as A:0 to keep none of it")?;
+        let (id, units) = text
+            .rsplit_once(':')
+            .and_then(|(id, units)| Some((id, units.parse().ok()?)))
+            .ok_or("write PROMOTION:UNITS, such as A:0 to keep none of it")?;
         let id = PromotionId::new(id).map_err(|error| format!("the promotion id {error}"))?;
         Ok(Self(id, units))
     }
@@ -140,8 +141,7 @@ impl FromStr for KeyArg {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts = text.split_once('=');
-        let (name, value) = parts.ok_or("write NAME=VALUE, such as device=d-17")?;
+        let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as device=d-17")?;
         Ok(Self(name.to_owned(), value.to_owned()))
     }
 }
@@ -168,11 +168,12 @@ impl TimeArg {
         };
 
         // jiff accepts offsets of up to 26 hours, so check the range here.
-        let pieces = Pieces::parse(text).ok();
-        let offset = pieces.and_then(|pieces| pieces.to_numeric_offset());
+        let offset = Pieces::parse(text).ok().and_then(|pieces| pieces.to_numeric_offset());
         let exists = offset.is_none_or(|offset| offset.seconds().abs() < 24 * 3600);
-        let parsed = parsed.ok().filter(|_| exists);
-        parsed.map(Self).ok_or_else(|| Self::advice(text))
+        match parsed {
+            Ok(time) if exists => Ok(Self(time)),
+            _ => Err(Self::advice(text)),
+        }
     }
 
     /// The error message for an invalid time. It suggests a valid one with the local UTC offset.

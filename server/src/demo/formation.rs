@@ -74,8 +74,8 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
             node.check_alive()?;
         }
 
-        let seen = fetch_cluster_view(nodes).await;
-        let state = match &seen {
+        let serving_view = fetch_cluster_view(nodes).await;
+        let state = match &serving_view {
             Some((serving, view)) => {
                 added.add_missing(nodes, *serving, view).await?;
                 if is_formed(&ids, view) {
@@ -104,12 +104,12 @@ pub(super) async fn form(nodes: &mut [NodeProcess]) -> Result<usize, Failure> {
 
 /// The index and view of the first node that can reach the meta group's leader.
 async fn fetch_cluster_view(nodes: &[NodeProcess]) -> Option<(usize, ClusterView)> {
-    for (spec, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         if let Ok(view) = node.client.cluster(false).await
             && view.meta.has_quorum == Some(true)
             && view.revision > 0
         {
-            return Some((spec, view));
+            return Some((index, view));
         }
     }
     None
@@ -170,8 +170,9 @@ fn is_formed(nodes: &[u64], view: &ClusterView) -> bool {
             || node.is_some_and(|node| matches!(node.state.as_str(), "ready" | "draining"))
     };
     let is_served = |group: &GroupView| {
-        let elsewhere = group.planned_leader.is_some_and(|planned| !nodes.contains(&planned));
-        group.votes_as_planned() && (group.is_led_as_planned() || elsewhere)
+        let is_led_elsewhere =
+            group.planned_leader.is_some_and(|planned| !nodes.contains(&planned));
+        group.votes_as_planned() && (group.is_led_as_planned() || is_led_elsewhere)
     };
     nodes.iter().all(is_up) && view.groups().all(is_served)
 }

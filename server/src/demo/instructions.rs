@@ -33,7 +33,8 @@ impl Shell {
 
     /// A first grab on `node`, in each of its protocols.
     fn first_grabs(&self, node: &NodeSpec) -> Vec<String> {
-        let (program, at) = (&self.program, self.at(node));
+        let program = &self.program;
+        let at = self.at(node);
         let http =
             format!("{program} grab{at} --order o-1 --pin alice --ip 203.0.113.9 --replace open:1");
         let redis = node.redis.map(|redis| {
@@ -113,24 +114,25 @@ fn quoted(word: &str) -> String {
 
 /// The command that runs this binary: `qiang` if `PATH` resolves to it, otherwise its path.
 fn program() -> String {
-    let Ok(own) = std::env::current_exe() else {
+    let Ok(executable) = std::env::current_exe() else {
         return "qiang".to_owned();
     };
 
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
         std::env::split_paths(&path).map(|folder| folder.join("qiang")).find(|file| file.is_file());
-    let same = |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(&own).ok();
-    if found.is_some_and(|file| same(&file)) {
+    let is_same =
+        |file: &Path| std::fs::canonicalize(file).ok() == std::fs::canonicalize(&executable).ok();
+    if found.is_some_and(|file| is_same(&file)) {
         return "qiang".to_owned();
     }
 
     let here = std::env::current_dir().ok();
     let relative: Option<PathBuf> =
-        here.and_then(|here| own.strip_prefix(here).ok().map(Path::to_owned));
+        here.and_then(|here| executable.strip_prefix(here).ok().map(Path::to_owned));
     match relative {
         Some(relative) => quoted(&format!("./{}", relative.display())),
-        None => quoted(&own.display().to_string()),
+        None => quoted(&executable.display().to_string()),
     }
 }
 

@@ -97,8 +97,9 @@ async fn restock(client: &Client) -> Result<(), Failure> {
 async fn send_batch(client: &Client, buyers: &mut SimulatedBuyers) -> Result<(), Failure> {
     let batch = json!({"requests": buyers.next_requests()});
     let response = client.post("/v1/batch", Some(&batch)).await?.json()?;
-    let results = response["results"].as_array().into_iter().flatten();
-    results.for_each(|result| buyers.on_result(result));
+    for result in response["results"].as_array().into_iter().flatten() {
+        buyers.on_result(result);
+    }
     Ok(())
 }
 
@@ -140,7 +141,8 @@ impl SimulatedBuyers {
     fn next_grab(&mut self) -> Value {
         self.orders += 1;
         let is_repeat = self.random.random_ratio(REPEAT_PERCENT, 100);
-        let (run_id, order) = (self.run_id, self.orders);
+        let run_id = self.run_id;
+        let order = self.orders;
         let buyer = order - u64::from(is_repeat);
         let channel = ["app", "app", "wechat", "web"][self.random.random_range(0..4)];
 
@@ -169,8 +171,7 @@ impl SimulatedBuyers {
         };
 
         let delay = self.random.random_range(TICKS_PER_SECOND..DECISION_TICKS_MAX);
-        let due = self.planned.entry(self.tick.wrapping_add(delay));
-        due.or_default().push(request);
+        self.planned.entry(self.tick.wrapping_add(delay)).or_default().push(request);
     }
 }
 

@@ -29,14 +29,13 @@ impl Authority {
 
     /// The CA's own certificate, in PEM form.
     pub(super) fn certificate(&self) -> Result<String, Failure> {
-        let signed = self.params().self_signed(&self.0);
-        Ok(signed.map_err(|error| failed(&error))?.pem())
+        Ok(self.params().self_signed(&self.0).map_err(|error| failed(&error))?.pem())
     }
 
     /// A node's certificate, in PEM form. It serves clients, and both sides of a peer connection.
     pub(super) fn issue(&self, host: &Host, key: &KeyPair) -> Result<String, Failure> {
-        let params = CertificateParams::new([host.to_string(), SHARED_NAME.to_owned()]);
-        let mut params = params.map_err(|error| failed(&error))?;
+        let mut params = CertificateParams::new([host.to_string(), SHARED_NAME.to_owned()])
+            .map_err(|error| failed(&error))?;
 
         describe(&mut params, host.to_string(), NODE_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
@@ -45,8 +44,10 @@ impl Authority {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
 
-        let signed = params.signed_by(key, &Issuer::new(self.params(), &self.0));
-        Ok(signed.map_err(|error| failed(&error))?.pem())
+        let certificate = params
+            .signed_by(key, &Issuer::new(self.params(), &self.0))
+            .map_err(|error| failed(&error))?;
+        Ok(certificate.pem())
     }
 
     fn params(&self) -> CertificateParams {

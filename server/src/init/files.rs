@@ -67,7 +67,8 @@ impl NewFiles {
     pub(super) fn update(mut self, dir: &Path, gone: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         self.0.retain(|path, file| !file.is_at(&dir.join(path)));
 
-        let (mut kept, kept_in) = (NewFiles::default(), replaced_now());
+        let mut kept = NewFiles::default();
+        let kept_in = replaced_now();
         for name in self.0.keys().chain(gone) {
             let path = dir.join(name);
             if path.exists() && !path.is_symlink() {
@@ -114,8 +115,8 @@ fn create(path: &Path, new: &NewFile) -> io::Result<()> {
         NewFile::Link(target) => return symlink(target, path),
     };
 
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(mode_for(content)).open(path)?;
+    let mut file =
+        OpenOptions::new().write(true).create_new(true).mode(mode_for(content)).open(path)?;
     file.write_all(content.as_bytes())?;
     file.sync_all()
 }
@@ -124,9 +125,10 @@ fn create(path: &Path, new: &NewFile) -> io::Result<()> {
 fn replace(path: &Path, content: &str) -> Result<(), Failure> {
     let next = AtomicFile::create(path)?;
     let mode = Permissions::from_mode(mode_for(content));
-    let written = next.file().write_all(content.as_bytes());
-    let written = written.and_then(|()| next.file().set_permissions(mode));
-    written.map_err(|error| unwritable(path, &error))?;
+    next.file()
+        .write_all(content.as_bytes())
+        .and_then(|()| next.file().set_permissions(mode))
+        .map_err(|error| unwritable(path, &error))?;
     next.replace(path)
 }
 

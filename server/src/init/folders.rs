@@ -46,11 +46,12 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
         if let Ok(host) = name.to_string_lossy().parse()
             && file.exists()
         {
-            let settings = EffectiveConfig::load(Some(&file), [], &[]);
-            let settings = settings.map_err(|error| Failure::Usage(error.to_string()))?;
+            let settings = EffectiveConfig::load(Some(&file), [], &[])
+                .map_err(|error| Failure::Usage(error.to_string()))?;
             let id = settings.is_set("node.id").then_some(settings.config.node.id);
             let given = settings.given();
-            let (dc, peers) = (settings.config.node.dc, settings.config.discovery.peers.0);
+            let dc = settings.config.node.dc;
+            let peers = settings.config.discovery.peers.0;
             let machine = Machine { dc, host };
             nodes.push(NodeFolder { machine, id, peers, settings: given });
         }
@@ -62,7 +63,7 @@ pub(super) fn read_nodes(dir: &Path) -> Result<Vec<NodeFolder>, Failure> {
 
 /// The machines of the nodes in `dir`.
 pub(super) fn read_machines(dir: &Path) -> Result<Vec<Machine>, Failure> {
-    Ok(read_nodes(dir)?.into_iter().map(|it| it.machine).collect())
+    Ok(read_nodes(dir)?.into_iter().map(|node| node.machine).collect())
 }
 
 /// The settings that a new node takes over: those that all `nodes` have with the same value, unless
@@ -75,12 +76,14 @@ pub(super) fn common_settings(nodes: &[NodeFolder]) -> BTreeMap<String, String> 
     let own_address = format!("{}:", first.machine.host);
     let mut common = first.settings.clone();
     common.retain(|name, value| {
-        let is_own = name.starts_with("node.")
+        let is_per_machine = name.starts_with("node.")
             || name.starts_with("discovery.")
             || name.ends_with(".advertise")
             || name.ends_with(".listen") && value.contains(&own_address);
         let needs_secret = value.contains("/etc/qiang/") || value.contains("<hidden>");
-        !is_own && !needs_secret && nodes.iter().all(|it| it.settings.get(name) == Some(value))
+        !is_per_machine
+            && !needs_secret
+            && nodes.iter().all(|node| node.settings.get(name) == Some(value))
     });
     common
 }
@@ -93,7 +96,9 @@ pub(super) fn id_for(
     removed: &[NodeFolder],
 ) -> Result<Option<u64>, Failure> {
     for (one, next) in current.iter().zip(current.iter().skip(1)) {
-        if let Some(id) = one.id.filter(|_| one.id == next.id) {
+        if let Some(id) = one.id
+            && one.id == next.id
+        {
             return Err(Failure::Usage(format!(
                 "{} and {} both have the id {id}: remove one of them with --remove-node",
                 one.machine.host, next.machine.host

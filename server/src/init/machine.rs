@@ -26,8 +26,7 @@ impl Host {
 
     /// Whether this is the host of `address`, which has a port.
     pub(crate) fn is_in(&self, address: &str) -> bool {
-        let parts = address.rsplit_once(':');
-        parts.is_some_and(|(host, _)| host.parse::<Host>().as_ref() == Ok(self))
+        address.rsplit_once(':').is_some_and(|(host, _)| host.parse::<Host>().as_ref() == Ok(self))
     }
 
     fn is_ipv6(&self) -> bool {
@@ -74,8 +73,8 @@ impl FromStr for Machine {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parts = text.split_once('=');
-        let (dc, host) = parts.ok_or("write the data centre and the host, such as a=10.0.0.1")?;
+        let (dc, host) =
+            text.split_once('=').ok_or("write the data centre and the host, such as a=10.0.0.1")?;
         check_name(dc).map_err(|error| format!("the data centre's name: {error}"))?;
         Ok(Machine { dc: dc.to_owned(), host: host.parse()? })
     }

@@ -164,7 +164,8 @@ pub(crate) fn add_node(
     // The new folder links to this file.
     read(&dir.join(TOKENS))?;
 
-    let (current, mut removed) = (read_nodes(dir)?, Vec::new());
+    let current = read_nodes(dir)?;
+    let mut removed = Vec::new();
     if dir.join(REPLACED).exists() {
         for folder in subfolders(&dir.join(REPLACED))? {
             removed.extend(read_nodes(&folder)?);
@@ -173,7 +174,7 @@ pub(crate) fn add_node(
 
     let id = id_for(node, &current, &removed)?;
     let common = common_settings(&current);
-    let mut nodes: Vec<Machine> = current.into_iter().map(|it| it.machine).collect();
+    let mut nodes: Vec<Machine> = current.into_iter().map(|folder| folder.machine).collect();
     nodes.push(node.clone());
     check_layout(&nodes)?;
 
@@ -183,7 +184,7 @@ pub(crate) fn add_node(
     if copy_settings {
         text.clone_from(&complete);
     }
-    let is_lacking = |line: &&str| text.lines().all(|own| own != *line);
+    let is_lacking = |line: &&str| text.lines().all(|present_line| present_line != *line);
     let lacking: Vec<&str> = complete.lines().filter(is_lacking).collect();
 
     add_node_files(&mut files, &credentials, &node.host, text)?;
@@ -205,9 +206,9 @@ pub(crate) fn add_node(
 /// Removes a node's files from `dir`, and its address from the other files. Returns the changed
 /// files. The settings go last, so an interrupted removal can be repeated.
 pub(crate) fn remove_node(dir: &Path, host: &Host) -> Result<Vec<PathBuf>, Failure> {
-    let all = read_machines(dir)?.into_iter();
-    let (own, nodes): (Vec<Machine>, Vec<Machine>) = all.partition(|it| it.host == *host);
-    if own.is_empty() {
+    let (removed, nodes): (Vec<Machine>, Vec<Machine>) =
+        read_machines(dir)?.into_iter().partition(|machine| machine.host == *host);
+    if removed.is_empty() {
         return Err(Failure::Usage(format!("{} has no node on {host}", dir.display())));
     }
     check_layout(&nodes)?;
@@ -369,8 +370,8 @@ fn uneven_sites(nodes: &[Machine]) -> Option<String> {
     }
 
     voters.remove(WITNESS_DC)?;
-    let all = voters.values().sum::<usize>() + 1;
-    let (dc, _) = voters.iter().find(|(_, count)| 2 * (all - **count) <= all)?;
+    let total = voters.values().sum::<usize>() + 1;
+    let (dc, _) = voters.iter().find(|(_, count)| 2 * (total - **count) <= total)?;
     Some(format!(
         "the loss of data centre {dc} would stop sales, despite the witness. Give both data centres one node each, or two each"
     ))

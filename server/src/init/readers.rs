@@ -24,7 +24,9 @@ pub(super) const SINK_SETTINGS: &str = "sink.env";
 /// The machines whose folders have the settings of an archiver or a sink.
 pub(super) fn homes(dir: &Path) -> Result<Vec<Host>, Failure> {
     let mut folders = subfolders(dir)?;
-    folders.retain(|it| it.join(ARCHIVER_SETTINGS).exists() || it.join(SINK_SETTINGS).exists());
+    folders.retain(|folder| {
+        folder.join(ARCHIVER_SETTINGS).exists() || folder.join(SINK_SETTINGS).exists()
+    });
     let host = |folder: &PathBuf| folder.file_name()?.to_str()?.parse().ok();
     Ok(folders.iter().filter_map(host).collect())
 }
@@ -49,8 +51,7 @@ pub(super) fn has_sink(dir: &Path, host: &Host) -> bool {
 /// The names of the files in `/etc/qiang` that a settings file uses, such as a password's.
 fn files_named_in(text: &str) -> impl Iterator<Item = &str> {
     let is_end = |c: char| !c.is_alphanumeric() && !"._-".contains(c);
-    let tails = text.split("/etc/qiang/").skip(1);
-    tails.filter_map(move |tail| tail.split(is_end).next())
+    text.split("/etc/qiang/").skip(1).filter_map(move |tail| tail.split(is_end).next())
 }
 
 /// Gives the files of the archiver and the sink to `to`. Returns the changed files.
@@ -66,17 +67,20 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
     let from = only(dir, &homes)?;
 
     let old = |name: &str| Path::new(&from.to_string()).join(name);
-    let (mut files, mut used, mut own) = (NewFiles::default(), BTreeSet::new(), Vec::new());
+    let mut files = NewFiles::default();
+    let mut used = BTreeSet::new();
+    let mut old_settings = Vec::new();
     for (name, port) in
         [(SINK_SETTINGS, SINK_METRICS_PORT), (ARCHIVER_SETTINGS, ARCHIVER_METRICS_PORT)]
     {
         if dir.join(old(name)).exists() {
             let text = read(&dir.join(old(name)))?;
             used.extend(files_named_in(&text).map(str::to_owned));
-            let text = text.replace(&from.wildcard(port), &to.wildcard(port));
-            let text = text.replace(&from.with_port(port), &to.with_port(port));
+            let text = text
+                .replace(&from.wildcard(port), &to.wildcard(port))
+                .replace(&from.with_port(port), &to.with_port(port));
             files.add(format!("{to}/{name}"), text);
-            own.push(old(name));
+            old_settings.push(old(name));
         }
     }
 
@@ -103,7 +107,7 @@ pub(crate) fn move_to(dir: &Path, to: &Host) -> Result<Vec<PathBuf>, Failure> {
         used.retain(|name| !files_named_in(&node).any(|needed| needed == name));
     }
 
-    let gone: Vec<PathBuf> = used.iter().map(|name| old(name)).chain(own).collect();
+    let gone: Vec<PathBuf> = used.iter().map(|name| old(name)).chain(old_settings).collect();
     written.extend(targets.update(dir, &gone)?);
 
     // The folder stays if it has other files.
@@ -122,11 +126,13 @@ pub(crate) fn add_sink(dir: &Path, destination: &str) -> Result<Vec<PathBuf>, Fa
         )));
     }
 
-    let names: Vec<&str> = tokens.lines().filter_map(|it| it.split_whitespace().next()).collect();
+    let names: Vec<&str> =
+        tokens.lines().filter_map(|line| line.split_whitespace().next()).collect();
     let numbered = (2..=names.len() + 1).map(|number| format!("sink-{number}"));
-    let mut candidates = std::iter::once("sink".to_owned()).chain(numbered);
-    let name = candidates.find(|name| !names.contains(&name.as_str()));
-    let name = name.expect("there are more candidates than names");
+    let name = std::iter::once("sink".to_owned())
+        .chain(numbered)
+        .find(|name| !names.contains(&name.as_str()))
+        .expect("there are more candidates than names");
 
     let mut files = NewFiles::default();
     if !tokens.is_empty() && !tokens.ends_with('\n') {

@@ -23,9 +23,9 @@ pub(super) enum Start {
     Join { id: Option<u64> },
 }
 
-/// `node.toml` of `own`, which is one of `all`.
-pub(super) fn node(own: &Machine, all: &[Machine], start: Start) -> String {
-    let Machine { dc, host } = own;
+/// `node.toml` of `machine`, which is one of `all`.
+pub(super) fn node(machine: &Machine, all: &[Machine], start: Start) -> String {
+    let Machine { dc, host } = machine;
     let peers = peers(all);
     let (id, expect) = match start {
         Start::Found { id } => (format!("id = {id}\n"), format!("expect = {}\n", all.len())),
@@ -73,9 +73,9 @@ pub(super) fn with_settings(text: &str, settings: &BTreeMap<String, String>) -> 
         }
 
         let start = lines.iter().take_while(|line| **line != heading).count();
-        let end = start + lines[start..].iter().take_while(|it| !it.is_empty()).count();
+        let end = start + lines[start..].iter().take_while(|line| !line.is_empty()).count();
         let assignment = format!("{key} = ");
-        if !lines[start..end].iter().any(|it| it.starts_with(&assignment)) {
+        if !lines[start..end].iter().any(|line| line.starts_with(&assignment)) {
             lines.insert(end, assignment + value);
         }
     }
@@ -91,7 +91,7 @@ pub(super) fn without_expect(text: &str) -> String {
 }
 
 fn peers(nodes: &[Machine]) -> String {
-    let peers: Vec<String> = nodes.iter().map(|it| it.host.with_port(PEER_PORT)).collect();
+    let peers: Vec<String> = nodes.iter().map(|node| node.host.with_port(PEER_PORT)).collect();
     format!("{peers:?}")
 }
 
@@ -103,14 +103,22 @@ pub(super) fn names_node(text: &str, host: &Host) -> bool {
 
 /// Replaces each list of nodes that names `removed` by a list of `nodes`. Other lines stay.
 pub(super) fn without_node(text: &str, removed: &Host, nodes: &[Machine]) -> String {
-    let update = |line: &str| match line.split_once('=').filter(|_| names_node(line, removed)) {
-        Some(("peers ", list)) if list.trim().ends_with(']') => {
-            format!("peers = {}\n", peers(nodes))
+    let update = |line: &str| {
+        if !names_node(line, removed) {
+            return line.to_owned();
         }
-        Some((name @ "QIANG_SERVER", _)) => format!("{name}={}\n", servers(nodes)),
-        Some((name @ "export QIANG_SERVER", _)) => format!("{name}={}\n", quoted(&servers(nodes))),
-        _ => line.to_owned(),
+        match line.split_once('=') {
+            Some(("peers ", list)) if list.trim().ends_with(']') => {
+                format!("peers = {}\n", peers(nodes))
+            }
+            Some((name @ "QIANG_SERVER", _)) => format!("{name}={}\n", servers(nodes)),
+            Some((name @ "export QIANG_SERVER", _)) => {
+                format!("{name}={}\n", quoted(&servers(nodes)))
+            }
+            _ => line.to_owned(),
+        }
     };
+
     text.split_inclusive('\n').map(update).collect()
 }
 
@@ -122,7 +130,7 @@ pub(super) fn with_nodes(text: &str, nodes: &[Machine]) -> String {
 
     let update = |line: &str| {
         let (named, missing): (Vec<_>, Vec<_>) =
-            (nodes.iter().cloned()).partition(|node| names_node(line, &node.host));
+            nodes.iter().cloned().partition(|node| names_node(line, &node.host));
         if named.is_empty() || missing.is_empty() {
             return line.to_owned();
         }
@@ -147,8 +155,11 @@ pub(super) fn with_nodes(text: &str, nodes: &[Machine]) -> String {
 pub(super) fn with_machines(text: &str, nodes: &[Machine]) -> String {
     let hosts: Vec<String> = nodes.iter().map(|node| node.host.to_string()).collect();
     let machines = format!("machines={}", quoted(&hosts.join(" ")));
-    let others = text.lines().filter(|line| !line.starts_with("machines="));
-    let lines: Vec<&str> = others.chain([machines.as_str()]).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .filter(|line| !line.starts_with("machines="))
+        .chain([machines.as_str()])
+        .collect();
     lines.join("\n") + "\n"
 }
 

@@ -143,15 +143,15 @@ fn from_directory(
         offline::open(dir)?
     };
 
-    let erased_pins = offline.erased_pins();
-    let erased_pins = erased_pins.map_err(|error| offline::unreadable(dir, &error))?;
+    let erased_pins = offline.erased_pins().map_err(|error| offline::unreadable(dir, &error))?;
 
     for shard in shards(args.shard) {
-        let (mut failure, mut last) = (None, None);
+        let mut failure = None;
+        let mut last_flow = None;
         writer.begins_at = None;
         let read = offline.flows(ShardId(shard), args.after.unwrap_or(0), |mut flow| {
             erased_pins.redact_flow(flow.index, &mut flow.record);
-            last = Some((shard, flow.cursor));
+            last_flow = Some((shard, flow.cursor));
             writer.flow(&flow).map_err(|why| {
                 failure = Some(why);
                 std::io::Error::other("the output cannot be written")
@@ -168,7 +168,7 @@ fn from_directory(
             gaps.note_truncated_start(writer.begins_at.take());
         }
         if read.missing.iter().any(|missing| missing.last.is_none()) {
-            gaps.ends.extend(last);
+            gaps.ends.extend(last_flow);
         }
         gaps.missing.extend(read.missing);
     }
@@ -186,24 +186,24 @@ struct ExportWriter<'a> {
 
 impl ExportWriter<'_> {
     fn line(&mut self, line: &str) -> Result<(), Failure> {
-        let begins = self.buffer.len();
+        let line_start = self.buffer.len();
         self.buffer.extend_from_slice(line.as_bytes());
         self.buffer.push(b'\n');
-        self.counted(begins)
+        self.counted(line_start)
     }
 
     fn flow(&mut self, flow: &Flow) -> Result<(), Failure> {
-        let begins = self.buffer.len();
+        let line_start = self.buffer.len();
         // The same line that a node sends, including the newline.
         qiang_api::reply::flow_lines::write_flow(flow, &mut self.buffer);
-        self.counted(begins)
+        self.counted(line_start)
     }
 
-    /// Counts the line that starts at offset `begins`, and flushes the buffer if it is full.
-    fn counted(&mut self, begins: usize) -> Result<(), Failure> {
+    /// Counts the line that starts at offset `line_start`, and flushes the buffer if it is full.
+    fn counted(&mut self, line_start: usize) -> Result<(), Failure> {
         self.lines += 1;
         if self.begins_at.is_none() {
-            let line: Result<FeedLineJson, _> = serde_json::from_slice(&self.buffer[begins..]);
+            let line: Result<FeedLineJson, _> = serde_json::from_slice(&self.buffer[line_start..]);
             self.begins_at = line.ok().map(|line| line.at);
         }
 

@@ -44,18 +44,24 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
     let file = args.out.as_deref().map(AtomicFile::begin).transpose()?;
 
     let (offline, is_damaged) = open_damaged(dir)?;
-    let parts = offline.parts().map_err(fail)?.into_iter();
-    let parts = parts.map(|part| rebuild_part(&offline, part, args.ignore_snapshots));
-    let parts: Vec<Replayed> = parts.collect::<Result<_, _>>().map_err(fail)?;
+    let parts = offline
+        .parts()
+        .map_err(fail)?
+        .into_iter()
+        .map(|part| rebuild_part(&offline, part, args.ignore_snapshots))
+        .collect::<Result<Vec<Replayed>, _>>()
+        .map_err(fail)?;
 
-    let rows = parts.iter().flat_map(|part| {
-        part.shards.iter().map(move |shard| RebuiltShard {
-            shard,
-            part,
-            drift: drift_between(shard),
+    let mut rows: Vec<RebuiltShard<'_>> = parts
+        .iter()
+        .flat_map(|part| {
+            part.shards.iter().map(move |shard| RebuiltShard {
+                shard,
+                part,
+                drift: drift_between(shard),
+            })
         })
-    });
-    let mut rows: Vec<RebuiltShard<'_>> = rows.collect();
+        .collect();
     rows.sort_unstable_by_key(|row| row.shard.id);
 
     out.outlive_reader();
@@ -97,8 +103,11 @@ pub(crate) fn run(args: &RebuildArgs, out: &mut Output) -> Result<(), Failure> {
 
 /// Reports the intact logs whose replay started from a snapshot.
 fn report_snapshots(parts: &[Replayed]) {
-    let intact = parts.iter().filter(|part| part.missing.is_empty());
-    let snapshots: BTreeSet<u64> = intact.filter_map(Replayed::starting_snapshot).collect();
+    let snapshots: BTreeSet<u64> = parts
+        .iter()
+        .filter(|part| part.missing.is_empty())
+        .filter_map(Replayed::starting_snapshot)
+        .collect();
     for index in snapshots {
         print_stderr(format_args!(
             "the first flows are no longer available, for example after `flow_retention_ms` or a restore: \
@@ -122,11 +131,11 @@ fn report_reached(part: &Replayed) {
 
 /// Reports each missing range once.
 pub(crate) fn report_missing<'a>(missing: impl Iterator<Item = &'a Missing>) {
-    let mut report: Vec<&Missing> = Vec::new();
+    let mut reported: Vec<&Missing> = Vec::new();
     for missing in missing {
-        if !report.contains(&missing) {
+        if !reported.contains(&missing) {
             print_stderr(format_args!("{missing}"));
-            report.push(missing);
+            reported.push(missing);
         }
     }
 }
@@ -155,8 +164,8 @@ fn print_rebuilt(
     for row in shards {
         for promotion in row.shard.state.promotions() {
             let of_promotion = |drift: &&Drift| drift.promotion == promotion.id.as_str();
-            let drifts = row.drift.iter().filter(of_promotion);
-            let drifts: Vec<&str> = drifts.map(|drift| drift.counter.as_str()).collect();
+            let drifts: Vec<&str> =
+                row.drift.iter().filter(of_promotion).map(|drift| drift.counter.as_str()).collect();
             let compared = match (row.part.is_compared(), drifts.is_empty()) {
                 (false, _) => "-".to_owned(),
                 (true, true) => "none".to_owned(),
@@ -202,7 +211,7 @@ fn print_rebuilt(
 }
 
 fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
-    let promotion = |row: &RebuiltShard<'_>, promotion: &Promotion| {
+    let promotion_json = |row: &RebuiltShard<'_>, promotion: &Promotion| {
         let mut report = json!({"promotion_id": promotion.id.as_str(), "shard": row.shard.id});
         for (name, units) in counters_of(promotion) {
             report[name] = json!(units);
@@ -238,8 +247,7 @@ fn rebuilt_json(rows: &[RebuiltShard<'_>]) -> Value {
     };
 
     let promotions = rows.iter().flat_map(|row| {
-        let promotions = row.shard.state.promotions();
-        promotions.map(move |one| promotion(row, one))
+        row.shard.state.promotions().map(move |promotion| promotion_json(row, promotion))
     });
     let drift = rows.iter().flat_map(|row| &row.drift);
     json!({

@@ -15,9 +15,10 @@ const NAMES_MAX: usize = 20;
 pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Failure> {
     let drift: Vec<&Drift> = shards.iter().flat_map(|shard| &shard.drift).collect();
     let sum = |count: fn(&ShardReport) -> u64| shards.iter().map(count).sum::<u64>();
-    let (flows, compared) = (sum(|shard| shard.flows), sum(|shard| shard.compared));
-    let too_old = shards.iter().flat_map(|shard| &shard.too_old);
-    let too_old: Vec<&str> = too_old.map(String::as_str).collect();
+    let flows = sum(|shard| shard.flows);
+    let compared = sum(|shard| shard.compared);
+    let too_old: Vec<&str> =
+        shards.iter().flat_map(|shard| &shard.too_old).map(String::as_str).collect();
 
     out.outlive_reader();
     if out.is_json() {
@@ -36,10 +37,12 @@ pub(crate) fn print(shards: &[ShardReport], out: &mut Output) -> Result<(), Fail
             (true, _) => "the counters equal the flows",
             _ => "the counters DIFFER from the flows",
         };
+
         out.text(&format!(
             "{} shards, {flows} flows, {compared} promotions: {verdict}",
             shards.len()
         ))?;
+
         if !drift.is_empty() {
             print_drift(&drift, out)?;
         }

@@ -42,8 +42,7 @@ pub(crate) async fn run(args: &TailArgs, session: &mut Session) -> Result<(), Fa
 
     let ends = client.committed_indexes().await?;
     for reader in &mut readers {
-        let end = ends.get(usize::from(reader.shard()));
-        let end = end.copied().unwrap_or(u64::MAX);
+        let end = ends.get(usize::from(reader.shard())).copied().unwrap_or(u64::MAX);
         loop {
             let page = reader.next(Duration::ZERO).await?;
             if printer.print(&page, reader.shard())? || page.covers(end) {

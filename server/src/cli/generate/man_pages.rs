@@ -62,8 +62,6 @@ fn markdown_list(cli: &Command) -> String {
 
 /// One table row for each command below `parent` that can be run by itself.
 fn rows(parent: &Command, parent_name: &str) -> String {
-    let commands = parent.get_subcommands();
-    let visible = commands.filter(|command| !command.is_hide_set());
     let own_and_inner_rows = |command: &Command| {
         let name = format!("{parent_name} {}", command.get_name());
         let inner = rows(command, &name);
@@ -74,7 +72,11 @@ fn rows(parent: &Command, parent_name: &str) -> String {
         let about = command.get_about().unwrap_or_default();
         format!("| `{name}` | {about} |\n{inner}")
     };
-    visible.map(own_and_inner_rows).collect()
+    parent
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+        .map(own_and_inner_rows)
+        .collect()
 }
 
 #[cfg(test)]

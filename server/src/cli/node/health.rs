@@ -19,10 +19,10 @@ pub(crate) async fn run(args: &HealthArgs, session: &mut Session) -> Result<(), 
     let Session { client, out, .. } = session;
     client.require_one_node("qiang health")?;
 
-    let (path, good) = if args.live { ("/livez", "live") } else { ("/readyz", "ready") };
+    let (path, state) = if args.live { ("/livez", "live") } else { ("/readyz", "ready") };
     match client.get(path).await {
-        Ok(_) if out.is_json() => out.json(&serde_json::json!({ "state": good }).to_string()),
-        Ok(_) => out.text(good),
+        Ok(_) if out.is_json() => out.json(&serde_json::json!({ "state": state }).to_string()),
+        Ok(_) => out.text(state),
         // An error response or a timeout means that the check failed.
         Err(Failure::Server(why)) => Err(Failure::Check(why)),
         Err(failure) => Err(failure),

@@ -104,8 +104,8 @@ pub(crate) fn run(args: &ServeArgs, out: &mut Output) -> Result<(), Failure> {
     let log = runtime("log", 1)?;
     let connections: Vec<Runtime> =
         (0..config.connection_threads()).map(|_| runtime("http", 1)).collect::<Result<_, _>>()?;
-    let alone = connections.is_empty().then_some(&log);
-    let runtimes = connections.iter().chain(alone);
+    let fallback = connections.is_empty().then_some(&log);
+    let runtimes = connections.iter().chain(fallback);
     let workers = Workers::new(runtimes.map(|runtime| runtime.handle().clone()));
 
     log.block_on(serve::run(config, start_mode, is_numbered, workers)).map_err(|error| {
@@ -175,8 +175,9 @@ impl ServeArgs {
 
 fn print(effective: &EffectiveConfig, out: &mut Output) -> Result<(), Failure> {
     if out.is_json() {
-        let json = serde_json::to_string(&effective.config);
-        return out.json(&json.map_err(|error| Failure::Server(error.to_string()))?);
+        let json = serde_json::to_string(&effective.config)
+            .map_err(|error| Failure::Server(error.to_string()))?;
+        return out.json(&json);
     }
     out.bytes(effective.to_toml().as_bytes())
 }
@@ -210,15 +211,15 @@ fn raise_file_limit(config: &mut NodeConfig) {
     let Some(files) = getrlimit(Resource::Nofile).current else {
         return;
     };
-    let room = files - RESERVED_FILE_DESCRIPTORS.min(files / 2);
-    let room = usize::try_from(room).unwrap_or(usize::MAX);
-    if room < config.http.connections_max {
+    let capacity = files - RESERVED_FILE_DESCRIPTORS.min(files / 2);
+    let capacity = usize::try_from(capacity).unwrap_or(usize::MAX);
+    if capacity < config.http.connections_max {
         tracing::warn!(
             files,
-            connections = room,
+            connections = capacity,
             "the open-file limit is low, so this node accepts fewer connections than http.connections_max: raise the limit (ulimit -n, LimitNOFILE=)"
         );
-        config.http.connections_max = room;
+        config.http.connections_max = capacity;
     }
 }
 
@@ -243,8 +244,8 @@ fn exit_with_parent(parent: u32) -> Result<(), Failure> {
         .map_err(|error| Failure::Server(format!("cannot watch the parent process: {error}")))?;
 
     // The parent may have exited before the signal was registered.
-    let present = getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
-    if present == Some(parent) {
+    let current_parent = getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
+    if current_parent == Some(parent) {
         Ok(())
     } else {
         Err(Failure::Server(format!("parent process {parent} has exited")))

@@ -59,21 +59,23 @@ async fn release(
     let path = args.promotion.path("/call-off");
     let body = json!({"refund": args.refund});
 
-    let (mut left, mut stalls) = (total, Stalls::default());
+    let mut units_remaining = total;
+    let mut stalls = Stalls::default();
     loop {
-        progress.show(&Stage::of(total - left, total));
+        progress.show(&Stage::of(total - units_remaining, total));
 
         let cause = match client.post(&path, Some(&body)).await {
             Ok(response) => {
                 let CallOffProgressJson { promotion, done } = response.read()?;
-                let before = std::mem::replace(&mut left, units_left(&promotion, args.refund));
-                total = total.max(left);
+                let before =
+                    std::mem::replace(&mut units_remaining, units_left(&promotion, args.refund));
+                total = total.max(units_remaining);
 
-                if done.unwrap_or(left == 0) {
+                if done.unwrap_or(units_remaining == 0) {
                     progress.show(&Stage::of(total, total));
                     return Ok(response);
                 }
-                if left < before {
+                if units_remaining < before {
                     stalls.reset();
                     continue;
                 }
@@ -85,7 +87,7 @@ async fn release(
 
         if !stalls.wait_for_retry().await {
             return Err(Failure::Server(format!(
-                "the call-off is unfinished, with up to {left} units left: {cause}"
+                "the call-off is unfinished, with up to {units_remaining} units left: {cause}"
             )));
         }
     }
@@ -120,13 +122,15 @@ async fn describe(
     let id = url_encode(args.promotion.promotion.as_str());
     let list = format!("/v1/orders?promotion_id={id}&state={state}&limit=1000");
 
-    let (started, mut orders) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut orders = 0;
     let mut path = (units > 0).then(|| list.clone());
-    while let Some(next) = path.as_ref().filter(|_| started.elapsed() < COUNT_WITHIN) {
+    while let Some(next) = &path
+        && started.elapsed() < COUNT_WITHIN
+    {
         let page: OrdersPage<IgnoredAny> = client.get(next).await?.read()?;
         orders += page.orders.len() as u64;
-        let after = page.next.as_deref().map(url_encode);
-        path = after.map(|after| format!("{list}&after={after}"));
+        path = page.next.as_deref().map(url_encode).map(|after| format!("{list}&after={after}"));
     }
 
     let at_least = if path.is_some() { "at least " } else { "" };

@@ -97,8 +97,7 @@ impl DrawCheck {
         self.entries.sort_unstable();
         self.served.sort_unstable();
         let number = |rank| self.entries.partition_point(|other| *other < rank) + 1;
-        let served = self.served.into_iter();
-        served.map(|(rank, id)| (number(rank), id)).collect()
+        self.served.into_iter().map(|(rank, id)| (number(rank), id)).collect()
     }
 
     fn join(&mut self, order_id: &str, quantity: u64, is_draw_entry: bool) {
@@ -130,8 +129,7 @@ impl DrawCheck {
 
     fn enter(&mut self, order_id: &str, rank: Rank, quantity: u64) {
         self.waiting.insert(order_id.to_owned(), (rank, quantity));
-        let same_size = self.by_quantity.entry(quantity).or_default();
-        same_size.insert((rank, order_id.to_owned()));
+        self.by_quantity.entry(quantity).or_default().insert((rank, order_id.to_owned()));
     }
 
     fn leave(&mut self, order_id: &str) -> Option<(Rank, u64)> {
@@ -151,8 +149,8 @@ impl DrawCheck {
 
         // Check only against entries that want at most as many units. A larger entry may rank
         // higher and still be skipped, because too few units were free.
-        let fitting = self.by_quantity.range(..=quantity);
-        let first = fitting.filter_map(|(_, orders)| orders.first()).min();
+        let first =
+            self.by_quantity.range(..=quantity).filter_map(|(_, orders)| orders.first()).min();
         if let Some((_, skipped)) = first.filter(|(other, _)| *other < rank) {
             self.fail(format!(
                 "order {order_id} was served before order {skipped}, which ranks ahead of it and is not larger"
@@ -173,8 +171,7 @@ fn sha256(first: &[u8], second: &[u8]) -> [u8; 32] {
     let mut hash = Context::new(&SHA256);
     hash.update(first);
     hash.update(second);
-    let hash = hash.finish();
-    hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
+    hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 #[cfg(test)]

@@ -26,9 +26,11 @@ pub(super) struct FieldFlags<const IS_NEW: bool>(pub(super) Value);
 
 impl<const IS_NEW: bool> FieldFlags<IS_NEW> {
     fn all() -> impl Iterator<Item = (Field, Flag)> {
-        let fields = Field::ALL.iter().copied();
-        let fields = fields.filter(|field| IS_NEW || !FIXED.contains(field));
-        fields.filter_map(|field| Some((field, field.spec().flag?)))
+        Field::ALL
+            .iter()
+            .copied()
+            .filter(|field| IS_NEW || !FIXED.contains(field))
+            .filter_map(|field| Some((field, field.spec().flag?)))
     }
 }
 
@@ -93,10 +95,9 @@ fn parse(spec: &Spec, text: &str) -> Result<Value, String> {
     let is_optional = spec.path.contains('.') && spec.name != Field::RateWindow.name();
     Ok(match (spec.form, spec.form.range()) {
         (Form::KeyLimits, Some(range)) => {
-            let parts = text.split_once('=');
-            let (name, units) = parts.ok_or("write NAME=UNITS, such as card=1")?;
-            let units = (units != "none").then(|| number(units, &range));
-            json!({name: units.transpose()?})
+            let (name, units) = text.split_once('=').ok_or("write NAME=UNITS, such as card=1")?;
+            let units = if units == "none" { None } else { Some(number(units, &range)?) };
+            json!({name: units})
         }
         (_, Some(_)) if is_optional && text == "none" => Value::Null,
         (Form::Duration(max), Some(range)) => {
@@ -124,6 +125,8 @@ fn parse(spec: &Spec, text: &str) -> Result<Value, String> {
 }
 
 fn number(text: &str, range: &RangeInclusive<u64>) -> Result<u64, String> {
-    let number = text.parse().ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| format!("write a number from {} to {}", range.start(), range.end()))
+    text.parse()
+        .ok()
+        .filter(|number| range.contains(number))
+        .ok_or_else(|| format!("write a number from {} to {}", range.start(), range.end()))
 }

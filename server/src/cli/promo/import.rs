@@ -149,16 +149,16 @@ async fn read_file(
         return Ok(content);
     };
 
-    let mut informed = options.clone();
-    informed.existing = existing(&sheet.lookups, client).await?;
+    let mut completed_options = options.clone();
+    completed_options.existing = existing(&sheet.lookups, client).await?;
     if sheet.rows.iter().any(names_channels) {
-        informed.channels = declared_channels(client).await;
+        completed_options.channels = declared_channels(client).await;
     }
 
-    if informed.existing.is_empty() && informed.channels == options.channels {
+    if completed_options.existing.is_empty() && completed_options.channels == options.channels {
         return Ok(content);
     }
-    Ok(sheets::read(file, &informed))
+    Ok(sheets::read(file, &completed_options))
 }
 
 /// The cluster's channels. `None` if the configuration cannot be read, for example because the
@@ -166,8 +166,7 @@ async fn read_file(
 async fn declared_channels(client: &Client) -> Option<Vec<Channel>> {
     let config: Value = client.get("/v1/config").await.ok()?.json().ok()?;
     let names = config["channels"].as_array().into_iter().flatten();
-    let channels = names.filter_map(|name| name.as_str()?.parse().ok());
-    Some(channels.collect())
+    Some(names.filter_map(|name| name.as_str()?.parse().ok()).collect())
 }
 
 /// Fetches those of the promotions that exist. A missed one could be created a second time, so any
@@ -190,9 +189,8 @@ async fn existing(
 
 /// Whether a row has a cell with channels, valid or not.
 fn names_channels(row: &Row) -> bool {
-    let mut problems = row.problems.iter();
-    (row.promotion.as_ref()).is_some_and(|promotion| promotion.get("channels").is_some())
-        || problems.any(|problem| problem.code == "unknown_channel")
+    row.promotion.as_ref().is_some_and(|promotion| promotion.get("channels").is_some())
+        || row.problems.iter().any(|problem| problem.code == "unknown_channel")
 }
 
 impl ImportArgs {
@@ -217,8 +215,12 @@ impl ImportArgs {
         let saved = self.mapping.load(self.currency.is_some())?;
         let invalid = |reason: String| Failure::Usage(format!("--mapping: {reason}"));
         let zone = self.time_zone.as_ref().or(saved.time_zone.as_ref());
-        let currency = self.currency.as_ref().or(saved.currency.as_ref());
-        let currency = currency.map(|text| money::currency(text)).transpose();
+        let currency = self
+            .currency
+            .as_ref()
+            .or(saved.currency.as_ref())
+            .map(|text| money::currency(text))
+            .transpose();
 
         Ok(SheetOptions {
             time_zone: zone.map(|text| time::zone(text)).transpose().map_err(invalid)?,
@@ -271,23 +273,9 @@ async fn import_sheet(
     args.leftovers.drop_pruned_overlaps(&mut sheet);
 
     let zone = &options.time_zone.clone().unwrap_or_else(TimeZone::system);
-    print_missed_terms(&sheet.layout);
-    // Print the table only if the cluster checked every row. Rows that failed with a server error
-    // would wrongly appear as refused.
-    if !out.is_json() && tally.failed == 0 {
-        print_table(&sheet.rows, zone, out)?;
-    }
-    let has_unread = print_left_out(&sheet, prompt.has_person() && !out.is_json());
-    print_advice(&sheet);
-    if preview.update && sheet.current_stock {
-        print_stderr(
-            "the quantity is read as the current stock: a lower one only caps what remains",
-        );
-    }
-    print_plan_notes(&sheet.rows, zone, out.is_json());
-    questions::warn(&sheet.rows);
+    let has_unread = print_preview(&sheet, &tally, preview, zone, prompt, out)?;
 
-    let plan = sheet.plan.as_ref().filter(|_| tally.failed == 0);
+    let plan = if tally.failed == 0 { sheet.plan.as_ref() } else { None };
     let choice = plan.map_or(Ok(()), |plan| args.leftovers.review(plan, zone));
     let has_problems = tally.failed > 0 || tally.refused > 0 && !args.skip_bad;
     let is_held_back = has_problems || choice.is_err();
@@ -324,7 +312,8 @@ async fn import_sheet(
         if tally.failed == 0 {
             print_stderr("nothing is created: correct the refused rows, or add --skip-bad");
         }
-        (tally.created, tally.updated) = (0, 0);
+        tally.created = 0;
+        tally.updated = 0;
     }
 
     if out.is_json() {
@@ -336,17 +325,47 @@ async fn import_sheet(
     Ok(tally)
 }
 
+/// Prints the rows with their warnings and advice. Returns whether any content was left out without
+/// the user asking for it.
+fn print_preview(
+    sheet: &Sheet,
+    tally: &Tally,
+    preview: Mode<'_>,
+    zone: &TimeZone,
+    prompt: Prompt,
+    out: &mut Output,
+) -> Result<bool, Failure> {
+    print_missed_terms(&sheet.layout);
+
+    // Print the table only if the cluster checked every row. Rows that failed with a server error
+    // would wrongly appear as refused.
+    if !out.is_json() && tally.failed == 0 {
+        print_table(&sheet.rows, zone, out)?;
+    }
+
+    let has_unread = print_left_out(sheet, prompt.has_person() && !out.is_json());
+    print_advice(sheet);
+    if preview.update && sheet.current_stock {
+        print_stderr(
+            "the quantity is read as the current stock: a lower one only caps what remains",
+        );
+    }
+    print_plan_notes(&sheet.rows, zone, out.is_json());
+    questions::warn(&sheet.rows);
+    Ok(has_unread)
+}
+
 /// Fails if a promotion was edited while a person read the preview. The import could otherwise
 /// overwrite that edit without asking.
 async fn check_preview(rows: &[Row], preview: Mode<'_>, client: &Client) -> Result<(), Failure> {
-    let mut again = rows.to_vec();
+    let mut rechecked_rows = rows.to_vec();
     let mode = Mode { match_sku_and_start: false, ..preview };
-    send(&mut again, mode, client).await?;
+    send(&mut rechecked_rows, mode, client).await?;
 
     let is_outdated = |(shown, now): &(&Row, &Row)| {
         now.outcome == Outcome::Changed && now.changes != shown.changes
     };
-    let Some((row, _)) = rows.iter().zip(&again).find(is_outdated) else {
+    let Some((row, _)) = rows.iter().zip(&rechecked_rows).find(is_outdated) else {
         return Ok(());
     };
     Err(Failure::Refused(format!(

@@ -44,12 +44,12 @@ pub(super) fn print_missed_terms(layout: &Layout) {
 /// How to accept the suggestions for the columns that are not read.
 fn suggestion_advice(layout: &Layout) -> Vec<String> {
     let mut advice = Vec::new();
-    for column in layout.columns.iter().filter(|own| own.field.is_none()) {
+    for column in layout.columns.iter().filter(|column| column.field.is_none()) {
         let line = match column.suggestion {
             None => continue,
-            Some(own) if own.needs_review => {
+            Some(suggestion) if suggestion.needs_review => {
                 let letters = &column.letters;
-                format!("If that is right, add --column {}={letters}.", own.field)
+                format!("If that is right, add --column {}={letters}.", suggestion.field)
             }
             Some(_) => ACCEPT_ADVICE.to_owned(),
         };
@@ -71,15 +71,17 @@ pub(super) fn print_advice(sheet: &Sheet) {
     );
     let correct = format!("to change the promotions that exist, add {flag}");
 
-    let has =
-        |row: &Row, codes: &[&str]| row.problems.iter().any(|own| codes.contains(&&*own.code));
+    let has = |row: &Row, codes: &[&str]| {
+        row.problems.iter().any(|problem| codes.contains(&&*problem.code))
+    };
     let any = |code| rows.iter().any(|row| has(row, &[code]));
-    let has_start =
-        |row: &&Row| row.promotion.as_ref().is_some_and(|own| own["starts_at"].is_string());
+    let has_start = |row: &&Row| {
+        row.promotion.as_ref().is_some_and(|promotion| promotion["starts_at"].is_string())
+    };
     let dated = || rows.iter().filter(has_start);
     // A pool only follows its slots, which already have their starts in their ids.
     let moves =
-        |row: &Row| !row.is_pool && row.changes.iter().any(|own| own["field"] == "starts_at");
+        |row: &Row| !row.is_pool && row.changes.iter().any(|change| change["field"] == "starts_at");
     let exists = dated().any(|row| has(row, &["promotion_exists"]));
 
     let advice = [
@@ -112,16 +114,26 @@ pub(super) fn print_advice(sheet: &Sheet) {
 }
 
 fn overridden_edits(row: &Row) -> Option<String> {
-    let (number, id, fields) = (row.number, row.id(), row.plan.overrides.join(", "));
-    let fields = fields.replace("price.promotion_cents", "sale price");
-    let fields = fields.replace("price.original_cents", "original price");
+    let fields = row
+        .plan
+        .overrides
+        .join(", ")
+        .replace("price.promotion_cents", "sale price")
+        .replace("price.original_cents", "original price");
+    if fields.is_empty() {
+        return None;
+    }
+
+    let number = row.number;
+    let id = row.id();
     let line = format!("row {number}, warning: it overrides an edit by hand of {fields} ({id})");
-    (!fields.is_empty()).then(|| printable(&line))
+    Some(printable(&line))
 }
 
 fn kept_edits(row: &Row, zone: &TimeZone) -> Option<String> {
     let kept = describe_differences(row.live.as_ref()?, row.term("price"), zone)?;
-    let (number, id) = (row.number, row.id());
+    let number = row.number;
+    let id = row.id();
     Some(printable(&format!("row {number}, differs: {kept} ({id})")))
 }
 
@@ -133,7 +145,8 @@ pub(super) fn idle_state(live: &LiveJson, outcome: Outcome) -> Option<&str> {
 
 fn idle_note(row: &Row) -> Option<String> {
     let state = idle_state(row.live.as_ref()?, row.outcome)?;
-    let (number, id) = (row.number, row.id());
+    let number = row.number;
+    let id = row.id();
     let line = format!("row {number}, {state}: it will not be on sale after the import ({id})");
     Some(printable(&line))
 }
@@ -143,8 +156,11 @@ fn idle_note(row: &Row) -> Option<String> {
 pub(super) fn print_plan_notes(rows: &[Row], zone: &TimeZone, is_json: bool) {
     for row in rows {
         if is_json {
-            let lines = overridden_edits(row).into_iter();
-            lines.chain(kept_edits(row, zone)).chain(idle_note(row)).for_each(print_stderr);
+            overridden_edits(row)
+                .into_iter()
+                .chain(kept_edits(row, zone))
+                .chain(idle_note(row))
+                .for_each(print_stderr);
         }
 
         let what = match row.outcome {
@@ -180,7 +196,7 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
     let terms = row.resulting_terms();
     let differences = row.live.as_ref().map_or(&[][..], |live| &live.differences);
     let marked = |text: String, fields: &[&str]| {
-        let differs = differences.iter().any(|own| fields.contains(&&*own.field));
+        let differs = differences.iter().any(|difference| fields.contains(&&*difference.field));
         if differs { format!("*{text}") } else { text }
     };
 
@@ -210,11 +226,14 @@ fn cells(row: &Row, zone: &TimeZone) -> Vec<String> {
 /// has.
 fn warnings_of(row: &Row) -> Vec<Warning> {
     let mut warnings = row.warnings.clone();
-    let is_price = |own: &Value| cell(&own["field"]).starts_with("price.");
+    let is_price = |change: &Value| cell(&change["field"]).starts_with("price.");
     if row.changes.iter().any(is_price) {
         let live = Warning::all_of(row.resulting_terms(), Timestamp::now());
-        let of_price = [Warning::PriceAboveOriginal, Warning::PriceNearZero].into_iter();
-        warnings.extend(of_price.filter(|own| live.contains(own) && !row.warnings.contains(own)));
+        for warning in [Warning::PriceAboveOriginal, Warning::PriceNearZero] {
+            if live.contains(&warning) && !row.warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
     }
     warnings
 }
@@ -236,8 +255,8 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
 
     let mut current: Vec<_> = rows.iter().filter(|row| row.outcome != Outcome::Past).collect();
     current.sort_by_key(|row| row.outcome != Outcome::Changed);
-    let current = current.into_iter().map(|row| cells(row, zone));
-    out.table(&columns, &current.collect::<Vec<_>>())?;
+    let table_rows: Vec<_> = current.into_iter().map(|row| cells(row, zone)).collect();
+    out.table(&columns, &table_rows)?;
 
     let offset = || zone.to_offset(Timestamp::now()).to_string();
     let name = zone.iana_name().map_or_else(|| format!("UTC{}", offset()), str::to_owned);
@@ -247,7 +266,9 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
     let mut previous = String::new();
     for row in rows {
         let number = row.number;
-        if let Some(promotion) = row.promotion.as_ref().filter(|_| !row.changes.is_empty()) {
+        if let Some(promotion) = &row.promotion
+            && !row.changes.is_empty()
+        {
             let changes = describe_changes(&row.changes, &promotion["price"], zone);
             let id = row.promotion_id.as_deref().unwrap_or_default();
             let line = format!("row {number}, changed: {changes} ({id})");
@@ -263,15 +284,14 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
 
         // Unread content is listed once for the whole sheet.
         let is_unread = |warning| {
-            warning == Warning::UnreadTerm || row.unread.iter().any(|own| own.code == warning)
+            warning == Warning::UnreadTerm || row.unread.iter().any(|unread| unread.code == warning)
         };
-        let warnings = warnings_of(row);
-        let warnings = warnings.iter().filter(|own| !is_unread(**own));
         let describe = |warning: &Warning| match warning {
             Warning::Overlaps => format!("{warning} ({})", printable(&row.overlaps.join(", "))),
             _ => warning.to_string(),
         };
-        let words: Vec<String> = warnings.map(describe).collect();
+        let words: Vec<String> =
+            warnings_of(row).iter().filter(|warning| !is_unread(**warning)).map(describe).collect();
         let line = format!("row {number}, warning: it {}", words.join(", and "));
         if !words.is_empty() && line != previous {
             out.text(&line)?;
@@ -290,8 +310,8 @@ pub(super) fn print_table(rows: &[Row], zone: &TimeZone, out: &mut Output) -> Re
 /// Describes the old and new values of an update, with times in `zone`. Amounts are formatted with
 /// their currency if the new `price` is known.
 pub(super) fn describe_changes(changes: &[Value], price: &Value, zone: &TimeZone) -> String {
-    let currency = changes.iter().find(|own| own["field"] == "price.currency");
-    let old_price = currency.map_or(price.clone(), |own| json!({"currency": own["old"]}));
+    let currency = changes.iter().find(|change| change["field"] == "price.currency");
+    let old_price = currency.map_or(price.clone(), |change| json!({"currency": change["old"]}));
     let describe = |change: &Value| {
         let field = change["field"].as_str().unwrap_or_default();
         let old = value_text(field, &change["old"], &old_price, zone);
@@ -308,15 +328,15 @@ pub(super) fn describe_differences(
     zone: &TimeZone,
 ) -> Option<String> {
     let price = &live.terms["price"];
-    let describe = |own: &Difference| {
-        let field = own.field.as_str();
-        let value = value_text(field, &own.live, price, zone);
-        let sheet = value_text(field, &own.sheet, stated, zone);
+    let describe = |difference: &Difference| {
+        let field = difference.field.as_str();
+        let value = value_text(field, &difference.live, price, zone);
+        let sheet = value_text(field, &difference.sheet, stated, zone);
         let name = field_name(field, if price.is_null() { stated } else { price });
         format!("{name} will be {value}, but the sheet says {sheet}")
     };
-    let all: Vec<String> = live.differences.iter().map(describe).collect();
-    (!all.is_empty()).then(|| all.join("; "))
+    let sentences: Vec<String> = live.differences.iter().map(describe).collect();
+    (!sentences.is_empty()).then(|| sentences.join("; "))
 }
 
 fn field_name<'a>(field: &'a str, price: &Value) -> &'a str {
@@ -341,21 +361,30 @@ fn value_text(field: &str, value: &Value, price: &Value, zone: &TimeZone) -> Str
 /// `has_seen_columns`.
 pub(super) fn print_left_out(sheet: &Sheet, has_seen_columns: bool) -> bool {
     let letters = |cell: &str| cell.trim_end_matches(char::is_numeric).to_owned();
-    let suggested = sheet.layout.columns.iter().filter(|own| own.suggestion.is_some());
-    let mut named: HashSet<String> = suggested.map(|own| own.letters.clone()).collect();
+    let mut named: HashSet<String> = sheet
+        .layout
+        .columns
+        .iter()
+        .filter(|column| column.suggestion.is_some())
+        .map(|column| column.letters.clone())
+        .collect();
 
     let mut warnings = Vec::new();
     for unread in sheet.rows.iter().flat_map(|row| &row.unread) {
-        let column = unread.cell.as_deref().filter(|_| unread.heading.is_some());
+        let column = if unread.heading.is_some() { unread.cell.as_deref() } else { None };
         let is_first = named.insert(column.map_or_else(|| unread.to_string(), letters));
         if is_first && !(has_seen_columns && column.is_some()) {
             warnings.push(format!("warning: {unread} is not read"));
         }
     }
 
-    let is_named = |own: &Value| has_seen_columns || named.contains(&letters(&cell(&own["cell"])));
-    let columns = sheet.ignored.iter().filter(|own| !is_named(own));
-    let columns = columns.map(|own| format!("{} ({})", cell(&own["heading"]), cell(&own["cell"])));
+    let is_named =
+        |column: &Value| has_seen_columns || named.contains(&letters(&cell(&column["cell"])));
+    let columns = sheet
+        .ignored
+        .iter()
+        .filter(|column| !is_named(column))
+        .map(|column| format!("{} ({})", cell(&column["heading"]), cell(&column["cell"])));
     let numbers = |rows: &[u32]| rows.iter().map(u32::to_string).collect();
     for (label, items) in [
         ("columns that are not read", columns.collect()),
@@ -396,8 +425,8 @@ pub(super) fn explain(file: &str, error: &SheetError) -> String {
         SheetError::ZoneNeeded { .. } => {
             let now = jiff::Zoned::now();
             let offset = now.strftime("%:z").to_string();
-            let own = now.time_zone().iana_name().unwrap_or(&offset);
-            format!("{error}: add --time-zone {own} to use this machine's zone")
+            let local_zone = now.time_zone().iana_name().unwrap_or(&offset);
+            format!("{error}: add --time-zone {local_zone} to use this machine's zone")
         }
         SheetError::SeveralSheets(_) => format!("{error}; choose one with --sheet"),
         _ => error.to_string(),
@@ -423,14 +452,14 @@ fn advice(layout: &Layout) -> Vec<String> {
                 "If a column has the SKU, add --column sku_ids=HEADING: it is then the id too.";
             advice.push(line.to_owned());
         }
-        let missing = layout.missing.iter();
-        advice.extend(missing.map(|field| {
+        advice.extend(layout.missing.iter().map(|field| {
             format!("Add the column, or name it with --column {field}=HEADING (or its letter).")
         }));
     }
 
-    if let Some(column) = layout.columns.iter().find(|own| own.problem.is_some()) {
-        let (field, letters) = (column.field.unwrap_or("FIELD"), &column.letters);
+    if let Some(column) = layout.columns.iter().find(|column| column.problem.is_some()) {
+        let field = column.field.unwrap_or("FIELD");
+        let letters = &column.letters;
         advice.push(format!(
             "Read a column with --column {field}={letters}, or leave it out with --ignore-column \
              {letters}. See --help for fields and units."

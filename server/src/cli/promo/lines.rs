@@ -72,8 +72,8 @@ pub(super) async fn send(
         let part_mode = Mode { current_stock, ..mode };
         let path = import_path(part.first_line, part_mode);
 
-        let answer = client.post_lines(&path, part.text).await?;
-        for text in answer.text()?.lines() {
+        let response = client.post_lines(&path, part.text).await?;
+        for text in response.text()?.lines() {
             let result: LineResult = client.read_line(text)?;
             each(&result, text)?;
             tally.count(&result, text);
@@ -103,9 +103,9 @@ async fn may_lower_stock(
 ) -> Result<bool, Failure> {
     let probe = Mode { dry_run: true, current_stock: false, ..mode };
     let path = import_path(part.first_line, probe);
-    let answer = client.post_lines(&path, part.text.clone()).await?;
+    let response = client.post_lines(&path, part.text.clone()).await?;
 
-    for text in answer.text()?.lines() {
+    for text in response.text()?.lines() {
         let result: LineResult = client.read_line(text)?;
         if result.may_lower_stock() {
             return Ok(true);
@@ -160,9 +160,12 @@ impl<R: BufRead> Parts<R> {
     /// The next line with its newline; empty at the end of the file.
     fn read_line(&mut self) -> Result<Vec<u8>, Failure> {
         let mut line = Vec::new();
-        let most = BODY_BYTES_MAX as u64 + 1;
-        let read = self.reader.by_ref().take(most).read_until(b'\n', &mut line);
-        read.map_err(|error| Failure::Usage(format!("cannot read line {}: {error}", self.line)))?;
+        let bytes_max = BODY_BYTES_MAX as u64 + 1;
+        self.reader
+            .by_ref()
+            .take(bytes_max)
+            .read_until(b'\n', &mut line)
+            .map_err(|error| Failure::Usage(format!("cannot read line {}: {error}", self.line)))?;
 
         if line.len() > BODY_BYTES_MAX {
             let number = self.line;
@@ -223,8 +226,8 @@ impl LineResult {
         let live = self.live.as_ref();
         let kept = live.and_then(|live| describe_differences(live, &stated_price(live), &zone));
         let idle = live.and_then(|live| idle_state(live, self.outcome?));
-        let changes = Some(changes).filter(|changes| !changes.is_empty());
-        let changes = changes
+        let changes = Some(changes)
+            .filter(|changes| !changes.is_empty())
             .into_iter()
             .chain(kept)
             .chain(idle.map(|state| format!("{state}: it will not be on sale")))
@@ -239,8 +242,7 @@ impl LineResult {
 
 /// A price in the currency that the line states, which the promotion may not have.
 fn stated_price(live: &LiveJson) -> Value {
-    let mut differences = live.differences.iter();
-    match differences.find(|own| own.field == "price.currency") {
+    match live.differences.iter().find(|difference| difference.field == "price.currency") {
         Some(currency) => json!({"currency": currency.sheet}),
         None => live.terms["price"].clone(),
     }
@@ -290,25 +292,25 @@ impl Tally {
         let Tally { created, updated, there_already, ignored, refused, failed } = self;
 
         let would = if mode.dry_run { "would be " } else { "" };
-        let mut told = format!("{created} {would}created");
+        let mut summary = format!("{created} {would}created");
         if mode.update {
-            told = format!("{told}, {updated} {would}updated");
+            summary = format!("{summary}, {updated} {would}updated");
         }
-        told = format!("{told}, {there_already} there already, {refused} refused");
+        summary = format!("{summary}, {there_already} there already, {refused} refused");
         if *ignored > 0 {
-            told = format!("{told}, {ignored} ignored");
+            summary = format!("{summary}, {ignored} ignored");
         }
         if *failed > 0 {
-            told = format!("{told}, {failed} without a result: import the same file again");
+            summary = format!("{summary}, {failed} without a result: import the same file again");
         }
 
         match (*refused > 0 && !skip_bad, failed) {
             (false, 0) => {
-                print_stderr(&told);
+                print_stderr(&summary);
                 Ok(())
             }
-            (false, _) => Err(Failure::Server(told)),
-            _ => Err(Failure::Refused(told)),
+            (false, _) => Err(Failure::Server(summary)),
+            _ => Err(Failure::Refused(summary)),
         }
     }
 }

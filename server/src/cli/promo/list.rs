@@ -72,8 +72,11 @@ pub(super) async fn run(args: &ListArgs, session: &mut Session) -> Result<(), Fa
         promotions.sort_by_key(|promotion| start_of(&promotion.view));
     }
 
-    let listed = promotions.into_iter().take(limit);
-    let (views, promotions): (Vec<_>, Vec<_>) = listed.map(|one| (one.view, one.json)).unzip();
+    let (views, promotions): (Vec<_>, Vec<_>) = promotions
+        .into_iter()
+        .take(limit)
+        .map(|promotion| (promotion.view, promotion.json))
+        .unzip();
     if out.is_json() {
         return out.json(&json!({"promotions": promotions, "next": next}).to_string());
     }
@@ -116,8 +119,8 @@ async fn fetch(
             ("limit", Some(page_size.to_string())),
         ];
 
-        let page = with_query("/v1/promotions", &parameters);
-        let mut page: PromotionsPage<_> = client.get(&page).await?.read()?;
+        let path = with_query("/v1/promotions", &parameters);
+        let mut page: PromotionsPage<_> = client.get(&path).await?.read()?;
         promotions.append(&mut page.promotions);
         next = page.next;
 

@@ -98,8 +98,11 @@ impl MappingArgs {
 
         let invalid = |reason| Failure::Usage(format!("--mapping {}: {reason}", path.display()));
         if let Some(mapping) = path.to_str().and_then(Mapping::built_in) {
-            let reason = "the export does not state its currency: add --currency, such as USD";
-            return has_currency.then_some(mapping).ok_or_else(|| invalid(reason.to_owned()));
+            if !has_currency {
+                let reason = "the export does not state its currency: add --currency, such as USD";
+                return Err(invalid(reason.to_owned()));
+            }
+            return Ok(mapping);
         }
 
         let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
@@ -116,10 +119,10 @@ impl MappingArgs {
 
         let name = path.display();
         let failed = |reason| Failure::Usage(format!("--save-mapping {name}: {reason}"));
-        let earlier = path.is_file().then(|| std::fs::read(path).unwrap_or_default());
+        let existing_bytes = path.is_file().then(|| std::fs::read(path).unwrap_or_default());
         let is_mapping =
             |text: &str| text.is_empty() || serde_json::from_str::<Mapping>(text).is_ok();
-        if earlier.is_some_and(|bytes| !decode(&bytes).is_ok_and(|text| is_mapping(&text))) {
+        if existing_bytes.is_some_and(|bytes| !decode(&bytes).is_ok_and(|text| is_mapping(&text))) {
             return Err(failed("the file exists and is not a mapping".to_owned()));
         }
 

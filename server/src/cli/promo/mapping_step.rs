@@ -31,9 +31,9 @@ pub(super) fn run(
         return Ok(());
     };
 
-    let has_suggestions = layout.columns.iter().any(|own| own.suggestion.is_some());
+    let has_suggestions = layout.columns.iter().any(|column| column.suggestion.is_some());
     if !(must_ask && has_suggestions) {
-        if has_suggestions || layout.columns.iter().any(|own| own.field.is_none()) {
+        if has_suggestions || layout.columns.iter().any(|column| column.field.is_none()) {
             print_columns(&layout, out)?;
         }
         return Ok(());
@@ -53,7 +53,10 @@ pub(super) fn run(
         let mut corrected = trial.clone();
         correct(&mut corrected.mapping, field.trim(), column.trim());
         match layout_of(file, &corrected) {
-            Ok(new) => (trial, layout) = (corrected, new),
+            Ok(corrected_layout) => {
+                trial = corrected;
+                layout = corrected_layout;
+            }
             Err(reason) => print_stderr(printable(&reason)),
         }
     }
@@ -62,12 +65,12 @@ pub(super) fn run(
 /// Replaces the earlier choices for this field and this column.
 fn correct(mapping: &mut Mapping, field: &str, column: &str) {
     let choice = format!("{field}={column}");
-    let field_of = |text: &str| Assignment::parse(text).ok().map(|own| own.field());
+    let field_of = |text: &str| Assignment::parse(text).ok().map(|assignment| assignment.field());
     mapping.columns.retain(|earlier| {
-        let (_, own) = earlier.split_once('=').unwrap_or_default();
-        field_of(earlier) != field_of(&choice) && !own.eq_ignore_ascii_case(column)
+        let (_, earlier_column) = earlier.split_once('=').unwrap_or_default();
+        field_of(earlier) != field_of(&choice) && !earlier_column.eq_ignore_ascii_case(column)
     });
-    (mapping.ignore_columns).retain(|own| !own.eq_ignore_ascii_case(column));
+    mapping.ignore_columns.retain(|ignored_column| !ignored_column.eq_ignore_ascii_case(column));
 
     match field {
         "ignore" => mapping.ignore_columns.push(column.to_owned()),
@@ -91,8 +94,8 @@ fn print_columns(layout: &Layout, out: &mut Output) -> Result<(), Failure> {
         let reading = match (column.field, column.suggestion) {
             (Some(field), None) => field.to_owned(),
             (Some(field), Some(_)) => format!("{field} (suggested)"),
-            (None, Some(own)) => {
-                format!("not read; if it is, enter {}={}", own.field, column.letters)
+            (None, Some(suggestion)) => {
+                format!("not read; if it is, enter {}={}", suggestion.field, column.letters)
             }
             (None, None) => "not read".to_owned(),
         };

@@ -41,23 +41,26 @@ pub(super) fn split(rows: &[Row], dry_run: bool) -> Vec<Part> {
     let mut pending = pending.into_iter().peekable();
     let mut parts = Vec::new();
     while pending.peek().is_some() {
-        let (mut own, mut all, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut imported_rows = Vec::new();
+        let mut sent_rows = BTreeSet::new();
+        let mut bytes = 0;
         while let Some(&at) = pending.peek() {
             let needed = related.get(&at).into_iter().flatten().copied().chain([at]);
-            let added: BTreeSet<usize> = needed.filter(|at| !all.contains(at)).collect();
+            let added: BTreeSet<usize> = needed.filter(|at| !sent_rows.contains(at)).collect();
             bytes += added.iter().map(|at| lines[at].len()).sum::<usize>();
-            if !own.is_empty() && (bytes > BODY_BYTES_MAX || all.len() >= LINES_MAX) {
+            if !imported_rows.is_empty() && (bytes > BODY_BYTES_MAX || sent_rows.len() >= LINES_MAX)
+            {
                 break;
             }
-            all.extend(added);
-            own.extend(pending.next());
+            sent_rows.extend(added);
+            imported_rows.extend(pending.next());
         }
 
-        for at in &own {
-            all.remove(at);
+        for at in &imported_rows {
+            sent_rows.remove(at);
         }
-        let text = own.iter().chain(&all).map(|at| lines[at].as_str()).collect();
-        parts.push(Part { rows: own, text });
+        let text = imported_rows.iter().chain(&sent_rows).map(|at| lines[at].as_str()).collect();
+        parts.push(Part { rows: imported_rows, text });
     }
     parts
 }
@@ -72,16 +75,18 @@ fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
     // For each SKU, the row that ends last among those that have started.
     let mut running: HashMap<&str, (Timestamp, usize)> = HashMap::new();
     for (start, at) in by_start {
-        let own = (rows[at].time("ends_at").unwrap_or(Timestamp::MAX), at);
+        let end_and_row = (rows[at].time("ends_at").unwrap_or(Timestamp::MAX), at);
         for sku in rows[at].texts("sku_ids") {
-            let last = running.entry(sku).or_insert(own);
+            let last = running.entry(sku).or_insert(end_and_row);
             if last.1 != at && start < Some(last.0) {
                 for (one, other) in [(at, last.1), (last.1, at)] {
                     let others = related.entry(one).or_default();
-                    others.extend((others.len() < OVERLAPS_MAX).then_some(other));
+                    if others.len() < OVERLAPS_MAX {
+                        others.push(other);
+                    }
                 }
             }
-            *last = own.max(*last);
+            *last = end_and_row.max(*last);
         }
     }
 
@@ -89,8 +94,12 @@ fn related_rows(rows: &[Row], pending: &[usize]) -> HashMap<usize, Vec<usize>> {
     for &at in pending {
         // A node does not compare with a row that it refuses for a missing pool.
         let others = related.entry(at).or_default();
-        let pools = others.iter().chain([&at]).flat_map(|at| rows[*at].texts("pools"));
-        let pools: Vec<usize> = pools.filter_map(|id| by_id.get(id).copied()).collect();
+        let pools: Vec<usize> = others
+            .iter()
+            .chain([&at])
+            .flat_map(|at| rows[*at].texts("pools"))
+            .filter_map(|id| by_id.get(id).copied())
+            .collect();
         others.extend(pools);
     }
     related

@@ -41,11 +41,12 @@ fn path_of(plan: &PlanName) -> String {
 
 /// Reads all pages of a plan.
 pub(super) async fn read(plan: &PlanName, client: &Client) -> Result<Planned, Failure> {
-    let (mut planned, mut after) = (Planned::new(), None);
+    let mut planned = Planned::new();
+    let mut after = None;
     loop {
         let path = with_query(&path_of(plan), &[("after", after)]);
         let PlanPage { promotions, next } = client.get(&path).await?.read()?;
-        planned.extend(promotions.into_iter().map(|own| (own.promotion_id.clone(), own)));
+        planned.extend(promotions.into_iter().map(|sale| (sale.promotion_id.clone(), sale)));
         if next.is_none() {
             return Ok(planned);
         }
@@ -69,19 +70,21 @@ impl LeftoverArgs {
 
     /// The ids of the leftovers that get this action.
     pub(super) fn ids(self, plan: Option<&SheetPlan>, action: PlanAction) -> Vec<&str> {
-        let all = plan.into_iter().flat_map(|plan| &plan.leftovers);
-        let chosen = all.filter(|own| self.action(own) == Some(action));
-        chosen.map(|own| own.promotion_id.as_str()).collect()
+        plan.into_iter()
+            .flat_map(|plan| &plan.leftovers)
+            .filter(|leftover| self.action(leftover) == Some(action))
+            .map(|leftover| leftover.promotion_id.as_str())
+            .collect()
     }
 
     /// Takes back the warnings about overlaps with sales that are pruned.
     pub(super) fn drop_pruned_overlaps(self, sheet: &mut Sheet) {
-        let pruned = self.ids(sheet.plan.as_ref(), PlanAction::Prune);
-        let pruned: HashSet<&str> = pruned.into_iter().collect();
+        let pruned: HashSet<&str> =
+            self.ids(sheet.plan.as_ref(), PlanAction::Prune).into_iter().collect();
         for row in &mut sheet.rows {
             row.overlaps.retain(|id| !pruned.contains(id.as_str()));
             if row.overlaps.is_empty() {
-                row.warnings.retain(|own| *own != Warning::Overlaps);
+                row.warnings.retain(|warning| *warning != Warning::Overlaps);
             }
         }
     }
@@ -97,8 +100,11 @@ impl LeftoverArgs {
         }
 
         for leftover in &plan.leftovers {
-            let start = leftover.starts_at.map(|at| written(at.timestamp(), zone));
-            let start = start.map(|at| format!(" ({at})")).unwrap_or_default();
+            let start = leftover
+                .starts_at
+                .map(|at| written(at.timestamp(), zone))
+                .map(|at| format!(" ({at})"))
+                .unwrap_or_default();
             let fate = match (self.action(leftover), leftover.obstacle) {
                 (Some(PlanAction::Prune), _) => ", to be discarded".to_owned(),
                 (Some(_), _) => ", to be kept".to_owned(),

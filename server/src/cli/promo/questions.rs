@@ -22,14 +22,13 @@ use crate::cli::values::Prompt;
 const FOR_SCRIPTS: [Warning; 2] = [Warning::PriceAboveOriginal, Warning::PriceNearZero];
 
 fn ids_of(rows: &[Row], is_meant: impl Fn(&Row) -> bool) -> Vec<String> {
-    let meant = rows.iter().filter(|row| is_meant(row));
-    meant.map(|row| row.id().to_owned()).collect()
+    rows.iter().filter(|row| is_meant(row)).map(|row| row.id().to_owned()).collect()
 }
 
 /// Whether the row creates a sale without an end, or removes the end of one.
 fn leaves_no_end(row: &Row) -> bool {
-    let is_set =
-        row.outcome == Outcome::Valid || row.changes.iter().any(|own| own["field"] == "ends_at");
+    let is_set = row.outcome == Outcome::Valid
+        || row.changes.iter().any(|change| change["field"] == "ends_at");
     is_set && row.resulting_terms()["ends_at"].is_null()
 }
 
@@ -37,8 +36,7 @@ fn leaves_no_end(row: &Row) -> bool {
 fn other_sales(rows: &[Row]) -> BTreeMap<&str, BTreeSet<String>> {
     let mut by_plan: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for sale in rows.iter().flat_map(|row| &row.plan.other_sales) {
-        let ids = by_plan.entry(&sale.plan).or_default();
-        ids.insert(sale.promotion_id.clone());
+        by_plan.entry(&sale.plan).or_default().insert(sale.promotion_id.clone());
     }
     by_plan
 }
@@ -145,15 +143,20 @@ pub(super) fn confirm(
 /// JSON lines have no preview, so a person is asked to confirm only if there are warnings.
 pub(super) fn review_lines(text: &[u8], mode: Mode<'_>, prompt: Prompt) -> Result<(), Failure> {
     let mut counts: BTreeMap<Warning, usize> = BTreeMap::new();
-    let (mut free, mut endless) = (Vec::new(), Vec::new());
+    let mut free = Vec::new();
+    let mut endless = Vec::new();
     let lines = text.split(|byte| *byte == b'\n');
     for promotion in lines.filter_map(|line| serde_json::from_slice::<Value>(line).ok()) {
         let id = || cell(&promotion["promotion_id"]);
-        free.extend((promotion["price"]["promotion_cents"] == 0).then(id));
+        if promotion["price"]["promotion_cents"] == 0 {
+            free.push(id());
+        }
 
         // In an update, an absent end stays as it is.
         let has_no_end = promotion.get("ends_at").map_or(!mode.update, Value::is_null);
-        endless.extend(has_no_end.then(id));
+        if has_no_end {
+            endless.push(id());
+        }
 
         for warning in Warning::all_of(&promotion, Timestamp::now()) {
             *counts.entry(warning).or_default() += 1;

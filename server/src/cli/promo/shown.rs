@@ -125,9 +125,9 @@ pub(super) fn money(cents: &Value, price: &Value) -> String {
 }
 
 /// Formats the revenue in each currency with `format`, and says whether payments may be missing.
-pub(super) fn revenue(of: &RevenueJson<'_>, format: fn(&TotalJson<'_>) -> String) -> String {
-    let totals: Vec<String> = of.revenue.iter().map(format).collect();
-    let note = if of.revenue_incomplete { " (incomplete)" } else { "" };
+pub(super) fn revenue(json: &RevenueJson<'_>, format: fn(&TotalJson<'_>) -> String) -> String {
+    let totals: Vec<String> = json.revenue.iter().map(format).collect();
+    let note = if json.revenue_incomplete { " (incomplete)" } else { "" };
     shown(totals.join(" + ")) + note
 }
 
@@ -174,10 +174,10 @@ fn how_far(at: Timestamp) -> String {
 fn distance(seconds: i64) -> String {
     let length = match seconds.unsigned_abs() {
         0 => return "now".to_owned(),
-        all @ ..60 => format!("{all} s"),
-        all @ ..3600 => format!("{} min", all / 60),
-        all @ ..86_400 => format!("{} h {} min", all / 3600, all / 60 % 60),
-        all => format!("{} d {} h", all / 86_400, all / 3600 % 24),
+        total @ ..60 => format!("{total} s"),
+        total @ ..3600 => format!("{} min", total / 60),
+        total @ ..86_400 => format!("{} h {} min", total / 3600, total / 60 % 60),
+        total => format!("{} d {} h", total / 86_400, total / 3600 % 24),
     };
     if seconds > 0 { format!("in {length}") } else { format!("{length} ago") }
 }
@@ -193,7 +193,7 @@ pub(super) fn ask_about(
     let mut warnings = Warning::all_of(promotion, now);
     let mut is_dearer = false;
     if let Some(before) = before {
-        let cents = |of: &Value| of["price"]["promotion_cents"].as_u64();
+        let cents = |promotion: &Value| promotion["price"]["promotion_cents"].as_u64();
         let mut known = Warning::all_of(before, now);
         // A price of 0 is another mistake than a low one.
         if cents(promotion) == Some(0) && cents(before) != Some(0) {
@@ -206,12 +206,15 @@ pub(super) fn ask_about(
     }
 
     let mut doubts: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    doubts.extend(is_dearer.then(|| "costs more than before".to_owned()));
+    if is_dearer {
+        doubts.push("costs more than before".to_owned());
+    }
     if doubts.is_empty() || !prompt.has_person() {
         return Ok(());
     }
 
-    let (start, price) = (&promotion["starts_at"], &promotion["price"]);
+    let start = &promotion["starts_at"];
+    let price = &promotion["price"];
     if !start.is_null() {
         print_stderr(format_args!("start: {}", when(time_of(start))));
     }

@@ -67,8 +67,11 @@ pub(super) struct TermsArgs {
 fn in_the_file() -> Vec<Id> {
     let command = FieldFlags::<true>::augment_args(Command::new("create"));
     let command = TermsArgs::augment_args(command);
-    let flags = command.get_arguments().map(|arg| arg.get_id().clone());
-    flags.chain(["promotion", "like"].map(Id::from)).collect()
+    command
+        .get_arguments()
+        .map(|arg| arg.get_id().clone())
+        .chain(["promotion", "like"].map(Id::from))
+        .collect()
 }
 
 /// A new promotion.
@@ -162,7 +165,8 @@ impl TermsArgs {
         if let Some(cents) = sale {
             price["promotion_cents"] = json!(cents);
         }
-        if let Some(cents) = original.or(sale.filter(|_| had_one_price)) {
+        let original = if had_one_price { original.or(sale) } else { original };
+        if let Some(cents) = original {
             price["original_cents"] = json!(cents);
         }
         Ok(Some(price))
@@ -174,8 +178,8 @@ impl TermsArgs {
         warn_of_slips(fields);
         let mut body = fields.clone();
 
-        let skus = ids(self.skus.as_deref().unwrap_or_default(), SKUS_MAX);
-        let skus = skus.map_err(|fault| Failure::Usage(format!("--skus: {fault}")))?;
+        let skus = ids(self.skus.as_deref().unwrap_or_default(), SKUS_MAX)
+            .map_err(|fault| Failure::Usage(format!("--skus: {fault}")))?;
         if self.no_skus || !skus.is_empty() {
             body["sku_ids"] = skus.into();
         }
@@ -222,10 +226,12 @@ impl CreateArgs {
 
 /// Copies the terms of `model`. If `start` is set, the end and the draw move with the start.
 fn duplicate(model: &Value, start: &Value) -> Value {
-    let paths = Field::ALL.iter().map(|field| field.spec().path);
-    let names = paths.filter_map(|path| path.split('.').next());
-    let terms = names.filter_map(|name| Some((name, model.get(name)?.clone())));
-    let mut copy: Value = terms.collect();
+    let mut copy: Value = Field::ALL
+        .iter()
+        .map(|field| field.spec().path)
+        .filter_map(|path| path.split('.').next())
+        .filter_map(|name| Some((name, model.get(name)?.clone())))
+        .collect();
 
     let began = time_of(&model["starts_at"]).or_else(|| time_of(&model["created_at"]));
     let moved = |time: &Value| {

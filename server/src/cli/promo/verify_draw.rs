@@ -66,18 +66,21 @@ pub(super) async fn run(args: &VerifyDrawArgs, session: &mut Session) -> Result<
         DrawCheck::new(id.as_str(), &seed, commitment).map_err(|fault| invalid(id, &fault))
     };
     start(&draw.commitment.to_string())?;
-    args.commitment.as_deref().map(start).transpose()?;
+    if let Some(commitment) = &args.commitment {
+        start(commitment)?;
+    }
 
     let check = replay(client, id, promotion.created_at, start).await?;
     if let Some(fault) = &check.fault {
         return Err(invalid(id, fault));
     }
 
-    let (entries, moved) = (check.entries(), check.moved.clone());
+    let entries = check.entries();
+    let moved = check.moved.clone();
     let winners = check.into_winners();
     if out.is_json() {
-        let winners = winners.iter();
-        let winners = winners.map(|(rank, order_id)| json!({"rank": rank, "order_id": order_id}));
+        let winners =
+            winners.iter().map(|(rank, order_id)| json!({"rank": rank, "order_id": order_id}));
         let report = json!({
             "promotion_id": id, "commitment": draw.commitment, "seed": seed,
             "entries": entries, "winners": winners.collect::<Vec<_>>(), "moved": moved,
@@ -121,7 +124,8 @@ async fn replay(
     let mut after = cursor_before(client, &history, end, created_at).await?;
     let mut reader = reader_after(after);
 
-    let (mut check, mut wait) = (None::<DrawCheck>, Duration::ZERO);
+    let mut check = None::<DrawCheck>;
+    let mut wait = Duration::ZERO;
     loop {
         let page = reader.next(wait).await?;
         for change in page.changes() {
@@ -165,7 +169,8 @@ async fn cursor_before(
     end: u64,
     time: Time,
 ) -> Result<u64, Failure> {
-    let (mut low, mut high, mut probe) = (0, end, 0);
+    let (mut low, mut high) = (0, end);
+    let mut probe = 0;
     while high.saturating_sub(low) > SEARCH_PRECISION {
         let reader =
             ChangeReader::new(client, probe, Some(history.to_owned()), ChangeFilter::default());

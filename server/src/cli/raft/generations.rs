@@ -46,10 +46,10 @@ pub(super) async fn take_over(session: &mut Session) -> Result<(), Failure> {
         return out.json(response.text()?);
     }
 
-    let own: GenerationView = response.read()?;
+    let generation: GenerationView = response.read()?;
     out.text(&format!(
         "generation {} sells. The nodes of the other side stop as soon as they reach one of its nodes",
-        printable(&own.id)
+        printable(&generation.id)
     ))
 }
 
@@ -61,22 +61,28 @@ pub(super) fn awaits_generation(view: &ClusterView) -> bool {
 
 /// What a take-over discards. `None` if there is nothing to take over from.
 fn confirmation_text(view: &ClusterView) -> Option<String> {
-    let own = view.generation.as_ref()?;
+    let generation = view.generation.as_ref()?;
     let others = &view.other_generations;
     let is_stopped = view.node(view.told_by)?.fenced.is_some() && !others.is_empty();
     if !is_stopped && view.replacement.is_none() {
         return None;
     }
 
-    let stopped = others.iter();
-    let stopped = stopped.filter(|it| is_stopped && it.standing != StandingView::Lost);
-    let mut lines: Vec<String> = stopped.map(loss_of).collect();
+    let mut lines: Vec<String> = others
+        .iter()
+        .filter(|other| is_stopped && other.standing != StandingView::Lost)
+        .map(loss_of)
+        .collect();
     if view.replacement.is_some() {
         lines.push(REPLACED_LOSE.to_owned());
     }
 
     let question = if is_stopped { "Sell here instead?" } else { "Keep selling here?" };
-    Some(format!("{}\nThis generation stores {} orders. {question}", lines.join("\n"), own.orders))
+    Some(format!(
+        "{}\nThis generation stores {} orders. {question}",
+        lines.join("\n"),
+        generation.orders
+    ))
 }
 
 fn loss_of(other: &OtherGenerationView) -> String {
@@ -114,16 +120,18 @@ fn name_of(other: &OtherGenerationView) -> String {
 /// One line for each other generation on which there is no verdict, and which stops no sales. Also
 /// a warning if a replaced generation can still win.
 pub(super) fn notices(view: &ClusterView) -> impl Iterator<Item = String> {
-    let others = view.other_generations.iter();
-    let undecided = others.filter(|other| other.standing == StandingView::Undecided);
-    let undecided = undecided.map(|other| {
-        let name = name_of(other);
-        if other.newer {
-            format!("this cluster was restored or recovered as the newer {name}")
-        } else {
-            format!("the older {name} of this cluster is running: stop its nodes")
-        }
-    });
+    let undecided = view
+        .other_generations
+        .iter()
+        .filter(|other| other.standing == StandingView::Undecided)
+        .map(|other| {
+            let name = name_of(other);
+            if other.newer {
+                format!("this cluster was restored or recovered as the newer {name}")
+            } else {
+                format!("the older {name} of this cluster is running: stop its nodes")
+            }
+        });
     undecided.chain(view.old_side_can_win().then(|| OLD_SIDE_CAN_WIN.to_owned()))
 }
 
@@ -135,8 +143,8 @@ pub(super) fn check_split_brain(view: &ClusterView, server: &str) -> Result<(), 
 
     let node = other.node_id;
     let address = printable(&other.peer_address);
-    let own = view.node(view.told_by);
-    let advice = match (&view.generation, own.and_then(|own| own.fenced.as_ref())) {
+    let fenced = view.node(view.told_by).and_then(|node| node.fenced.as_ref());
+    let advice = match (&view.generation, fenced) {
         (Some(_), Some(why)) => format!("this side does not sell, because {}", printable(why)),
         (Some(_), None) => format!(
             "node {node} at {address} belongs to a generation that has lost to this one, and sells \

@@ -82,24 +82,25 @@ pub(super) async fn transfer(args: &TransferArgs, session: &mut Session) -> Resu
     let judge = |view: &ClusterView| transferred(view, shard, node);
     let view = wait(client, revision, progress, judge).await?;
 
-    let led = match planned_for(&view, node).count() {
-        all if all == view.shards.len() => "all".to_owned(),
-        some => format!("{some} of the"),
+    let shards = match planned_for(&view, node).count() {
+        count if count == view.shards.len() => "all".to_owned(),
+        count => format!("{count} of the"),
     };
-    done(out, revision, &format!("node {node} leads {led} shards"))
+    done(out, revision, &format!("node {node} leads {shards} shards"))
 }
 
 /// The shards that `node` should lead. That is all or none, except in an older cluster with several
 /// logs.
 fn planned_for(view: &ClusterView, node: u64) -> impl Iterator<Item = &GroupView> {
-    let shards = view.shards.iter();
-    shards.filter(move |group| group.planned_leader == Some(node))
+    view.shards.iter().filter(move |group| group.planned_leader == Some(node))
 }
 
 /// Whether `node` leads yet. Fails if it is no longer the planned leader of `shard`.
 pub(super) fn transferred(view: &ClusterView, shard: u16, node: u64) -> Result<Stage, Failure> {
-    let group = view.shards.get(usize::from(shard));
-    let group = group.ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
+    let group = view
+        .shards
+        .get(usize::from(shard))
+        .ok_or_else(|| Failure::Server(format!("the node shows no shard {shard}")))?;
     if group.planned_leader != Some(node) {
         return Err(Failure::Refused(
             "another client changed the leader of the shards in the meantime".to_owned(),
@@ -154,11 +155,11 @@ fn absent_leader(view: &ClusterView) -> Option<String> {
 pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Result<(), Failure> {
     let Session { client, out, .. } = session;
 
-    let planned = client.get("/v1/cluster/moves").await?;
-    let MovesJson { moves, .. } = planned.read()?;
+    let response = client.get("/v1/cluster/moves").await?;
+    let MovesJson { moves, .. } = response.read()?;
     if args.dry_run || moves.is_empty() {
         if out.is_json() {
-            return out.json(planned.text()?);
+            return out.json(response.text()?);
         }
         let view = client.cluster(false).await?;
         return out.text(&describe_plan(&moves, &view));
@@ -184,8 +185,11 @@ pub(super) async fn rebalance(args: RebalanceArgs, session: &mut Session) -> Res
 /// Describes the planned moves and any current problems. The moves alone would hide problems: they
 /// come from the desired state, which does not record which nodes are reachable or leading.
 pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
-    let away = view.nodes.iter().filter(|node| node.is_absent());
-    let away = away.map(|node| format!("node {} is {}", node.id, printable(&node.state)));
+    let absent_nodes = view
+        .nodes
+        .iter()
+        .filter(|node| node.is_absent())
+        .map(|node| format!("node {} is {}", node.id, printable(&node.state)));
 
     let groups = view.groups().filter_map(|group| {
         let what = if group.has_quorum == Some(false) {
@@ -200,18 +204,18 @@ pub(super) fn describe_plan(moves: &[MoveJson], view: &ClusterView) -> String {
         Some(format!("group {} {what}", view.name_of(group)))
     });
 
-    let amiss: Vec<String> = match outsider_warning(view) {
+    let problems: Vec<String> = match outsider_warning(view) {
         Some(outside) => vec![outside],
-        None => away.chain(groups).collect(),
+        None => absent_nodes.chain(groups).collect(),
     };
 
-    let planned = match (moves, &amiss[..]) {
+    let planned = match (moves, &problems[..]) {
         ([], []) => return "everything is where it should be".to_owned(),
         (_, []) => return plan(moves),
         ([], _) => "a rebalance moves nothing".to_owned(),
         _ => plan(moves),
     };
-    format!("{planned}\nproblems, as seen by node {}:\n  {}", view.told_by, amiss.join("\n  "))
+    format!("{planned}\nproblems, as seen by node {}:\n  {}", view.told_by, problems.join("\n  "))
 }
 
 /// Formats the planned moves as a table.

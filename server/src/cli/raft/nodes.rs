@@ -1,7 +1,7 @@
 //! `qiang raft add-node`, `remove-node` and `drain`: cluster membership and node roles.
 
 use clap::Args;
-use qiang_api::reply::cluster_view::{ClusterView, GroupView};
+use qiang_api::reply::cluster_view::{ClusterView, GroupView, NodeView};
 use qiang_programs::client::Client;
 use qiang_programs::client::url::{url_encode, with_query};
 use qiang_programs::program::Failure;
@@ -102,26 +102,23 @@ pub(super) fn joined(view: &ClusterView, node: u64, learner: bool) -> Result<Sta
         )));
     }
 
-    let votes_there = |group: &&GroupView| group.planned_voters.contains(&node);
-    let own: Vec<&GroupView> =
-        view.groups().filter(|group| !learner && votes_there(group)).collect();
+    let is_planned_voter = |group: &&GroupView| group.planned_voters.contains(&node);
+    let voter_groups: Vec<&GroupView> =
+        view.groups().filter(|group| !learner && is_planned_voter(group)).collect();
 
-    let replica = |group: &GroupView| {
-        let mut replicas = group.replicas.iter();
-        replicas.find(|replica| replica.node == node).cloned()
-    };
-    let is_in = |group: &GroupView| replica(group).is_some() && group.voters.contains(&node);
-    let in_own = own.iter().filter(|group| is_in(group)).count();
+    let replica =
+        |group: &GroupView| group.replicas.iter().find(|replica| replica.node == node).cloned();
+    let has_joined = |group: &GroupView| replica(group).is_some() && group.voters.contains(&node);
+    let joined_count = voter_groups.iter().filter(|group| has_joined(group)).count();
 
     // A node that is not a voter of the meta group must be a learner of it.
-    let hears_too = !own.iter().any(|group| group.is_meta());
-    let hears = view.meta.learners.contains(&node) && replica(&view.meta).is_some();
+    let needs_meta_learner = !voter_groups.iter().any(|group| group.is_meta());
+    let is_meta_learner = view.meta.learners.contains(&node) && replica(&view.meta).is_some();
 
-    let applied = view.groups().filter_map(replica);
-    let done = in_own + usize::from(hears_too && hears);
+    let done = joined_count + usize::from(needs_meta_learner && is_meta_learner);
     Ok(Stage {
-        moved: applied.map(|replica| replica.applied_index).sum(),
-        ..Stage::of(done, own.len() + usize::from(hears_too))
+        moved: view.groups().filter_map(replica).map(|replica| replica.applied_index).sum(),
+        ..Stage::of(done, voter_groups.len() + usize::from(needs_meta_learner))
     })
 }
 
@@ -173,9 +170,9 @@ async fn id_of(choice: &NodeChoice, client: &Client) -> Result<u64, Failure> {
 
 /// The confirmation prompt for removing a node, including the risks of the removal.
 pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
-    let facts = view.node(node).map_or_else(String::new, |it| {
-        let (address, dc, state) = (&it.http_address, &it.dc, &it.state);
-        printable(&format!(" ({address} in data centre {dc}, {state})"))
+    let facts = view.node(node).map_or_else(String::new, |node| {
+        let NodeView { http_address, dc, state, .. } = node;
+        printable(&format!(" ({http_address} in data centre {dc}, {state})"))
     });
     let question = format!(
         "Remove node {node}{facts} from the cluster? It can rejoin only with an empty data directory."
@@ -188,8 +185,7 @@ pub(super) fn removal_question(view: &ClusterView, node: u64) -> String {
         format!("Data centre {dc} will have a majority of the voters, so its loss can lose acknowledged grabs.")
     });
 
-    let sentences = [Some(question), diverged, majority].into_iter().flatten();
-    sentences.collect::<Vec<_>>().join(" ")
+    [Some(question), diverged, majority].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 fn is_diverged(view: &ClusterView, node: u64) -> bool {
@@ -221,8 +217,11 @@ pub(super) fn left(view: &ClusterView, node: u64) -> Stage {
     let is_known = view.node(node).is_some();
 
     // The node stays in a group until the remaining replicas have copied its flows.
-    let replicas = view.groups().flat_map(|group| &group.replicas);
-    let lacking: u64 = replicas.map(|replica| replica.lacking_entries).sum();
+    let lacking: u64 = view
+        .groups()
+        .flat_map(|group| &group.replicas)
+        .map(|replica| replica.lacking_entries)
+        .sum();
     Stage { moved: lacking, ..Stage::of(if is_known { free.min(total - 1) } else { total }, total) }
 }
 
@@ -252,16 +251,19 @@ pub(super) async fn drain(args: &DrainArgs, session: &mut Session) -> Result<(),
 
 /// Counts the groups that a node does not lead.
 pub(super) fn drained(view: &ClusterView, node: u64) -> Result<Stage, Failure> {
-    let stays = |group: &&GroupView| group.planned_leader == Some(node);
-    let stays: Vec<String> = view.groups().filter(stays).map(|group| view.name_of(group)).collect();
-    if !stays.is_empty() {
+    let still_led: Vec<String> = view
+        .groups()
+        .filter(|group| group.planned_leader == Some(node))
+        .map(|group| view.name_of(group))
+        .collect();
+    if !still_led.is_empty() {
         return Err(Failure::Check(format!(
             "no other node can lead these groups, so node {node} still leads them: {}",
-            stays.join(", ")
+            still_led.join(", ")
         )));
     }
 
-    let led = view.groups().filter(|group| group.leader == Some(node));
+    let led_groups = view.groups().filter(|group| group.leader == Some(node));
     let total = view.groups_count();
-    Ok(Stage::of(total - led.count(), total))
+    Ok(Stage::of(total - led_groups.count(), total))
 }

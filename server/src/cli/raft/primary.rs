@@ -101,7 +101,7 @@ async fn continue_alone(waiting: WaitArgs, session: &mut Session) -> Result<(), 
     let Session { client, prompt, out } = session;
 
     let view = client.cluster(true).await?;
-    if let Some(why) = view.node(view.told_by).and_then(|own| own.fenced.as_ref()) {
+    if let Some(why) = view.node(view.told_by).and_then(|node| node.fenced.as_ref()) {
         return Err(Failure::Refused(format!(
             "split brain: this side cannot continue alone, because {}. See docs/operations/split-brain.md",
             printable(why)
@@ -178,8 +178,8 @@ pub(super) fn check_not_waiting(view: &ClusterView) -> Result<(), Failure> {
 pub(super) fn recovery_note(view: &ClusterView, dc: &str) -> Option<String> {
     let primary = view.primary.as_ref()?;
     let lone = primary.alone.as_ref().map(|alone| alone.dc.as_str());
-    let mut candidates = lone.into_iter().chain(primary.dc.as_deref());
-    let other = printable(candidates.find(|other| *other != dc)?);
+    let other =
+        printable(lone.into_iter().chain(primary.dc.as_deref()).find(|other| *other != dc)?);
 
     let contact = match primary.other_dc_seen_at {
         Some(at) => format!("This node last reached it at {}.", local_time(at)),

@@ -65,7 +65,8 @@ async fn poll<T>(
 ) -> Result<T, Failure> {
     let deadline = Instant::now() + Duration::from_secs(seconds.into());
 
-    let (mut missing, mut earlier) = ("no node has responded".to_owned(), None);
+    let mut missing = "no node has responded".to_owned();
+    let mut earlier = None;
     while let Ok(response) = timeout_at(deadline, client.cluster(false)).await {
         (missing, earlier) = match response {
             Ok(view) => match check(&view, earlier.as_ref().unwrap_or(&view)) {
@@ -93,8 +94,7 @@ fn ready_count(view: &ClusterView, earlier: &ClusterView, wanted: usize) -> Resu
     if count < wanted {
         return Err(format!("the cluster has {count} of {wanted} nodes"));
     }
-    let obstacle = health_of(view, earlier).restart_obstacle();
-    obstacle.map_or(Ok(count), Err)
+    health_of(view, earlier).restart_obstacle().map_or(Ok(count), Err)
 }
 
 /// The node's id, if it is ready. The others do not count, so a restart may still be unsafe.

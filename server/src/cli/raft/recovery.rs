@@ -66,13 +66,12 @@ pub(super) async fn run(args: &RecoverArgs, session: &mut Session) -> Result<(),
 pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> String {
     let RecoverArgs { dc, lost_nodes, force } = args;
     let is_lost = |node: &&NodeView| node.dc != *dc || lost_nodes.contains(&node.id);
-    let lost = view.nodes.iter().filter(is_lost);
-    let lost: Vec<u64> = lost.map(|node| node.id).collect();
+    let lost: Vec<u64> = view.nodes.iter().filter(is_lost).map(|node| node.id).collect();
 
     // Only a forced recovery can abandon nodes that have a quorum of their own.
     let risk = if !*force {
         "If one of them returns, it is fenced."
-    } else if view.protocol.is_some_and(|it| it >= protocol::REPLACEMENTS) {
+    } else if view.protocol.is_some_and(|version| version >= protocol::REPLACEMENTS) {
         "With --force acknowledged grabs may be lost. If the lost nodes are only cut off and have a quorum, both \
          sides can sell until they meet. Then the side that has accepted more changes keeps selling, and the \
          other side's new orders are lost. They also win if they return before this side's first change."
@@ -81,8 +80,8 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
          can win when they return, even if they were idle. This side's new orders are then lost."
     };
 
-    let outside = outsider_warning(view);
-    let outside = outside.map_or_else(String::new, |outside| format!("Note that {outside}. "));
+    let outside =
+        outsider_warning(view).map_or_else(String::new, |outside| format!("Note that {outside}. "));
     let primary = recovery_note(view, dc).unwrap_or_default();
     format!(
         "{outside}{primary}Continue with data centre {dc} alone? The lost nodes ({}) are removed permanently, and \
@@ -93,16 +92,16 @@ pub(super) fn confirmation_text(view: &ClusterView, args: &RecoverArgs) -> Strin
 
 /// The only given node, or the first to respond as a member in the surviving data centre. A node
 /// that is out of the cluster is never chosen from a list.
-async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failure> {
-    let nodes = all.each_node();
+async fn find_survivor(client: &Client, args: &RecoverArgs) -> Result<Client, Failure> {
+    let nodes = client.each_node();
     if nodes.len() == 1 {
-        return Ok(all.clone());
+        return Ok(client.clone());
     }
 
     let ask = |node: Client| async { (node.cluster(true).await, node) };
     let mut responses: FuturesUnordered<_> = nodes.into_iter().map(ask).collect();
 
-    let survives = |own: &NodeView| own.dc == args.dc && !args.lost_nodes.contains(&own.id);
+    let survives = |node: &NodeView| node.dc == args.dc && !args.lost_nodes.contains(&node.id);
     let mut reasons = Vec::new();
     while let Some((view, node)) = responses.next().await {
         reasons.push(match view {
@@ -127,9 +126,11 @@ async fn find_survivor(all: &Client, args: &RecoverArgs) -> Result<Client, Failu
 /// Counts the groups that have a quorum again. The meta group must also have committed the new
 /// generation, because the operator's next steps depend on it: the status and a take-over.
 pub(super) fn recovered_groups(view: &ClusterView) -> Stage {
-    let writable = view.groups().filter(|group| group.has_quorum == Some(true));
     let is_pending = awaits_generation(view);
-    let recovered = writable.filter(|group| group.shard.is_some() || !is_pending);
+    let recovered = view
+        .groups()
+        .filter(|group| group.has_quorum == Some(true))
+        .filter(|group| group.shard.is_some() || !is_pending);
     Stage {
         blocked_by: is_pending.then(|| "the new generation is not committed yet".to_owned()),
         ..Stage::of(recovered.count(), view.groups_count())

@@ -29,21 +29,23 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
             "data centre {dc} has a majority of the voters, so its loss can lose acknowledged grabs: add nodes in a second data centre"
         )
     });
-    let sites = view.indispensable_sites(WITNESS_DC).into_iter();
-    let sites = sites.filter(|_| is_member && majority.is_none()).map(|site| {
-        format!(
-            "despite the witness, the loss of site {} stops sales: run one witness, and one or two nodes in each of two data centres, equally many in both",
-            printable(site)
-        )
-    });
-    let layout: Vec<String> = sites.chain(majority.clone()).collect();
+    let mut layout = Vec::new();
+    if is_member && majority.is_none() {
+        for site in view.indispensable_sites(WITNESS_DC) {
+            layout.push(format!(
+                "despite the witness, the loss of site {} stops sales: run one witness, and one or two nodes in each of two data centres, equally many in both",
+                printable(site)
+            ));
+        }
+    }
+    layout.extend(majority);
 
     let certificates = view.nodes.iter().filter_map(|node| expiry(node, now));
 
     let sinks = view.sinks.iter().map(|sink| ("sink", sink));
-    let archivers = view.archivers.iter().map(|it| ("archiver of", it));
-    let stalled = sinks.chain(archivers).filter(|(_, it)| it.is_stalled(now));
-    let stalled = stalled.map(|(kind, reader)| {
+    let archivers = view.archivers.iter().map(|reader| ("archiver of", reader));
+    let stalled_readers = sinks.chain(archivers).filter(|(_, reader)| reader.is_stalled(now));
+    let stalled = stalled_readers.map(|(kind, reader)| {
         format!(
             "the {kind} {} has stalled or stopped, and made its last progress at {}: read its log",
             printable(&reader.name),
@@ -51,8 +53,7 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
         )
     });
 
-    let advancing = view.sinks.iter().filter(|sink| !sink.is_stalled(now));
-    let behind = advancing.filter_map(|sink| {
+    let behind = view.sinks.iter().filter(|sink| !sink.is_stalled(now)).filter_map(|sink| {
         let seconds = sink.seconds_behind()?;
         let name = printable(&sink.name);
         Some(format!(
@@ -61,14 +62,19 @@ pub(super) fn warnings(view: &ClusterView, now: Timestamp) -> Vec<String> {
     });
 
     let readers = stalled.chain(behind);
-    let all = missing.chain(layout).chain(certificates).chain(readers);
-    all.map(|warning| format!("warning: {warning}")).collect()
+    missing
+        .chain(layout)
+        .chain(certificates)
+        .chain(readers)
+        .map(|warning| format!("warning: {warning}"))
+        .collect()
 }
 
 fn expiry(node: &NodeView, now: Timestamp) -> Option<String> {
     let certificate = node.certificate.as_ref()?;
     let at = certificate.expires_at.timestamp();
-    let (name, verb) = (&certificate.name, if at < now { "expired" } else { "expires" });
+    let name = &certificate.name;
+    let verb = if at < now { "expired" } else { "expires" };
     certificate.expires_soon(now).then(|| {
         format!(
             "the {} certificate of node {} {verb} at {}: renew it",
@@ -99,6 +105,8 @@ pub(super) fn majority_in_one_dc(view: &ClusterView, removed: Option<u64>) -> Op
     let total: usize = voters.values().sum();
     voters.remove(WITNESS_DC);
     let spans_two = voters.len() > 1 || view.incarnation > 1;
-    let majority = voters.into_iter().find(|(_, count)| 2 * count > total);
-    majority.filter(|_| spans_two).map(|(dc, _)| printable(dc))
+    if !spans_two {
+        return None;
+    }
+    voters.into_iter().find(|(_, count)| 2 * count > total).map(|(dc, _)| printable(dc))
 }

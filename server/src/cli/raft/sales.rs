@@ -33,8 +33,14 @@ fn disk_fault(node: &NodeView) -> Option<String> {
 }
 
 fn stopped_shards(view: &ClusterView, node: &NodeView) -> Option<String> {
-    let mut replicas = view.shards.first()?.replicas.iter();
-    let why = replicas.find(|it| it.node == node.id)?.stopped.as_deref()?;
+    let why = view
+        .shards
+        .first()?
+        .replicas
+        .iter()
+        .find(|replica| replica.node == node.id)?
+        .stopped
+        .as_deref()?;
     let is_explained = node.fault.is_some() || divergence_in(why).is_some();
     (!is_explained).then(|| format!("its shards have stopped ({}): restart it", printable(why)))
 }

@@ -107,8 +107,10 @@ async fn save(file: &Path, session: &mut Session) -> Result<(), Failure> {
 /// Renames `file` if it is a backup of a different cluster than `new`. After all disks are lost, a
 /// new, empty cluster may start. Its scheduled backup must not replace the only copy of the orders.
 fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
-    let old = file.is_file().then(|| Reader::begin(File::open(file)?));
-    let Some(Ok(old)) = old else {
+    if !file.is_file() {
+        return Ok(());
+    }
+    let Ok(old) = File::open(file).map_err(BackupError::from).and_then(Reader::begin) else {
         return Ok(());
     };
     let id = &old.header().cluster_id;
@@ -120,7 +122,8 @@ fn keep_other_cluster(file: &Path, new: &Header) -> Result<(), Failure> {
     kept.push(".");
     kept.push(id.replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
 
-    let (shown, kept_as) = (file.display(), kept.display());
+    let shown = file.display();
+    let kept_as = kept.display();
     fs::rename(file, &kept)
         .map_err(|error| Failure::Server(format!("cannot rename {shown} to {kept_as}: {error}")))?;
     print_stderr(format_args!("{shown} was a backup of another cluster, and is kept as {kept_as}"));

@@ -42,14 +42,17 @@ pub(super) async fn run(args: StatusArgs, session: &mut Session) -> Result<(), F
         out.json(response.text()?)?;
     } else {
         out.text(&rows(&view))?;
-        let lines = node_problems(&view).into_iter().chain(hold_notice(&view));
-        let lines = lines.chain(sales::lines(&view));
-        let lines = lines.chain(notices(&view));
-        let lines = lines.chain(primary::status_line(&view));
-        let lines = lines.chain(primary::overdue_notice(&view));
-        let lines = lines.chain(degraded_notice(&view));
-        let lines = lines.chain(redundancy::warnings(&view, Timestamp::now()));
-        for line in lines.chain(upgrade::rollback_notice(&view)) {
+        let lines = node_problems(&view)
+            .into_iter()
+            .chain(hold_notice(&view))
+            .chain(sales::lines(&view))
+            .chain(notices(&view))
+            .chain(primary::status_line(&view))
+            .chain(primary::overdue_notice(&view))
+            .chain(degraded_notice(&view))
+            .chain(redundancy::warnings(&view, Timestamp::now()))
+            .chain(upgrade::rollback_notice(&view));
+        for line in lines {
             print_stderr(with_server(&line, client.server()));
         }
 
@@ -164,9 +167,12 @@ pub(super) fn node_problems(view: &ClusterView) -> Vec<String> {
 
         let offset_ms = node.clock_offset_ms.unwrap_or(0);
         if offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS {
-            let (seconds, own) = (offset_ms.unsigned_abs() as f64 / 1e3, view.told_by);
+            let seconds = offset_ms.unsigned_abs() as f64 / 1e3;
+            let responding_node = view.told_by;
             let side = if offset_ms > 0 { "ahead of" } else { "behind" };
-            add(&format!("its clock is {seconds:.1} s {side} the cluster time of node {own}"));
+            add(&format!(
+                "its clock is {seconds:.1} s {side} the cluster time of node {responding_node}"
+            ));
         }
     }
     lines
@@ -195,8 +201,11 @@ fn hold_notice(view: &ClusterView) -> Option<String> {
 
 /// Fails if any group is known to have no leader with a quorum.
 pub(super) fn check_quorum(view: &ClusterView) -> Result<(), Failure> {
-    let lost = view.groups().filter(|group| group.has_quorum == Some(false));
-    let lost: Vec<String> = lost.map(|group| view.name_of(group)).collect();
+    let lost: Vec<String> = view
+        .groups()
+        .filter(|group| group.has_quorum == Some(false))
+        .map(|group| view.name_of(group))
+        .collect();
     if lost.is_empty() {
         return Ok(());
     }

@@ -42,7 +42,8 @@ pub(super) async fn finalize(session: &mut Session) -> Result<(), Failure> {
 /// Whether a rollback is possible, and for how long. `None` unless the responding node's binary has
 /// a newer protocol than the cluster uses.
 pub(super) fn rollback_notice(view: &ClusterView) -> Option<String> {
-    let (active, upgrade) = (view.protocol?, view.upgrade?);
+    let active = view.protocol?;
+    let upgrade = view.upgrade?;
     if active >= upgrade.newest_protocol {
         return None;
     }

@@ -113,7 +113,8 @@ impl StallDetector {
     fn observe_snapshot(&mut self, node: u64, bytes: u64, now: Instant) {
         let furthest = self.snapshots.entry(node).or_default();
         if bytes > *furthest {
-            (*furthest, self.moved_at) = (bytes, now);
+            *furthest = bytes;
+            self.moved_at = now;
         }
     }
 

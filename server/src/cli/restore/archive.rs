@@ -61,8 +61,10 @@ fn target(text: &str) -> Result<RestoreTarget, String> {
 
 fn cursor(text: &str) -> Result<u64, String> {
     // Require a cursor's full length, so that a Unix time or a date is not mistaken for a cursor.
-    let cursor = text.parse().ok().filter(|_| text.len() == Cursor::DIGITS);
-    cursor.ok_or_else(|| format!("write a cursor with all its {} digits", Cursor::DIGITS))
+    match text.parse() {
+        Ok(cursor) if text.len() == Cursor::DIGITS => Ok(cursor),
+        _ => Err(format!("write a cursor with all its {} digits", Cursor::DIGITS)),
+    }
 }
 
 /// Finds and prints the call-off. Asks for confirmation if the restore may discard other changes
@@ -113,10 +115,12 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let options = node.options()?;
 
-    let (mut target, mut series) = (args.before.map(RestoreTarget::Before), args.series);
+    let mut target = args.before.map(RestoreTarget::Before);
+    let mut series = args.series;
     if let Some(promotion_id) = &args.before_call_off {
         let call_off = confirm_undo(dir, series, promotion_id, &client()?, prompt).await?;
-        (target, series) = (Some(RestoreTarget::Before(call_off.cursor)), Some(call_off.series));
+        target = Some(RestoreTarget::Before(call_off.cursor));
+        series = Some(call_off.series);
     }
     let target = target.or(args.until).unwrap_or(RestoreTarget::End);
 
@@ -128,10 +132,10 @@ pub(super) async fn run(
 
     node.purpose.warn_if_unstated();
     let point = &restored.point;
-    if let Some(all) = &restored.all_series {
+    if let Some(all_series) = &restored.all_series {
         let used = restored.series;
         print_stderr(format_args!(
-            "the archive has several series, and series {used} was used{all}"
+            "the archive has several series, and series {used} was used{all_series}"
         ));
     }
     if point.cursor < restored.last_cursor {

@@ -39,13 +39,13 @@ pub(crate) fn from_tables(
     out: &mut Output,
 ) -> Result<(), Failure> {
     // Reading the tables may take minutes, so a wrong directory is reported first.
-    let checked = node.options()?.check();
-    checked.map_err(|error| failure_of(&error))?;
+    node.options()?.check().map_err(|error| failure_of(&error))?;
 
     let login = DatabaseLogin::new(password_file, timeout_s)?;
     // The database drivers start their own runtimes, so they need a separate thread.
-    let file = std::thread::spawn(move || sink::backup_of(&database, &login)).join();
-    let file = file.map_err(|_| Failure::Server("reading the tables was aborted".to_owned()))??;
+    let file = std::thread::spawn(move || sink::backup_of(&database, &login))
+        .join()
+        .map_err(|_| Failure::Server("reading the tables was aborted".to_owned()))??;
     from_file(file.path(), node, out)
 }
 

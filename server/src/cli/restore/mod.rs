@@ -96,7 +96,8 @@ pub(crate) async fn run(
     prompt: Prompt,
     out: &mut Output,
 ) -> Result<(), Failure> {
-    let (path, node) = (&args.source, &args.node);
+    let path = &args.source;
+    let node = &args.node;
     let source = Source::of(path)?;
 
     if let Some(flag) = args.archive.first_flag()

@@ -78,14 +78,15 @@ impl NewNodeArgs {
 
     pub(crate) fn options(&self) -> Result<RestoreOptions, Failure> {
         let names_port = |peer: &str| {
-            let port = peer.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-            port.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+            peer.rsplit_once(':')
+                .filter(|(host, _)| !host.is_empty())
+                .is_some_and(|(_, port)| port.parse::<u16>().is_ok())
         };
 
         // A copy must not take the place of this machine's node.
-        let mut own = if self.is_copy() { NodeConfig::default() } else { machine::identity() };
-        own.node.id = self.node_id.unwrap_or(own.node.id);
-        let peer = self.peer.clone().unwrap_or_else(|| own.peer_address());
+        let mut config = if self.is_copy() { NodeConfig::default() } else { machine::identity() };
+        config.node.id = self.node_id.unwrap_or(config.node.id);
+        let peer = self.peer.clone().unwrap_or_else(|| config.peer_address());
         if !names_port(&peer) {
             return Err(Failure::Usage(format!(
                 "--peer {peer:?} is not an address: give host:port"
@@ -95,12 +96,12 @@ impl NewNodeArgs {
         let defaults = NodeConfig::default();
         Ok(RestoreOptions {
             data_dir: self.data_dir.clone(),
-            node_id: own.node.id,
+            node_id: config.node.id,
             info: NodeInfo {
                 peer_address: peer,
-                http_address: own.http_address(),
-                name: own.node_name(),
-                dc: self.dc.clone().unwrap_or(own.node.dc),
+                http_address: config.http_address(),
+                name: config.node_name(),
+                dc: self.dc.clone().unwrap_or(config.node.dc),
             },
             storage: qiang_storage::Options { wal_warm_bytes: 0, ..defaults.storage_options() },
             purpose: self.purpose.get(),
@@ -114,12 +115,14 @@ impl NewNodeArgs {
     pub(crate) fn how_to_start(&self, node_id: u64) -> String {
         const START: &str = "systemctl start qiang";
         let is_this_machines = !self.is_copy() && self.node_id.is_none();
-        match machine::data_dir().filter(|_| is_this_machines) {
-            Some(dir) if is_same_directory(&dir, &self.data_dir) => format!(": {START}"),
-            Some(dir) => {
+        match machine::data_dir() {
+            Some(dir) if is_this_machines && is_same_directory(&dir, &self.data_dir) => {
+                format!(": {START}")
+            }
+            Some(dir) if is_this_machines => {
                 format!(", once its files have replaced those in {}: {START}", dir.display())
             }
-            None => format!(" as the owner of that directory: {}", self.serve_command(node_id)),
+            _ => format!(" as the owner of that directory: {}", self.serve_command(node_id)),
         }
     }
 
@@ -129,12 +132,12 @@ impl NewNodeArgs {
     ///
     /// A copy must not have production's addresses, peers and tokens, so it gets no settings file.
     fn serve_command(&self, node_id: u64) -> String {
-        let own = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
+        let node_flags = format!("--data-dir {} --node-id {node_id}", self.data_dir.display());
         if !self.is_copy() {
-            return format!("qiang serve --config /etc/qiang/node.toml {own}");
+            return format!("qiang serve --config /etc/qiang/node.toml {node_flags}");
         }
 
-        let mut words = vec!["qiang serve", own.as_str()];
+        let mut words = vec!["qiang serve", node_flags.as_str()];
         for (flag, value) in [("--dc", &self.dc), ("--peer-listen", &self.peer)] {
             if let Some(value) = value {
                 words.extend([flag, value.as_str()]);
