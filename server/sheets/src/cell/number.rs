@@ -197,8 +197,7 @@ pub(super) fn multiply(number: &str, factor: u64) -> Option<i128> {
     }
 
     let digits = whole.replace(|c: char| !c.is_ascii_digit(), "") + decimals;
-    let digits = digits.parse::<i128>().ok()?;
-    let scaled = digits.checked_mul(sign * i128::from(factor))?;
+    let scaled = digits.parse::<i128>().ok()?.checked_mul(sign * i128::from(factor))?;
 
     let power = i32::from(power.parse::<i8>().ok()?) - i32::try_from(decimals.len()).ok()?;
     let shift = 10_i128.checked_pow(power.unsigned_abs())?;

@@ -24,7 +24,9 @@ pub fn has_lines(bytes: &[u8]) -> bool {
 pub(super) fn to_lines(text: &str) -> Result<Vec<u8>, Error> {
     let mut lines = Vec::new();
     // `breaks` counts the line breaks in `text[..seen]`, and `written` counts those in `lines`.
-    let (mut seen, mut breaks, mut written) = (0, 0, 0);
+    let mut seen = 0;
+    let mut breaks = 0;
+    let mut written = 0;
     for value in Deserializer::from_str(text).into_iter::<&RawValue>() {
         let value = value?;
         let objects: Vec<&RawValue> = serde_json::from_str(value.get()).unwrap_or(vec![value]);

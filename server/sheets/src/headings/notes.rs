@@ -116,7 +116,8 @@ impl<'a> Applied<'a> {
             return self.lacks_zone(None);
         }
 
-        let (mut money, mut count) = (Unit::default(), Unit::default());
+        let mut money = Unit::default();
+        let mut count = Unit::default();
         let is_money = money.add_word(Measure::Money, phrase);
         let is_count = count.add_word(Measure::Count, phrase);
 
